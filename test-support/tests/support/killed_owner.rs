@@ -20,7 +20,7 @@ fn a_killed_owner_takes_its_server_along() {
         }
     }
     let mut owner = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "a_killed_owner_takes_its_server_along", "--nocapture"])
+        .args(["--exact", "killed_owner::a_killed_owner_takes_its_server_along", "--nocapture"])
         .env(OWNER, "1")
         .stdout(Stdio::piped())
         .spawn()

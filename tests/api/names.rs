@@ -55,7 +55,7 @@ async fn two_functions_of_one_name_are_told_with_both_places() {
             assert_eq!(
                 error.to_string(),
                 format!(
-                    "charge.v1: two functions have this name: tests/names.rs:{FIRST}:5 and tests/names.rs:{SECOND}:5; \
+                    "charge.v1: two functions have this name: tests/api/names.rs:{FIRST}:5 and tests/api/names.rs:{SECOND}:5; \
                      give one of them another `name`"
                 )
             );
@@ -136,7 +136,7 @@ async fn associated_functions_of_one_module_and_name_are_told() {
         let error = u8::weigh(1).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Config);
         assert!(
-            error.to_string().starts_with("names::weigh: two functions have this name: tests/names.rs:"),
+            error.to_string().starts_with("api::names::weigh: two functions have this name: tests/api/names.rs:"),
             "{error}"
         );
     })

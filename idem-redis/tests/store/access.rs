@@ -4,7 +4,7 @@ use idem_core::conformance;
 use idem_redis::RedisStore;
 use test_support::{RedisServer, Reply};
 
-const DOCUMENT: &str = include_str!("../../docs/operating-redis.md");
+const DOCUMENT: &str = include_str!("../../../docs/operating-redis.md");
 
 #[tokio::test]
 async fn the_documented_rights_are_enough() {

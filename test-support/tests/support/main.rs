@@ -1,0 +1,7 @@
+//! Tests of the private servers and the fault-injecting proxy.
+
+mod killed_owner;
+mod monitor;
+mod proxy;
+mod redis_server;
+mod topologies;

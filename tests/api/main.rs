@@ -1,0 +1,8 @@
+//! Tests of the facade: the macros, the examples and the documentation.
+
+mod derived_keys;
+mod documents;
+mod examples;
+mod expressions;
+mod futures;
+mod names;
