@@ -5,6 +5,8 @@
 //!
 //! A codec can't see fields with `#[serde(skip)]`, which come back as their default, or which variant an untagged enum had.
 
+#[cfg(feature = "compression")]
+pub(crate) mod compressed;
 mod faithful;
 mod json;
 #[cfg(feature = "messagepack")]
@@ -29,6 +31,10 @@ pub enum Codec {
     /// The bytes of a type that writes itself, such as an HTTP response. Such types use it whatever the engine's codec is. It is
     /// none for an engine: serde can't write it, so nothing else would be kept.
     Bytes,
+    /// The payload of another codec, compressed with zstd by [`Policy::compress_above`](crate::Policy::compress_above).
+    /// As an engine's codec, it stores every result as compressed JSON, even if that is larger.
+    #[cfg(feature = "compression")]
+    Compressed,
 }
 
 impl Codec {
@@ -40,6 +46,8 @@ impl Codec {
             #[cfg(feature = "messagepack")]
             Self::MessagePack => b'm',
             Self::Bytes => b'b',
+            #[cfg(feature = "compression")]
+            Self::Compressed => b'x',
         }
     }
 
@@ -51,6 +59,8 @@ impl Codec {
             #[cfg(feature = "messagepack")]
             b'm' => Some(Self::MessagePack),
             b'b' => Some(Self::Bytes),
+            #[cfg(feature = "compression")]
+            b'x' => Some(Self::Compressed),
             _ => None,
         }
     }
@@ -71,6 +81,12 @@ impl Codec {
             #[cfg(feature = "messagepack")]
             Self::MessagePack => messagepack::encode(value, max),
             Self::Bytes => Err(EncodeError::Serialize),
+            #[cfg(feature = "compression")]
+            Self::Compressed => {
+                let max = max.min(compressed::LIMIT);
+                let packed = compressed::pack(Self::Json.letter(), &json::encode(value, max)?);
+                packed.filter(|packed| packed.len() <= max).ok_or(EncodeError::TooLarge { max })
+            }
         }
     }
 
@@ -131,7 +147,21 @@ impl Codec {
             #[cfg(feature = "messagepack")]
             Self::MessagePack => messagepack::decode(payload),
             Self::Bytes => Err(DecodeError::new::<T>(DecodeReason::OtherType, None)),
+            #[cfg(feature = "compression")]
+            Self::Compressed => decompress::<T>(payload).and_then(|(codec, payload)| codec.decode(&payload)),
         }
+    }
+}
+
+/// Returns the inner codec and payload of a compressed `T`.
+#[cfg(feature = "compression")]
+pub(crate) fn decompress<T>(packed: &[u8]) -> Result<(Codec, Vec<u8>), DecodeError> {
+    let error = |reason| DecodeError::new::<T>(reason, None);
+    let (letter, payload) = compressed::unpack(packed).ok_or_else(|| error(DecodeReason::Malformed))?;
+    match Codec::from_letter(letter) {
+        Some(Codec::Compressed) => Err(error(DecodeReason::Malformed)),
+        Some(codec) => Ok((codec, payload)),
+        None => Err(error(DecodeReason::UnknownCodec)),
     }
 }
 
@@ -209,11 +239,14 @@ pub enum DecodeReason {
     OtherType,
     /// The payload is an error, but the operation has no `keep`. An earlier release had one, or a person gave this result.
     ErrorKept,
+    /// The payload is compressed, and this build lacks its inner codec.
+    UnknownCodec,
 }
 
 impl fmt::Display for DecodeReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::UnknownCodec => "its codec is not enabled in this build",
             Self::Truncated => "it ends too early",
             Self::Malformed => "it is malformed",
             Self::OtherType => "it is of another type",

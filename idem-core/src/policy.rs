@@ -24,6 +24,8 @@ pub struct Policy {
     pub(crate) lease: Duration,
     pub(crate) retention: Duration,
     pub(crate) max_result: usize,
+    #[cfg(feature = "compression")]
+    pub(crate) compress_above: usize,
     pub(crate) max_run: Option<Duration>,
     /// The least loss that cancels a body.
     pub(crate) cancel_on: Option<Loss>,
@@ -81,6 +83,8 @@ impl Policy {
             lease: Duration::from_secs(30),
             retention: Duration::from_secs(86_400),
             max_result: 1 << 20,
+            #[cfg(feature = "compression")]
+            compress_above: usize::MAX,
             max_run: None,
             cancel_on: Some(Loss::Lost),
             on_crash: OnCrash::Rerun,
@@ -115,6 +119,21 @@ impl Policy {
     #[must_use]
     pub const fn max_result(mut self, bytes: usize) -> Self {
         self.max_result = bytes;
+        self
+    }
+
+    /// Compresses stored results, errors and HTTP responses that are larger than `bytes` with zstd. Off by default;
+    /// 512 suits JSON.
+    ///
+    /// A result that would not shrink, or that exceeds 64 MiB, is stored uncompressed.
+    /// [`max_result`](Self::max_result) applies to the uncompressed size.
+    ///
+    /// Deploy the `compression` feature to every process before you set this option. A build without the feature fails
+    /// duplicates of a compressed result with [`Corrupt`](crate::ErrorKind::Corrupt) and does not run the body.
+    #[cfg(feature = "compression")]
+    #[must_use]
+    pub const fn compress_above(mut self, bytes: usize) -> Self {
+        self.compress_above = bytes;
         self
     }
 

@@ -1,6 +1,8 @@
 //! What a store keeps for one identity: a fixed-width ASCII header, then the payload. Data only; the rules are in
 //! [`protocol`](crate::protocol). The layout is written down in `docs/record-layout.md` and pinned by golden bytes.
 
+#[cfg(feature = "compression")]
+mod compression;
 pub(crate) mod digits;
 mod trace;
 mod wire;

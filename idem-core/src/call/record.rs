@@ -121,6 +121,8 @@ impl Run {
     }
 
     fn kept(&self, encoded: Encoded) -> Kept {
+        #[cfg(feature = "compression")]
+        let encoded = encoded.map(|kept| kept.compressed_above(self.claim.policy.compress_above));
         let mut kept = encoded.unwrap_or_else(|error| {
             tracing::warn!(
                 parent: self.span.span(),

@@ -39,6 +39,11 @@ impl Answer {
         if let Some(made_in) = kept.trace {
             trace::link(span.span(), made_in);
         }
+        #[cfg(feature = "compression")]
+        let kept = match kept.decompressed() {
+            Ok(kept) => kept,
+            Err(error) => return Self::Refused(span.refuse(Failure::Undecodable(error))),
+        };
         let Some(codec) = kept.codec else { return Self::Refused(span.refuse(Failure::ResultNotKept)) };
         let age = clock::age(fence);
         let answered = Answered { replayed: true, recorded: true, attempt, fence: Some(fence), age };

@@ -170,6 +170,8 @@ impl Resolving<'_> {
         let Ok(kept) = result.encode(settings.codec, settings.policy.max_result) else {
             return Err(Error::new(self.identity.shared_name(), Some(self.identity.clone()), Failure::ResultNotKept));
         };
+        #[cfg(feature = "compression")]
+        let kept = kept.compressed_above(settings.policy.compress_above);
         self.send(Resolution::Finished(ending, kept)).await
     }
 

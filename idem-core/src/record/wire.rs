@@ -163,6 +163,8 @@ const fn traced_letter(codec: Codec) -> u8 {
         #[cfg(feature = "messagepack")]
         Codec::MessagePack => b'n',
         Codec::Bytes => b'c',
+        #[cfg(feature = "compression")]
+        Codec::Compressed => b'y',
     }
 }
 
@@ -171,6 +173,8 @@ const ALL_CODECS: &[Codec] = &[
     #[cfg(feature = "messagepack")]
     Codec::MessagePack,
     Codec::Bytes,
+    #[cfg(feature = "compression")]
+    Codec::Compressed,
 ];
 
 impl Owner {

@@ -25,7 +25,8 @@ const NO_LIMIT: usize = usize::MAX;
 
 /// Those that serde can write.
 fn codecs() -> impl Iterator<Item = Codec> {
-    (0..=255).filter_map(Codec::from_letter).filter(|codec| *codec != Codec::Bytes)
+    // Raw bytes and compressed payloads are not serde formats.
+    (0..=255).filter(|letter| !b"bx".contains(letter)).filter_map(Codec::from_letter)
 }
 
 #[track_caller]

@@ -1,0 +1,72 @@
+//! Compressed payloads: the letter of the inner codec, followed by one zstd frame.
+
+use std::cell::RefCell;
+use std::io;
+
+use zstd::bulk::{Compressor, Decompressor};
+use zstd::zstd_safe::get_frame_content_size;
+
+/// The largest payload that is compressed or decompressed. This is part of the format and independent of the reader's
+/// policy, so that lowering `max_result` leaves stored results readable.
+pub(super) const LIMIT: usize = 64 << 20;
+
+/// Compression runs on the caller's task, so speed matters more than the last few percent.
+const LEVEL: i32 = 1;
+
+// Creating a context costs more than compressing a typical result.
+thread_local! {
+    static COMPRESSOR: RefCell<io::Result<Compressor<'static>>> = RefCell::new(compressor());
+    static DECOMPRESSOR: RefCell<io::Result<Decompressor<'static>>> = RefCell::new(Decompressor::new());
+}
+
+fn compressor() -> io::Result<Compressor<'static>> {
+    let mut compressor = Compressor::new(LEVEL)?;
+    compressor.include_checksum(true)?;
+    Ok(compressor)
+}
+
+/// Compresses a payload of the codec `letter`. Returns `None` above [`LIMIT`], or if zstd fails.
+pub(crate) fn pack(letter: u8, payload: &[u8]) -> Option<Vec<u8>> {
+    if payload.len() > LIMIT {
+        return None;
+    }
+    let frame = COMPRESSOR.with_borrow_mut(|zstd| zstd.as_mut().ok()?.compress(payload).ok())?;
+    Some([&[letter], &frame[..]].concat())
+}
+
+/// Reverses [`pack`]. Returns `None` for a corrupt frame and, without allocating, for one above [`LIMIT`].
+pub(super) fn unpack(packed: &[u8]) -> Option<(u8, Vec<u8>)> {
+    let (&letter, frame) = packed.split_first()?;
+    let size = usize::try_from(get_frame_content_size(frame).ok()??).ok().filter(|size| *size <= LIMIT)?;
+    let payload = DECOMPRESSOR.with_borrow_mut(|zstd| zstd.as_mut().ok()?.decompress(frame, size).ok())?;
+    Some((letter, payload))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_applies_in_both_directions() {
+        let zeros = vec![0; LIMIT + 1];
+        assert_eq!(pack(b'b', &zeros), None);
+        let oversized = [&b"b"[..], &zstd::bulk::compress(&zeros, LEVEL).unwrap()].concat();
+        assert!(unpack(&oversized).is_none());
+        assert_eq!(unpack(&pack(b'b', &zeros[1..]).unwrap()).unwrap().1.len(), LIMIT);
+    }
+
+    #[test]
+    fn a_corrupt_frame_never_yields_different_bytes() {
+        let text = br#"{"amount":4200,"currency":"eur"}"#.repeat(20);
+        let packed = pack(b'j', &text).unwrap();
+        for at in 1..packed.len() {
+            assert_eq!(unpack(&packed[..at]), None, "truncated at {at}");
+            for bit in 0..8 {
+                let mut corrupt = packed.clone();
+                corrupt[at] ^= 1 << bit;
+                assert!(unpack(&corrupt).is_none_or(|(_, read)| read == text), "byte {at}, bit {bit}");
+            }
+        }
+        assert_eq!(unpack(&packed), Some((b'j', text)));
+    }
+}
