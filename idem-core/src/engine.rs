@@ -2,8 +2,8 @@
 
 pub(crate) mod builder;
 pub(crate) mod current;
+pub(crate) mod deferred;
 mod names;
-pub(crate) mod outbox;
 pub(crate) mod owned;
 pub(crate) mod renewer;
 pub(crate) mod resolve;
@@ -21,8 +21,8 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use self::builder::{EngineBuilder, Settings};
+use self::deferred::MAX_UNSENT;
 use self::names::Names;
-use self::outbox::MAX_UNSENT;
 use self::renewer::Renewer;
 use crate::policy::Policy;
 use crate::site::{NameError, Site};
@@ -54,7 +54,7 @@ struct Inner {
     renewers: Mutex<HashMap<runtime::Id, Renewer>>,
     /// The running calls, and what they left to be sent.
     running: TaskTracker,
-    outbox: Arc<Semaphore>,
+    deferred: Arc<Semaphore>,
     instrumentation: Instrumentation,
 }
 
@@ -83,7 +83,7 @@ impl Engine {
             names: Names::new(),
             renewers: Mutex::default(),
             running: TaskTracker::new(),
-            outbox: Arc::new(Semaphore::new(MAX_UNSENT)),
+            deferred: Arc::new(Semaphore::new(MAX_UNSENT)),
             instrumentation: Instrumentation::default(),
         }))
     }
@@ -165,8 +165,8 @@ impl Engine {
         &self.0.instrumentation
     }
 
-    fn outbox(&self) -> &Arc<Semaphore> {
-        &self.0.outbox
+    fn deferred(&self) -> &Arc<Semaphore> {
+        &self.0.deferred
     }
 
     /// The renewer of this runtime's claims. The first call starts it.

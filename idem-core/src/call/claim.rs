@@ -12,7 +12,7 @@ use super::run::Run;
 use super::span::CallSpan;
 use crate::clock::{self, Instant, Moment};
 use crate::engine::Engine;
-use crate::engine::outbox::Unsent;
+use crate::engine::deferred::Unsent;
 use crate::engine::owned::OwnedClaim;
 use crate::engine::renewer::Renewer;
 use crate::error::{Error, Failure};

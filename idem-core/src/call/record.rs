@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::run::Run;
 use crate::clock::Instant;
-use crate::engine::outbox::Unsent;
+use crate::engine::deferred::Unsent;
 use crate::error::{Error, Failure};
 use crate::lease::Loss;
 use crate::metrics;

@@ -12,7 +12,7 @@ use super::span::CallSpan;
 use super::waking::Waking;
 use crate::clock::Instant;
 use crate::engine::Engine;
-use crate::engine::outbox::Unsent;
+use crate::engine::deferred::Unsent;
 use crate::engine::owned::OwnedClaim;
 use crate::engine::renewer::{Renewal, Renewer};
 use crate::error::Failure;

@@ -1,4 +1,4 @@
-//! The outbox: what ended calls leave to be sent. A release that had no answer yet, or a completion whose caller has gone.
+//! Deferred writes: releases that have had no reply yet, and completions whose caller was cancelled.
 
 use std::sync::Arc;
 
@@ -36,20 +36,20 @@ impl Engine {
         until_done: (Option<Renewal>, TaskTrackerToken),
     ) {
         // Claims that never ran may pile up by the thousand. They take no more than half of the room.
-        let has_room = !matches!(unsent, Unsent::Retract(..)) || self.outbox().available_permits() > MAX_UNSENT / 2;
+        let has_room = !matches!(unsent, Unsent::Retract(..)) || self.deferred().available_permits() > MAX_UNSENT / 2;
         let entry = Entry { unsent, is_recorded: false };
-        let permit = has_room.then(|| Arc::clone(self.outbox()).try_acquire_owned().ok()).flatten();
+        let permit = has_room.then(|| Arc::clone(self.deferred()).try_acquire_owned().ok()).flatten();
         let Some(permit) = permit else { return };
         let engine = self.clone();
         renewer.home().spawn(async move {
-            // Taken along as a whole: its drop speaks.
+            // Capture the whole entry so that its `Drop` impl reports the lost write if this task is cancelled.
             let (mut entry, _until_done) = (entry, (until_done, permit));
             entry.is_recorded = entry.unsent.send(&engine, until).await;
         });
     }
 }
 
-/// An entry of the outbox. If it is dropped too early, for want of room or because its runtime ends, it says so.
+/// A deferred write. Reports the loss if it is dropped early, because the queue is full or its runtime shuts down.
 struct Entry {
     unsent: Unsent,
     is_recorded: bool,
