@@ -1,8 +1,7 @@
-# Alerts for idem; they need rules.yml beside them. Each is explained, with what to do, in docs/observability.md.
+# Prometheus alerts for idem. They require rules.yml. The runbook is in docs/observability.md.
 #
-# `critical` is what can make an effect happen twice, or what nobody but a person ends. Three thresholds are to be
-# changed with the policy: 30 s is the default lease, 5 s half of the time between two renewals of it, and 300 s is how
-# long an unknown outcome may stay one.
+# An alert is `critical` if a side effect may be repeated or an operator must intervene. Adjust three thresholds to your
+# policy: 30 s (the default lease), 5 s (half its renewal interval) and 300 s (how long an outcome may stay unknown).
 groups:
   - name: idem-repeats
     interval: 15s
@@ -14,11 +13,12 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: No repeat of {{ $labels.operation }} was recognised for hours
+          summary: No duplicates of {{ $labels.operation }} detected for hours
           description: >-
-            There are calls and not a single duplicate. Where senders deliver at least once that is unlikely: the key
-            may have changed with a deploy, or be made anew for each try, so that repeats run again.
-          action: Compare the key of two deliveries of one message. Silence it for operations that nobody repeats.
+            At-least-once delivery normally produces some duplicates. If a deploy changed the key, or clients generate a
+            new key for each retry, duplicates are running again undetected.
+          action: >-
+            Compare the keys of two deliveries of one message. Silence this alert for operations that are never retried.
           runbook: docs/observability.md#idemduplicateszero
       - alert: IdemDuplicateAge
         expr: >-
@@ -28,11 +28,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Repeats of {{ $labels.operation }} come almost after their retention
+          summary: Duplicates of {{ $labels.operation }} arrive near the end of the retention period
           description: >-
-            {{ $value | humanizePercentage }} of the repeats came when more than three quarters of the retention were
-            over. Some will come after it, and a repeat that comes then runs again.
-          action: Raise the retention above the longest time for which senders repeat, or make them stop earlier.
+            {{ $value | humanizePercentage }} of duplicates arrived in the last quarter of the retention period. A
+            duplicate that arrives after the record has expired runs again.
+          action: Increase the retention to cover the clients' retry window, or shorten that window.
           runbook: docs/observability.md#idemduplicateage
       - alert: IdemRetries
         expr: >-
@@ -41,9 +41,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the runs of {{ $labels.operation }} are second tries"
-          description: Bodies end with errors and are run again. What they did before the error is done again as well.
-          action: Look for the errors of this operation; outcome "failed" shows since when.
+          summary: "{{ $value | humanizePercentage }} of executions of {{ $labels.operation }} are retries after an error"
+          description: Each retry repeats any side effects that the failed attempt had already performed.
+          action: Check the operation's errors in the application log. The "failed" outcome shows when they started.
           runbook: docs/observability.md#idemretries
       - alert: IdemConflicts
         expr: >-
@@ -52,30 +52,31 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.operation }} met another one in flight"
-          description: Senders repeat sooner than the work ends, or one message is delivered to many at a time.
-          action: Compare the time of the body with when senders repeat; make them honour the time to wait.
+          summary: "{{ $value | humanizePercentage }} of calls to {{ $labels.operation }} conflict with a call in flight"
+          description: >-
+            Clients retry before the original call finishes, or several consumers receive the same message at once.
+          action: Compare the execution time with the clients' timeout, and make clients honor Retry-After.
           runbook: docs/observability.md#idemconflicts
       - alert: IdemMismatches
         expr: sum by (job, operation) (increase(idem_mismatches_total[15m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Keys of {{ $labels.operation }} are used again with other arguments
+          summary: Keys of {{ $labels.operation }} are being reused with different arguments
           description: >-
-            Such calls are refused. Either a client uses one key for two intents, or an argument that differs between
-            repeats (a time, a trace id) is part of the fingerprint, and then true repeats are refused.
-          action: Find out which argument differs. If it is no part of the intent, skip it.
+            These calls fail with Mismatch. Either a client uses one key for two requests, or the fingerprint includes
+            an argument that changes between retries, such as a timestamp or trace ID.
+          action: Find the argument that differs, and skip it if it is not part of the logical request.
           runbook: docs/observability.md#idemmismatches
       - alert: IdemUndecodable
         expr: idem:undecodable:count15m > 0
         labels: {severity: critical}
         annotations:
-          summary: Kept results of {{ $labels.operation }} cannot be read
+          summary: Stored results of {{ $labels.operation }} cannot be decoded
           description: >-
-            Repeats get an error instead of the result, for as long as it is kept. Nothing runs again. The type of the
-            result changed with a deploy.
-          action: Take the deploy back, or give the engine a `migrate` that reads the old form.
+            Duplicates fail until the record expires, and the function does not run again. The usual cause is a deploy
+            that changed the return type.
+          action: Roll back the deploy, or configure a `migrate` function that converts the old format.
           runbook: docs/observability.md#idemundecodable
       - alert: IdemRefused
         expr: >-
@@ -87,11 +88,11 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.operation }} are refused for good"
+          summary: "{{ $value | humanizePercentage }} of calls to {{ $labels.operation }} fail with a non-retryable error"
           description: >-
-            They cannot run, or have no result to give: no engine, an invalid configuration, no usable key, a record
-            that cannot be read, a result that was not kept, or no attempt left. To repeat them does not help.
-          action: Which `outcome` of idem_calls_total is it? The runbook says what each of them wants.
+            The cause is a missing engine, invalid configuration, an invalid key, a corrupt record, a result that could
+            not be stored, or the attempt limit.
+          action: Group idem_calls_total by `outcome` and follow the runbook entry for that outcome.
           runbook: docs/observability.md#idemrefused
   - name: idem-crashes
     interval: 15s
@@ -100,51 +101,51 @@ groups:
         expr: idem:takeovers:count15m > 0
         labels: {severity: warning}
         annotations:
-          summary: Runs of {{ $labels.operation }} ended without a word, and others took over
+          summary: Crashed attempts of {{ $labels.operation }} were taken over
           description: >-
-            A caller gave up, a body panicked, or a process died or stood still. The effect may have happened before,
-            and the run that followed may have made it a second time.
+            A call was cancelled or panicked, or its process died or froze. If its side effect had already happened, the
+            takeover may have repeated it.
           action: >-
-            Look at the outcomes "dropped" and "panicked", then for killed processes. What took over is logged with its
-            fence; check those effects.
+            Check the "dropped" and "panicked" outcomes, then look for killed processes. Reconcile the side effects of
+            the takeovers in the log.
           runbook: docs/observability.md#idemtakeovers
       - alert: IdemUnknownOutcomes
         expr: idem:unknown_outcomes:count15m > 0
         labels: {severity: critical}
         annotations:
-          summary: Calls of {{ $labels.operation }} met an outcome that nobody knows, or left one
+          summary: Calls to {{ $labels.operation }} found or recorded an unknown outcome
           description: >-
-            An attempt left its outcome unknown, or crashed where the policy refuses to run again. Nothing runs under its key
-            until that is resolved, or an operation with `recover` has asked.
-          action: List the records with `Engine::unresolved`, look at the other side, and resolve them.
+            An attempt returned an `unknown` error, or crashed under OnCrash::Refuse. Its key is blocked until an
+            operator or `recover` resolves it, or the record expires.
+          action: List the unresolved records, check the downstream system, and resolve each record.
           runbook: docs/observability.md#idemunknownoutcomes
       - alert: IdemUnresolved
         expr: max by (job, operation) (idem_oldest_unresolved_seconds) > 300
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: An outcome of {{ $labels.operation }} is unknown for {{ $value | humanizeDuration }}
+          summary: An outcome of {{ $labels.operation }} has been unknown for {{ $value | humanizeDuration }}
           description: >-
-            An attempt died or left its outcome unknown, and since then neither a repeat nor a person has resolved whether its
-            effect happened.
-          action: List the records with `Engine::unresolved`, look at the other side, and resolve them.
+            An attempt crashed or returned an `unknown` error, and neither a retry nor an operator has resolved it.
+          action: List the unresolved records, check the downstream system, and resolve each record.
           runbook: docs/observability.md#idemunresolved
       - alert: IdemLeasesLost
         expr: idem:leases_lost:count15m > 0
         labels: {severity: critical}
         annotations:
-          summary: Runs of {{ $labels.operation }} were followed by others while they ran
+          summary: Running calls to {{ $labels.operation }} lost their lease
           description: >-
-            A body ran on after its lease had ended, and another call began meanwhile. Both may have had their effect.
-          action: Look for pauses of the process and trouble on the way to the store; is `max_run` too short?
+            A lease expired and another call took over while the first was still running. Both may have performed the
+            side effect.
+          action: Check for process pauses and store connectivity problems, and whether `max_run` is too short.
           runbook: docs/observability.md#idemleaseslost
       - alert: IdemUnrecorded
         expr: idem:unrecorded:count15m > 0
         labels: {severity: critical}
         annotations:
-          summary: Results of {{ $labels.operation }} could not be recorded
-          description: The effect happened, and a repeat will not know of it and run again.
-          action: Is the store there, and not full? The fences of these runs are logged; stop repeats of them.
+          summary: Results of {{ $labels.operation }} could not be stored
+          description: The function ran, but its outcome was not recorded, so a duplicate may run it again.
+          action: Check that the store is reachable and has free memory. Pause retries of the attempts in the log.
           runbook: docs/observability.md#idemunrecorded
   - name: idem-store
     interval: 15s
@@ -153,21 +154,19 @@ groups:
         expr: idem:lost_records:count15m > 0
         labels: {severity: critical}
         annotations:
-          summary: The store loses records of {{ $labels.operation }}
+          summary: The store is losing records of {{ $labels.operation }}
           description: >-
-            Claims that were just made are gone. Completed records are lost in the same way, unseen, and their repeats
-            run again.
-          action: Look for evictions, a flush, a failover or a restart without persistence.
+            In-flight records have disappeared. Completed records may have been lost too, in which case their duplicates
+            run again undetected.
+          action: Check for evictions, a flush, a failover, or a restart without persistence.
           runbook: docs/observability.md#idemlostrecords
       - alert: IdemStoreIncidents
         expr: sum by (job, reason) (increase(idem_store_incidents_total[15m])) > 0
         labels: {severity: critical}
         annotations:
           summary: The store may have lost records ({{ $labels.reason }})
-          description: >-
-            The server was started again, replaced by another, or evicted keys. Repeats of what had completed before
-            may run again.
-          action: Find out what the server kept (persistence, replication lag). Hold repeats back until that is known.
+          description: The server restarted, failed over or evicted keys. Duplicates of completed calls may run again.
+          action: Check persistence and replication lag to determine what was lost, and pause retries until you know.
           runbook: docs/observability.md#idemstoreincidents
       - alert: IdemStoreErrors
         expr: >-
@@ -177,28 +176,30 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: The store does not answer to {{ $value | humanizePercentage }} of what is asked ({{ $labels.op }})
+          summary: "{{ $value | humanizePercentage }} of {{ $labels.op }} requests to the store are failing"
           description: >-
-            Calls fail closed unless their policy says otherwise. By `kind`, "unavailable" is a server that is down or
-            refuses, "ambiguous" a way that is slow or broken.
-          action: Is the server up, writable, not full, and reachable within `store_timeout`?
+            By default, calls fail without running. The `kind` label is "unavailable" if the server is down or rejects
+            requests, and "ambiguous" if replies are lost or late.
+          action: Check that the server is up, writable, has free memory, and replies within `store_timeout`.
           runbook: docs/observability.md#idemstoreerrors
       - alert: IdemUnprotected
         expr: idem:unprotected:count15m > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.operation }} runs without a store"
-          description: The policy says to run all the same. Repeats run again, now and later.
-          action: Bring the store back; reconcile what ran meanwhile.
+          summary: "{{ $labels.operation }} is running without deduplication"
+          description: >-
+            The store is unavailable and the policy is OnOutage::RunUnprotected. These calls are not recorded, so their
+            duplicates run again even after the outage.
+          action: Restore the store, then reconcile the calls that ran during the outage.
           runbook: docs/observability.md#idemunprotected
       - alert: IdemRenewerLag
         expr: >-
           histogram_quantile(1, sum by (job, instance, le) (increase(idem_renewer_lag_seconds_bucket[15m]))) > 5
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} renewed its leases up to {{ $value | humanizeDuration }} late"
+          summary: "{{ $labels.instance }} renewed leases up to {{ $value | humanizeDuration }} late"
           description: >-
-            The process gets no time, or bodies block the thread of a current-thread runtime. A lease that is renewed
-            too late is taken over while its body runs.
-          action: Give the process time, or move what blocks to `spawn_blocking`; until then, longer leases.
+            The process is starved of CPU, or a function is blocking a current-thread runtime. If a lease expires,
+            another call can take over while the first is still running.
+          action: Add CPU capacity or move blocking work to `spawn_blocking`. Increase the lease in the meantime.
           runbook: docs/observability.md#idemrenewerlag

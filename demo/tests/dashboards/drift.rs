@@ -123,7 +123,8 @@ fn a_legend_names_labels_that_its_expression_leaves() {
 fn the_dashboard_has_its_rows_and_no_panel_covers_another() {
     let panels = files::dashboard().panels;
     let rows: Vec<_> = panels.iter().filter(|panel| panel.kind == "row").map(|panel| panel.title.as_str()).collect();
-    let expected = ["Health", "Duplicates", "Conflicts and waits", "Crashes and unknown outcomes", "Redis", "Capacity"];
+    let expected =
+        ["Overview", "Calls", "Duplicates", "Conflicts and waits", "Crashes and unknown outcomes", "Store", "Capacity"];
     assert_eq!(rows, expected);
     let mut taken = BTreeMap::new();
     for panel in &panels {

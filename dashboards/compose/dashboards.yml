@@ -1,0 +1,6 @@
+apiVersion: 1
+providers:
+  - name: idem
+    type: file
+    options:
+      path: /etc/idem
