@@ -1,24 +1,13 @@
-// Where README's links lead from docs.rs: of two definitions of a link, the first holds.
-//! [docs/guarantees.md]: https://docs.rs/crate/idem-rs/latest/source/docs/guarantees.md
-//! [`axum_service`]: https://docs.rs/crate/idem-rs/latest/source/examples/axum_service/service.rs
-//! [`repository`]: https://docs.rs/crate/idem-rs/latest/source/examples/repository/main.rs
-//! [`queue_consumer`]: https://docs.rs/crate/idem-rs/latest/source/examples/queue_consumer/main.rs
-//! [`webhook`]: https://docs.rs/crate/idem-rs/latest/source/examples/webhook/main.rs
-//! [`nightly_job`]: https://docs.rs/crate/idem-rs/latest/source/examples/nightly_job/main.rs
-//! [docs/postgres.md]: https://docs.rs/crate/idem-rs/latest/source/docs/postgres.md
-//! [docs/operating-redis.md]: https://docs.rs/crate/idem-rs/latest/source/docs/operating-redis.md
-//! [docs/observability.md]: https://docs.rs/crate/idem-rs/latest/source/docs/observability.md
-//! [ARCHITECTURE.md]: https://docs.rs/crate/idem-rs/latest/source/ARCHITECTURE.md
-//! [docs/record-layout.md]: https://docs.rs/crate/idem-rs/latest/source/docs/record-layout.md
-//! [docs/decisions]: https://docs.rs/crate/idem-rs/latest/source/docs/decisions/README.md
-//! [SECURITY.md]: https://docs.rs/crate/idem-rs/latest/source/SECURITY.md
-//! [CONTRIBUTING.md]: https://docs.rs/crate/idem-rs/latest/source/CONTRIBUTING.md
-//!
-// One of its examples needs axum.
 #![cfg_attr(any(not(doctest), feature = "axum"), doc = include_str!("../README.md"))]
+#![doc = include_str!("manual/links.html")]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
-/// For stores of your own: the traits, the protocol and the records. The feature `conformance` adds the tests that every store must
-/// pass.
+#[cfg(any(doc, doctest))]
+pub mod manual;
+
+/// Traits, protocol and record types for [custom stores](crate::store::RecordStore).
+///
+/// The `conformance` feature adds the test suite that every store must pass.
 pub mod store {
     #[cfg(feature = "conformance")]
     pub use idem_core::conformance;
@@ -26,7 +15,7 @@ pub mod store {
     pub use idem_core::{protocol, record};
 }
 
-/// For calls without the attribute, and for keys of your own.
+/// Types for making calls without the attribute, and for custom keys and result encodings.
 pub mod call {
     pub use idem_core::{
         AlreadyInstalled, Argument, Call, CarriesIdem, DecodeError, DecodeReason, EncodeError, Errors, FieldsWriter,
@@ -35,7 +24,7 @@ pub mod call {
     };
 }
 
-/// For calls in a Postgres transaction, with `tx = tx` or [`Call::run_in`](call::Call::run_in); and idem without Redis.
+/// The Postgres store, and support for calls in a transaction (`tx = tx` or [`Call::run_in`](call::Call::run_in)).
 #[cfg(any(feature = "postgres", feature = "tokio-postgres"))]
 pub mod postgres {
     #[cfg(feature = "postgres")]
@@ -72,8 +61,3 @@ pub use idem_redis::RedisStore;
 pub mod __private {
     pub use idem_core::macros::*;
 }
-
-/// The programs of that page compile.
-#[cfg(all(doctest, feature = "postgres"))]
-#[doc = include_str!("../docs/postgres.md")]
-mod page_about_postgres {}

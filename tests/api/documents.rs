@@ -80,20 +80,6 @@ fn each_file_that_is_linked_to_is_there() {
     assert!(dead.is_empty(), "{dead:#?}");
 }
 
-#[test]
-fn each_file_that_the_readme_links_to_is_found_from_docs_rs_too() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let [readme, library] = ["README.md", "src/lib.rs"].map(|file| fs::read_to_string(root.join(file)).expect("text"));
-    let links: Vec<_> = definitions(&readme).collect();
-    assert!(links.len() > 10, "{links:?}");
-    for (name, file) in links.into_iter().filter(|(_, link)| !link.starts_with("http")) {
-        let line = format!("//! [{name}]: https://docs.rs/crate/idem-rs/latest/source/{file}\n");
-        assert!(library.contains(&line), "src/lib.rs lacks {line}");
-    }
-    let inline = readme.split("](").skip(1).filter(|target| !target.starts_with('#') && !target.starts_with("http"));
-    assert_eq!(inline.count(), 0, "a file is linked to by a definition at README's end");
-}
-
 /// The names at the facade's root: of its modules, and of what it exports.
 fn root_names(library: &str) -> Vec<&str> {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
@@ -116,6 +102,7 @@ fn each_name_at_the_root_is_shown_in_the_readme_a_guide_or_an_example() {
     let shown: String = files(&root.join("src"), "md")
         .iter()
         .chain(&files(&root.join("examples"), "rs"))
+        .chain(&files(&root.join("docs"), "md"))
         .chain(&[root.join("README.md")])
         .map(|path| read(path))
         .collect();
