@@ -45,6 +45,7 @@ pub use idem_core::{
     Loss, MemoryStore, OnConflict, OnCrash, OnOutage, OnUnrecorded, Outcome, Policy, Sampler, install, metrics,
     test_engine, with_engine,
 };
+pub use idem_core::{Durability, preflight};
 #[cfg(feature = "http")]
 pub use idem_http as http;
 #[cfg(feature = "macros")]

@@ -5,6 +5,7 @@ pub(crate) mod current;
 pub(crate) mod deferred;
 mod names;
 pub(crate) mod owned;
+mod preflight;
 pub(crate) mod renewer;
 pub(crate) mod resolve;
 pub(crate) mod sample;

@@ -6,6 +6,7 @@
 
 mod claim;
 mod complete;
+mod confirm;
 mod inspect;
 mod release;
 mod renew;
@@ -13,6 +14,7 @@ mod resolve;
 
 pub use claim::{Claim, ClaimReply, Grant, OnCrash, Replay, claim, recognise};
 pub use complete::{Complete, CompleteReply, complete};
+pub use confirm::{Confirm, ConfirmReply, Written};
 pub use inspect::{Cursor, Found, InspectReply, Inspection, List, Page, Status, inspect};
 pub use release::{GivenUp, Release, ReleaseReply, release, release_without_memory};
 pub use renew::{Renew, RenewReply, renew};

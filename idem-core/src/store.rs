@@ -15,10 +15,14 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
+use crate::durability::Durability;
 use crate::identity::Identity;
+use crate::preflight::Preflight;
 use crate::protocol::{
-    Claim, ClaimReply, Complete, CompleteReply, InspectReply, List, Page, Release, ReleaseReply, Renew, RenewReply,
-    Resolve, ResolveReply,
+    Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List, Page, Release, ReleaseReply,
+    Renew, RenewReply, Resolve, ResolveReply,
 };
 use crate::record::Corrupt;
 
@@ -76,6 +80,26 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
 
     /// Lists a part of the records: few enough to hold up nobody else. Changes nothing.
     fn list(&self, request: &List) -> impl Future<Output = Result<Page, StoreError>> + Send;
+
+    /// Returns whether [`confirm`](Self::confirm) implements `level`. A policy with an unsupported level is a
+    /// configuration error. By default, only [`Durability::Acknowledged`] is supported.
+    fn supports(&self, level: Durability) -> bool {
+        level == Durability::Acknowledged
+    }
+
+    /// Waits until an earlier write has reached a supported level, without changing the record or its TTL. The write
+    /// may have come from another connection or process.
+    fn confirm(&self, request: &Confirm) -> impl Future<Output = Result<ConfirmReply, StoreError>> + Send {
+        let _ = request;
+        async { Ok(ConfirmReply::NotYet) }
+    }
+
+    /// Grades the deployment for calls at `level`, for [`Engine::preflight`](crate::Engine::preflight). By default,
+    /// every grade is unknown.
+    fn preflight(&self, level: Durability) -> impl Future<Output = Result<Preflight, Cause>> + Send {
+        let _ = level;
+        async { Ok(Preflight::new()) }
+    }
 }
 
 /// No clear answer from a store.
@@ -149,6 +173,7 @@ macro_rules! any_store {
         pub(crate) trait AnyStore: fmt::Debug + Send + Sync {
             fn set_timeout(&mut self, timeout: Duration);
             fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), Cause>> + Send + '_>>;
+            fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>>;
             $(fn $verb<'a>(&'a self, request: &'a $request) -> Answer<'a, $reply>;)*
         }
 
@@ -159,6 +184,10 @@ macro_rules! any_store {
 
             fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), Cause>> + Send + '_>> {
                 Box::pin(Store::ready(self))
+            }
+
+            fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>> {
+                Box::pin(Store::preflight(self, level))
             }
 
             $(fn $verb<'a>(&'a self, request: &'a $request) -> Answer<'a, $reply> {

@@ -3,14 +3,16 @@
 use std::fmt;
 use std::future::Future;
 
+use crate::durability::Durability;
 use crate::identity::Identity;
+use crate::preflight::Preflight;
 use crate::protocol::{
-    self, Claim, ClaimReply, Complete, CompleteReply, InspectReply, List, Page, Release, ReleaseReply, Renew,
-    RenewReply, Resolve, ResolveReply, Step, Stored,
+    self, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List, Page, Release,
+    ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Step, Stored,
 };
 use crate::record::Corrupt;
 
-use super::{Store, StoreError};
+use super::{Cause, Store, StoreError};
 
 /// A store that can decide inside of its own transaction: a lock, a row lock, compare-and-set. It is a [`Store`] as well.
 ///
@@ -69,6 +71,23 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     ///
     /// [`StoreError`], if there is no clear answer.
     fn page(&self, request: &List) -> impl Future<Output = Result<Page, StoreError>> + Send;
+
+    /// Returns whether the store can confirm writes at `level`. See [`Store::supports`].
+    fn supports(&self, level: Durability) -> bool {
+        level == Durability::Acknowledged
+    }
+
+    /// Waits until an earlier write is durable. See [`Store::confirm`].
+    fn confirm(&self, request: &Confirm) -> impl Future<Output = Result<ConfirmReply, StoreError>> + Send {
+        let _ = request;
+        async { Ok(ConfirmReply::NotYet) }
+    }
+
+    /// Grades the deployment for calls at `level`. See [`Store::preflight`].
+    fn preflight(&self, level: Durability) -> impl Future<Output = Result<Preflight, Cause>> + Send {
+        let _ = level;
+        async { Ok(Preflight::new()) }
+    }
 }
 
 impl<S: RecordStore> Store for S {
@@ -104,6 +123,18 @@ impl<S: RecordStore> Store for S {
 
     async fn list(&self, request: &List) -> Result<Page, StoreError> {
         self.page(request).await
+    }
+
+    fn supports(&self, level: Durability) -> bool {
+        RecordStore::supports(self, level)
+    }
+
+    async fn confirm(&self, request: &Confirm) -> Result<ConfirmReply, StoreError> {
+        or_corrupt(RecordStore::confirm(self, request).await, |_| ConfirmReply::Changed)
+    }
+
+    async fn preflight(&self, level: Durability) -> Result<Preflight, Cause> {
+        RecordStore::preflight(self, level).await
     }
 }
 

@@ -12,11 +12,13 @@ use tokio::sync::watch;
 
 use super::{Cause, Store, StoreError};
 use crate::clock::Instant;
+use crate::durability::Durability;
 use crate::identity::Identity;
 use crate::policy::millis;
+use crate::preflight::Preflight;
 use crate::protocol::{
-    self, Claim, ClaimReply, Complete, CompleteReply, InspectReply, List, Page, Release, ReleaseReply, Renew,
-    RenewReply, Resolve, ResolveReply, Stored,
+    self, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List, Page, Release,
+    ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Stored,
 };
 use crate::record::{Record, State};
 
@@ -207,6 +209,19 @@ impl<S: Store> Store for CachedStore<S> {
 
     async fn list(&self, request: &List) -> Result<Page, StoreError> {
         self.store.list(request).await
+    }
+
+    fn supports(&self, level: Durability) -> bool {
+        self.store.supports(level)
+    }
+
+    /// Always queries the store, because a cached result may not be durable yet.
+    async fn confirm(&self, request: &Confirm) -> Result<ConfirmReply, StoreError> {
+        self.store.confirm(request).await
+    }
+
+    async fn preflight(&self, level: Durability) -> Result<Preflight, Cause> {
+        self.store.preflight(level).await
     }
 }
 

@@ -6,11 +6,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::clock::Instant;
+use crate::durability::Durability;
 use crate::identity::Identity;
-use crate::protocol::{self, Found, List, Page, Step, Stored, Write};
+use crate::preflight::{Fault, Grade, Preflight};
+use crate::protocol::{self, Confirm, ConfirmReply, Found, List, Page, Step, Stored, Write};
 use crate::record::Record;
 
-use super::{RecordStore, StoreError};
+use super::{Cause, RecordStore, StoreError};
 
 /// A [`Store`](crate::Store) in memory: for tests, and for what need not outlive the process. It follows tokio's clock, so a
 /// paused clock moves its leases and retentions.
@@ -99,6 +101,27 @@ impl RecordStore for MemoryStore {
             Some(Found { identity: Identity::from_text(text)?, reply })
         });
         Ok(Page { found: found.collect(), next: None })
+    }
+
+    /// Accepts every level, so that applications can test with their production policies.
+    fn supports(&self, _: Durability) -> bool {
+        true
+    }
+
+    async fn confirm(&self, request: &Confirm) -> Result<ConfirmReply, StoreError> {
+        let decide = |stored: Option<Stored<'_>>| {
+            let matches = stored.is_some_and(|stored| request.matches(stored.record));
+            Step::unchanged(if matches { ConfirmReply::Durable } else { ConfirmReply::Changed })
+        };
+        self.update(&request.identity, decide).await
+    }
+
+    async fn preflight(&self, _: Durability) -> Result<Preflight, Cause> {
+        let mut preflight = Preflight::new();
+        for &fault in Fault::ALL {
+            preflight.report(fault, Grade::Loses, "records exist only in this process; use Redis or Postgres");
+        }
+        Ok(preflight)
     }
 }
 

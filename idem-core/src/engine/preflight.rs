@@ -1,0 +1,72 @@
+//! Checks at startup which faults the deployment survives.
+
+use std::time::Duration;
+
+use super::Engine;
+use crate::durability::Durability;
+use crate::policy::Policy;
+use crate::preflight::{Fault, Grade, Preflight};
+use crate::store::{Cause, NotReady};
+
+/// How long a store may take to grade one level, in addition to its trial waits.
+const LIMIT: Duration = Duration::from_secs(10);
+
+impl Engine {
+    /// Reports whether records survive full memory, a server crash, a host crash and a failover under the engine's
+    /// policy, and which settings to change. This includes the checks of [`ready`](Self::ready).
+    ///
+    /// ```no_run
+    /// use idem_core::preflight::Fault;
+    ///
+    /// # async fn start(engine: idem_core::Engine) -> Result<(), idem_core::store::NotReady> {
+    /// let report = engine.preflight().await?;
+    /// println!("{report}");
+    /// report.require(Fault::ServerCrash)?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NotReady`] if the store is unreachable or denies a command that calls need.
+    ///
+    /// # Cancellation
+    ///
+    /// A scratch record may remain in the store until it expires.
+    pub async fn preflight(&self) -> Result<Preflight, NotReady> {
+        self.preflight_for(self.policy()).await
+    }
+
+    /// Runs [`preflight`](Self::preflight) for an operation that has its own `policy`.
+    ///
+    /// # Errors
+    ///
+    /// Also returns [`NotReady`] if the policy is invalid or the store does not support its durability level.
+    pub async fn preflight_for(&self, policy: Policy) -> Result<Preflight, NotReady> {
+        policy.check().map_err(Cause::from)?;
+        self.ready().await?;
+        Ok(self.grade(Durability::Acknowledged).await?)
+    }
+
+    async fn grade(&self, level: Durability) -> Result<Preflight, Cause> {
+        let limit = LIMIT + 2 * level.timeout();
+        let report = tokio::time::timeout(limit, self.store().store().preflight(level)).await;
+        report.map_err(|_| format!("the store did not finish the preflight checks within {limit:?}"))?
+    }
+}
+
+impl Preflight {
+    /// Fails unless records survive `fault`, so that a service can refuse to start.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NotReady`] with the [`reason`](Self::reason) if the grade is `Loses` or `Unknown`. To accept
+    /// `Unknown`, check [`grade`](Self::grade) instead.
+    pub fn require(&self, fault: Fault) -> Result<(), NotReady> {
+        let verdict = match self.grade(fault) {
+            Grade::Survives => return Ok(()),
+            Grade::Unknown => "cannot verify that records survive",
+            Grade::Loses => "records can be lost",
+        };
+        Err(Cause::from(format!("{fault}: {verdict}: {}", self.reason(fault))).into())
+    }
+}

@@ -1,0 +1,131 @@
+//! The report of [`Engine::preflight`](crate::Engine::preflight): which faults a deployment survives.
+
+use std::fmt;
+
+/// A fault that can make a store lose records, so that duplicates run again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Fault {
+    /// The server reaches its memory limit.
+    FullMemory,
+    /// The server process crashes and restarts, while its host keeps running.
+    ServerCrash,
+    /// The server's host crashes, losing whatever was not flushed to disk.
+    HostCrash,
+    /// A replica replaces the primary.
+    Failover,
+}
+
+impl Fault {
+    /// Every fault that a [`Preflight`] grades.
+    pub const ALL: &[Self] = &[Self::FullMemory, Self::ServerCrash, Self::HostCrash, Self::Failover];
+
+    /// Returns a stable, machine-readable name, such as `host_crash`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::FullMemory => "full_memory",
+            Self::ServerCrash => "server_crash",
+            Self::HostCrash => "host_crash",
+            Self::Failover => "failover",
+        }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.as_str().replace('_', " "))
+    }
+}
+
+/// Whether records survive a [`Fault`]. Grades are ordered from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Grade {
+    /// Claims and results that have reached the policy's durability level survive.
+    Survives,
+    /// The store could not tell, for example because the server denied a command.
+    Unknown,
+    /// Records can be lost.
+    Loses,
+}
+
+impl Grade {
+    /// Returns a stable, machine-readable name, such as `survives`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Survives => "survives",
+            Self::Unknown => "unknown",
+            Self::Loses => "loses",
+        }
+    }
+}
+
+impl fmt::Display for Grade {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+/// A [`Grade`] for each [`Fault`], with the setting that decides it.
+///
+/// The `Display` impl prints one line per fault, followed by the warnings.
+#[derive(Debug, Clone, Default)]
+pub struct Preflight {
+    findings: [Option<(Grade, String)>; Fault::ALL.len()],
+    warnings: Vec<String>,
+}
+
+impl Preflight {
+    /// Creates a report for a store to fill in. A fault is [`Unknown`](Grade::Unknown) until it is reported.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Grades `fault`. If a fault is reported several times, for example once per shard, the worst grade stays.
+    pub fn report(&mut self, fault: Fault, grade: Grade, reason: impl Into<String>) {
+        let finding = &mut self.findings[fault as usize];
+        if finding.as_ref().is_none_or(|(worst, _)| grade > *worst) {
+            *finding = Some((grade, reason.into()));
+        }
+    }
+
+    /// Adds a warning, unless the report already contains it.
+    pub fn warn(&mut self, warning: impl Into<String>) {
+        let warning = warning.into();
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
+    /// Returns whether records survive `fault`.
+    #[must_use]
+    pub fn grade(&self, fault: Fault) -> Grade {
+        self.findings[fault as usize].as_ref().map_or(Grade::Unknown, |(grade, _)| *grade)
+    }
+
+    /// Returns the reason for the grade of `fault`, including what to change. The wording is not stable.
+    #[must_use]
+    pub fn reason(&self, fault: Fault) -> &str {
+        self.findings[fault as usize].as_ref().map_or("the store does not check this", |(_, reason)| reason)
+    }
+
+    /// Returns the risks that affect no grade, such as settings that reduce availability.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+}
+
+impl fmt::Display for Preflight {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut separator = "";
+        for &fault in Fault::ALL {
+            write!(f, "{separator}{fault:<12}  {:<8}  {}", self.grade(fault), self.reason(fault))?;
+            separator = "\n";
+        }
+        self.warnings.iter().try_for_each(|warning| write!(f, "\nwarning: {warning}"))
+    }
+}
