@@ -34,7 +34,10 @@ static COMPLETE: LazyLock<Script> = LazyLock::new(|| {
 });
 
 #[derive(Clone)]
-pub(crate) struct ByHand(Arc<Shared>);
+pub(crate) struct ByHand {
+    shared: Arc<Shared>,
+    ifeq: bool,
+}
 
 struct Shared {
     connections: [MultiplexedConnection; CONNECTIONS],
@@ -44,23 +47,32 @@ struct Shared {
 impl ByHand {
     /// Without `at_once` (`TCP_NODELAY`) the kernel sends fewer, fuller packets. On a real network that costs up to a round trip.
     pub(crate) async fn connect(url: &str, at_once: bool) -> Result<Self, Failure> {
-        let settings = TcpSettings::default().set_nodelay(at_once);
-        let client = redis::Client::open(url.into_connection_info()?.set_tcp_settings(settings))?;
+        let client = client(url, at_once)?;
         let config = AsyncConnectionConfig::new().set_response_timeout(Some(TIMEOUT));
         let connect = || client.get_multiplexed_async_connection_with_config(&config);
         let connections = [connect().await?, connect().await?];
-        Ok(Self(Arc::new(Shared { connections, turn: AtomicUsize::new(0) })))
+        Ok(Self { shared: Arc::new(Shared { connections, turn: AtomicUsize::new(0) }), ifeq: false })
+    }
+
+    /// Completes with `SET … IFEQ` instead of a script.
+    pub(crate) fn with_ifeq(self) -> Self {
+        Self { ifeq: true, ..self }
     }
 
     /// A clone per command, as one takes it out of an application's state.
     pub(crate) fn connection(&self) -> MultiplexedConnection {
-        let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
-        self.0.connections[turn % CONNECTIONS].clone()
+        let turn = self.shared.turn.fetch_add(1, Ordering::Relaxed);
+        self.shared.connections[turn % CONNECTIONS].clone()
     }
 
     async fn complete(&self, key: &str, token: &str, result: &str) -> Result<(), Failure> {
-        let completed: bool =
-            COMPLETE.key(key).arg(token).arg(settled(result)?).arg(TTL_MS).invoke_async(&mut self.connection()).await?;
+        let completed: bool = if self.ifeq {
+            let mut set = redis::cmd("SET");
+            set.arg(key).arg(settled(result)?).arg("IFEQ").arg(claimed(token)).arg("PX").arg(TTL_MS);
+            set.query_async(&mut self.connection()).await?
+        } else {
+            COMPLETE.key(key).arg(token).arg(settled(result)?).arg(TTL_MS).invoke_async(&mut self.connection()).await?
+        };
         completed.then_some(()).ok_or_else(|| "the claim was lost".into())
     }
 
@@ -107,6 +119,11 @@ impl ByHand {
     }
 }
 
+pub(crate) fn client(url: &str, nodelay: bool) -> Result<redis::Client, Failure> {
+    let settings = TcpSettings::default().set_nodelay(nodelay);
+    Ok(redis::Client::open(url.into_connection_info()?.set_tcp_settings(settings))?)
+}
+
 fn key(order: &str) -> String {
     format!("hand:{{bench.charge::{order}}}")
 }
@@ -115,10 +132,13 @@ fn token() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
+fn claimed(token: &str) -> String {
+    ["I", token, &BLANK[..CLAIM_LENGTH - 1 - token.len()]].concat()
+}
+
 fn claim(key: &str, token: &str) -> Cmd {
-    let claim = ["I", token, &BLANK[..CLAIM_LENGTH - 1 - token.len()]].concat();
     let mut set = redis::cmd("SET");
-    set.arg(key).arg(claim).arg("NX").arg("GET").arg("PX").arg(TTL_MS);
+    set.arg(key).arg(claimed(token)).arg("NX").arg("GET").arg("PX").arg(TTL_MS);
     set
 }
 

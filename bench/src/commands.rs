@@ -15,8 +15,9 @@ const LIMIT: Duration = Duration::from_secs(20);
 pub(crate) fn count(runtime: &Runtime, server: &RedisServer) -> Result<CommandsPerCall, Failure> {
     let order = |number| effect::key(0, 0, number);
     // The scripts are sent once as text, and then known to the server.
+    let before = effect::runs();
     let running = runtime.spawn(async { call(&effect::held_key()).await });
-    if !wait_until(LIMIT, || effect::runs() > 0) {
+    if !wait_until(LIMIT, || effect::runs() > before) {
         return Err("the first call does not come to run".into());
     }
     for number in 0..2 {

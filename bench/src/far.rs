@@ -8,6 +8,7 @@ use serde::Serialize;
 use test_support::{Direction, Proxy, RedisServer};
 use tokio::runtime::Runtime;
 
+use crate::by_hand::client;
 use crate::effect;
 use crate::load::{Stop, drive};
 use crate::report::median;
@@ -34,7 +35,7 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Re
         proxy.delay(direction, ONE_WAY);
     }
     let engine = Engine::builder(RedisStore::from_url(&proxy.url())?).store_timeout(Duration::from_secs(10)).build()?;
-    let client = redis::Client::open(proxy.url())?;
+    let client = client(&proxy.url(), true)?;
     let patient = AsyncConnectionConfig::new().set_response_timeout(None);
     let pings = runtime.block_on(client.get_multiplexed_async_connection_with_config(&patient))?;
     let ping = move |_, _| {

@@ -25,6 +25,7 @@ pub(crate) fn measure(server: &RedisServer, quick: bool) -> Result<InProcess, Fa
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (mut alone, mut measured, mut traced) = (Rounds::default(), Rounds::default(), Rounds::default());
     let mut cached = Rounds::default();
+    let _without_metrics = metrics::set_default_local_recorder(&metrics::NoopRecorder);
     for _ in 0..ROUNDS {
         alone.add(&runtime, &orders, Engine::in_memory())?;
         server.command(&["FLUSHALL"])?;

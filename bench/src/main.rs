@@ -1,78 +1,122 @@
-//! What idem costs beside the same commands written by hand: `cargo xtask bench`.
+//! The benchmarks behind `cargo xtask bench`.
 //!
-//! Both sides talk to the same private server in the same run, in alternating rounds, so that a busy machine hurts both alike: what counts are the
-//! ratios. Standard output carries the result only.
+//! Each comparison alternates between its contenders on one private server, so machine noise affects them equally.
+//! Results go to standard output and progress to standard error.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks through them")]
 
+mod alternatives;
 mod batch;
 mod by_hand;
 mod commands;
+mod compression;
 mod effect;
 mod far;
 mod in_process;
 mod load;
 mod many_keys;
 mod memory;
+mod overhead;
+mod peer;
 mod report;
 mod side;
 mod throughput;
 mod with_idem;
 
+use std::fmt::Display;
 use std::process::ExitCode;
+use std::thread;
+use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use idem::{Engine, RedisStore};
+use metrics_exporter_prometheus::PrometheusBuilder;
+use serde::Serialize;
+use serde_json::{Map, Value};
 use test_support::RedisServer;
+use tokio::runtime::Runtime;
 
-use by_hand::ByHand;
-use report::Report;
 use side::Failure;
 use throughput::Plan;
 
-/// What idem costs beside the same commands written by hand
+/// Measure idem's throughput, latency and memory use
 #[derive(Parser)]
 struct Args {
-    /// Print one JSON object to standard output, and nothing else there
+    /// Print the results as one JSON object
     #[arg(long)]
     json: bool,
-    /// Fewer and shorter rounds, fewer keys: to see that it works, not to quote
+    /// Use fewer and shorter rounds, as a smoke test
     #[arg(long)]
     quick: bool,
+    /// Run only this section; can be repeated
+    #[arg(long, value_enum, value_name = "SECTION")]
+    only: Vec<Section>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Section {
+    /// Throughput, latency and memory, compared with a hand-written baseline
+    Overhead,
+    /// First calls and server CPU time, compared with other implementations
+    Alternatives,
+    /// Redis memory and throughput with compressed results
+    Compression,
 }
 
 fn main() -> ExitCode {
-    let args = Args::parse();
-    match run(args.quick) {
-        Ok(report) if args.json => println!("{}", report.json()),
-        Ok(report) => print!("{}", report.table()),
+    match run(&Args::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("bench: {failure}");
-            return ExitCode::FAILURE;
+            ExitCode::FAILURE
         }
     }
-    ExitCode::SUCCESS
 }
 
-fn run(quick: bool) -> Result<Report, Failure> {
-    let (plan, keys, many_keys) = if quick {
-        (Plan::QUICK, memory::FEW_KEYS, many_keys::QUICK_MANY)
-    } else {
-        (Plan::FULL, memory::KEYS, many_keys::MANY)
-    };
+fn run(args: &Args) -> Result<(), Failure> {
+    let plan = if args.quick { Plan::QUICK } else { Plan::FULL };
+    let sections = if args.only.is_empty() { Section::value_variants() } else { &args.only };
     let server = RedisServer::start()?;
-    // One for all that goes to the server: connections live on the runtime that made them.
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = Runtime::new()?;
+    install_recorder()?;
     idem::install(Engine::new(RedisStore::from_url(&server.url())?))?;
-    let connect = |at_once| runtime.block_on(ByHand::connect(&server.url(), at_once));
-    let (at_once, nagle) = (connect(true)?, connect(false)?);
-    Ok(Report {
-        commands_per_call: commands::count(&runtime, &server)?,
-        rows: throughput::compare(&runtime, &server, &at_once, &nagle, plan)?,
-        far: far::measure(&runtime, &server, plan)?,
-        batch: batch::measure(&runtime, &server, &at_once, plan)?,
-        many_keys: many_keys::measure(&runtime, many_keys, plan)?,
-        bytes_per_key: memory::compare(&runtime, &server, &at_once, keys)?,
-        in_process_ns: in_process::measure(&server, quick)?,
-    })
+    let mut results = Map::new();
+    for (index, section) in sections.iter().enumerate() {
+        let name = format!("{section:?}").to_lowercase();
+        eprintln!("[{}/{}] {name}", index + 1, sections.len());
+        let (text, json) = match section {
+            Section::Overhead => render(&overhead::measure(&runtime, &server, plan, args.quick)?),
+            Section::Alternatives => render(&alternatives::measure(&runtime, &server, plan)?),
+            Section::Compression => render(&compression::measure(&runtime, plan)?),
+        }?;
+        if !args.json {
+            println!("## {section:?}\n\n{text}");
+        }
+        match (section, json) {
+            // Scripts read these fields at the top level.
+            (Section::Overhead, Value::Object(fields)) => results.extend(fields),
+            (_, json) => results.extend([(name, json)]),
+        }
+    }
+    if args.json {
+        println!("{}", Value::Object(results));
+    }
+    Ok(())
+}
+
+fn render(report: &(impl Display + Serialize)) -> Result<(String, Value), Failure> {
+    Ok((report.to_string(), serde_json::to_value(report)?))
+}
+
+/// Records metrics as a production service does.
+fn install_recorder() -> Result<(), Failure> {
+    let recorder = PrometheusBuilder::new().set_buckets(&[0.001, 0.01, 0.1, 1.0, 10.0])?.install_recorder()?;
+    // Drain histograms often, so that the cost falls in the round that filled them.
+    thread::spawn(move || {
+        loop {
+            thread::sleep(Duration::from_millis(20));
+            recorder.run_upkeep();
+        }
+    });
+    Ok(())
 }

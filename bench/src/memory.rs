@@ -78,15 +78,15 @@ fn bare_set(
 }
 
 /// A server that is filled again and again.
-struct Filled<'a> {
-    runtime: &'a Runtime,
-    server: &'a RedisServer,
-    keys: usize,
+pub(crate) struct Filled<'a> {
+    pub(crate) runtime: &'a Runtime,
+    pub(crate) server: &'a RedisServer,
+    pub(crate) keys: usize,
 }
 
 impl Filled<'_> {
     /// The bytes that each key takes which `write` writes.
-    fn by<C, F>(&self, write: C) -> Result<f64, Failure>
+    pub(crate) fn by<C, F>(&self, write: C) -> Result<f64, Failure>
     where
         C: Fn(String) -> F + Clone + Send + 'static,
         F: Future<Output = Result<(), Failure>> + Send,

@@ -1,6 +1,6 @@
 //! The figures, and how they are shown.
 
-use std::fmt::Write as _;
+use std::fmt;
 
 use serde::Serialize;
 
@@ -135,21 +135,11 @@ pub(crate) struct PerCall {
     pub(crate) replay: f64,
 }
 
-impl Report {
-    pub(crate) fn json(&self) -> String {
-        serde_json::to_string(self).expect("plain numbers")
-    }
-
-    pub(crate) fn table(&self) -> String {
-        let mut out = String::new();
-        self.write_table(&mut out).expect("writing to a text");
-        out
-    }
-
-    fn write_table(&self, out: &mut String) -> std::fmt::Result {
+impl fmt::Display for Report {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             out,
-            "| calls | callers | result | idem /s | by hand /s | ratio | without NODELAY | p50 | p99 | commands |"
+            "| Call | Callers | Result | idem/s | Baseline/s | Ratio | Ratio to Nagle | p50 ratio | p99 ratio | Commands |"
         )?;
         writeln!(out, "|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|")?;
         for Row { load, idem, by_hand, ratio, ratio_nagle, p50_ratio, p99_ratio, .. } in &self.rows {
@@ -167,24 +157,26 @@ impl Report {
             )?;
         }
         for Far { callers, round_trips, .. } in &self.far {
-            writeln!(out, "\nfirst call, {callers} callers, server 5 ms away: {round_trips:.2} pings")?;
+            writeln!(out, "\nfirst call, {callers} callers, server 5 ms away: {round_trips:.2} round trips")?;
         }
         let Batch { one_by_one, together, by_hand } = &self.batch;
         writeln!(
             out,
-            "\n500 messages, per second: {one_by_one:.0} one by one, {together:.0} together, {by_hand:.0} by hand"
+            "\n500 messages, per second: {one_by_one:.0} sequential, {together:.0} concurrent, {by_hand:.0} hand-pipelined"
         )?;
         let ManyKeys { keys, few, many, bytes_per_key } = &self.many_keys;
         let ratio = few / many;
         writeln!(
             out,
-            "\nfirst calls beside {keys} records cost {ratio:.2} of those beside few; {bytes_per_key:.0} bytes each"
+            "\nfirst-call time with {keys} records, relative to 10000: {ratio:.2}; {bytes_per_key:.0} bytes per record"
         )?;
         self.write_bytes(out)?;
         self.write_in_process(out)
     }
+}
 
-    fn write_bytes(&self, out: &mut String) -> std::fmt::Result {
+impl Report {
+    fn write_bytes(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bytes = &self.bytes_per_key;
         writeln!(out, "\nbytes per key               bare SET       idem   ratio")?;
         let lines = [
@@ -195,13 +187,10 @@ impl Report {
         for (what, bare, idem) in lines {
             writeln!(out, "{what:24} {bare:11.1} {idem:10.1} {:7.3}", idem / bare)?;
         }
-        writeln!(
-            out,
-            "(the user's key is 36 characters; \"same Redis key\": with all that idem puts around it, on both sides)"
-        )
+        writeln!(out, "(the user's key is 36 characters; \"same Redis key\" includes idem's prefix on both sides)")
     }
 
-    fn write_in_process(&self, out: &mut String) -> std::fmt::Result {
+    fn write_in_process(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(out, "\nnanoseconds per call in memory       first     replay")?;
         let InProcess { alone, measured, traced, cached } = &self.in_process_ns;
         for (what, ns) in [("idem", alone), ("with an exporter", measured), ("with an exporter and spans", traced)] {

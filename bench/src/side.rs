@@ -21,6 +21,8 @@ pub(crate) enum Answer {
 #[derive(Clone)]
 pub(crate) enum Side {
     Idem,
+    /// idem on an engine other than the installed one.
+    On(idem::Engine),
     ByHand(ByHand),
 }
 
@@ -28,6 +30,7 @@ impl Side {
     pub(crate) async fn call(&self, order: &str) -> Result<Answer, Failure> {
         match self {
             Self::Idem => with_idem::call(order).await,
+            Self::On(engine) => Box::pin(idem::with_engine(engine.clone(), with_idem::call(order))).await,
             Self::ByHand(by_hand) => by_hand.call(order).await,
         }
     }

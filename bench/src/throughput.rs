@@ -72,7 +72,8 @@ pub(crate) fn compare(
     plan: Plan,
 ) -> Result<Vec<Row>, Failure> {
     let sides = [Side::Idem, Side::ByHand(at_once.clone()), Side::ByHand(nagle.clone())];
-    let compare = |load| {
+    let compare = |load: Load| {
+        eprintln!("  {:?}, {} callers, {} bytes", load.case, load.callers, load.bytes);
         let row = Measured { runtime, server, load }.compare(&sides, plan);
         row.map_err(|failure| format!("{load:?}: {failure}").into())
     };
@@ -100,11 +101,11 @@ impl Measured<'_> {
             for turn in 0..sides.len() {
                 // Each finds the machine as another one left it.
                 let at = (number + turn) % sides.len();
-                let before = self.server_time()?;
+                let before = server_time(self.server)?;
                 let round = self.round(&sides[at], number, plan.round)?;
-                let server_time = self.server_time()? - before;
+                let cpu = server_time(self.server)? - before;
                 if number > 0 {
-                    figures[at].add(round, server_time);
+                    figures[at].add(round, cpu);
                 }
                 if self.load.case == Case::First {
                     // The next round finds a server as empty as this one did.
@@ -164,13 +165,13 @@ impl Measured<'_> {
         }
         Ok(round)
     }
+}
 
-    /// How long the server has used a processor, in seconds.
-    fn server_time(&self) -> Result<f64, Failure> {
-        let info = self.server.info("cpu");
-        let field = |name| info.lines().find_map(|line| line.strip_prefix(name)).ok_or("no processor time");
-        Ok(field("used_cpu_user:")?.trim().parse::<f64>()? + field("used_cpu_sys:")?.trim().parse::<f64>()?)
-    }
+/// Returns the server's total CPU time in seconds.
+pub(crate) fn server_time(server: &RedisServer) -> Result<f64, Failure> {
+    let info = server.info("cpu");
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)).ok_or("no processor time");
+    Ok(field("used_cpu_user:")?.trim().parse::<f64>()? + field("used_cpu_sys:")?.trim().parse::<f64>()?)
 }
 
 async fn call(side: &Side, case: Case, round: usize, caller: usize, done: usize) -> Result<(), Failure> {

@@ -1,0 +1,31 @@
+//! Runs the comparisons with the hand-written baseline.
+
+use test_support::RedisServer;
+use tokio::runtime::Runtime;
+
+use crate::by_hand::ByHand;
+use crate::report::Report;
+use crate::side::Failure;
+use crate::throughput::Plan;
+use crate::{batch, commands, far, in_process, many_keys, memory, throughput};
+
+pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan, quick: bool) -> Result<Report, Failure> {
+    let (keys, many) = if quick { (memory::FEW_KEYS, many_keys::QUICK_MANY) } else { (memory::KEYS, many_keys::MANY) };
+    let connect = |nodelay| runtime.block_on(ByHand::connect(&server.url(), nodelay));
+    let (baseline, nagle) = (connect(true)?, connect(false)?);
+    server.command(&["FLUSHALL"])?;
+    Ok(Report {
+        commands_per_call: commands::count(runtime, server)?,
+        rows: throughput::compare(runtime, server, &baseline, &nagle, plan)?,
+        far: step("distant server", || far::measure(runtime, server, plan))?,
+        batch: step("batches", || batch::measure(runtime, server, &baseline, plan))?,
+        many_keys: step("large keyspace", || many_keys::measure(runtime, many, plan))?,
+        bytes_per_key: step("memory", || memory::compare(runtime, server, &baseline, keys))?,
+        in_process_ns: step("in-memory store", || in_process::measure(server, quick))?,
+    })
+}
+
+fn step<T>(name: &str, measure: impl FnOnce() -> T) -> T {
+    eprintln!("  {name}");
+    measure()
+}

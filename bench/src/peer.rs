@@ -1,0 +1,36 @@
+//! Controls the program in `bench/peer`, which runs the same load on the `idempotent` crate.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use crate::load::Round;
+use crate::side::Failure;
+
+pub(crate) struct Peer(Child);
+
+impl Peer {
+    /// Starts the program that `IDEM_BENCH_PEER` names, if the variable is set.
+    pub(crate) fn start(url: &str) -> Result<Option<Self>, Failure> {
+        let Some(program) = std::env::var_os("IDEM_BENCH_PEER") else {
+            eprintln!("  SKIPPED the `idempotent` crate: `cargo xtask bench` builds it");
+            return Ok(None);
+        };
+        Ok(Some(Self(Command::new(program).arg(url).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?)))
+    }
+
+    pub(crate) fn round(&mut self, callers: usize, length: Duration) -> Result<Round, Failure> {
+        let (stdin, stdout) = self.0.stdin.as_mut().zip(self.0.stdout.as_mut()).expect("both are piped");
+        writeln!(stdin, "{}", serde_json::to_string(&(callers, length))?)?;
+        let line = BufReader::new(stdout).lines().next().ok_or("the peer exited")??;
+        let (per_second, took) = serde_json::from_str(&line)?;
+        Ok(Round { per_second, took })
+    }
+}
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        // `wait` closes standard input, which ends the program.
+        let _ = self.0.wait();
+    }
+}
