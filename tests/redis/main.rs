@@ -6,6 +6,7 @@ mod arguments;
 mod closing;
 mod cluster;
 mod commands;
+mod compression;
 mod connections;
 mod crashes;
 mod damage;
