@@ -3,6 +3,7 @@
 mod process;
 
 use std::fs;
+use std::io::{self, Write};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -27,6 +28,14 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 #[must_use]
 pub fn find() -> Option<PathBuf> {
     named_or_found(PROGRAM_VARIABLE, PROGRAM)
+}
+
+/// Ends the process with one message, instead of failing every test with the same one.
+fn exit_without_server() -> ! {
+    // Holding the lock keeps other test threads from printing it again.
+    let mut stderr = io::stderr().lock();
+    let _ = writeln!(stderr, "\nerror: {}. `cargo xtask test` installs it for you.", Error::NotFound);
+    std::process::exit(2)
 }
 
 /// A private server: own port, own directory, loopback only. It ends, and its directory goes, when the value is dropped and also when the process is
@@ -96,7 +105,7 @@ impl Builder {
             fs::write(dir.path().join(process::CONFIG_FILE), text)?;
         }
         let launch = Launch {
-            program: self.program.or_else(find).ok_or(Error::NotFound)?,
+            program: self.program.or_else(find).unwrap_or_else(|| exit_without_server()),
             args: self.args,
             envs: self.envs,
             dir: dir.path().to_owned(),

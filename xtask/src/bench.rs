@@ -3,38 +3,47 @@
 use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 
-use crate::cargo::{cargo, status};
+use crate::cargo::{cargo, prepare, workspace_root};
 use crate::error::Error;
+use crate::servers::Server;
 use crate::setup;
 
 const PACKAGE: [&str; 3] = ["--release", "--package", "bench"];
+pub(crate) const PEER: [&str; 3] = ["--manifest-path", "bench/peer/Cargo.toml", "--ignore-rust-version"];
 
 #[derive(clap::Args)]
-#[command(
-    after_help = "The figures that count are the ratios: both sides run in turns, so a busy machine hurts both alike. Even so, leave it alone meanwhile."
-)]
+#[command(after_help = "Compare ratios rather than absolute figures, and keep the machine idle during the run.")]
 pub(crate) struct Args {
-    /// Print one JSON object to standard output, and nothing else there
+    /// Print the results as one JSON object
     #[arg(long)]
     json: bool,
-    /// Fewer and shorter rounds, fewer keys: to see that it works, not to quote
+    /// Use fewer and shorter rounds, as a smoke test
     #[arg(long)]
     quick: bool,
+    /// Run only this section (overhead, alternatives, compression, durability, postgres, queues); can be repeated
+    #[arg(long, value_name = "SECTION")]
+    only: Vec<String>,
+    /// Use this server from conda-forge instead of the installed Redis
+    #[arg(long, value_enum)]
+    server: Option<Server>,
 }
 
-/// Comes back only on failure: the bench takes the place of this process.
+/// Returns only on failure, because the benchmark replaces this process.
 pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
-    let server = setup::redis_server()?;
-    // First and by itself, so that a long first build shows its progress.
-    if !status(cargo(&["build"]).args(PACKAGE))?.success() {
-        return Ok(ExitCode::FAILURE);
+    let runs = |section: &str| args.only.is_empty() || args.only.iter().any(|only| only == section);
+    let mut bench = cargo(&["run"]);
+    bench
+        .args(PACKAGE)
+        .arg("--")
+        .env("IDEM_REDIS_SERVER", args.server.map_or_else(setup::redis_server, Server::program)?);
+    if runs("postgres") {
+        bench.env("IDEM_POSTGRES", setup::postgres()?);
     }
-    let mut bench = cargo(&["run", "--quiet"]);
-    bench.args(PACKAGE).arg("--").env("IDEM_REDIS_SERVER", server);
-    for (flag, is_set) in [("--json", args.json), ("--quick", args.quick)] {
-        if is_set {
-            bench.arg(flag);
-        }
+    if runs("alternatives") {
+        prepare(cargo(&["build", "--release", "--target-dir", "target"]).args(PEER))?;
+        bench.env("IDEM_BENCH_PEER", workspace_root().join("target/release/bench-peer"));
     }
-    Err(Error::Run { source: bench.exec(), program: "the bench".into() })
+    bench.args(args.json.then_some("--json")).args(args.quick.then_some("--quick"));
+    bench.args(args.only.iter().map(|section| format!("--only={section}")));
+    Err(Error::Run { source: bench.exec(), program: "the benchmark".into() })
 }

@@ -1,9 +1,9 @@
-//! Calls of cargo itself.
+//! Runs cargo and other commands.
 
-use std::env;
-use std::ffi::OsString;
-use std::path::PathBuf;
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
+use std::{env, io};
 
 use crate::error::Error;
 
@@ -36,4 +36,45 @@ pub(crate) fn status(command: &mut Command) -> Result<ExitStatus, Error> {
     command
         .status()
         .map_err(|source| Error::Run { program: command.get_program().to_string_lossy().into_owned(), source })
+}
+
+/// Runs a set-up command that has to succeed. Its output goes to standard error.
+pub(crate) fn prepare(command: &mut Command) -> Result<(), Error> {
+    let status = status(command.stdout(io::stderr()))?;
+    let program = command.get_program().to_string_lossy().into_owned();
+    if status.success() { Ok(()) } else { Err(Error::Run { program, source: io::Error::other(status.to_string()) }) }
+}
+
+/// Whether a step succeeded.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Passed,
+    Failed,
+    /// An optional step lacks a program.
+    Skipped(String),
+    /// A required step lacks a program.
+    Missing(String),
+}
+
+impl Outcome {
+    pub(crate) fn exit_status(&self) -> u8 {
+        match self {
+            Self::Passed | Self::Skipped(_) => 0,
+            Self::Failed => 1,
+            Self::Missing(_) => 2,
+        }
+    }
+
+    /// Runs `next` if this outcome is a pass.
+    pub(crate) fn and(self, next: &mut Command) -> Result<Self, Error> {
+        if self == Self::Passed { check(next) } else { Ok(self) }
+    }
+}
+
+/// Prints and runs a command whose exit status decides a step.
+pub(crate) fn check(command: &mut Command) -> Result<Outcome, Error> {
+    let program = Path::new(command.get_program()).file_name().unwrap_or_default();
+    let words: Vec<_> = [program].into_iter().chain(command.get_args()).map(OsStr::to_string_lossy).collect();
+    eprintln!("xtask: {}", words.join(" "));
+    Ok(if status(command)?.success() { Outcome::Passed } else { Outcome::Failed })
 }

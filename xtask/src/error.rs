@@ -10,6 +10,8 @@ pub(crate) enum Error {
         "{program} is missing and cannot be installed here: install it (on Debian: `sudo apt-get install {package}`) and run this command again"
     )]
     Missing { program: &'static str, package: &'static str },
+    #[error("micromamba is needed to install {package} from conda-forge: put it on PATH and run this command again")]
+    NoMicromamba { package: &'static str },
     #[error("cannot run {program}: {source}")]
     Run { program: String, source: io::Error },
 }
@@ -18,7 +20,7 @@ impl Error {
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Self::Run { .. } => ExitCode::from(1),
-            Self::Missing { .. } => ExitCode::from(2),
+            Self::Missing { .. } | Self::NoMicromamba { .. } => ExitCode::from(2),
         }
     }
 }

@@ -1,21 +1,25 @@
-//! The project's own commands: `cargo xtask demo | test | bench | picture`.
+//! The project's own commands; see `cargo xtask --help`.
 //!
-//! Each command has a file of its own; what they need of the machine is in `setup`. Standard output carries results only, progress and complaints go
-//! to standard error. Exit status: 0 all well, 1 something failed, 2 the machine lacks what cannot be installed here (and, from clap, a wrong call).
+//! Results go to standard output and progress to standard error. The exit status is 0 on success, 1 if a check failed,
+//! and 2 for a usage error or a missing program that cannot be installed.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks through them")]
 
 mod bench;
 mod cargo;
+mod checks;
+mod conda;
 mod demo;
 mod error;
 mod lua;
 mod picture;
 mod published;
+mod readme;
+mod release;
 mod servers;
 mod setup;
 mod steps;
-mod test;
+mod suite;
 
 use std::process::ExitCode;
 
@@ -30,20 +34,26 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Show the library at work: payments on a real Redis, with crashes and repeats
+    /// Run payments on a real Redis, with duplicates and killed workers
     Demo(demo::Args),
-    /// Check everything: formatting, lints, docs and all tests
-    Test(test::Args),
-    /// Compare with the same commands written by hand: throughput, memory, commands per call
+    /// Install the servers that the tests need, then run the tests
+    Test(checks::Args),
+    /// Run the other checks: lints, docs, packaging, the server matrix, brokers, alerts and chaos
+    Ci(checks::Args),
+    /// Run the slow checks before a release: semver, licenses, the minimum Rust version and installation
+    ReleaseCheck(checks::Args),
+    /// Measure throughput, latency and memory use
     Bench(bench::Args),
-    /// Draw docs/dashboard.png anew, from what the demo tells a Prometheus
+    /// Regenerate docs/dashboard.png from the demo's metrics
     Picture(picture::Args),
 }
 
 fn main() -> ExitCode {
     let done = match Cli::parse().task {
         Task::Demo(args) => demo::run(&args),
-        Task::Test(args) => test::run(&args),
+        Task::Test(args) => Ok(checks::run(&args, &[steps::Step::Test])),
+        Task::Ci(args) => Ok(checks::run(&args, steps::CI)),
+        Task::ReleaseCheck(args) => Ok(checks::run(&args, steps::RELEASE)),
         Task::Bench(args) => bench::run(&args),
         Task::Picture(args) => picture::run(&args),
     };

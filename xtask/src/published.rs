@@ -1,5 +1,5 @@
 //! What would be published, as an application with old dependencies meets it: with the lowest versions that our manifests
-//! allow, each feature of the packages compiles without the others, and README's first program runs.
+//! allow, each group of features compiles without the others, and README's first program runs.
 //!
 //! Cargo leaves a locked version alone as long as it satisfies a requirement. So an application that adopts idem keeps the
 //! versions it has, and a requirement that is too low breaks there, and nowhere here.
@@ -8,17 +8,17 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
-use crate::cargo::{cargo, status, workspace_root};
+use crate::cargo::{Outcome, cargo, status, workspace_root};
 use crate::error::Error;
+use crate::readme::{self, write_package};
 use crate::setup;
-use crate::steps::Outcome;
 
 /// The features that must compile without the others. Those of a line have nothing in common but idem's core: a run for each
 /// feature would build most dependencies anew. README's program has the default ones.
 const APART: [&str; 4] = [
     "",
     "http",
-    "macros,cache,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,axum,tls-native-tls",
+    "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,axum,tls-native-tls",
     "opentelemetry,tokio-postgres,tonic,tls-rustls-webpki-roots",
 ];
 
@@ -26,10 +26,9 @@ const APART: [&str; 4] = [
 const NATIVE: &str = "tls-native-tls";
 
 /// Packages of this workspace that are never published.
-const PRIVATE: [&str; 6] = ["bench", "demo", "hygiene", "model", "test-support", "xtask"];
+pub(crate) const PRIVATE: [&str; 6] = ["bench", "demo", "hygiene", "model", "test-support", "xtask"];
 
 const WORKSPACE: &str = "[workspace]\nresolver = \"3\"\nmembers = [\"*\"]\n\n[profile.dev]\ndebug = false\n";
-const PACKAGE: &str = "[package]\nname = \"readme\"\nedition = \"2024\"\n";
 
 /// A package that asks for every feature of `syn` that some macro uses. With it in each run, cargo builds `syn` and the macros once for
 /// all groups of features. README's program is built without it, so idem's own macros must still ask for what they need.
@@ -40,16 +39,6 @@ edition = "2024"
 [build-dependencies]
 syn-2 = { package = "syn", version = "2", features = ["full", "extra-traits", "fold", "visit", "visit-mut"] }
 syn-3 = { package = "syn", version = "3", features = ["full", "extra-traits", "fold", "visit", "visit-mut"] }
-"#;
-
-/// Without a subscriber `tracing` does next to nothing, and so nothing wrong.
-const SUBSCRIBER: &str = "[dev-dependencies]\ntracing-subscriber = \"0.3\"\n";
-const TEST: &str = r#"
-#[test]
-fn readme_runs() {
-    tracing_subscriber::fmt().with_max_level(tracing_subscriber::filter::LevelFilter::TRACE).init();
-    main().expect("it runs");
-}
 "#;
 
 /// Works in a workspace of its own, which stays for the next run.
@@ -91,9 +80,8 @@ pub(crate) fn check() -> Result<Outcome, Error> {
             return Ok(Outcome::Failed);
         }
     }
-    add_program(&workspace.join("readme")).map_err(failed)?;
-    let program = status(&mut inside(&["test", "--quiet", "--package", "readme"]))?;
-    Ok(if program.success() { Outcome::Passed } else { Outcome::Failed })
+    let source = concat!("version = \"", env!("CARGO_PKG_VERSION"), "\"");
+    readme::check_program(&workspace.join("readme"), source, &mut inside(&["run", "--quiet", "--package", "readme"]))
 }
 
 /// Makes a workspace of the packages, whose members depend on each other as if they were published.
@@ -114,28 +102,10 @@ fn unpack(packages: &Path, workspace: &Path) -> io::Result<()> {
     fs::write(workspace.join("Cargo.toml"), format!("{WORKSPACE}\n[patch.crates-io]\n{}", patches.concat()))
 }
 
-/// Adds README's program, with the dependencies that README names. It takes the versions that are locked by now.
-fn add_program(package: &Path) -> io::Result<()> {
-    let readme = fs::read_to_string(workspace_root().join("README.md"))?;
-    let [program, dependencies] = ["rust", "toml"].map(|language| first_block(&readme, language));
-    write_package(package, &format!("{PACKAGE}\n{dependencies}\n{SUBSCRIBER}"), &format!("{program}{TEST}"))
-}
-
-fn write_package(package: &Path, manifest: &str, program: &str) -> io::Result<()> {
-    fs::create_dir_all(package.join("src"))?;
-    fs::write(package.join("Cargo.toml"), manifest)?;
-    fs::write(package.join("src/main.rs"), program)
-}
-
 /// The manifest without what only our own tests need: cargo would lower the versions of that as well.
 fn without_tests(manifest: &str) -> String {
     let tables = manifest.split("\n[").filter(|table| !table.starts_with("dev-dependencies"));
     tables.collect::<Vec<_>>().join("\n[")
-}
-
-fn first_block<'a>(text: &'a str, language: &str) -> &'a str {
-    let block = text.split_once(&format!("```{language}\n")).and_then(|(_, rest)| rest.split_once("```"));
-    block.map_or("", |(block, _)| block)
 }
 
 fn failed(source: io::Error) -> Error {
@@ -163,10 +133,5 @@ mod tests {
     fn what_only_tests_need_is_left_out() {
         let manifest = "[package]\nname = \"a\"\n\n[dependencies.b]\nversion = \"1\"\n\n[dev-dependencies.c]\nversion = \"1\"\n\n[lib]\n";
         assert_eq!(without_tests(manifest), "[package]\nname = \"a\"\n\n[dependencies.b]\nversion = \"1\"\n\n[lib]\n");
-    }
-
-    #[test]
-    fn the_first_program_of_a_text_is_found() {
-        assert_eq!(first_block("a\n```toml\nb\n```\n```rust\nc\n```\n```rust\nd\n```\n", "rust"), "c\n");
     }
 }

@@ -1,7 +1,8 @@
 //! What the commands need of the machine: found where it is, else installed where that is possible.
 
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use rustix::process::geteuid;
 use test_support::{find_program, postgres, prometheus, redis_server};
@@ -25,6 +26,11 @@ pub(crate) fn postgres() -> Result<PathBuf, Error> {
 /// The `prometheus` of this machine, installed first if need be; `promtool` comes with it.
 pub(crate) fn prometheus() -> Result<PathBuf, Error> {
     find_or_install("prometheus", "prometheus", prometheus::find)
+}
+
+/// Finds or installs pgbouncer.
+pub(crate) fn pgbouncer() -> Result<PathBuf, Error> {
+    find_or_install("pgbouncer", "pgbouncer", || find_program("pgbouncer"))
 }
 
 /// A browser that draws without a screen, installed first if need be.
@@ -52,23 +58,42 @@ fn find_or_install(
     if let Some(found) = find() {
         return Ok(found);
     }
-    if let Some(mut installer) = installer(geteuid().is_root(), find_program) {
-        eprintln!("xtask: {program} is missing; installing the package {package}");
+    eprintln!("xtask: {program} is missing; it comes with the Debian package {package}");
+    if let Some(mut installer) = installer(geteuid().is_root(), find_program, ask_for_sudo) {
+        eprintln!("xtask: installing {package} with apt-get");
         // Only what is there afterwards counts, whatever the installer says.
-        status(installer.args(["-c", INSTALL, "sh", package]))?;
+        status(installer.args(["-c", INSTALL, "sh", package]).stdin(Stdio::null()))?;
     }
     find().ok_or(Error::Missing { program, package })
 }
 
-/// The shell that can run the script with the rights it needs; none where there is no apt-get or no way to those rights.
-fn installer(is_root: bool, find: impl Fn(&str) -> Option<PathBuf>) -> Option<Command> {
+/// Returns a root shell for the install script, unless apt-get or sudo is missing or the user declines.
+fn installer(
+    is_root: bool,
+    find: impl Fn(&str) -> Option<PathBuf>,
+    ask: impl FnOnce() -> Option<bool>,
+) -> Option<Command> {
     find("apt-get")?;
     if is_root {
         return Some(Command::new("sh"));
     }
     let mut command = Command::new(find("sudo")?);
-    command.arg("sh");
+    match ask() {
+        Some(true) => command.arg("sh"),
+        Some(false) => return None,
+        None => command.args(["--non-interactive", "sh"]),
+    };
     Some(command)
+}
+
+/// Asks for permission on the terminal. Returns `None` in an unattended run.
+fn ask_for_sudo() -> Option<bool> {
+    if is_set("CI") || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return None;
+    }
+    eprint!("xtask: install it with `sudo apt-get install`? [y/N] ");
+    let answer = io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+    Some(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
 /// Whether there is an OpenSSL to build with.
@@ -92,21 +117,28 @@ mod tests {
 
     #[test]
     fn root_needs_apt_get_only() {
-        let installer = installer(true, with(&["apt-get"])).unwrap();
+        let installer = installer(true, with(&["apt-get"]), || Some(false)).unwrap();
         assert_eq!(installer.get_program(), "sh");
     }
 
     #[test]
     fn others_need_sudo_too() {
-        let installer = installer(false, with(&["apt-get", "sudo"])).unwrap();
+        let installer = installer(false, with(&["apt-get", "sudo"]), || Some(true)).unwrap();
         assert_eq!(installer.get_program(), "sudo");
         assert!(installer.get_args().eq(["sh"]));
     }
 
     #[test]
+    fn sudo_needs_consent_and_never_prompts_in_an_unattended_run() {
+        let answering = |answer| installer(false, with(&["apt-get", "sudo"]), || answer);
+        assert!(answering(Some(false)).is_none());
+        assert!(answering(None).unwrap().get_args().eq(["--non-interactive", "sh"]));
+    }
+
+    #[test]
     fn elsewhere_nothing_is_tried() {
-        assert!(installer(false, with(&["apt-get"])).is_none());
-        assert!(installer(true, with(&["sudo"])).is_none());
+        assert!(installer(false, with(&["apt-get"]), || None).is_none());
+        assert!(installer(true, with(&["sudo"]), || None).is_none());
     }
 
     #[test]

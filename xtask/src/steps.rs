@@ -1,115 +1,128 @@
-//! What the steps of `cargo xtask test` run.
-
-use std::num::NonZero;
-use std::process::Command;
-use std::thread;
+//! The steps of `cargo xtask test`, `ci` and `release-check`.
 
 use clap::ValueEnum;
 
-use crate::cargo::cargo;
+use crate::cargo::{Outcome, cargo, check};
+use crate::error::Error;
+use crate::suite::{FEATURES, tests};
+use crate::{bench, lua, published, release, servers};
 
-/// In the order of the run: what fails fast comes first, the tests' own closing lines come last. `Published` takes the time
-/// that all others leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Step {
+    /// Unit, integration and documentation tests, on the installed Redis and Postgres
+    Test,
     /// Formatting
     Fmt,
-    /// The Lua scripts, by luacheck
+    /// luacheck on the Lua scripts
     Lua,
-    /// The packages that would be published, with the lowest versions of all dependencies: each feature apart, and README's
-    /// first program
+    /// The built packages with minimal dependency versions: groups of features, and README's program
+    #[value(alias = "features", alias = "package")]
     Published,
-    /// Lints of everything, with all features; and of `tests/hygiene`, whose lints are the strictest there are
+    /// Clippy on all targets
     Clippy,
-    /// The documentation builds without a warning
+    /// rustdoc, without warnings
     Doc,
-    /// The Redis store's own suites, on Redis 6.2 and 8.2 and on Valkey 9.1
+    /// The compile errors of the macros
+    Ui,
+    /// The Redis store on Redis 6.2, Redis 8.8 and Valkey 9.1
     Servers,
-    /// Results and fingerprints, with the features of `serde_json` that any crate of an application can switch on
+    /// Results and fingerprints with the optional features of `serde_json`
     SerdeJson,
-    /// Each alert fires on its cause, on a real Prometheus
+    /// Each alert fires on a real Prometheus
     Alerts,
-    /// All tests, on the machine's own Redis: unit, integration, compile-time mistakes, examples in the documentation
-    Test,
+    /// cargo-semver-checks against the latest release
+    Semver,
+    /// cargo-deny's checks of licenses, bans and sources
+    Deny,
+    /// A build on the minimum supported Rust version
+    Msrv,
+    /// actionlint on the GitHub workflow
+    Workflow,
+    /// README's program, outside the checkout, with a git dependency on the current commit
+    Install,
 }
 
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Passed,
-    Failed,
-    /// With the reason.
-    Skipped(String),
-}
+/// The steps of `cargo xtask ci`, with those that fail fastest first.
+pub(crate) const CI: &[Step] = &[
+    Step::Fmt,
+    Step::Lua,
+    Step::Published,
+    Step::Clippy,
+    Step::Doc,
+    Step::Ui,
+    Step::SerdeJson,
+    Step::Servers,
+    Step::Alerts,
+];
+
+/// The steps of `cargo xtask release-check`.
+pub(crate) const RELEASE: &[Step] = &[Step::Workflow, Step::Deny, Step::Msrv, Step::Install, Step::Semver];
+
+/// Any crate of an application can enable these, and they must not change results or fingerprints.
+const SERDE_JSON: &str = "serde_json/arbitrary_precision,serde_json/preserve_order,serde_json/raw_value,\
+    serde_json/unbounded_depth";
+
+/// A test that waits for more than a minute.
+const ALERTS: &str = "each_alert_fires_on_its_cause";
+/// A test that runs a build of its own.
+const UI: &str = "mistakes_are_told_once_and_where_they_are";
+
+const DENY_WARNINGS: [&str; 4] = ["--all-targets", "--", "-D", "warnings"];
 
 impl Step {
-    /// As in `--only`.
+    /// Returns the step's name in `--only`.
     pub(crate) fn name(self) -> String {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
-    /// Whether the next step need not wait for it. The tests leave time for what compiles, and for what mostly waits.
-    pub(crate) fn is_beside(self) -> bool {
-        self.gives_way() || self == Self::Alerts
+    /// Whether a missing program fails the step even outside CI.
+    pub(crate) fn is_required(self) -> bool {
+        !CI.contains(&self)
     }
 
-    /// Whether the steps beside it go first.
-    pub(crate) fn gives_way(self) -> bool {
-        self == Self::Published
-    }
-
-    /// Whether it wants a Redis server, and what else there is.
-    pub(crate) fn needs_programs(self) -> bool {
-        matches!(self, Self::Alerts | Self::Test)
-    }
-}
-
-/// The features that lints and tests are run with: all that need nothing but a Rust toolchain.
-pub(crate) const TESTED: &str = "idem-rs/cache,idem-rs/messagepack,idem-rs/opentelemetry,idem-rs/conformance,\
-    idem-rs/postgres,idem-rs/tokio-postgres,idem-rs/tls-rustls,\
-    idem-rs/chrono,idem-rs/jiff,idem-rs/time,idem-rs/ulid,idem-rs/uuid,idem-rs/axum,idem-rs/tonic";
-
-/// Features that any crate of an application can switch on, for all of it. Results and fingerprints stay as they are.
-const SWITCHED_ON: &str = "serde_json/arbitrary_precision,serde_json/preserve_order,serde_json/raw_value,\
-    serde_json/unbounded_depth";
-
-/// A test that takes more than a minute, and hardly any of the processor's time.
-const ALERTS: &str = "each_alert_fires_on_its_cause";
-
-pub(crate) fn commands(step: Step) -> Vec<Command> {
-    match step {
-        Step::Fmt => vec![cargo(&["fmt", "--all", "--check"])],
-        Step::Clippy => {
-            vec![cargo(&["clippy", "--workspace", "--all-targets", "--features", TESTED, "--", "-D", "warnings"])]
+    pub(crate) fn run(self) -> Result<Outcome, Error> {
+        match self {
+            Self::Test => check(&mut tests(&["--", "--skip", ALERTS, "--skip", UI])?),
+            Self::Fmt => check(&mut cargo(&["fmt", "--all", "--check"])),
+            Self::Lua => check(&mut lua::lint()?),
+            Self::Published => published::check(),
+            Self::Clippy => check(cargo(&["clippy", "--workspace", "--features", FEATURES]).args(DENY_WARNINGS))?
+                .and(cargo(&["clippy", "--target-dir", "target"]).args(bench::PEER).args(DENY_WARNINGS)),
+            Self::Doc => {
+                // With the examples, dependencies have the same features as for Clippy and are not rebuilt.
+                let mut doc =
+                    cargo(&["doc", "--workspace", "--no-deps", "--features", FEATURES, "--lib", "--examples"]);
+                check(doc.env("RUSTDOCFLAGS", "-D warnings"))
+            }
+            Self::Ui => check(&mut tests(&["--test", "ui"])?),
+            Self::Servers => servers::check(),
+            Self::SerdeJson => check(&mut tests(&["--features", SERDE_JSON, "--test", "codec"])?),
+            Self::Alerts => check(&mut tests(&["--test", "dashboards", ALERTS])?),
+            Self::Semver => release::semver(),
+            Self::Deny => release::deny(),
+            Self::Msrv => release::msrv(),
+            Self::Workflow => release::workflow(),
+            Self::Install => release::install(),
         }
-        Step::SerdeJson => {
-            // With the features of the other tests, all that doesn't use `serde_json` is there already.
-            let features = format!("{TESTED},{SWITCHED_ON}");
-            vec![cargo(&["test", "--workspace", "--features", &features, "--test", "codec"])]
-        }
-        Step::Doc => {
-            // With the examples, dependencies have the features of the lints' step, and are not built anew.
-            let targets = ["--lib", "--bins", "--examples"];
-            let mut command = cargo(&["doc", "--workspace", "--no-deps", "--features", TESTED]);
-            command.args(targets);
-            command.env("RUSTDOCFLAGS", "-D warnings");
-            vec![command]
-        }
-        Step::Test => {
-            let mut tests = tests(&[]);
-            tests.args(["--", "--skip", ALERTS]);
-            vec![tests]
-        }
-        Step::Alerts => vec![tests(&["--test", "dashboards", ALERTS])],
-        // These are no command of cargo, or more than one.
-        Step::Lua | Step::Published | Step::Servers => Vec::new(),
     }
 }
 
-/// All tests, or those that `targets` choose.
-pub(crate) fn tests(targets: &[&str]) -> Command {
-    let mut command = cargo(&["test", "--workspace", "--features", TESTED, "--no-fail-fast"]);
-    // Most tests on a Redis wait for time to pass, so more of them run than there are cores.
-    let cores = thread::available_parallelism().map_or(2, NonZero::get);
-    command.args(targets).env("RUST_TEST_THREADS", (3 * cores).to_string()).env("PROPTEST_CASES", "500");
-    command
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_step_belongs_to_exactly_one_command() {
+        let all = [&[Step::Test], CI, RELEASE].concat();
+        for step in Step::value_variants() {
+            assert_eq!(all.iter().filter(|other| *other == step).count(), 1, "{step:?}");
+        }
+    }
+
+    #[test]
+    fn the_step_names_of_earlier_releases_are_accepted() {
+        for name in "fmt lua clippy features doc package published servers serde-json alerts test".split(' ') {
+            assert!(Step::from_str(name, false).is_ok(), "{name}");
+        }
+    }
 }

@@ -1,0 +1,60 @@
+//! The checks that run before a release.
+
+use std::process::Command;
+
+use test_support::find_program;
+
+use crate::cargo::{Outcome, cargo, check, prepare, workspace_root};
+use crate::error::Error;
+use crate::suite::FEATURES;
+use crate::{conda, readme};
+
+/// The latest release, and its libraries.
+const BASELINE: &str = "70c77ef";
+const LIBRARIES: [&str; 5] = ["idem-core", "idem-http", "idem-postgres", "idem-redis", "idem-rs"];
+
+pub(crate) fn semver() -> Result<Outcome, Error> {
+    let installed = workspace_root().join("target/tools/bin/cargo-semver-checks");
+    let program = find_program("cargo-semver-checks").unwrap_or(installed);
+    if !program.exists() {
+        eprintln!("xtask: building cargo-semver-checks into target/tools");
+        prepare(&mut cargo(&[
+            "install",
+            "cargo-semver-checks@0.51.0",
+            "--locked",
+            "--debug",
+            "--root",
+            "target/tools",
+        ]))?;
+    }
+    let mut command = Command::new(program);
+    // The version number does not matter: no release may break the API.
+    command.args(["semver-checks", "--baseline-rev", BASELINE, "--release-type", "minor"]);
+    check(command.args(LIBRARIES.iter().flat_map(|name| ["--package", name])).current_dir(workspace_root()))
+}
+
+pub(crate) fn deny() -> Result<Outcome, Error> {
+    let mut command = Command::new(conda::program("cargo-deny=0.19")?);
+    check(
+        command
+            .args(["--workspace", "check", "--hide-inclusion-graph", "bans", "licenses", "sources"])
+            .current_dir(workspace_root()),
+    )
+}
+
+pub(crate) fn msrv() -> Result<Outcome, Error> {
+    let bin = conda::prefix(concat!("rust=", env!("CARGO_PKG_RUST_VERSION")))?.join("bin");
+    let mut command = Command::new(bin.join("cargo"));
+    command.args(["build", "--locked", "--target-dir", "target/msrv", "--package", "idem-rs", "--features", FEATURES]);
+    check(command.env("RUSTC", bin.join("rustc")).current_dir(workspace_root()))
+}
+
+pub(crate) fn workflow() -> Result<Outcome, Error> {
+    check(Command::new(conda::program("actionlint=1.7")?).current_dir(workspace_root()))
+}
+
+pub(crate) fn install() -> Result<Outcome, Error> {
+    let project = tempfile::tempdir().map_err(|source| Error::Run { program: "README's program".into(), source })?;
+    let source = format!("git = {:?}", format!("file://{}", workspace_root().display()));
+    readme::check_program(project.path(), &source, cargo(&["run", "--quiet"]).current_dir(project.path()))
+}
