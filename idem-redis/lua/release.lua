@@ -45,7 +45,9 @@ elseif ran and given_up == 'unknown' then
   reply, record, life = 'unknown', '1U' .. string.sub(raw, 3), unknown_ttl
 else
   local bound, next_origin = string.sub(raw, 4, 40), follows_takeover and 'a' or 'f'
-  if ran and given_up == 'rejected' and not follows_takeover then
+  -- Only the claim that bound the key can unbind it: attempt 1, or one that follows a rejection.
+  local binds_key = origin == 'n' or (origin == 'f' and string.sub(raw, 16, 18) == '--0')
+  if ran and given_up == 'rejected' and binds_key then
     bound, next_origin = '-' .. string.sub(raw, 5, 18) .. string.rep('-', 22), 'n'
   end
   reply, record, life = 'released', '1R-' .. bound .. string.sub(raw, 41, 75) .. next_origin, ttl

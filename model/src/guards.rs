@@ -59,6 +59,7 @@ pub(crate) const GUARDS: &[(&str, Mutation, World)] = &[
     ("a rejected attempt stays bound", RejectedStaysBound, REJECTING),
     ("a rejection deletes the record", RejectedDeletes, REJECTING_REPEATING),
     ("a rejected attempt opens what another may have done", RejectedOpensUnknown, REJECTING),
+    ("a rejection erases the fingerprint of a failed attempt", RejectedOpensFailed, REJECTING),
     ("a failed attempt is bound no more", ReleasedOpens, THREE),
     ("without memory a takeover is forgotten", ShedsTakeover, MIXED_CRAMPED),
     ("without memory an unknown outcome is forgotten", ShedsUnknown, MIXED_CRAMPED),

@@ -61,6 +61,7 @@ pub(crate) enum Mutation {
     RejectedStaysBound,
     RejectedDeletes,
     RejectedOpensUnknown,
+    RejectedOpensFailed,
     ReleasedOpens,
     ShedsTakeover,
     ShedsUnknown,
@@ -270,6 +271,9 @@ impl Mutation {
             (M::ForgetDeletes, Reply::Resolved) | (M::ReleaseDeletes, Reply::Released) => (reply, Rec::NONE),
             (M::RejectedDeletes, Reply::Released) if question.choice == REJECTED => (reply, Rec::NONE),
             (M::RejectedOpensUnknown, Reply::Released) if question.choice == REJECTED => {
+                (reply, Rec { fingerprint: OPEN, ..after })
+            }
+            (M::RejectedOpensFailed, Reply::Released) if question.choice == REJECTED && before.origin == FRESH => {
                 (reply, Rec { fingerprint: OPEN, ..after })
             }
             (M::ShedsTakeover, Reply::Released) if question.is_cramped => (reply, Rec::NONE),

@@ -1,6 +1,6 @@
 //! The invariants: what no step and no state may show.
 
-use crate::network::{COMPLETED, FORGET, REJECTED, Request, UNKNOWN, Verb};
+use crate::network::{COMPLETED, FORGET, REJECTED, RELEASED, Request, UNKNOWN, Verb};
 use crate::past::Loss;
 use crate::people;
 use crate::replies::Reply;
@@ -186,7 +186,12 @@ fn released(world: &World, before: Rec, request: Request, reply: Reply, state: &
     let opens = state.record.fingerprint == OPEN && state.record.kind != Kind::None;
     need(!opens || request.choice == REJECTED, "bound to no arguments any more")?;
     need(!opens || past.open() == 0, "what may have been done is bound to no arguments any more")?;
-    let must_open = request.choice == REJECTED && past.open() == 0 && !unknown::follows_takeover(before.origin);
+    need(!opens || !past.has_failed, "a rejection erases the fingerprint of a failed attempt")?;
+    past.has_failed |= world.rejects && ran && request.choice == RELEASED;
+    past.has_retracted |= world.rejects && !ran;
+    // A record doesn't distinguish a retracted claim from a failed one, so both keep the key bound.
+    let only_rejections = request.choice == REJECTED && !past.has_failed && !past.has_retracted;
+    let must_open = only_rejections && past.open() == 0 && !unknown::follows_takeover(before.origin);
     need(!must_open || opens || state.record.kind != Kind::Released, "nothing was done, and yet it is bound")?;
     if ran { unfollowed(request.from, state) } else { Ok(()) }
 }

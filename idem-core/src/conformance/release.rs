@@ -21,6 +21,7 @@ pub async fn all(store: &impl Store) {
     a_late_owner_gives_up_what_was_recorded_as_unknown(store).await;
     after_a_rejection_other_arguments_may_follow(store).await;
     a_rejection_after_a_takeover_opens_nothing(store).await;
+    only_rejections_leave_a_key_unbound(store).await;
 }
 
 async fn a_claim_that_was_never_answered_is_released_by_its_token(store: &impl Store) {
@@ -118,4 +119,18 @@ async fn a_rejection_after_a_takeover_opens_nothing(store: &impl Store) {
     let reply = answered(store.claim(&intent.with_other_arguments().claim()).await);
     assert_eq!(reply, ClaimReply::Mismatch);
     assert_eq!(granted(store.claim(&intent.claim()).await).origin, Origin::AfterTakeover);
+}
+
+/// A failed attempt may have had its side effect, so no later rejection erases its fingerprint.
+async fn only_rejections_leave_a_key_unbound(store: &impl Store) {
+    use GivenUp::{Rejected, Released};
+    for history in [[Released, Rejected, Rejected], [Rejected, Released, Rejected], [Rejected; 3]] {
+        let intent = Intent::new();
+        for given_up in history {
+            let (claim, grant) = intent.won(store).await;
+            answered(store.release(&Release { given_up, ..intent.release(&claim, Some(grant)) }).await);
+        }
+        let reply = answered(store.claim(&intent.with_other_arguments().claim()).await);
+        assert_eq!(reply == ClaimReply::Mismatch, history.contains(&Released), "{history:?}: {reply:?}");
+    }
 }

@@ -30,7 +30,7 @@ pub enum GivenUp {
     Released,
     /// The effect may or may not have happened. Nothing runs until the outcome is resolved.
     Unknown,
-    /// Nothing happened at all: a call with other arguments may follow.
+    /// This attempt had no side effect. Different arguments may follow if every earlier attempt was rejected too.
     Rejected,
 }
 
@@ -54,6 +54,14 @@ impl Release {
     pub fn unused(claim: &Claim) -> Self {
         let (identity, token, ttl) = (claim.identity.clone(), claim.token, claim.ttl);
         Self { identity, token, fence: None, given_up: GivenUp::Released, ttl }
+    }
+}
+
+impl Origin {
+    /// Whether claim number `attempt` bound the key to its fingerprint, instead of inheriting the binding from an attempt that may
+    /// have had a side effect. Only such a claim can unbind the key by rejecting its arguments.
+    pub(crate) const fn binds_key(self, attempt: u32) -> bool {
+        matches!((self, attempt), (Self::Fresh, 1) | (Self::AfterRejection, _))
     }
 }
 
@@ -86,7 +94,7 @@ pub fn release(stored: Option<Stored<'_>>, request: &Release) -> Step<ReleaseRep
     let origin = match request.given_up {
         // An earlier attempt may have had its effect with these arguments. They stay.
         _ if owner.origin.follows_takeover() => Origin::AfterTakeover,
-        GivenUp::Rejected if ran => Origin::AfterRejection,
+        GivenUp::Rejected if ran && owner.origin.binds_key(record.attempt) => Origin::AfterRejection,
         _ => Origin::Fresh,
     };
     let released = Record {
