@@ -13,12 +13,13 @@ use std::borrow::Cow;
 use std::fmt;
 use std::future::{Future, ready};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use self::attempt::Attempt;
-use self::claim::Claiming;
+use self::claim::{Claiming, FormerFingerprint};
 use self::replay::Answer;
 use self::run::Run;
 use self::span::CallSpan;
@@ -91,7 +92,7 @@ impl Operation {
     /// of your own type says [beyond its text](IdempotencyKey::fingerprint) is compared.
     pub fn key<K: IdempotencyKey + ?Sized>(self, key: &K) -> Call {
         let arguments = Arguments::Listed(key.fingerprint(FingerprintBuilder::new()));
-        Call { operation: self, key: Key::of(key), arguments, recovers: false }
+        Call { operation: self, key: Key::of(key), arguments, former: None, recovers: false }
     }
 
     /// [`key`](Self::key), without what it says beyond its text.
@@ -107,6 +108,7 @@ pub struct Call {
     operation: Operation,
     key: Result<Key, InvalidKey>,
     arguments: Arguments,
+    former: Option<FormerFingerprint>,
     /// Whether it can find out what became of a crashed attempt.
     recovers: bool,
 }
@@ -134,6 +136,14 @@ impl Call {
     /// mismatch.
     pub fn fingerprint<T: Serialize + ?Sized>(mut self, arguments: &T) -> Self {
         self.arguments = Arguments::Given(Fingerprint::of(arguments));
+        self
+    }
+
+    /// Also accepts a record with the fingerprint that an earlier release computed for this call. `former` is only called after a
+    /// mismatch, and new records never get its result. Not public API.
+    #[doc(hidden)]
+    pub fn or_fingerprint(mut self, former: Arc<dyn Fn() -> Option<Fingerprint> + Send + Sync>) -> Self {
+        self.former = Some(former);
         self
     }
 
@@ -216,13 +226,14 @@ impl Call {
         }
     }
 
-    fn check(self, may_be_unknown: bool) -> Result<Claiming, Error> {
+    fn check(mut self, may_be_unknown: bool) -> Result<Claiming, Error> {
         let name = self.operation.name.clone();
         let Some(engine) = self.operation.engine.clone().or_else(current::current) else {
             return Err(span::no_engine(name));
         };
+        let former = self.former.take();
         match self.prepare(&engine, may_be_unknown) {
-            Ok((policy, claim, has_key)) => Claiming::begin(engine, policy, claim, has_key),
+            Ok((policy, claim, has_key)) => Claiming::begin(engine, policy, claim, former, has_key),
             Err(failure) => Err(CallSpan::begin(&engine, name, None).refuse(failure)),
         }
     }

@@ -4,6 +4,7 @@ pub(crate) mod builder;
 pub(crate) mod current;
 pub(crate) mod deferred;
 mod names;
+pub(crate) mod nesting;
 pub(crate) mod owned;
 mod preflight;
 pub(crate) mod renewer;
@@ -114,6 +115,9 @@ impl Engine {
     /// Closes the engine. New calls end with [`ShutDown`](crate::ErrorKind::ShutDown); running ones may finish within `limit`.
     /// Returns how many were left then: calls, and what ended calls still had to send.
     ///
+    /// A running call can still make nested calls, including `detach`ed ones. A call from a task that its body spawns counts as
+    /// new.
+    ///
     /// Calls that are left go on while the process lives, and are recorded when they end. If the process ends first, that is a
     /// crash: the next call takes over after the lease.
     ///
@@ -133,10 +137,23 @@ impl Engine {
         self.0.running.len()
     }
 
-    /// Counts a call as running until the token is dropped; `None` once the engine is closed.
-    pub(crate) fn enter(&self) -> Option<TaskTrackerToken> {
+    /// Counts a call as running until the token is dropped; `None` if the engine no longer admits it.
+    pub(crate) fn enter(&self, is_step: bool) -> Option<TaskTrackerToken> {
         let token = self.0.running.token();
-        (!self.is_closed()).then_some(token)
+        self.admits(is_step).then_some(token)
+    }
+
+    /// Whether a call that is already counted as running may claim. A closed engine admits only the steps of running calls.
+    pub(crate) fn admits(&self, is_step: bool) -> bool {
+        // A detached step can outlive its caller. If it is the only call left, `shutdown` may have returned already.
+        !self.is_closed() || (is_step && self.0.running.len() > 1)
+    }
+
+    /// A number that only this engine and its clones have. Not public API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        self.0.names.engine
     }
 
     pub(crate) fn is_closed(&self) -> bool {

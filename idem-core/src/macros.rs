@@ -7,12 +7,11 @@ use std::pin::Pin;
 use tracing::Instrument as _;
 
 use crate::call::run::Run;
-use crate::call::{Call, Operation};
-use crate::engine::current;
+use crate::call::{Call, Operation, attempt};
 use crate::error::{Error, Failure};
 use crate::store::Transaction;
 
-pub use crate::engine::current::test_engine;
+pub use crate::engine::current::{carried, test_engine};
 pub use crate::fingerprint::{Argument, FingerprintBuilder};
 pub use crate::key::KeyOnly;
 pub use crate::returns::{Returns, returns};
@@ -106,7 +105,7 @@ where
     R: Send + 'static,
     F: Future<Output = R> + Send + 'static,
 {
-    let ended = match tokio::spawn(current::carried(call).in_current_span()).await {
+    let ended = match tokio::spawn(attempt::enclosed(carried(call)).in_current_span()).await {
         Ok(answer) => return answer,
         Err(ended) => ended,
     };

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::engine::nesting::Nesting;
 use crate::engine::owned::OwnedClaim;
 use crate::identity::Identity;
 use crate::lease::Loss;
@@ -11,6 +12,18 @@ use crate::record::Fence;
 
 tokio::task_local! {
     static CURRENT: Attempt;
+    static DETACHED_FROM: Option<Nesting>;
+}
+
+/// Returns the nesting of the call whose body is running, or that detached this task.
+pub(crate) fn enclosing() -> Option<Nesting> {
+    let current = CURRENT.try_with(|attempt| attempt.0.nesting.clone());
+    current.ok().or_else(|| DETACHED_FROM.try_with(Clone::clone).ok().flatten())
+}
+
+/// Keeps `call` nested in the running call when it moves to another task.
+pub(crate) fn enclosed<F: Future>(call: F) -> impl Future<Output = F::Output> {
+    DETACHED_FROM.scope(enclosing(), call)
 }
 
 /// The attempt that a body belongs to. Cheap to clone, and can be taken along into a spawned task.

@@ -7,21 +7,27 @@ use std::time::Duration;
 
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use super::attempt;
 use super::replay::Answer;
 use super::run::Run;
 use super::span::CallSpan;
 use crate::clock::{self, Instant, Moment};
 use crate::engine::Engine;
 use crate::engine::deferred::Unsent;
+use crate::engine::nesting::Nesting;
 use crate::engine::owned::OwnedClaim;
 use crate::engine::renewer::Renewer;
 use crate::error::{Error, Failure};
+use crate::fingerprint::Fingerprint;
 use crate::lease::Lease;
 use crate::metrics;
 use crate::policy::{ConfigError, OnConflict, OnOutage, Policy, millis};
-use crate::protocol::{Claim, ClaimReply, Grant, Release, Replay};
+use crate::protocol::{Claim, ClaimReply, GivenUp, Grant, Release, Replay};
 use crate::record::{Origin, Token};
 use crate::store::{StoreErrorKind, Transaction};
+
+/// Computes the fingerprint that an earlier release gave a call.
+pub(crate) type FormerFingerprint = Arc<dyn Fn() -> Option<Fingerprint> + Send + Sync>;
 
 /// A checked call that is about to claim.
 pub(crate) struct Claiming {
@@ -29,6 +35,8 @@ pub(crate) struct Claiming {
     pub(crate) policy: Policy,
     /// The request, except for the token and the fence, which are new for each try.
     pub(crate) claim: Claim,
+    pub(crate) former: Option<FormerFingerprint>,
+    pub(crate) nesting: Nesting,
     pub(crate) span: CallSpan,
     pub(crate) renewer: Renewer,
     pub(crate) running: TaskTrackerToken,
@@ -63,11 +71,20 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
 impl Claiming {
     /// A call that begins now, unless the engine is closed.
-    pub(crate) fn begin(engine: Engine, policy: Policy, claim: Claim, has_key: bool) -> Result<Self, Error> {
+    pub(crate) fn begin(
+        engine: Engine,
+        policy: Policy,
+        claim: Claim,
+        former: Option<FormerFingerprint>,
+        has_key: bool,
+    ) -> Result<Self, Error> {
         let identity = has_key.then(|| claim.identity.clone());
         let span = CallSpan::begin(&engine, claim.identity.shared_name(), identity);
-        match engine.enter() {
-            Some(running) => Ok(Self { renewer: engine.renewer(), engine, policy, claim, span, running }),
+        let nesting = Nesting::new(&engine, attempt::enclosing());
+        match engine.enter(nesting.is_step) {
+            Some(running) => {
+                Ok(Self { renewer: engine.renewer(), engine, policy, claim, former, nesting, span, running })
+            }
             None => Err(span.refuse(Failure::ShutDown)),
         }
     }
@@ -113,8 +130,8 @@ impl Claiming {
             Err(failure) => return Err(Answer::Refused(self.span.refuse(failure))),
         };
         let (instruments, span) = (Arc::clone(self.span.instruments()), self.span.span().id());
-        let is_ending = false.into();
-        let owned = OwnedClaim { claim, grant, policy: self.policy, lease, instruments, span, is_ending };
+        let (is_ending, nesting) = (false.into(), self.nesting);
+        let owned = OwnedClaim { claim, grant, policy: self.policy, lease, instruments, span, is_ending, nesting };
         Ok(Box::new(Run::new(self.engine, owned, self.span, self.renewer, self.running)))
     }
 
@@ -137,7 +154,7 @@ impl Claiming {
             };
             tokio::time::sleep(rest).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
-            if self.engine.is_closed() {
+            if !self.engine.admits(self.nesting.is_step) {
                 break Err(Failure::ShutDown);
             }
             sent = Instant::now();
@@ -159,10 +176,14 @@ impl Claiming {
     /// Claims at `sent`, which is now, and once more if the answer comes too late to begin a body under that lease.
     async fn try_once(&self, mut sent: Instant) -> Result<Won, Failure> {
         for _ in 0..2 {
-            let claim = Claim { token: Token::random(), proposed: clock::proposed_fence(), ..self.claim.clone() };
+            let mut claim = Claim { token: Token::random(), proposed: clock::proposed_fence(), ..self.claim.clone() };
             // Noted before the request: the host may be suspended until the answer arrives.
             let began = Moment::known(sent);
-            match self.send(&claim, sent).await? {
+            let reply = match self.send(&claim, sent).await? {
+                ClaimReply::Mismatch if self.former.is_some() => Box::pin(self.send_former(&mut claim)).await?,
+                reply => reply,
+            };
+            match reply {
                 ClaimReply::Acquired(grant) => {
                     let lease = Lease::since(began, claim.lease);
                     if lease.is_worth_starting() {
@@ -194,6 +215,24 @@ impl Claiming {
             Ok(_) => false,
         };
         answer.map_err(Failure::Store)
+    }
+
+    /// Repeats a mismatched claim with the fingerprint of an earlier release.
+    async fn send_former(&self, claim: &mut Claim) -> Result<ClaimReply, Failure> {
+        let Some(former) = self.former.as_ref().and_then(|former| former()) else { return Ok(ClaimReply::Mismatch) };
+        (claim.fingerprint, claim.token) = (former, Token::random());
+        match self.send(claim, Instant::now()).await? {
+            // The key became free between the two claims. Unbind it, so that the next try binds the current fingerprint.
+            ClaimReply::Acquired(grant) if grant.origin.binds_key(grant.attempt) => {
+                let mut unanswered = Unanswered { call: self, claim, may_have_won: true };
+                let unbind =
+                    Release { fence: Some(grant.fence), given_up: GivenUp::Rejected, ..Release::unused(claim) };
+                let reply = self.engine.store().release(&unbind, Instant::now(), self.span.instruments()).await;
+                unanswered.may_have_won = reply.is_err();
+                reply.map(|_| ClaimReply::Stale).map_err(Failure::Store)
+            }
+            reply => Ok(reply),
+        }
     }
 
     async fn give_up(&self, claim: &Claim) -> Result<(), Failure> {

@@ -94,7 +94,7 @@ fn of_this_test() -> Option<Engine> {
 pub struct AlreadyInstalled;
 
 /// `future` with the engine of this task, for another task.
-pub(crate) fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {
+pub fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {
     let engine = OF_THIS_TASK.try_with(Clone::clone).ok();
     async move {
         match engine {

@@ -12,7 +12,7 @@ use crate::site::{NameError, Site};
 
 /// The names that an engine has met.
 pub(crate) struct Names {
-    engine: u64,
+    pub(super) engine: u64,
     sites: Mutex<HashMap<&'static str, &'static Site>>,
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tracing::Id;
 
 use super::Engine;
+use super::nesting::Nesting;
 use crate::clock::{Instant, Moment};
 use crate::lease::Lease;
 use crate::metrics;
@@ -28,6 +29,7 @@ pub(crate) struct OwnedClaim {
     pub(crate) span: Option<Id>,
     /// Whether its completion or release is on its way.
     pub(crate) is_ending: AtomicBool,
+    pub(crate) nesting: Nesting,
 }
 
 impl OwnedClaim {
