@@ -17,19 +17,19 @@ use std::fmt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The form of a payload. The record's header names it.
+/// The serialization format of a stored result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Codec {
-    /// JSON, without white space: readable in `redis-cli`.
+    /// Compact JSON, which is readable in `redis-cli`.
     #[default]
     Json,
-    /// MessagePack (with the feature `messagepack`): smaller, above all for bytes, and it keeps more: any float, and maps
-    /// with any keys. Structs are written with the names of their fields.
+    /// MessagePack with named struct fields (feature `messagepack`). It is more compact, especially for binary data,
+    /// and supports non-finite floats and arbitrary map keys.
     #[cfg(feature = "messagepack")]
     MessagePack,
-    /// The bytes of a type that writes itself, such as an HTTP response. Such types use it whatever the engine's codec is. It is
-    /// none for an engine: serde can't write it, so nothing else would be kept.
+    /// Raw bytes, used automatically by types with their own encoding, such as HTTP responses. Do not select it as an
+    /// engine's codec, because it cannot encode serde types.
     Bytes,
     /// The payload of another codec, compressed with zstd by [`Policy::compress_above`](crate::Policy::compress_above).
     /// As an engine's codec, it stores every result as compressed JSON, even if that is larger.
@@ -38,7 +38,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// The letter that names the codec in a record's header.
+    /// Returns the letter that identifies the codec in a record header.
     #[must_use]
     pub const fn letter(self) -> u8 {
         match self {
@@ -51,7 +51,7 @@ impl Codec {
         }
     }
 
-    /// The codec that a record's header names; `None` for one that this release does not know, or was built without.
+    /// Returns the codec for a header letter, or `None` if this build does not support it.
     #[must_use]
     pub const fn from_letter(letter: u8) -> Option<Self> {
         match letter {
@@ -65,9 +65,9 @@ impl Codec {
         }
     }
 
-    /// Encodes a value, if it fits into `max` bytes and can come back unchanged.
+    /// Encodes a value, rejecting it if it exceeds `max` bytes or cannot be represented without loss.
     ///
-    /// Encoding stops after `max` bytes, so a result that is too large costs no more memory than any other.
+    /// Encoding stops at the limit, so an oversized value does not cause a large allocation.
     ///
     /// # Errors
     ///
@@ -90,7 +90,7 @@ impl Codec {
         }
     }
 
-    /// The value that repeats would get. Use it in a test: the compiler can't tell whether a type comes back unchanged.
+    /// Encodes and decodes `value`, returning what a duplicate would receive. Use it to test that a type round-trips.
     ///
     /// ```
     /// use idem_core::Codec;
@@ -108,8 +108,8 @@ impl Codec {
     ///
     /// # Errors
     ///
-    /// [`EncodeError`], if repeats would get [`ResultNotKept`](crate::ErrorKind::ResultNotKept) instead. The limit
-    /// [`Policy::max_result`](crate::Policy::max_result) isn't checked here.
+    /// Returns [`EncodeError`] if duplicates would fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept).
+    /// [`Policy::max_result`](crate::Policy::max_result) is not checked.
     pub fn replayed<T>(self, value: &T) -> Result<T, EncodeError>
     where
         T: Serialize + DeserializeOwned,
@@ -134,13 +134,13 @@ impl Codec {
         }
     }
 
-    /// Reads a payload back.
+    /// Decodes a payload.
     ///
-    /// This neither panics nor allocates more than the bytes justify, unless the type's own `Deserialize` does.
+    /// Malformed input does not cause a panic or an unbounded allocation, unless the type's `Deserialize` impl does.
     ///
     /// # Errors
     ///
-    /// [`DecodeError`], if the payload has another format or another type.
+    /// Returns [`DecodeError`] if the payload is malformed or has a different type.
     pub fn decode<T: Serialize + DeserializeOwned>(self, payload: &[u8]) -> Result<T, DecodeError> {
         match self {
             Self::Json => json::decode(payload),
@@ -165,18 +165,18 @@ pub(crate) fn decompress<T>(packed: &[u8]) -> Result<(Codec, Vec<u8>), DecodeErr
     }
 }
 
-/// Why a value can't be kept. Shows no data of the value.
+/// The reason why a value cannot be stored. It never includes the value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EncodeError {
-    /// JSON has no such number; it would come back as `null`.
-    #[error("a float that is infinite or not a number cannot be kept")]
+    /// JSON cannot represent NaN or infinity.
+    #[error("NaN and infinite floats cannot be stored as JSON")]
     NonFiniteFloat,
-    /// `Some(None)`, `Some(())` and the like are written as `null` and would come back as `None`.
-    #[error("a `Some` of what is written as null would come back as `None`")]
+    /// Values such as `Some(None)` and `Some(())` serialize as `null` and would be replayed as `None`.
+    #[error("a `Some` that serializes as null would be replayed as `None`")]
     SomeOfNull,
-    /// JSON has no such map keys: only text, numbers, truth values and unit variants.
-    #[error("a map whose keys cannot be written as text cannot be kept")]
+    /// JSON map keys must be strings, numbers, booleans or unit variants.
+    #[error("JSON map keys must serialize as strings")]
     KeyNotText,
     /// The payload is larger than allowed.
     #[error("the payload is larger than {max} bytes")]
@@ -192,7 +192,7 @@ pub enum EncodeError {
     Unreadable(#[source] DecodeError),
 }
 
-/// Why a payload can't be read: the type, the reason, and in JSON the place. Shows no data.
+/// An error decoding a stored result. It includes the type, the reason and the position in JSON, but no data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not readable as `{type_name}`: {reason}{place}", place = Place(*place))]
 pub struct DecodeError {
@@ -214,7 +214,7 @@ impl DecodeError {
         Self::new::<E>(DecodeReason::ErrorKept, None)
     }
 
-    /// The type that was to be read.
+    /// Returns the name of the expected type.
     #[must_use]
     pub const fn type_name(&self) -> &'static str {
         self.type_name
@@ -231,13 +231,13 @@ impl DecodeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DecodeReason {
-    /// The payload ends too early.
+    /// The payload is truncated.
     Truncated,
-    /// The payload has another format, or more than 128 levels.
+    /// The payload is malformed or nested more than 128 levels deep.
     Malformed,
-    /// The payload has another type. Most likely a release changed it.
+    /// The payload has a different type, usually because a deploy changed the return type.
     OtherType,
-    /// The payload is an error, but the operation has no `keep`. An earlier release had one, or a person gave this result.
+    /// The payload is an error, stored by an earlier deploy or an operator, but the operation does not use `keep`.
     ErrorKept,
     /// The payload is compressed, and this build lacks its inner codec.
     UnknownCodec,
@@ -247,10 +247,10 @@ impl fmt::Display for DecodeReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::UnknownCodec => "its codec is not enabled in this build",
-            Self::Truncated => "it ends too early",
+            Self::Truncated => "it is truncated",
             Self::Malformed => "it is malformed",
-            Self::OtherType => "it is of another type",
-            Self::ErrorKept => "it is an error, and the operation keeps none",
+            Self::OtherType => "it has a different type",
+            Self::ErrorKept => "it is a stored error, but the operation does not use `keep`",
         })
     }
 }

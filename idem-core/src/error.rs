@@ -18,8 +18,9 @@ use crate::record::{Corrupt, Fence, Kept};
 use crate::site::NameError;
 use crate::store::{StoreError, StoreErrorKind};
 
-/// Why a call has no result. One pointer wide, and cheap to clone. It shows no key, argument or result; only
-/// [`value`](Error::value) gives the one that could not be recorded.
+/// An error produced by idem, as opposed to one returned by the function body.
+///
+/// It is pointer-sized and cheap to clone. Its `Display` and `Debug` output never includes a key, argument or result.
 ///
 /// ```
 /// use idem_core::{Error, ErrorKind};
@@ -45,35 +46,35 @@ struct Inner {
 pub(crate) enum Failure {
     #[error("another call with this key is in flight")]
     InFlight { retry_after: Duration },
-    #[error("this key was used with other arguments")]
+    #[error("the key was already used with different arguments")]
     Mismatch,
-    #[error("the idempotency key was refused")]
+    #[error("invalid idempotency key")]
     InvalidKey(#[source] InvalidKey),
-    #[error("the arguments have no fingerprint")]
+    #[error("failed to fingerprint the arguments")]
     InvalidArguments(#[source] FingerprintError),
-    #[error("the outcome of an earlier attempt is unknown; nothing runs until it is resolved")]
+    #[error("the outcome of an earlier attempt is unknown; the key is blocked until it is resolved")]
     UnknownOutcome { fence: Fence },
-    #[error("there were as many attempts as allowed")]
+    #[error("maximum number of attempts reached")]
     Exhausted,
     #[error("the lease was lost while the body ran")]
     LeaseLost,
-    #[error("the store gave no clear answer, so the body did not run")]
+    #[error("the store request failed, so the body did not run")]
     Store(#[source] StoreError),
-    #[error("the transaction cannot commit: roll it back, and nothing has happened")]
+    #[error("the transaction cannot commit and must be rolled back")]
     CannotCommit(#[source] StoreError),
-    #[error("the store answered too late to be sure of the lease, so the body did not run")]
+    #[error("the store replied too late for the lease to be usable, so the body did not run")]
     TooLate,
-    #[error("the store gave no clear answer")]
+    #[error("the store request failed")]
     NoAnswer(#[source] StoreError),
     #[error("the engine is shut down")]
     ShutDown,
-    #[error("the operation ran, but its result could not be recorded: a repeat may run it again")]
+    #[error("the operation ran, but its result could not be recorded: a duplicate may run it again")]
     Unrecorded(Kept),
-    #[error("the operation ran before, but its result could not be kept")]
+    #[error("the operation already ran, but its result could not be stored")]
     ResultNotKept,
-    #[error("the kept result cannot be decoded as this function's result type")]
+    #[error("the stored result cannot be decoded as this function's return type")]
     Undecodable(#[source] DecodeError),
-    #[error("the record of this key cannot be used")]
+    #[error("the record for this key is corrupt or has an unsupported format")]
     Corrupt(#[source] Corrupt),
     #[error("no engine: call `idem::install`, wrap the call in `idem::with_engine`, or write `engine = …`")]
     NoEngine,
@@ -89,36 +90,36 @@ pub(crate) enum Failure {
 pub enum ErrorKind {
     /// Another call with this key is running. Try again after [`retry_after`](Error::retry_after).
     InFlight,
-    /// The key was used with other arguments.
+    /// The key was already used with different arguments.
     Mismatch,
-    /// The key (or scope) is missing or blank, or the arguments have no fingerprint. Nothing was sent.
+    /// The key or scope is missing or blank, or an argument failed to serialize. The store was not contacted.
     InvalidKey,
-    /// The outcome of an earlier attempt is unknown. Nothing runs until it is resolved: by its late owner, by a call that can
-    /// [`recover`](crate::Call::recover), or by [`Engine::resolve`](crate::Engine::resolve). [`Error::fence`] names that
-    /// attempt.
+    /// The outcome of an earlier attempt is unknown. The key is blocked until the original worker,
+    /// [`recover`](crate::Call::recover) or [`Engine::resolve`](crate::Engine::resolve) resolves it, or the record
+    /// expires. [`Error::fence`] identifies that attempt.
     UnknownOutcome,
-    /// There were as many attempts as [`Policy::max_attempts`](crate::Policy::max_attempts) allows.
+    /// The key has reached [`Policy::max_attempts`](crate::Policy::max_attempts).
     Exhausted,
-    /// The lease ended while the body ran, and another call took over, or may have. Or a person resolved the record, or the
-    /// runtime ended under a detached call. The effect may have happened, or may happen twice.
+    /// The call lost its lease while the body was running: the lease expired, an operator resolved the record, or the
+    /// runtime shut down during a detached call. The side effect may have happened, and another call may repeat it.
     LeaseLost,
-    /// The store gave no clear answer before the body: it did not run. Or it ran in a [transaction](crate::Call::run_in) that
-    /// cannot commit.
+    /// A store request failed. The body either did not run, or ran in a [transaction](crate::Call::run_in) that cannot
+    /// commit.
     Store(StoreErrorKind),
-    /// The engine was [shut down](crate::Engine::shutdown) before the body: it did not run.
+    /// The engine is [shutting down](crate::Engine::shutdown), so the body did not run.
     ShutDown,
-    /// The operation ran, but its result could not be recorded, and the policy wants an error then
-    /// ([`OnUnrecorded::Fail`](crate::OnUnrecorded)). [`Error::value`] gives the result.
+    /// The body ran, but writing its result failed and the policy is [`OnUnrecorded::Fail`](crate::OnUnrecorded::Fail).
+    /// [`Error::value`] returns the result.
     Unrecorded,
-    /// The operation ran, but its result could not be kept.
+    /// An earlier call finished, but its result was too large or could not be serialized without loss.
     ResultNotKept,
-    /// The operation ran, but its kept result can't be decoded because the return type changed.
+    /// An earlier call finished, but its stored result cannot be decoded, usually because the return type changed.
     Undecodable,
-    /// The record is damaged, or has a format that this release does not know. Nothing runs on it.
+    /// The record is corrupt or has a format that this build does not support. The body did not run.
     Corrupt,
     /// No engine was found.
     NoEngine,
-    /// The operation's configuration is invalid, or another function has its name. Nothing was sent.
+    /// The operation's configuration is invalid, or another function has the same name.
     Config,
 }
 
@@ -131,7 +132,7 @@ impl Error {
         &self.0.failure
     }
 
-    /// What kind of error it is.
+    /// Returns the kind of error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match &self.0.failure {
@@ -155,23 +156,24 @@ impl Error {
         }
     }
 
-    /// The operation's name.
+    /// Returns the operation name.
     #[must_use]
     pub fn operation(&self) -> &str {
         &self.0.operation
     }
 
-    /// Whose record the call was about, to [inspect](crate::Engine::inspect), [resolve](crate::Engine::resolve) or
-    /// [forget](crate::Engine::forget) it. `None` if nothing was asked of the store.
+    /// Returns the identity with which to [inspect](crate::Engine::inspect), [resolve](crate::Engine::resolve) or
+    /// [forget](crate::Engine::forget) the record, or `None` if the call failed before it had one.
     #[must_use]
     pub fn identity(&self) -> Option<&Identity> {
         self.0.identity.as_ref()
     }
 
-    /// When it is worthwhile to try again; `None` if that can't help. Pass it on as it is: as `Retry-After`, or as a queue's delay.
+    /// Returns how long to wait before retrying, or `None` if the error is not retryable. Use it as a `Retry-After`
+    /// header or a redelivery delay.
     ///
-    /// For a conflict it is at most a second while the other call renews its lease, since that call may end at any time.
-    /// Otherwise the other call has probably crashed, and this is what is left of its lease.
+    /// For a conflict, the delay is at most one second while the other call is renewing its lease. If renewals have
+    /// stopped, that call has probably crashed, and the delay is the remainder of its lease.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self.0.failure {
@@ -186,8 +188,8 @@ impl Error {
         }
     }
 
-    /// The fence of the attempt whose outcome is unknown, to resolve it by. Only an
-    /// [`UnknownOutcome`](ErrorKind::UnknownOutcome) error has one.
+    /// Returns the fencing token needed to resolve an [`UnknownOutcome`](ErrorKind::UnknownOutcome), or `None` for
+    /// other kinds.
     #[must_use]
     pub fn fence(&self) -> Option<Fence> {
         match self.0.failure {
@@ -196,8 +198,7 @@ impl Error {
         }
     }
 
-    /// The value that could not be recorded. Only an [`Unrecorded`](ErrorKind::Unrecorded) error has one, if the value could
-    /// have been kept as a `T`.
+    /// Returns the result carried by an [`Unrecorded`](ErrorKind::Unrecorded) error, if it decodes as `T`.
     #[must_use]
     pub fn value<T: Serialize + DeserializeOwned>(&self) -> Option<T> {
         match &self.0.failure {
@@ -224,10 +225,10 @@ impl Error {
         self.kind().status()
     }
 
-    /// Finds an idem error in `error` or among its sources: inside `anyhow::Error`, `Box<dyn Error>` and the like.
+    /// Searches `error` and its chain of sources for an idem error. Use it with `anyhow::Error` or `Box<dyn Error>`.
     ///
-    /// It cannot find one inside a `thiserror` variant that is `#[error(transparent)]`: such a variant passes on the source of
-    /// the error that it holds, and so hides that error. Write `#[error("{0}")] Idem(#[from] idem::Error)`.
+    /// A `thiserror` variant marked `#[error(transparent)]` omits the wrapped error from the chain, so it cannot be
+    /// found. Write `#[error("{0}")] Idem(#[from] idem::Error)` instead.
     ///
     /// ```
     /// use idem_core::{Error, ErrorKind};
@@ -263,35 +264,36 @@ impl ErrorKind {
         }
     }
 
-    /// The kind as one word, as metrics and logs show it.
+    /// Returns the label used for this kind in metrics and logs.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         self.facts().0
     }
 
-    /// The HTTP status that fits. If the operation [may have run](Self::may_have_run), it is 409 or a server's error: after any
-    /// other, clients try a new key.
+    /// Returns a suitable HTTP status code. If the operation [may have run](Self::may_have_run), it is 409 or 5xx,
+    /// because other codes encourage clients to retry with a new key.
     #[must_use]
     pub const fn status(self) -> u16 {
         self.facts().1
     }
 
-    /// Whether the same call may succeed later, as it is.
+    /// Returns `true` if retrying the same call may succeed.
     #[must_use]
     pub const fn is_retryable(self) -> bool {
         self.facts().2
     }
 
-    /// Whether the operation may have had its effect, in this call or in an earlier one whose result can't be given. If
-    /// `false`, this call did nothing.
+    /// Returns `true` if this error indicates that the side effect may have happened, in this call or in an earlier one
+    /// whose result is unavailable.
+    ///
+    /// `false` means only that this call did nothing. Another call with the same key may have run.
     #[must_use]
     pub const fn may_have_run(self) -> bool {
         self.facts().3
     }
 }
 
-/// Errors of one [kind](Error::kind) are equal, whatever operation, cause or value they have. So an error type around them can
-/// derive `PartialEq` and be compared in tests.
+/// Errors compare equal if they have the same [kind](Error::kind), so that wrapping error types can derive `PartialEq`.
 impl PartialEq for Error {
     fn eq(&self, other: &Self) -> bool {
         self.kind() == other.kind()
@@ -393,7 +395,7 @@ mod tests {
     #[test]
     fn an_error_names_the_operation_and_keeps_its_source() {
         let refused = error(Failure::InvalidKey(InvalidKey::Missing));
-        assert_eq!(refused.to_string(), "payments.charge: the idempotency key was refused");
+        assert_eq!(refused.to_string(), "payments.charge: invalid idempotency key");
         assert_eq!(refused.source().unwrap().to_string(), "the key is missing");
     }
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use crate::key::{self, Key, SEPARATOR};
 use crate::record::digits::ALPHABET;
 
-/// Names a call: the operation's name, its scope (tenant) if it has one, and its key.
+/// Identifies a record by operation name, optional scope and key.
 ///
-/// Its text is `<name>:<scope>:<key>`, and different identities never have the same text. If it were longer than
-/// [`Identity::MAX_TEXT`] bytes, a 192-bit digest (`%~…`) stands for scope and key.
+/// The text form is `<name>:<scope>:<key>` and is unambiguous. If it would exceed [`Identity::MAX_TEXT`] bytes, a
+/// 192-bit digest (`%~…`) replaces the scope and key.
 ///
 /// ```
 /// use idem_core::{Key, Identity};
@@ -27,10 +27,10 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The longest text, in bytes, without a digest.
+    /// The maximum length in bytes before the scope and key are hashed.
     pub const MAX_TEXT: usize = 200;
 
-    /// The identity of `key` for the operation `name`, within `scope`.
+    /// Creates an identity.
     #[must_use]
     pub fn new(name: impl Into<Cow<'static, str>>, scope: Option<&Key>, key: &Key) -> Self {
         let name = name.into();
@@ -53,9 +53,9 @@ impl Identity {
         Self { name, text: text.into() }
     }
 
-    /// The identity with this text, which you can copy from the store.
+    /// Parses the [text form](Self::text), as it appears in the store.
     ///
-    /// `None` if no identity has that text.
+    /// Returns `None` if `text` is not a valid identity.
     ///
     /// ```
     /// use idem_core::{Key, Identity};
@@ -73,7 +73,7 @@ impl Identity {
         Some(Self { name: name.into(), text: text.into() })
     }
 
-    /// The text that all identities of the operation `name` begin with.
+    /// Returns the prefix shared by all identities of the operation `name`.
     #[must_use]
     pub fn prefix_of(name: &str) -> String {
         let mut prefix = String::with_capacity(name.len() + 1);
@@ -82,13 +82,13 @@ impl Identity {
         prefix
     }
 
-    /// The operation's stable name, as metrics and logs show it.
+    /// Returns the operation name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The text. It never has a brace, a space or a control character.
+    /// Returns the text form, which contains no braces, whitespace or control characters.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.text

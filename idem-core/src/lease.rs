@@ -27,10 +27,10 @@ pub(crate) struct Lease {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Loss {
-    /// It is over by the owner's own count, and could not be renewed. Another call may take over. If none does, the result is
-    /// still accepted.
+    /// The lease expired, by the worker's clock, before it could be renewed. Another call may take over. If none does,
+    /// the result is still accepted.
     Expired,
-    /// Another call took over, or a person resolved the record. This attempt's result is refused.
+    /// Another call took over, or an operator resolved the record. This attempt's result is refused.
     Lost,
 }
 

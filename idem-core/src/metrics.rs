@@ -1,34 +1,34 @@
-//! All metrics of idem, with their labels and help texts.
+//! Names, labels and descriptions of idem's metrics.
 //!
-//! They go through the facade [`metrics`](https://docs.rs/metrics), to whatever recorder the application installs. Labels
-//! are closed words and the operation's name; never a key, a scope or an error's text.
+//! Metrics are emitted through the [`metrics`](https://docs.rs/metrics) facade. Label values are operation names or
+//! come from a fixed set; they never contain a key, scope or error message.
 
 use metrics::{Unit, describe_counter, describe_gauge, describe_histogram};
 
-/// One metric, as [`ALL`] lists it.
+/// Describes one of the metrics in [`ALL`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metric {
-    /// Its name, as exporters show it.
+    /// The exported name.
     pub name: &'static str,
-    /// What it is.
+    /// The metric type.
     pub kind: MetricKind,
-    /// The labels that each of its series has.
+    /// The label names.
     pub labels: &'static [&'static str],
-    /// What it tells.
+    /// The help text.
     pub help: &'static str,
     unit: Unit,
 }
 
-/// What a [`Metric`] is.
+/// The type of a [`Metric`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum MetricKind {
-    /// It only rises.
+    /// A monotonically increasing count.
     Counter,
-    /// It rises and falls.
+    /// A value that can increase and decrease.
     Gauge,
-    /// It tells how its values are spread.
+    /// A distribution of observed values.
     Histogram,
 }
 
@@ -37,7 +37,7 @@ macro_rules! metrics {
     ($($constant:ident: $kind:ident = $name:literal [$($label:literal),*] $unit:ident, $help:literal;)*) => {
         $(#[doc = $help] pub const $constant: &str = $name;)*
 
-        /// Every metric there is.
+        /// All metrics that idem emits.
         pub const ALL: &[Metric] = &[$(Metric {
             name: $constant,
             kind: MetricKind::$kind,
@@ -50,65 +50,65 @@ macro_rules! metrics {
 
 metrics! {
     CALLS: Counter = "idem_calls_total" ["operation", "outcome"] Count,
-        "Calls that ended, each with exactly one outcome.";
+        "Finished calls, by outcome.";
     DUPLICATES_SUPPRESSED: Counter = "idem_duplicates_suppressed_total" ["operation"] Count,
-        "Repeats answered with the kept result instead of running again.";
+        "Duplicates that received the stored result.";
     LATE_DUPLICATES: Counter = "idem_late_duplicates_total" ["operation"] Count,
-        "Repeats answered after more than three quarters of the retention. Later ones run again.";
+        "Duplicates that arrived in the last quarter of the retention period.";
     CONFLICTS: Counter = "idem_conflicts_total" ["operation"] Count,
-        "Calls refused because another call with their key was running.";
+        "Calls that failed because their key was in flight.";
     MISMATCHES: Counter = "idem_mismatches_total" ["operation"] Count,
-        "Calls refused because their key was used with other arguments.";
+        "Calls that reused a key with different arguments.";
     RETRIES: Counter = "idem_retries_total" ["operation"] Count,
-        "Bodies that ran again after an earlier attempt had failed.";
+        "Executions that followed a failed attempt.";
     TAKEOVERS: Counter = "idem_takeovers_total" ["operation"] Count,
-        "Claims won after an attempt with an unknown outcome, which may have had its effect.";
+        "Claims that took over from an attempt with an unknown outcome.";
     LEASES_LOST: Counter = "idem_leases_lost_total" ["operation"] Count,
-        "Running calls that lost their lease: another call took over, or a person resolved the record.";
+        "Running calls that lost their lease to another call or an operator.";
     LOST_RECORDS: Counter = "idem_lost_records_total" ["operation"] Count,
-        "Records of running calls that the server had lost.";
+        "In-flight records that were missing from the store.";
     UNKNOWN_OUTCOMES: Counter = "idem_unknown_outcomes_total" ["operation"] Count,
-        "Calls that met an unknown outcome, or left one.";
+        "Calls that found or recorded an unknown outcome.";
     EXHAUSTED: Counter = "idem_exhausted_total" ["operation"] Count,
-        "Calls refused because their key had reached the limit of attempts.";
+        "Calls that failed because their key had reached the attempt limit.";
     UNRECORDED: Counter = "idem_unrecorded_total" ["operation"] Count,
-        "Outcomes that could not be recorded. A repeat may run again.";
+        "Outcomes that could not be written to the store.";
     UNPROTECTED: Counter = "idem_unprotected_total" ["operation"] Count,
-        "Bodies that ran without a store, and so without protection.";
+        "Executions without deduplication during a store outage.";
     UNDECODABLE: Counter = "idem_undecodable_total" ["operation"] Count,
-        "Repeats whose kept result can't be decoded because the return type changed.";
+        "Duplicates whose stored result could not be decoded.";
     STORE_ERRORS: Counter = "idem_store_errors_total" ["operation", "op", "kind"] Count,
-        "Store requests without a clear answer, after all retries.";
+        "Store requests that failed after all retries.";
     STORE_INCIDENTS: Counter = "idem_store_incidents_total" ["reason"] Count,
-        "Signs that the server may have lost records: restart (new run id), failover (new replication id), eviction (evicted keys).";
+        "Restarts, failovers and evictions in which the store may have lost records.";
     STORE_SECONDS: Histogram = "idem_store_seconds" ["op"] Seconds,
-        "How long store requests took, answered or not.";
+        "Store request latency, including failed requests.";
     BODY_SECONDS: Histogram = "idem_body_seconds" ["operation"] Seconds,
-        "How long bodies ran until their own end.";
+        "Execution time of bodies that ran to completion.";
     WAIT_SECONDS: Histogram = "idem_wait_seconds" ["operation"] Seconds,
-        "How long calls waited for another call to end.";
+        "Time spent waiting for a concurrent call with the same key.";
     DUPLICATE_AGE_SECONDS: Histogram = "idem_duplicate_age_seconds" ["operation"] Seconds,
-        "The time from the start of the original attempt to the answer of a repeat, by wall clock.";
+        "Wall-clock time from the start of the original attempt to a replay.";
     LEASE_LEFT_SECONDS: Histogram = "idem_lease_left_seconds" ["operation"] Seconds,
-        "How much of the lease was left when the body ended.";
+        "Lease time remaining when the body finished.";
     RESULT_BYTES: Histogram = "idem_result_bytes" ["operation"] Bytes,
-        "The size of kept results.";
+        "Size of stored results.";
     RENEWER_LAG_SECONDS: Histogram = "idem_renewer_lag_seconds" [] Seconds,
-        "How much later than planned leases were renewed.";
+        "Delay between the scheduled and actual time of lease renewals.";
     IN_FLIGHT: Gauge = "idem_in_flight" ["operation"] Count,
-        "Bodies running now, in this process.";
+        "Bodies currently running in this process.";
     COUNTED_SINCE_SECONDS: Gauge = "idem_counted_since_seconds" ["operation"] Seconds,
-        "When this process began to count the operation's calls, in seconds since 1970.";
+        "Unix time at which this process started counting calls to the operation.";
     CONNECTIONS: Gauge = "idem_connections" [] Count,
         "Open connections to the store.";
     RECORDS: Gauge = "idem_records" ["operation", "status"] Count,
-        "Records in the store, as the sampler last counted them.";
+        "Records in the store at the last sample.";
     OLDEST_UNRESOLVED_SECONDS: Gauge = "idem_oldest_unresolved_seconds" ["operation"] Seconds,
-        "The age of the oldest unknown outcome when the sampler last looked; 0 if there is none.";
+        "Age of the oldest unknown outcome at the last sample, or 0.";
     OLDEST_IN_FLIGHT_SECONDS: Gauge = "idem_oldest_in_flight_seconds" ["operation"] Seconds,
-        "The age of the oldest running attempt when the sampler last looked; 0 if there is none.";
+        "Age of the oldest running attempt at the last sample, or 0.";
     MOST_ATTEMPTS: Gauge = "idem_most_attempts" ["operation"] Count,
-        "The most attempts of any unfinished record when the sampler last looked; 0 if there is none.";
+        "Highest attempt count of any unfinished record at the last sample, or 0.";
 }
 
 /// Times within a process and on the way to a store, in seconds.
@@ -125,9 +125,10 @@ const AGES: &[f64] = &[
 const SIZES: &[f64] = &[64.0, 256.0, 1_024.0, 4_096.0, 16_384.0, 65_536.0, 262_144.0, 524_288.0, 1_048_576.0];
 
 impl Metric {
-    /// The upper bounds of the buckets that suit a histogram; empty for other metrics.
+    /// Returns the recommended histogram bucket bounds, or an empty slice for other metric types.
     ///
-    /// The dashboards need them. The Prometheus exporter makes quantiles by default, which cannot be added up over processes.
+    /// The dashboard requires buckets. By default the Prometheus exporter emits summaries, which cannot be aggregated
+    /// across processes.
     #[must_use]
     pub fn buckets(&self) -> &'static [f64] {
         match (self.kind, self.name) {
@@ -139,8 +140,8 @@ impl Metric {
     }
 }
 
-/// Hands the help texts and units to the recorder in use. An engine does so by itself, at its first call; this is for an
-/// application that wants them before.
+/// Registers descriptions and units with the current recorder. An engine does this on its first call, so call this only
+/// if you need them earlier.
 ///
 /// ```
 /// // After the exporter was installed:

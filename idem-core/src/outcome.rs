@@ -9,13 +9,13 @@ use serde::de::DeserializeOwned;
 use crate::codec::{Codec, DecodeError, EncodeError};
 use crate::record::{Fence, Kept};
 
-/// A result that can be kept and replayed: one that serde can write and read, or an [`Outcome`] of one.
+/// A result that can be stored and replayed: any `Serialize + DeserializeOwned` type, or an [`Outcome`] of one.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be kept and replayed",
-    label = "idem stores this value and gives it to every repeat",
+    message = "`{Self}` cannot be stored and replayed",
+    label = "idem stores this value and returns it to duplicates",
     note = "derive `serde::Serialize` and `serde::Deserialize` for it; it must own its data",
-    note = "a response (axum's `Json<T>`, a `Response`) is not data: annotate the function that the handler calls, and make the response from what it returns",
-    note = "an error that `keep` picks is stored as well: put `#[serde(skip)]` on its variant for idem's own error, which is never kept"
+    note = "to return a response such as axum's `Json<T>`, annotate the function that the handler calls and build the response from its result",
+    note = "errors selected by `keep` are stored too: add `#[serde(skip)]` to the variant that wraps `idem::Error`"
 )]
 pub trait Keepable: Sized {
     /// What is kept of the result: by `codec`, unless the type has a form of its own.
@@ -58,10 +58,10 @@ impl<T: Keepable> Keepable for Outcome<T> {
     }
 }
 
-/// A value, and how its call was answered.
+/// A result together with metadata, such as whether it was replayed.
 ///
-/// A function that returns `Result<Outcome<T>, E>` gets this filled in; its body ends with `Ok(value.into())`. Inside of the
-/// body nothing is known yet: there an outcome is not replayed, not recorded, and of attempt 0.
+/// Declare the return type as `Result<Outcome<T>, E>` and end the body with `Ok(value.into())`. idem fills in the
+/// metadata after the body returns; until then, both flags are `false` and the attempt is 0.
 ///
 /// ```
 /// # use idem_core::{Engine, Error, Outcome};
@@ -93,36 +93,37 @@ pub struct Answered {
 }
 
 impl<T> Outcome<T> {
-    /// The value alone.
+    /// Returns the value, discarding the metadata.
     pub fn into_inner(self) -> T {
         self.value
     }
 
-    /// Whether the value is a kept one, so that the body did not run in this call.
+    /// Returns `true` if the value came from the store and this call did not run the body.
     pub fn is_replayed(&self) -> bool {
         self.answered.replayed
     }
 
-    /// Whether repeats get this value. `false` has one of two reasons, which a warning or an error in the log names:
+    /// Returns `true` if the value is stored for duplicates. Otherwise the log gives one of two reasons:
     ///
-    /// - The store could not record it, or the call ran without a store. The next repeat may run again.
-    /// - It cannot be kept: it is larger than [`max_result`](crate::Policy::max_result), or would come back changed. Repeats
-    ///   get [`ResultNotKept`](crate::ErrorKind::ResultNotKept), and nothing runs again.
+    /// - The write failed, or the call ran unprotected. A duplicate may run the body again.
+    /// - The value exceeds [`max_result`](crate::Policy::max_result) or cannot be serialized without loss. Duplicates
+    ///   fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and do not run the body.
     pub fn is_recorded(&self) -> bool {
         self.answered.recorded
     }
 
-    /// The attempt that made the value.
+    /// Returns the number of the attempt that produced the value.
     pub fn attempt(&self) -> u32 {
         self.answered.attempt
     }
 
-    /// The fence of that attempt; `None` inside of the body.
+    /// Returns that attempt's fencing token, or `None` inside the body.
     pub fn fence(&self) -> Option<Fence> {
         self.answered.fence
     }
 
-    /// How long ago that attempt began, by the wall clocks of its host and this one. Zero in the call that ran it.
+    /// Returns the wall-clock time since that attempt started, or zero if this call ran it. Subject to clock skew
+    /// between hosts.
     pub fn age(&self) -> Duration {
         self.answered.age
     }

@@ -1,5 +1,6 @@
-//! What a store keeps for one identity: a fixed-width ASCII header, then the payload. Data only; the rules are in
-//! [`protocol`](crate::protocol). The layout is written down in `docs/record-layout.md` and pinned by golden bytes.
+//! The stored record: a fixed-width ASCII header followed by the payload.
+//!
+//! State transitions are defined in [`protocol`](crate::protocol), and the bytes in `docs/record-layout.md`.
 
 #[cfg(feature = "compression")]
 mod compression;
@@ -23,25 +24,25 @@ pub struct Record {
     pub fingerprint: Option<Fingerprint>,
     /// The fence of the latest claim.
     pub fence: Fence,
-    /// How many claims there were since a person last freed the identity.
+    /// The number of claims since the record was created or an operator last freed it.
     pub attempt: u32,
-    /// What is known of the latest claim.
+    /// The state of the latest attempt.
     pub state: State,
 }
 
-/// What is known of the latest claim.
+/// The state of a record's latest attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum State {
     /// Claimed and not finished.
     InFlight(Owner),
-    /// Given up unfinished. The next call runs.
+    /// Released without a result. The next call runs.
     Released(Owner),
-    /// The effect may or may not have happened. Nothing runs until its late owner, a recovering call or a person says so.
+    /// The side effect may have happened. The key is blocked until the owner, `recover` or an operator resolves it.
     Unknown(Owner),
-    /// Finished with a value, which is kept.
+    /// Finished with a stored value.
     Completed(Kept),
-    /// Finished with an error that is final, which is kept.
+    /// Finished with a stored error.
     Failed(Kept),
 }
 
@@ -59,34 +60,33 @@ pub enum Ending {
 pub struct Owner {
     /// Proves that a write comes from the owner of the claim.
     pub token: Token,
-    /// The lease is over exactly when the record's remaining life is at most this many milliseconds.
+    /// The lease has expired when the record's TTL is at most this many milliseconds.
     pub floor: u64,
     /// How the claim was won. In a released record: how the next one is.
     pub origin: Origin,
 }
 
-/// What a claim knows of the attempts before it.
+/// The history of the attempts that preceded a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Origin {
-    /// There was none, or each of them said what came of it.
+    /// There was no earlier attempt, or all earlier attempts reported their outcome.
     Fresh,
-    /// The same, and the last one rejected its arguments: nothing happened.
+    /// Like `Fresh`, but the previous attempt rejected its arguments.
     AfterRejection,
-    /// The lease of the attempt before ran out: it may have had its effect.
+    /// The previous attempt's lease expired, so its side effect may have happened.
     Takeover,
-    /// The attempt before gave up, but the outcome of an earlier one is unknown: that one may have had its effect.
+    /// The previous attempt failed, and one before it may have had a side effect.
     AfterTakeover,
-    /// The outcome of an earlier attempt is unknown, and this claim was won to find it out before anything runs. If it ends
-    /// without an answer, the outcome stays unknown.
+    /// This claim is recovering an unknown outcome. If recovery fails, the outcome remains unknown.
     Recovering,
 }
 
-/// A kept result.
+/// A stored result.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Kept {
-    /// How the payload is encoded. Without a payload, `None` means that there was no value to keep, or none that could be kept.
-    /// With one, this release doesn't know the codec.
+    /// The payload's codec. `None` means that no value could be stored if the payload is empty, and that this build
+    /// does not support the codec otherwise.
     pub codec: Option<Codec>,
     /// The encoded value.
     pub payload: Bytes,
@@ -94,8 +94,10 @@ pub struct Kept {
     pub trace: Option<TraceContext>,
 }
 
-/// A number handed out with each claim, rising for one identity. A downstream store that remembers the highest fence it
-/// has seen can refuse a late owner (`… WHERE fence < $1`).
+/// A fencing token: a number that increases with each claim of an identity.
+///
+/// A downstream store can reject writes from a superseded attempt by saving the token with the data and updating `WHERE
+/// fence <= $1`. This does not stop a takeover from repeating a write that already completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fence(u64);
 
@@ -103,7 +105,7 @@ pub struct Fence(u64);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Token(u128);
 
-/// A record that cannot be read, or that no rule of the protocol leaves. Nothing runs on it, and nothing is written.
+/// The reason why a record is invalid. The body does not run, and the record is left unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Corrupt {
@@ -176,7 +178,8 @@ impl Kept {
         Self { codec: Some(codec), payload: payload.into(), trace: None }
     }
 
-    /// No result: only that the operation ran. Repeats get [`ResultNotKept`](crate::ErrorKind::ResultNotKept).
+    /// Creates a marker for a result that could not be stored. Duplicates fail with
+    /// [`ResultNotKept`](crate::ErrorKind::ResultNotKept).
     #[must_use]
     pub const fn nothing() -> Self {
         Self { codec: None, payload: Bytes::new(), trace: None }
@@ -184,7 +187,7 @@ impl Kept {
 }
 
 impl Origin {
-    /// Whether an earlier attempt may have had its effect without anybody knowing.
+    /// Returns `true` if an earlier attempt may have had an unrecorded side effect.
     #[must_use]
     pub const fn follows_takeover(self) -> bool {
         !matches!(self, Self::Fresh | Self::AfterRejection)
@@ -192,13 +195,13 @@ impl Origin {
 }
 
 impl Fence {
-    /// The fence of this number.
+    /// Creates a fencing token from its numeric value.
     #[must_use]
     pub const fn new(fence: u64) -> Self {
         Self(fence)
     }
 
-    /// The number, for a downstream store.
+    /// Returns the numeric value.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
@@ -210,7 +213,7 @@ impl Fence {
         Ok(Self(next.max(proposed.0)))
     }
 
-    /// The text form, which sorts as the numbers do.
+    /// Returns the fixed-width text form, which sorts in numeric order.
     #[must_use]
     pub fn to_text(self) -> [u8; wire::FENCE.width()] {
         digits::write(self.0.into())

@@ -11,11 +11,12 @@ use crate::outcome::{Answered, Keepable};
 use crate::protocol::GivenUp;
 use crate::record::{Ending, Kept};
 
-/// A `Result` that an operation can return: its value can be [kept](Keepable), and its error can [hold idem's](CarriesIdem).
+/// The return type of an operation: a `Result` with a [storable](Keepable) value and an error that [wraps
+/// idem's](CarriesIdem).
 #[diagnostic::on_unimplemented(
-    message = "an idempotent function returns a `Result`, not `{Self}`",
+    message = "an idempotent function must return a `Result`, not `{Self}`",
     label = "write `Result<T, E>` with `E: From<idem::Error>`",
-    note = "idem's own errors (conflict, mismatch, store down) need a place in what the function returns"
+    note = "idem reports conflicts, mismatches and store failures through the function's error type"
 )]
 pub trait Reply: Sized {
     /// What is kept and replayed.
@@ -49,12 +50,12 @@ impl<T: Keepable, E: CarriesIdem> Reply for Result<T, E> {
     }
 }
 
-/// An error type with a place for idem's own errors.
+/// An error type that implements `From<idem::Error>`.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot carry idem's own errors (conflict, mismatch, store down)",
+    message = "`{Self}` cannot represent idem's errors (conflicts, mismatches and store failures)",
     label = "needs `From<idem::Error>`",
     note = "add a variant: `#[error(\"{{0}}\")] Idem(#[from] idem::Error)`; `anyhow::Error` and `Box<dyn Error + Send + Sync>` work as they are",
-    note = "an error type of another crate cannot have it: wrap it, as in `enum MyError {{ Db(#[from] sqlx::Error), Idem(#[from] idem::Error) }}`"
+    note = "wrap an error type from another crate in your own, as in `enum MyError {{ Db(#[from] sqlx::Error), Idem(#[from] idem::Error) }}`"
 )]
 pub trait CarriesIdem {
     /// The error that holds `error`.
@@ -69,9 +70,9 @@ impl<E: From<Error>> CarriesIdem for E {
     }
 }
 
-/// Says what an operation's errors mean. By default, the same call may run again after each.
+/// Classifies an operation's errors. An unclassified error releases the key for a retry with the same arguments.
 ///
-/// If several predicates pick an error, `unknown` wins, then `keep`.
+/// If several predicates match, the precedence is `unknown`, `keep`, `reject`.
 ///
 /// ```
 /// use idem_core::Errors;
@@ -116,22 +117,24 @@ struct Keep<E> {
 }
 
 impl<E> Errors<E> {
-    /// After each error the same call may run again.
+    /// Creates a classification in which every error allows a retry.
     #[must_use]
     pub const fn new() -> Self {
         Self { unknown: None, keep: None, reject: None }
     }
 
-    /// After these errors nobody knows whether the effect happened (a time-out). Nothing runs under the key until that is
-    /// resolved: by [`recover`](crate::Call::recover), or by [`Engine::resolve`](crate::Engine::resolve).
+    /// Selects errors that leave the outcome unknown, such as timeouts. They block the key until
+    /// [`recover`](crate::Call::recover) or [`Engine::resolve`](crate::Engine::resolve) resolves it, or the record
+    /// expires.
     #[must_use]
     pub const fn unknown(mut self, which: fn(&E) -> bool) -> Self {
         self.unknown = Some(which);
         self
     }
 
-    /// These errors are final: they are kept, and repeats get them. An error that holds one of idem's own is not kept. An
-    /// error that is too large is remembered without itself, and repeats get
+    /// Selects permanent errors, which are stored and replayed. A variant that wraps an idem error is never stored.
+    ///
+    /// If the error exceeds `max_result`, idem records the failure but not the error value, and duplicates fail with
     /// [`ResultNotKept`](crate::ErrorKind::ResultNotKept).
     #[must_use]
     pub const fn keep(mut self, which: fn(&E) -> bool) -> Self
@@ -142,8 +145,8 @@ impl<E> Errors<E> {
         self
     }
 
-    /// After these errors other arguments may follow under the key: nothing happened. Not if an earlier attempt may have had
-    /// its effect: it had it with the old arguments.
+    /// Selects errors that guarantee that no side effect happened, such as validation errors. The key then accepts
+    /// different arguments, unless an earlier attempt may have had a side effect.
     #[must_use]
     pub const fn reject(mut self, which: fn(&E) -> bool) -> Self {
         self.reject = Some(which);

@@ -128,7 +128,7 @@ impl Run {
                 parent: self.span.span(),
                 operation = self.claim.claim.identity.name(),
                 error = &error as &dyn std::error::Error,
-                "the result cannot be kept; repeats will be told so"
+                "the result cannot be stored; duplicates will fail with `ResultNotKept`"
             );
             Kept::nothing()
         });
@@ -142,7 +142,7 @@ impl Run {
 
     fn unrecorded(&self, ending: Ending, kept: Kept) -> Result<bool, Error> {
         self.claim.instruments.add_one(metrics::UNRECORDED);
-        self.log_error("the operation ran, but its result could not be recorded: a repeat may run it again");
+        self.log_error("the operation ran, but its result could not be recorded: a duplicate may run it again");
         // The body's own error says as much as one of ours.
         if ending == Ending::Completed && self.claim.policy.on_unrecorded == OnUnrecorded::Fail {
             return Err(self.span.refuse(Failure::Unrecorded(kept)));
@@ -168,11 +168,13 @@ impl Run {
             }
             self.claim.instruments.add_one(metrics::UNKNOWN_OUTCOMES);
             self.log_error(match reply {
-                Ok(ReleaseReply::Unknown) => "the outcome is unknown: nothing runs under this key until it is resolved",
-                Err(_) => "the outcome is unknown. That is not recorded yet, and until then a repeat may run it again",
+                Ok(ReleaseReply::Unknown) => "the outcome is unknown; the key is blocked until it is resolved",
+                Err(_) => {
+                    "the outcome is unknown and not recorded yet; until it is, a duplicate may run the operation again"
+                }
                 Ok(_) => {
                     self.claim.instruments.add_one(metrics::UNRECORDED);
-                    "the outcome is unknown. That could not be recorded, and a repeat may run it again"
+                    "the outcome is unknown and could not be recorded; a duplicate may run the operation again"
                 }
             });
             self.span.end("unknown");

@@ -83,10 +83,8 @@ impl Unsent {
     /// Tells of an outcome that nobody will hear of.
     fn note_unrecorded(&self) {
         let (claim, what) = match self {
-            Self::Complete(_, claim) => (claim, "the operation ran, and its caller left; its result"),
-            Self::Release(release, claim) if release.given_up == GivenUp::Unknown => {
-                (claim, "an outcome is unknown, and that")
-            }
+            Self::Complete(_, claim) => (claim, "the result of a cancelled call"),
+            Self::Release(release, claim) if release.given_up == GivenUp::Unknown => (claim, "an unknown outcome"),
             // The lease runs out, and the next call takes over.
             Self::Retract(..) | Self::Release(..) => return,
         };
@@ -94,7 +92,7 @@ impl Unsent {
         tracing::error!(
             operation = claim.claim.identity.name(),
             fence = claim.grant.fence.get(),
-            "{what} could not be recorded: a repeat may run it again"
+            "{what} could not be recorded: a duplicate may run the operation again"
         );
     }
 }

@@ -15,16 +15,16 @@ use crate::store::StoreError;
 use crate::store::client::Client;
 
 impl Engine {
-    /// Counts the store's records every `interval` (at least a second), for the gauges [`RECORDS`],
-    /// [`OLDEST_UNRESOLVED_SECONDS`], [`OLDEST_IN_FLIGHT_SECONDS`] and [`MOST_ATTEMPTS`]. It ends when the sampler is dropped or
-    /// the engine is gone.
+    /// Starts a task that updates the [`RECORDS`], [`OLDEST_UNRESOLVED_SECONDS`], [`OLDEST_IN_FLIGHT_SECONDS`] and
+    /// [`MOST_ATTEMPTS`] gauges every `interval` (at least one second). It stops when the sampler or the engine is
+    /// dropped.
     ///
-    /// It reads all keys of the store in small parts, and rests between them. One process for each store is enough. Records
-    /// that change meanwhile may be missed, or counted twice.
+    /// Each sample scans the whole store in small batches with pauses in between, so one sampler per store is enough.
+    /// Records that change during the scan may be missed or counted twice.
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime, where its task could not run.
+    /// Panics if called outside a tokio runtime.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -37,9 +37,9 @@ impl Engine {
     }
 }
 
-/// Counts records until it is dropped; made by [`Engine::sample`].
+/// A handle to the task started by [`Engine::sample`]. Dropping it stops sampling.
 #[derive(Debug)]
-#[must_use = "dropped, it samples no more"]
+#[must_use = "sampling stops when the sampler is dropped"]
 pub struct Sampler(AbortHandle);
 
 impl Drop for Sampler {
@@ -99,7 +99,7 @@ fn tell(error: &StoreError, is_known: bool) {
     if is_known {
         tracing::debug!(cause, "the store could not be sampled");
     } else {
-        tracing::warn!(cause, "the store could not be sampled: what nobody calls for goes unseen until it can");
+        tracing::warn!(cause, "the store could not be sampled; record gauges are stale until it recovers");
     }
 }
 

@@ -9,7 +9,7 @@ use super::{Step, Stored};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Complete {
-    /// Whose record.
+    /// The record's identity.
     pub identity: Identity,
     /// The record of the claim, as it was written: its token and fence name the owner.
     pub record: Record,
@@ -17,7 +17,7 @@ pub struct Complete {
     pub ending: Ending,
     /// The result.
     pub kept: Kept,
-    /// How long the result answers repeats, in milliseconds.
+    /// The TTL of the stored result in milliseconds.
     pub retention: u64,
     /// Whether a lost record may be written again: one that is absent, or older than this claim. Only while the caller is
     /// sure of its lease, so that the record can't have expired and nobody can have taken over.

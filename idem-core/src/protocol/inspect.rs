@@ -9,17 +9,17 @@ use crate::record::{Corrupt, Fence, State};
 
 use super::Stored;
 
-/// What is known of one identity. Neither its arguments nor its result are in it.
+/// A record's metadata, without its fingerprint or result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Inspection {
-    /// What became of the latest attempt.
+    /// The status of the latest attempt.
     pub status: Status,
     /// The fence of that attempt.
     pub fence: Fence,
-    /// How many attempts there were since a person last freed the identity.
+    /// The number of attempts since the record was created or an operator last freed it.
     pub attempt: u32,
-    /// What is left of the record's life; `None` if it never expires.
+    /// The remaining TTL, or `None` if the record has no expiry.
     pub expires_in: Option<Duration>,
 }
 
@@ -27,15 +27,15 @@ pub struct Inspection {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InspectReply {
-    /// What is known.
+    /// The record exists.
     Known(Inspection),
-    /// There is no record: nobody ever called with this identity, or its retention is over.
+    /// The record does not exist or has expired.
     Absent,
     /// The record cannot be read.
     Corrupt(Corrupt),
 }
 
-/// What became of an attempt.
+/// The status of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Status {
@@ -44,20 +44,20 @@ pub enum Status {
         /// What is left of its lease.
         left: Duration,
     },
-    /// Its lease ran out, and nobody has called since: its outcome is unknown.
+    /// Its lease has expired and no call has arrived since, so its outcome is unknown.
     Crashed,
-    /// It gave up unfinished; the next call runs.
+    /// It released the key without a result. The next call runs.
     Released,
     /// Its outcome is recorded as unknown, and nothing runs until that is resolved.
     Unknown,
-    /// It finished; the result is kept.
+    /// It finished with a stored value.
     Completed,
-    /// It finished with a final error, which is kept.
+    /// It finished with a stored error.
     Failed,
 }
 
 impl Status {
-    /// The status as one word, as metrics show it.
+    /// Returns the label used for this status in metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -78,7 +78,7 @@ impl Inspection {
         clock::age(self.fence)
     }
 
-    /// Whether the outcome is unknown. Its late owner, a recovering call or a person can resolve it.
+    /// Returns `true` if the attempt crashed or its outcome is recorded as unknown.
     #[must_use]
     pub const fn is_unresolved(&self) -> bool {
         matches!(self.status, Status::Crashed | Status::Unknown)
@@ -91,7 +91,7 @@ impl Inspection {
 pub struct List {
     /// The operation whose records to list; `None` for all.
     pub name: Option<Cow<'static, str>>,
-    /// Where to go on: [`Page::next`] of the page before; `None` to begin.
+    /// The previous page's [`Page::next`], or `None` for the first page.
     pub from: Option<Cursor>,
 }
 
@@ -103,11 +103,11 @@ impl List {
     }
 }
 
-/// A place in a list, in the store's own terms.
+/// A store-specific position in a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cursor(pub u128);
 
-/// A part of a store.
+/// One page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     /// The records, in no order. One that changes meanwhile may be missing, or come twice.
@@ -119,13 +119,13 @@ pub struct Page {
 /// A record of a [`Page`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// Whose record.
+    /// The record's identity.
     pub identity: Identity,
-    /// What is known of it.
+    /// The record's status.
     pub reply: InspectReply,
 }
 
-/// Tells what a record says.
+/// Returns the status of a stored record.
 #[must_use]
 pub fn inspect(stored: Option<Stored<'_>>) -> InspectReply {
     let Some(stored) = stored else { return InspectReply::Absent };

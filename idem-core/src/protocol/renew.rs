@@ -9,12 +9,11 @@ use super::{Claim, Grant, Step, Stored, Write};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Renew {
-    /// Whose record.
+    /// The record's identity.
     pub identity: Identity,
     /// The record of the claim, as it was written: its token and fence name the owner.
     pub record: Record,
-    /// How long an unfinished claim is remembered, in milliseconds; the same as in the claim. Zero only asks whether the
-    /// claim is still the caller's, and leaves its lease as it is.
+    /// The claim's TTL in milliseconds. Zero checks ownership without extending the lease.
     pub ttl: u64,
     /// Whether a lost record may be written again: see [`Complete::restore`](super::Complete::restore).
     pub restore: bool,
@@ -40,7 +39,7 @@ pub enum RenewReply {
 }
 
 impl Renew {
-    /// The renewal of the claim that was granted so.
+    /// Creates the renewal request for a granted claim.
     #[must_use]
     pub fn of(claim: Claim, grant: Grant, restore: bool) -> Self {
         let record = claim.record(grant);
@@ -50,9 +49,9 @@ impl Renew {
 
 /// Decides a renewal.
 ///
-/// Renewing changes nothing but the record's life: the lease's end is counted from it. A lease that ran out is renewed as
-/// well while nobody took over. A lost record is written again only if the request allows it: release, takeover and a
-/// person's `resolve` always leave a record, so no claim comes back to life after another one.
+/// A renewal only resets the TTL, from which the lease is derived. An expired lease is renewed too, unless another call
+/// has taken over. A missing record is restored only if the request allows it. Release, takeover and `resolve` always
+/// leave a record, so a superseded claim is never restored.
 #[must_use]
 pub fn renew(stored: Option<Stored<'_>>, request: &Renew) -> Step<RenewReply> {
     let restore = |record| Step::put(RenewReply::Restored, record, request.ttl);

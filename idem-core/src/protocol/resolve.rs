@@ -9,27 +9,27 @@ use super::{Step, Stored, Write};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Resolve {
-    /// Whose record.
+    /// The record's identity.
     pub identity: Identity,
-    /// The fence of the attempt that was looked at.
+    /// The fencing token of the attempt that was investigated.
     pub fence: Fence,
-    /// What became of it.
+    /// The resolution to apply.
     pub resolution: Resolution,
-    /// How long the record is remembered, in milliseconds.
+    /// The TTL of the resolved record in milliseconds.
     pub ttl: u64,
 }
 
-/// What became of an attempt.
+/// An operator's decision about an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Resolution {
-    /// It had its effect, and this is its result.
+    /// The attempt finished with this result.
     Finished(Ending, Kept),
-    /// It had no effect, or one that may happen again: the next call runs, as attempt 1.
+    /// The side effect did not happen or is safe to repeat. The next call runs as attempt 1.
     RunAgain,
-    /// Whatever became of it, even if it finished: the next call runs. A finished record is deleted.
+    /// The next call runs regardless of the outcome. A finished record is deleted.
     Forget,
-    /// The same, even if it is running. Its body goes on until it hears of that, while another one may run.
+    /// Like `Forget`, even if the attempt is running. Its body may then run concurrently with the next call.
     ForgetRunning,
 }
 
@@ -41,7 +41,7 @@ pub enum ResolveReply {
     Resolved,
     /// The attempt is running: nothing was written.
     Running,
-    /// The record belongs to another attempt by now, or says something else: nothing was written.
+    /// A newer attempt has started, or the record was resolved differently; nothing was written.
     Changed,
     /// There is no record.
     Absent,
@@ -51,8 +51,7 @@ pub enum ResolveReply {
 
 /// Decides a resolution.
 ///
-/// A crashed attempt is as unknown as one that is recorded so, whether anyone has met it or not. The fence tells whether it is
-/// the attempt that was looked at.
+/// A crashed attempt can be resolved even if no call has recorded it as unknown. The fencing token must match.
 #[must_use]
 pub fn resolve(stored: Option<Stored<'_>>, request: &Resolve) -> Step<ResolveReply> {
     let Some(stored) = stored else { return Step::unchanged(ResolveReply::Absent) };

@@ -2,7 +2,7 @@
 
 use super::digits;
 
-/// Where a result came about, in the terms of OpenTelemetry, so that its repeats can point there.
+/// The OpenTelemetry context of the call that produced a result, to which replays link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceContext {
     /// The trace.

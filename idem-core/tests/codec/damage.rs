@@ -62,7 +62,7 @@ fn a_flaw_is_named_with_its_type_and_place() {
     let why = Codec::Json.decode::<Shade>(b"\"Blue\"").unwrap_err();
     assert_eq!(why.reason(), DecodeReason::OtherType);
     assert!(why.type_name().ends_with("Shade"));
-    assert!(why.to_string().ends_with("it is of another type at line 1, column 6"));
+    assert!(why.to_string().ends_with("it has a different type at line 1, column 6"));
     for (payload, reason) in [
         (&b""[..], DecodeReason::Truncated),
         (b"\"Da", DecodeReason::Truncated),
@@ -75,7 +75,7 @@ fn a_flaw_is_named_with_its_type_and_place() {
     for codec in codecs() {
         let why = codec.decode::<Shade>(&codec.encode("Blue", NO_LIMIT).unwrap()).unwrap_err();
         assert_eq!(why.reason(), DecodeReason::OtherType);
-        assert!(why.to_string().contains("Shade`: it is of another type"), "{why}");
+        assert!(why.to_string().contains("Shade`: it has a different type"), "{why}");
     }
 }
 

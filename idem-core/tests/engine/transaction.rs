@@ -100,10 +100,7 @@ async fn a_transaction_that_cannot_commit_is_told_as_one_in_which_nothing_happen
     };
     let error = pay(&engine, 5).run_in(&mut db.begin(), swallowed).await.expect_err("it cannot commit");
     assert!(error.is_retryable() && !error.may_have_run());
-    assert_eq!(
-        error.to_string(),
-        "payments.capture: the transaction cannot commit: roll it back, and nothing has happened"
-    );
+    assert_eq!(error.to_string(), "payments.capture: the transaction cannot commit and must be rolled back");
 }
 
 #[tokio::test]
