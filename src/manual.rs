@@ -1,4 +1,7 @@
-//! The user manual. These pages are also available as Markdown files in `docs/`.
+//! The user manual.
+//!
+//! Begin with [`getting_started`]. The [crate documentation](crate#documentation) lists the pages in reading order. They are
+//! also available as Markdown files in `docs/`.
 
 /// Declares a module for a page in `docs/`. Its examples run as doctests if all `features` are enabled. SVG `images` are
 /// embedded, because rustdoc does not copy image files.
@@ -17,17 +20,28 @@ macro_rules! page {
 }
 
 // Basics
+page!(getting_started, "getting-started.md", features: ["axum"]);
+page!(concepts, "concepts.md", images: [
+    "diagrams/states.svg", "diagrams/replay.svg", "diagrams/conflict.svg", "diagrams/takeover.svg"
+]);
 page!(which_guarantee, "which-guarantee.md");
+page!(keys, "keys.md");
+page!(errors, "errors.md");
+page!(recovery, "recovery.md");
 
 // Integrations
 page!(postgres, "postgres.md", features: ["postgres"]);
 
 // Operations
+page!(deploying, "deploying.md");
 page!(observability, "observability.md");
 
 // Reference
+page!(configuration, "configuration.md");
 page!(guarantees, "guarantees.md");
 page!(performance, "performance.md");
 
 // For implementers
+page!(custom_stores, "custom-stores.md", features: ["conformance"]);
 page!(record_layout, "record-layout.md");
+page!(verification, "verification.md");

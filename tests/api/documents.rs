@@ -1,4 +1,4 @@
-//! What the documents name exists: the tests behind the guarantees, and the files that are linked to.
+//! Checks the documentation's links, test names, page list and error table.
 
 use std::collections::HashSet;
 use std::fs;
@@ -44,7 +44,7 @@ fn tests(root: &Path) -> HashSet<String> {
 fn each_test_that_a_guarantee_names_is_there() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let tests = tests(root);
-    let text = fs::read_to_string(root.join("docs/guarantees.md")).expect("the guarantees");
+    let text = fs::read_to_string(root.join("docs/verification.md")).expect("the test index");
     let is_name = |word: &&str| {
         word.split_once("::").is_some_and(|(file, test)| {
             let plain = |part: &str| part.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_');
@@ -62,22 +62,47 @@ fn definitions(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.lines().filter_map(|line| line.strip_prefix('[')?.split_once("]: "))
 }
 
+/// Returns `true` if `page` has a heading with this anchor.
+fn has_anchor(page: &Path, anchor: &str) -> bool {
+    let text = fs::read_to_string(page).expect("text");
+    text.lines().filter(|line| line.starts_with('#')).any(|heading| {
+        let mut slug = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        slug.retain(|c| c.is_alphanumeric() || matches!(c, '-' | '_'));
+        slug == anchor
+    })
+}
+
 #[test]
-fn each_file_that_is_linked_to_is_there() {
+fn links_lead_to_existing_files_and_headings() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut dead = Vec::new();
     for path in files(root, "md") {
         let text = fs::read_to_string(&path).expect("text");
         let inline = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-        for link in inline.chain(definitions(&text).map(|(_, link)| link)) {
-            let file = link.split('#').next().unwrap_or_default();
-            let is_of_here = !file.is_empty() && !link.contains("://") && !file.contains("::") && file.contains('.');
-            if is_of_here && !path.parent().expect("a folder").join(file).exists() {
+        let links = inline.chain(definitions(&text).map(|(_, link)| link));
+        // URLs and rustdoc paths contain a colon.
+        for link in links.filter(|link| !link.contains(':') && link.contains(['.', '/', '#'])) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
+            if !(target.exists() && (anchor.is_empty() || has_anchor(&target, anchor))) {
                 dead.push(format!("{}: {link}", path.display()));
             }
         }
     }
     assert!(dead.is_empty(), "{dead:#?}");
+}
+
+/// `src/manual/links.html` derives module names from file names.
+#[test]
+fn every_page_has_a_rustdoc_module_of_the_same_name() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let manual = fs::read_to_string(root.join("src/manual.rs")).expect("text");
+    let docs = root.join("docs");
+    for page in files(&docs, "md").iter().filter(|page| page.parent() == Some(&docs)) {
+        let name = page.file_stem().expect("a name").to_string_lossy();
+        let declaration = format!("page!({}, \"{name}.md\"", name.replace('-', "_"));
+        assert!(manual.contains(&declaration), "src/manual.rs lacks {declaration})");
+    }
 }
 
 /// The names at the facade's root: of its modules, and of what it exports.
@@ -115,7 +140,7 @@ fn each_name_at_the_root_is_shown_in_the_readme_a_guide_or_an_example() {
 fn the_guides_table_of_errors_is_true() {
     use idem::ErrorKind::*;
     use idem::store::StoreErrorKind::{Ambiguous, Unavailable};
-    let guide = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/attribute.md")).expect("text");
+    let guide = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/errors.md")).expect("text");
     let kinds = [
         InFlight,
         Mismatch,
