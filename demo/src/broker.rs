@@ -134,7 +134,7 @@ impl Answer {
 
 fn shown(point: Point) -> &'static str {
     match point {
-        Point::BeforeEffect => "inside the charge, before its effect",
-        Point::AfterEffect => "inside the charge, after its effect was on disk, before it was recorded in Redis",
+        Point::BeforeEffect => "before the side effect",
+        Point::AfterEffect => "after the side effect, before the result was stored",
     }
 }

@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 use crate::gateway::{Gateway, GatewayError};
 use crate::ledger::Entry;
 
-/// What a customer wants to be charged for, once. Its id was made where the order was placed and comes with every repeat.
+/// An order to charge. The client generates its ID and sends the same one with every retry.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Order {
     pub(crate) id: String,
     pub(crate) amount_cents: u64,
 }
 
-/// What the customer gets, the same however often the message comes.
+/// The result of a charge, which is replayed to duplicates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Receipt {
     pub(crate) order: String,
@@ -25,7 +25,7 @@ pub(crate) struct Receipt {
 /// Why there is no receipt.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChargeError {
-    /// The charge itself failed. Nothing of that is kept: the next delivery runs.
+    /// The charge failed. The error is not stored, so the next delivery runs.
     #[error(transparent)]
     Gateway(#[from] GatewayError),
     /// The charge did not run, or its result cannot be given.
@@ -33,10 +33,10 @@ pub(crate) enum ChargeError {
     Idem(#[from] idem::Error),
 }
 
-/// Charges an order, effectively once.
+/// Charges an order.
 ///
-/// The first call for `order.id` runs the body; repeats get its receipt. The gateway is no part of what the customer
-/// wants, so it is skipped; the rest of the order is compared: the same id with another amount is refused.
+/// The first call for `order.id` runs the body, and duplicates receive its receipt. The gateway is not part of the
+/// request, so it is skipped. Reusing an ID with a different amount fails with `Mismatch`.
 #[idempotent(name = "payments.charge", key = order.id, skip(gateway))]
 pub(crate) async fn charge(gateway: &Gateway, order: &Order) -> Result<Outcome<Receipt>, ChargeError> {
     let attempt = Attempt::current();
@@ -45,8 +45,8 @@ pub(crate) async fn charge(gateway: &Gateway, order: &Order) -> Result<Outcome<R
             order: order.id.clone(),
             amount_cents: order.amount_cents,
             attempt: attempt.number(),
-            // An earlier attempt died and may have charged. Here the charge is repeated and marked, for somebody to resolve;
-            // a service that must not repeat would first ask the gateway what it knows of this order.
+            // A crashed attempt may have charged already. The demo charges again and flags the entry for an operator. A
+            // real service would query the gateway with `recover`.
             takeover: attempt.is_takeover(),
             worker: std::process::id(),
         })

@@ -15,17 +15,17 @@ pub(crate) enum Error {
     Redis(#[from] redis::RedisError),
     #[error("the private Postgres: {0}")]
     Postgres(#[from] sqlx::Error),
-    #[error("not a line of this demo: {0}")]
+    #[error("invalid worker message or ledger entry: {0}")]
     Line(#[from] serde_json::Error),
     #[error("a worker cannot start: {0}")]
     Setup(Box<dyn std::error::Error + Send + Sync>),
-    #[error("worker {pid} ended of its own accord")]
+    #[error("worker {pid} exited unexpectedly")]
     WorkerEnded { pid: u32 },
-    #[error("worker {pid} said nothing for {limit:?}")]
+    #[error("worker {pid} did not respond within {limit:?}")]
     WorkerSilent { pid: u32, limit: Duration },
-    #[error("worker {pid} said {said:?}, which nobody expected now")]
+    #[error("unexpected message from worker {pid}: {said:?}")]
     Unexpected { pid: u32, said: Report },
-    #[error("order {order} got no answer in {tries} deliveries")]
+    #[error("order {order} did not complete in {tries} deliveries")]
     Undelivered { order: String, tries: u32 },
     #[error("expected: {expected}; got: {got}")]
     Otherwise { expected: String, got: String },

@@ -77,7 +77,7 @@ impl Results {
         out.line(if self.ok() {
             "\nThe ledger agrees with the guarantees."
         } else {
-            "\nThe ledger DISAGREES with the guarantees, or a scenario went otherwise; see above."
+            "\nThe ledger DISAGREES with the guarantees, or a scenario failed; see above."
         });
         if json {
             let summary = Summary { ok: self.ok(), scenarios: &self.rows, bookings: self.bookings.as_ref() };
@@ -91,8 +91,8 @@ impl Results {
         out.line("");
         out.paragraph(
             "",
-            "effects, takeovers: lines of the ledger, and those marked as made by an attempt that took over. \
-            unknown: deliveries whose worker died inside the charge; each must show up as a takeover.",
+            "effects: charges in the ledger. takeovers: charges flagged as following a crash. unknown: deliveries \
+             whose worker was killed, each of which must lead to a takeover.",
         );
         out.line("");
         out.line(line("scenario", heads, "ledger"));
@@ -112,12 +112,7 @@ impl Results {
         let killed: u32 = self.rows.iter().map(|row| row.tally.unknown).sum();
         let rest = if all { "" } else { " `--metrics` shows all metrics." };
         out.line("");
-        out.paragraph(
-            "",
-            &format!(
-                "What the workers counted, except the {killed} that were killed: their counters died with them.{rest}"
-            ),
-        );
+        out.paragraph("", &format!("Worker metrics, excluding the {killed} killed workers.{rest}"));
         let shown = if all { self.totals.to_string() } else { self.totals.counted() };
         out.line(shown.trim_end());
     }

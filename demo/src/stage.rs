@@ -71,10 +71,10 @@ impl Stage {
     /// Tells where everything is.
     pub(crate) fn introduce(&self, out: Out) {
         match &self.redis {
-            Redis::Private(server) => out.line(format_args!("redis:  a private one on port {}", server.port())),
+            Redis::Private(server) => out.line(format_args!("redis:  private server on port {}", server.port())),
             Redis::Shared { .. } => {
                 out.line(format_args!(
-                    "redis:  the one at {URL_VARIABLE}, under keys {}:*, removed at the end",
+                    "redis:  {URL_VARIABLE}, using keys {}:*, which are removed afterwards",
                     self.prefix
                 ));
             }

@@ -36,7 +36,7 @@ pub(crate) struct Args {
     /// How many workers to kill
     #[arg(long, value_name = "N")]
     kills: u32,
-    /// Repeats the random choices of an earlier storm; what they hit still depends on the machine
+    /// Random seed; the timing of kills still varies between runs
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
 }
@@ -204,22 +204,22 @@ impl Storm {
     pub(crate) fn conclude(&self, out: Out, json: bool) -> bool {
         out.line("");
         out.line(format_args!("{:>6} workers killed at random moments", self.kills));
-        out.line(format_args!("{:>6} orders, all answered with a receipt in the end", self.orders));
-        out.line(format_args!("{:>6} effects in the ledger", self.effects));
+        out.line(format_args!("{:>6} orders completed", self.orders));
+        out.line(format_args!("{:>6} charges in the ledger", self.effects));
         out.line(format_args!(
-            "{:>6} second effects: a worker died between the effect and its record",
+            "{:>6} duplicate charges, after a kill between charging and storing the result",
             self.second_effects
         ));
         out.line(format_args!("{:>6} of these marked as takeovers", self.flagged));
-        out.line(format_args!("{:>6} in silence", self.silent));
-        out.line(format_args!("{:>6} orders without an effect", self.lost));
+        out.line(format_args!("{:>6} of these undetected", self.silent));
+        out.line(format_args!("{:>6} orders never charged", self.lost));
         out.line("");
         out.paragraph(
             "",
             if self.ok {
-                "The ledger agrees with the guarantee: nothing was lost, and nothing was repeated without a mark."
+                "The ledger agrees with the guarantee: no order was lost, and every duplicate was flagged."
             } else {
-                "The ledger DISAGREES with the guarantee: something was lost, or repeated without a mark."
+                "The ledger DISAGREES with the guarantee: an order was lost, or a duplicate was not flagged."
             },
         );
         if json {

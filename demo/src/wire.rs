@@ -79,9 +79,9 @@ impl fmt::Display for Answer {
         match self {
             Self::Executed { attempt, .. } => write!(f, "charged (attempt {attempt})"),
             Self::Replayed { receipt, .. } => write!(f, "replayed the receipt of worker {}", receipt.charged_by),
-            Self::Conflict { retry_after_ms } => write!(f, "conflict (409), to be retried in {retry_after_ms} ms"),
-            Self::Mismatch => f.write_str("mismatch (422): this order was placed with other contents"),
-            Self::Declined => f.write_str("declined: no effect"),
+            Self::Conflict { retry_after_ms } => write!(f, "conflict (409), retry in {retry_after_ms} ms"),
+            Self::Mismatch => f.write_str("mismatch (422): this order ID was used with different arguments"),
+            Self::Declined => f.write_str("declined: nothing was charged"),
             Self::Failed { error, .. } => write!(f, "failed: {error}"),
         }
     }

@@ -1,9 +1,9 @@
-//! A job that runs once a day, however many schedulers start it: its date is the key. It survives the scheduler that gives
-//! up waiting (`detach`); and where its process dies it asks what became of it before it runs again (`recover`).
+//! A daily job keyed by its date, which runs once even if several schedulers start it. `detach` protects it from a
+//! scheduler that stops waiting, and `recover` looks up its outcome after a crash.
 //!
 //! ```text
 //! cargo run --example nightly_job --features chrono                                     # in memory
-//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example nightly_job --features chrono    # twice: all is known already
+//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example nightly_job --features chrono    # a second run replays the results
 //! ```
 #![allow(clippy::print_stdout, reason = "an example shows what happened")]
 
@@ -16,16 +16,16 @@ use chrono::{Days, NaiveDate};
 use idem::{Engine, ErrorKind, RedisStore, idempotent};
 use tokio::time::sleep;
 
-/// Where settlement files go; outside of idem, and it can be asked.
+/// The external system that receives settlement files and can be queried for them.
 #[derive(Debug, Default)]
 struct Bank {
     files: Mutex<BTreeMap<NaiveDate, u64>>,
 }
 
 impl Bank {
-    /// The file is there at once; the confirmation takes its time.
+    /// Stores the file immediately, but confirms it only after a delay.
     async fn upload(&self, day: NaiveDate) -> u64 {
-        println!("  the bank gets a file of {day}");
+        println!("  the bank receives the file for {day}");
         let number = {
             let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
             let number = files.len() as u64 + 1;
@@ -36,7 +36,7 @@ impl Bank {
         number
     }
 
-    /// Ends once the file is there, before it is confirmed.
+    /// Waits until the file has been stored, which is before it is confirmed.
     async fn received(&self, day: NaiveDate) {
         while !self.files.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&day) {
             sleep(Duration::from_millis(10)).await;
@@ -44,14 +44,14 @@ impl Bank {
     }
 
     async fn find(&self, day: NaiveDate) -> anyhow::Result<Option<u64>> {
-        println!("  the bank is asked for {day}");
+        println!("  recover queries the bank for {day}");
         sleep(Duration::from_millis(20)).await;
         Ok(self.files.lock().unwrap_or_else(PoisonError::into_inner).get(&day).copied())
     }
 }
 
-// The lease is how long a crash keeps others out: short here, so that you need not wait. It is renewed while the body
-// runs, so it need not be as long as the job.
+// The lease is short so that the example recovers quickly. It is renewed while the body runs, so it does not have to
+// cover the whole job.
 #[idempotent(
     name = "settlement.upload",
     key = day,
@@ -65,7 +65,7 @@ async fn settle(bank: Arc<Bank>, day: NaiveDate) -> anyhow::Result<u64> {
     Ok(bank.upload(day).await)
 }
 
-/// What a scheduler does: start it, and where it is in flight elsewhere, come back.
+/// Starts the job, retrying while it is in flight elsewhere.
 async fn run(bank: &Arc<Bank>, day: NaiveDate) -> anyhow::Result<u64> {
     loop {
         let error = match settle(Arc::clone(bank), day).await {
@@ -81,16 +81,16 @@ async fn run(bank: &Arc<Bank>, day: NaiveDate) -> anyhow::Result<u64> {
     }
 }
 
-/// A scheduler that goes away during the upload.
+/// Simulates a scheduler that cancels its call during the upload.
 async fn leave(bank: &Arc<Bank>, day: NaiveDate) -> anyhow::Result<&'static str> {
     tokio::select! {
         biased;
-        () = bank.received(day) => Ok("the file was on its way"),
-        settled = settle(Arc::clone(bank), day) => settled.map(|_| "it had ended before"),
+        () = bank.received(day) => Ok("the upload was in flight"),
+        settled = settle(Arc::clone(bank), day) => settled.map(|_| "the job had already finished"),
     }
 }
 
-/// A process that dies during the upload: its runtime ends, and the task of the job with it.
+/// Simulates a crash during the upload by shutting down the job's runtime.
 fn crash(bank: &Arc<Bank>, day: NaiveDate) -> anyhow::Result<&'static str> {
     let process = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     process.block_on(leave(bank, day))
@@ -110,10 +110,10 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     println!("two schedulers at once: file {} and file {}", one?, other?);
 
     println!("a scheduler gives up waiting: {}", leave(&bank, second).await?);
-    println!("it is started again: file {}", run(&bank, second).await?);
+    println!("the retry returns: file {}", run(&bank, second).await?);
 
     let doomed = Arc::clone(&bank);
     println!("a process dies: {}", tokio::task::spawn_blocking(move || crash(&doomed, third)).await??);
-    println!("it is started again: file {}", run(&bank, third).await?);
+    println!("the retry returns: file {}", run(&bank, third).await?);
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! A stand-in for a driver's crate, such as `sqlx`: its error can have no `From<idem::Error>`, since neither type is yours.
+//! A stand-in for a driver such as `sqlx`. The orphan rule prevents implementing `From<idem::Error>` for its error
+//! type.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -14,7 +15,7 @@ pub(crate) enum Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::PoolTimedOut => f.write_str("no connection in time"),
+            Self::PoolTimedOut => f.write_str("pool timed out"),
             Self::Unique(constraint) => write!(f, "{constraint} is violated"),
         }
     }
@@ -29,7 +30,7 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    /// The next query finds no connection.
+    /// Makes the next query fail with a pool timeout.
     pub(crate) fn exhaust_once(&self) {
         self.exhausted.store(true, SeqCst);
     }

@@ -1,13 +1,12 @@
-//! A repository method over a driver whose error type is not yours, so that it can have no place for idem's errors: wrap
-//! both, and say of the driver's errors what they mean.
+//! A repository method that wraps a driver's errors and idem's in one type, and classifies them with `reject`.
 //!
 //! ```text
 //! cargo run --example repository                                     # in memory
-//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example repository    # twice: the second run finds the first one's results
+//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example repository    # a second run replays the results
 //! ```
 //!
-//! `db.rs` stands for the driver. Where the effect lives in one SQL database, a unique constraint on the request's id in
-//! the same transaction is the stronger choice; this is for the rest, such as a write that is followed by a mail.
+//! `db.rs` simulates the driver. If all side effects are in one SQL database, prefer `tx` or a unique constraint on the
+//! request ID. This pattern suits the other cases, such as a write followed by an email.
 #![allow(clippy::print_stdout, reason = "an example shows what happened")]
 
 mod db;
@@ -39,7 +38,7 @@ enum UsersError {
 }
 
 impl UsersError {
-    /// Nothing was written, so the same request may come again with a corrected address.
+    /// Nothing was written, so the client can retry under the same key with a corrected address.
     fn is_rejection(&self) -> bool {
         matches!(self, Self::Db(db::Error::Unique(_)))
     }
@@ -50,7 +49,7 @@ struct Users {
 }
 
 impl Users {
-    // A method has no name of its own that an attribute could see. `self` is not compared.
+    // Methods require an explicit `name`. `self` is not part of the fingerprint.
     #[idempotent(name = "users.register", key = new.request, reject = UsersError::is_rejection)]
     async fn register(&self, new: &NewUser) -> Result<User, UsersError> {
         let id = self.pool.insert(&new.email).await?;
@@ -69,21 +68,21 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         let new = NewUser { request: request.to_owned(), email: email.to_owned() };
         match users.register(&new).await {
             Ok(user) => println!("{what}: user {} is {}", user.id, user.email),
-            Err(UsersError::Db(error)) => println!("{what}: the database says: {error}"),
-            Err(UsersError::Idem(error)) => println!("{what}: idem says {:?}, HTTP {}", error.kind(), error.status()),
+            Err(UsersError::Db(error)) => println!("{what}: database error: {error}"),
+            Err(UsersError::Idem(error)) => println!("{what}: idem error {:?}, HTTP {}", error.kind(), error.status()),
         }
     };
 
     register("a first request", "r-1", "ann@example.org").await;
-    register("its repeat", "r-1", "ann@example.org").await;
-    register("the same request, another address", "r-1", "bob@example.org").await;
+    register("a retry", "r-1", "ann@example.org").await;
+    register("the same key, a different address", "r-1", "bob@example.org").await;
 
     register("an address that is taken", "r-2", "ann@example.org").await;
     register("the same request, corrected", "r-2", "bob@example.org").await;
 
     users.pool.exhaust_once();
     register("without a connection", "r-3", "cid@example.org").await;
-    register("its repeat, which runs", "r-3", "cid@example.org").await;
+    register("a retry, which runs", "r-3", "cid@example.org").await;
     println!("rows: {}", users.pool.rows());
     Ok(())
 }

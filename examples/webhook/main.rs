@@ -1,9 +1,9 @@
-//! A webhook whose sender repeats an event for days until it gets a 2xx. The event's id is the key; the rest differs from
-//! one delivery to the next, so nothing of it is compared (`skip_all`), and results are kept for as long as it repeats.
+//! A webhook whose sender retries for days until it receives a 2xx. The event ID is the key. Other fields change
+//! between deliveries, so `skip_all` excludes them, and the retention covers the sender's retry window.
 //!
 //! ```text
 //! cargo run --example webhook                                     # in memory
-//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example webhook    # twice: the second run finds the first one's results
+//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example webhook    # a second run replays the results
 //! ```
 #![allow(clippy::print_stdout, reason = "an example shows what happened")]
 
@@ -11,15 +11,15 @@ use std::error::Error;
 
 use idem::{Engine, RedisStore, idempotent};
 
-/// As it was delivered, once its signature was checked: without that anybody could use up an event's id.
+/// A delivered event. Verify its signature first, or an attacker could claim an event ID.
 struct Event {
     id: &'static str,
     invoice: &'static str,
-    /// How often this event was sent before.
+    /// The number of earlier deliveries.
     repeats: u32,
 }
 
-/// The effect: invoices that are marked as paid, with the number of the delivery that did it.
+/// The side effect: paid invoices, each with the number of the delivery that marked it.
 #[derive(Debug, Default)]
 struct Ledger {
     paid: Vec<(&'static str, u32)>,
@@ -34,17 +34,17 @@ enum WebhookError {
     Idem(#[from] idem::Error),
 }
 
-/// `skip_all` has a price: an event that came with other content under a known id would not be noticed.
+/// With `skip_all`, a different event that reuses an ID is treated as a duplicate.
 #[idempotent(name = "billing.invoice_paid", key = event.id, skip_all, retention = "7d")]
 async fn invoice_paid(ledger: &mut Ledger, event: &Event) -> Result<(), WebhookError> {
     if ledger.is_read_only {
-        return Err(WebhookError::ReadOnly); // not kept: the next delivery runs
+        return Err(WebhookError::ReadOnly); // not stored, so the next delivery runs
     }
     ledger.paid.push((event.invoice, event.repeats));
     Ok(())
 }
 
-/// The status that the sender gets. It repeats whatever is no 2xx.
+/// Returns the response status. The sender retries anything other than 2xx.
 async fn webhook(ledger: &mut Ledger, event: &Event) -> u16 {
     match invoice_paid(ledger, event).await {
         Ok(()) => 204,
@@ -63,12 +63,12 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let event = |id, invoice, repeats| Event { id, invoice, repeats };
 
     println!("a first delivery: {}", webhook(&mut ledger, &event("evt_1", "inv-1", 0)).await);
-    println!("its repeat: {}", webhook(&mut ledger, &event("evt_1", "inv-1", 1)).await);
+    println!("a retry: {}", webhook(&mut ledger, &event("evt_1", "inv-1", 1)).await);
 
     ledger.is_read_only = true;
-    println!("while nothing can be written: {}", webhook(&mut ledger, &event("evt_2", "inv-2", 0)).await);
+    println!("while the ledger is read-only: {}", webhook(&mut ledger, &event("evt_2", "inv-2", 0)).await);
     ledger.is_read_only = false;
-    println!("its repeat: {}", webhook(&mut ledger, &event("evt_2", "inv-2", 1)).await);
+    println!("a retry: {}", webhook(&mut ledger, &event("evt_2", "inv-2", 1)).await);
 
     println!("without an id: {}", webhook(&mut ledger, &event("", "inv-3", 0)).await);
     println!("paid: {:?}", ledger.paid);

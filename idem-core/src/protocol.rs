@@ -1,8 +1,8 @@
-//! The protocol: a file for each verb, with its request, its reply, and its rule as a pure function.
+//! The requests, replies and state transitions of the store protocol.
 //!
-//! A rule gets what is stored and a request, and returns the reply and what to write. [`MemoryStore`](crate::MemoryStore)
-//! applies the rules under a lock; the scripts of the Redis store say the same in Lua, and tests compare the two at every
-//! step. No rule reads a clock: time comes in as what is left of the record's life, which the store counts.
+//! Each transition is a pure function from the stored record and a request to a reply and a write.
+//! [`MemoryStore`](crate::MemoryStore) applies them under a lock, and the Redis store mirrors them in Lua. They never
+//! read a clock; the store supplies the record's remaining TTL.
 
 mod claim;
 mod complete;
@@ -22,7 +22,7 @@ pub use resolve::{Resolution, Resolve, ResolveReply, resolve};
 
 use crate::record::{Corrupt, Owner, Record, State};
 
-/// An unknown outcome is remembered for at least this long, in milliseconds: seven days, for a person to resolve it.
+/// The minimum TTL of an unknown outcome in milliseconds, which gives an operator seven days to resolve it.
 pub const UNKNOWN_TTL: u64 = 7 * 86_400_000;
 
 /// What a store holds for an identity.
@@ -30,14 +30,14 @@ pub const UNKNOWN_TTL: u64 = 7 * 86_400_000;
 pub struct Stored<'a> {
     /// The record.
     pub record: &'a Record,
-    /// What is left of its life in milliseconds; `None` for a record that never expires, which no verb leaves behind.
+    /// The remaining TTL in milliseconds, or `None` if the record has no expiry. idem never writes such a record.
     pub left: Option<u64>,
 }
 
-/// What a verb does.
+/// The result of a state transition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step<R> {
-    /// The answer.
+    /// The reply to the caller.
     pub reply: R,
     /// What changes.
     pub write: Write,
@@ -46,18 +46,18 @@ pub struct Step<R> {
 /// What changes in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
-    /// Nothing: neither the record nor the rest of its life.
+    /// The record and its TTL are unchanged.
     Nothing,
     /// The record is replaced.
     Put {
         /// The new record.
         record: Record,
-        /// Its life in milliseconds.
+        /// The TTL in milliseconds.
         life: u64,
     },
-    /// The record stays as it is and gets a new life.
+    /// Only the TTL is updated.
     Extend {
-        /// Its life in milliseconds, from now.
+        /// The new TTL in milliseconds.
         life: u64,
     },
     /// The record is deleted.

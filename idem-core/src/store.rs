@@ -1,7 +1,7 @@
-//! A store: a place that keeps one record per identity and changes it atomically.
+//! Traits for storage backends.
 //!
-//! Most authors implement [`RecordStore`], which has two methods. A store that cannot take a closure into its transaction, as
-//! Redis, implements [`Store`] with a method for each verb of the [`protocol`](crate::protocol).
+//! Most backends implement [`RecordStore`]. A backend that must apply the [`protocol`](crate::protocol) on the server,
+//! as Redis does, implements [`Store`] directly.
 
 mod atomic;
 #[cfg(feature = "cache")]
@@ -29,56 +29,55 @@ use crate::record::Corrupt;
 pub use atomic::RecordStore;
 pub use transaction::Transaction;
 
-/// A place that keeps one record per identity and changes it atomically, with a method for each verb.
+/// A storage backend with one method per protocol step.
 ///
-/// Each method does exactly what the pure function of its name in [`protocol`](crate::protocol) decides, in one atomic step
-/// over one record. If its answer is missing, the step may have happened: the error is then [`StoreError::Ambiguous`]. It is
-/// safe to send the same request again.
+/// Each method atomically applies the [`protocol`](crate::protocol) function of the same name to one record. If a reply
+/// is lost, it returns [`StoreError::Ambiguous`]. Every request must be safe to retry.
 ///
 /// # Cancellation
 ///
-/// If a future is dropped early, its step is done or not done, never half done, and the store stays usable.
+/// If a future is dropped, its step must be applied completely or not at all, and the store must remain usable.
 ///
 /// # Errors
 ///
-/// Each method returns a [`StoreError`] if there is no clear answer.
+/// Each method returns [`StoreError`] if the request fails or its outcome is uncertain.
 pub trait Store: fmt::Debug + Send + Sync + 'static {
-    /// Tells how long an engine will wait for each answer
-    /// ([`EngineBuilder::store_timeout`](crate::EngineBuilder::store_timeout)). Called once, when the engine is built. The
-    /// first try of a claim gets half of it. A store that has to connect first can give up before that, and say that nothing
-    /// was sent. Ignored by default.
+    /// Receives the engine's [`store_timeout`](crate::EngineBuilder::store_timeout) when the engine is built.
+    ///
+    /// The first try of a claim gets half of this time. A store that is still connecting can give up earlier and report
+    /// that nothing was sent. The default implementation does nothing.
     fn set_timeout(&mut self, timeout: Duration) {
         let _ = timeout;
     }
 
-    /// Connects, and looks for what would make calls fail, for [`Engine::ready`](crate::Engine::ready). Does nothing by default.
+    /// Connects and checks the configuration, for [`Engine::ready`](crate::Engine::ready). The default checks nothing.
     ///
     /// # Errors
     ///
-    /// One line that says what to do.
+    /// Returns a one-line diagnosis.
     fn ready(&self) -> impl Future<Output = Result<(), Cause>> + Send {
         async { Ok(()) }
     }
 
-    /// Wins the right to run, or says why not.
+    /// Claims a key, or reports why the caller must not run.
     fn claim(&self, request: &Claim) -> impl Future<Output = Result<ClaimReply, StoreError>> + Send;
 
-    /// Keeps the caller's own claim for another lease.
+    /// Extends the caller's lease.
     fn renew(&self, request: &Renew) -> impl Future<Output = Result<RenewReply, StoreError>> + Send;
 
-    /// Finishes the caller's own claim with its result.
+    /// Stores the result of the caller's attempt.
     fn complete(&self, request: &Complete) -> impl Future<Output = Result<CompleteReply, StoreError>> + Send;
 
-    /// Gives up the caller's own claim, unfinished.
+    /// Releases the caller's claim without a result.
     fn release(&self, request: &Release) -> impl Future<Output = Result<ReleaseReply, StoreError>> + Send;
 
-    /// Says what became of an attempt, as a person or a job found out.
+    /// Applies an operator's resolution.
     fn resolve(&self, request: &Resolve) -> impl Future<Output = Result<ResolveReply, StoreError>> + Send;
 
-    /// Tells what is known of an identity. Changes nothing.
+    /// Returns a record's status without modifying it.
     fn inspect(&self, identity: &Identity) -> impl Future<Output = Result<InspectReply, StoreError>> + Send;
 
-    /// Lists a part of the records: few enough to hold up nobody else. Changes nothing.
+    /// Returns a page of records, small enough not to delay other requests.
     fn list(&self, request: &List) -> impl Future<Output = Result<Page, StoreError>> + Send;
 
     /// Returns whether [`confirm`](Self::confirm) implements `level`. A policy with an unsupported level is a
@@ -102,22 +101,22 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// No clear answer from a store.
+/// A failed store request.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
     /// The step did not happen: there is no connection, or the server refused it.
     #[error("the store is unavailable")]
     Unavailable(#[source] Cause),
-    /// The step may have happened: its answer is missing or makes no sense.
-    #[error("the store's answer is missing")]
+    /// The step may have been applied, but the reply was lost or invalid.
+    #[error("no valid reply from the store")]
     Ambiguous(#[source] Cause),
-    /// The record can't be read, so the step did not happen. For a [`RecordStore`], whose callers get it as their reply.
+    /// A [`RecordStore`] could not parse the record, so the step was not applied.
     #[error(transparent)]
     Corrupt(#[from] Corrupt),
 }
 
-/// The cause of a [`StoreError`], in the store's own words, without keys or values.
+/// The underlying cause of a [`StoreError`]. It must not contain keys or values.
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// The kinds of [`StoreError`].
@@ -131,7 +130,7 @@ pub enum StoreErrorKind {
 }
 
 impl StoreError {
-    /// What kind of error it is.
+    /// Returns the kind of error.
     #[must_use]
     pub const fn kind(&self) -> StoreErrorKind {
         match self {
@@ -142,7 +141,7 @@ impl StoreError {
 }
 
 impl StoreErrorKind {
-    /// The kind as one word, as metrics and logs show it.
+    /// Returns the label used for this kind in metrics and logs.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -152,7 +151,7 @@ impl StoreErrorKind {
     }
 }
 
-/// Why a store can't serve calls, in one line that says what to do. [`Engine::ready`](crate::Engine::ready) returns it.
+/// A one-line diagnosis of why a store cannot serve calls, returned by [`Engine::ready`](crate::Engine::ready).
 #[derive(thiserror::Error)]
 #[error(transparent)]
 pub struct NotReady(#[from] Cause);

@@ -60,7 +60,7 @@ impl Parse for Args {
                 unknown => {
                     return Err(Error::new(
                         keyword.span(),
-                        format!("`#[idempotent]` has no argument `{unknown}`; it has: {KEYWORDS}"),
+                        format!("unknown argument `{unknown}`; expected one of {KEYWORDS}"),
                     ));
                 }
             }
@@ -81,7 +81,7 @@ pub(crate) struct Given<T> {
 /// Fills `slot` with what follows `keyword`, unless an earlier argument did.
 pub(crate) fn set<T: Value>(slot: &mut Option<Given<T>>, keyword: Ident, input: ParseStream<'_>) -> Result<()> {
     if slot.is_some() {
-        return Err(Error::new(keyword.span(), format!("`{keyword}` is given twice: write it once")));
+        return Err(Error::new(keyword.span(), format!("duplicate argument `{keyword}`")));
     }
     let value = T::parse_value(input)?;
     *slot = Some(Given { keyword, value });
@@ -123,8 +123,7 @@ impl Value for Predicate {
             Expr::Path(path) => Ok(Self(path)),
             other => Err(Error::new_spanned(
                 other,
-                "this is the path of a function that takes the error by reference and tells whether it is meant, as in \
-                 `unknown = PayError::is_timeout`",
+                "expected the path of a `fn(&E) -> bool`, as in `unknown = PayError::is_timeout`",
             )),
         }
     }
@@ -180,19 +179,15 @@ impl Value for Name {
     fn parse_value(input: ParseStream<'_>) -> Result<Self> {
         let expr = Expr::parse_value(input)?;
         let Some(literal) = text(&expr) else {
-            return Err(Error::new_spanned(
-                expr,
-                "a `name` is a string literal, as in `name = \"orders.charge\"`: records are found by it for as long as \
-                 they are kept",
-            ));
+            return Err(Error::new_spanned(expr, "`name` must be a string literal, as in `name = \"orders.charge\"`"));
         };
         let name = literal.value();
         let complaint = if name.trim().is_empty() {
-            "a `name` cannot be empty: write one that stays, as in `name = \"orders.charge\"`"
+            "`name` must not be empty: use a stable name, as in `name = \"orders.charge\"`"
         } else if name.len() > MAX_NAME {
-            "a `name` has at most 128 bytes"
+            "`name` must not exceed 128 bytes"
         } else if name.chars().any(char::is_control) {
-            "a `name` has no control characters"
+            "`name` must not contain control characters"
         } else {
             return Ok(Self(literal.clone()));
         };
@@ -218,7 +213,8 @@ impl Value for Duration {
         let sentence = match (&expr, literal) {
             (_, Some(literal)) => no_duration(&literal.value()),
             (Expr::Lit(ExprLit { lit: Lit::Int(number), .. }), None) => no_duration(&number.to_string()),
-            _ => "a duration is written out here, as in \"30s\", with one of ms, s, m, h, d; a `Duration` goes into a `policy`"
+            _ => "expected a string literal such as \"30s\", with the unit ms, s, m, h or d; to use a `Duration`, set it \
+             in a `policy`"
                 .to_owned(),
         };
         Err(Error::new_spanned(expr, sentence))
@@ -272,13 +268,13 @@ mod tests {
     fn unknown_and_repeated_arguments_are_named() {
         assert_eq!(
             error("kye = id"),
-            "`#[idempotent]` has no argument `kye`; it has: `key`, `name`, `scope`, `skip`, `skip_all`, \
+            "unknown argument `kye`; expected one of `key`, `name`, `scope`, `skip`, `skip_all`, \
              `fingerprint`, `policy`, `retention`, `lease`, `engine`, `unknown`, `keep`, `reject`, `recover`, `detach`, \
              `tx`, `crate`"
         );
-        assert_eq!(error("key = a, key = b"), "`key` is given twice: write it once");
-        assert_eq!(error("skip_all, key = b, skip_all"), "`skip_all` is given twice: write it once");
-        assert_eq!(error("crate = a, crate = b"), "`crate` is given twice: write it once");
+        assert_eq!(error("key = a, key = b"), "duplicate argument `key`");
+        assert_eq!(error("skip_all, key = b, skip_all"), "duplicate argument `skip_all`");
+        assert_eq!(error("crate = a, crate = b"), "duplicate argument `crate`");
     }
 
     #[test]
@@ -304,16 +300,16 @@ mod tests {
     #[test]
     fn a_duration_that_is_computed_goes_into_a_policy() {
         for computed in ["lease = DAY", "retention = Duration::from_secs(30)"] {
-            assert!(error(computed).ends_with("a `Duration` goes into a `policy`"), "{computed}");
+            assert!(error(computed).ends_with("a `Duration`, set it in a `policy`"), "{computed}");
         }
     }
 
     #[test]
     fn names_are_short_literals() {
-        assert!(error("name = NAME").starts_with("a `name` is a string literal"));
-        assert!(error("name = \" \"").starts_with("a `name` cannot be empty: "));
-        assert_eq!(error(r#"name = "a\nb""#), "a `name` has no control characters");
-        assert_eq!(error(&format!("name = \"{}\"", "é".repeat(65))), "a `name` has at most 128 bytes");
+        assert!(error("name = NAME").starts_with("`name` must be a string literal"));
+        assert!(error("name = \" \"").starts_with("`name` must not be empty: "));
+        assert_eq!(error(r#"name = "a\nb""#), "`name` must not contain control characters");
+        assert_eq!(error(&format!("name = \"{}\"", "é".repeat(65))), "`name` must not exceed 128 bytes");
         assert!(syn::parse_str::<Args>(&format!("name = \"{}\"", "n".repeat(128))).is_ok());
     }
 

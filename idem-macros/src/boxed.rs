@@ -81,7 +81,8 @@ impl Boxed {
         let unknown = || {
             Error::new(
                 sig.ident.span(),
-                "this release of `#[async_trait]` is unknown to `#[idempotent]`: write the trait with a native `async fn`",
+                "`#[idempotent]` does not support this version of `#[async_trait]`; use a native `async fn` in the \
+                 trait",
             )
         };
         let output = output(&sig.output).ok_or_else(unknown)?.clone();

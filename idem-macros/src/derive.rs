@@ -72,7 +72,7 @@ impl Derived {
             Data::Union(data) => {
                 return Err(Error::new(
                     data.union_token.span,
-                    "an idempotency key is a struct or an enum, not a union",
+                    "`IdempotencyKey` can only be derived for structs and enums",
                 ));
             }
         };
@@ -85,21 +85,21 @@ fn of_struct(ident: &Ident, fields: &Fields) -> Result<Shape> {
     if marked.is_empty() {
         return Err(Error::new(
             ident.span(),
-            "a key without fields is the same for every call: give it one that names the intent",
+            "a key without fields is the same for every call; add a field that identifies the request",
         ));
     }
     let shape = Shape { path: quote!(Self), name: None, key: Vec::new(), rest: None };
     match split(shape, marked, is_newtype(fields)) {
         Some(shape) if !shape.key.is_empty() => Ok(shape),
-        _ => Err(Error::new(ident.span(), format!("which field of `{ident}` is the key? {MARK}"))),
+        _ => Err(Error::new(ident.span(), format!("`{ident}` has no key field: {MARK}"))),
     }
 }
 
-const MARK: &str = "mark it `#[idem(key)]`; the others are compared, or left out with `#[idem(skip)]`";
+const MARK: &str = "mark one with `#[idem(key)]`; other fields are compared unless marked `#[idem(skip)]`";
 
 fn of_enum(ident: &Ident, data: &syn::DataEnum) -> Result<Vec<Shape>> {
     if data.variants.is_empty() {
-        return Err(Error::new(ident.span(), "an enum without variants has no value that could be a key"));
+        return Err(Error::new(ident.span(), "`IdempotencyKey` cannot be derived for an enum without variants"));
     }
     let fields: Vec<_> = data.variants.iter().map(|variant| marked(&variant.fields)).collect::<Result<_>>()?;
     // An enum that says nothing of its fields is a key as a whole.
@@ -112,15 +112,13 @@ fn of_enum(ident: &Ident, data: &syn::DataEnum) -> Result<Vec<Shape>> {
         if !names.insert(name.clone()) {
             return Err(Error::new(
                 span,
-                format!("two variants are `{name}` in the key, so two intents would be one: rename one of them"),
+                format!("two variants use the name `{name}`, so their keys would collide; rename one of them"),
             ));
         }
         let ident = &variant.ident;
         let shape = Shape { path: quote!(Self::#ident), name: Some(name), key: Vec::new(), rest: None };
         let shape = split(shape, marked, is_all_key || is_newtype(&variant.fields));
-        shapes.push(
-            shape.ok_or_else(|| Error::new(ident.span(), format!("which field of `{ident}` is the key? {MARK}")))?,
-        );
+        shapes.push(shape.ok_or_else(|| Error::new(ident.span(), format!("`{ident}` has no key field: {MARK}")))?);
     }
     Ok(shapes)
 }

@@ -30,13 +30,13 @@ impl Parse for Function {
         let mut attrs = input.call(Attribute::parse_outer)?;
         let vis = input.parse()?;
         if !starts_signature(input) {
-            return Err(input.error("`#[idempotent]` stands on an `async fn`"));
+            return Err(input.error("`#[idempotent]` can only be applied to an `async fn`"));
         }
         let sig: Signature = input.parse()?;
         if input.peek(Token![;]) {
             return Err(Error::new(
                 sig.ident.span(),
-                "a declaration has no body that could be run once: put `#[idempotent]` on the method of the `impl`",
+                "`#[idempotent]` requires a function body; move it to the method in the `impl` block",
             ));
         }
         let body;

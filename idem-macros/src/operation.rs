@@ -159,10 +159,10 @@ fn require_async(function: &Function) -> Result<()> {
     }
     let sentence = match &sig.output {
         ReturnType::Type(_, ty) if matches!(**ty, Type::ImplTrait(_)) => {
-            "`#[idempotent]` needs an `async fn`: it waits for the store before and after the body; write `async fn`, \
-             also for a trait's `-> impl Future`"
+            "`#[idempotent]` requires an `async fn`, which can also implement a trait method declared with `-> impl \
+             Future`"
         }
-        _ => "`#[idempotent]` needs an `async fn`: it waits for the store before and after the body; write `async fn`",
+        _ => "`#[idempotent]` requires an `async fn`, because it awaits the store",
     };
     Err(Error::new(sig.fn_token.span, sentence))
 }
@@ -171,7 +171,7 @@ fn require_key(key: Option<Given<Expr>>) -> Result<Expr> {
     key.map(|key| key.value).ok_or_else(|| {
         Error::new(
             Span::call_site(),
-            "which calls are the same? write `#[idempotent(key = …)]` over the arguments, as in `key = order_id`",
+            "missing required argument `key`: write `#[idempotent(key = …)]`, as in `key = order_id`",
         )
     })
 }
@@ -182,7 +182,8 @@ fn name(given: Option<LitStr>, function: &Function) -> Result<Name> {
         Some(name) => Ok(Name::Given(name)),
         None if function.is_method() => Err(Error::new(
             ident.span(),
-            "a method needs a `name`, since an attribute cannot see the type it belongs to: `name = \"orders.charge\"`",
+            "methods require a `name`, because the attribute cannot see the enclosing type: `name = \
+             \"orders.charge\"`",
         )),
         None => Ok(Name::OfFunction(ident.unraw().to_string())),
     }
@@ -193,8 +194,8 @@ fn returns(function: &Function) -> Result<Type> {
     let Some(ty) = function.output() else {
         return Err(Error::new(
             function.sig.ident.span(),
-            "an idempotent function returns `Result<T, E>`, so that a conflict can be told: write `-> Result<(), E>` \
-             with `E: From<idem::Error>`",
+            "an idempotent function must return a `Result` to report conflicts: write `-> Result<(), E>` with `E: \
+             From<idem::Error>`",
         ));
     };
     // The compiler could only say that some `Deserialize` is "not general enough", and says it at the attribute.
@@ -204,7 +205,7 @@ fn returns(function: &Function) -> Result<Type> {
         if let Some(reference) = borrows.0 {
             return Err(Error::new(
                 reference.and_token.span,
-                format!("a kept value must own its data: return {}", owned(&reference.elem)),
+                format!("a stored result must own its data: return {}", owned(&reference.elem)),
             ));
         }
     }
@@ -280,17 +281,14 @@ fn fingerprint(args: &mut Args) -> Result<Option<Expr>> {
     let lists = [args.skip.as_ref().map(|skip| &skip.keyword), args.fingerprint.as_ref().map(|given| &given.keyword)];
     if let (Some(all), [Some(list), _] | [_, Some(list)]) = (&args.skip_all, lists) {
         let sentence = if list == "skip" {
-            "`skip_all` leaves out every argument, those of `skip(…)` too: write one of the two"
+            "`skip` and `skip_all` cannot be used together"
         } else {
-            "`skip_all` compares nothing, and `fingerprint` what it says: write one of the two"
+            "`skip_all` and `fingerprint` cannot be used together"
         };
         return Err(Error::new(all.keyword.span(), sentence));
     }
     if let [Some(skip), Some(_)] = lists {
-        return Err(Error::new(
-            skip.span(),
-            "`fingerprint` stands for all arguments, so there is nothing left to skip: write one of the two",
-        ));
+        return Err(Error::new(skip.span(), "`skip` cannot be used with `fingerprint`, which replaces all arguments"));
     }
     Ok(args.fingerprint.take().map(|given| given.value))
 }
@@ -334,13 +332,13 @@ fn not_repeated(Binding { ident, exclusive, .. }: &Binding) -> Error {
         && path.path.segments.last().is_some_and(|last| is_transaction(&last.ident.to_string()))
     {
         format!(
-            "write `tx = {ident}`, and the result commits with what the function does in this transaction; if idem has no \
-             feature for its database, begin and commit inside the body, and take the pool instead of `{ident}`"
+            "write `tx = {ident}` to commit the result in this transaction; if idem does not support its driver, \
+             take the pool instead of `{ident}` and commit inside the body"
         )
     } else {
         format!(
-            "an `&mut` argument must be skipped, since a repeat returns the result but changes nothing: write \
-             `skip({ident})`, and finish inside the body whatever it changes"
+            "an `&mut` argument must be skipped, because a replay does not repeat mutations: write `skip({ident})`, \
+             and complete any changes inside the body"
         )
     };
     Error::new(ident.span(), sentence)
@@ -369,14 +367,14 @@ fn require_plain(words: &Words, what: &str) -> Result<()> {
         return Err(Error::new(
             word.span(),
             format!(
-                "{article} {what} is computed, not fetched: await before the call and pass the value as an argument"
+                "`.await` is not allowed in {article} {what}: await before the call and pass the value as an argument"
             ),
         ));
     }
     if let Some(word) = words.keyword("return") {
         return Err(Error::new(
             word.span(),
-            format!("no `return` in the {what}: `?` leaves the function with an error before anything is sent"),
+            format!("`return` is not allowed in the {what}; use `?` to fail before the store is contacted"),
         ));
     }
     Ok(())
@@ -387,8 +385,8 @@ fn require_stable(key: &Words) -> Result<()> {
         Err(Error::new(
             word.span(),
             format!(
-                "`{word}` gives another value on every call, so no repeat would ever be recognised; make the key where \
-                 the intent is born (the client, the message) and pass it in as an argument"
+                "`{word}` differs on every call, so duplicates would never be detected; generate the key in the \
+                 client or producer and pass it as an argument"
             ),
         ))
     })
@@ -407,8 +405,8 @@ fn require_mention(words: &Words, key: &Expr, arguments: &[Argument], has_self: 
         ("", "") => {
             return Err(Error::new_spanned(
                 key,
-                "this key is the same for every call, so the function would run once per retention; give it an argument \
-                 that names the intent (for a daily job: the date)",
+                "this key is constant, so the function would run once per retention period; add an argument that \
+                 identifies the request, such as the date of a daily job",
             ));
         }
         ("", any) => &format!("one of {any}"),
@@ -416,6 +414,6 @@ fn require_mention(words: &Words, key: &Expr, arguments: &[Argument], has_self: 
     };
     Err(Error::new_spanned(
         key,
-        format!("this key mentions no argument, so every call would be a repeat of the first; use {names}"),
+        format!("this key uses no argument, so every call would be a duplicate of the first; use {names}"),
     ))
 }

@@ -38,8 +38,8 @@ impl Options {
         {
             return Err(Error::new(
                 word.span(),
-                "no `return` in `recover`: its value is `Ok(Some(…))` if it happened, `Ok(None)` if it did not, `Err(…)` if \
-                 nobody knows",
+                "`return` is not allowed in `recover`; it must resolve to `Ok(Some(…))` if the side effect \
+                 happened, `Ok(None)` if it did not, or `Err(…)` if that is unknown",
             ));
         }
         check_durations(args.retention.as_ref(), args.lease.as_ref())?;
@@ -59,20 +59,17 @@ impl Options {
 
 /// The end of the transaction decides everything, so some other arguments have no meaning beside it.
 fn check_beside_tx(args: &Args) -> Result<()> {
-    let rolled_back = "what fails is rolled back, so no outcome is unknown";
+    let rolled_back = "a failed call is rolled back, so its outcome is never unknown";
     let beside = [
         (keyword(args.lease.as_ref()), "the key is free as soon as the transaction has ended"),
         (keyword(args.unknown.as_ref()), rolled_back),
         (keyword(args.recover.as_ref()), rolled_back),
-        (
-            keyword(args.keep.as_ref()),
-            "an error rolls everything back; return a final refusal as a value, inside of `Ok`",
-        ),
-        (keyword(args.reject.as_ref()), "after any error nothing has happened, so other arguments may follow"),
-        (keyword(args.detach.as_ref()), "the transaction is the caller's, and ends with it"),
+        (keyword(args.keep.as_ref()), "errors are rolled back; to store a permanent failure, return it inside `Ok`"),
+        (keyword(args.reject.as_ref()), "every error is rolled back, so the key already accepts different arguments"),
+        (keyword(args.detach.as_ref()), "a spawned task cannot borrow the caller's transaction"),
     ];
     match beside.into_iter().find_map(|(keyword, why)| Some((keyword?, why))) {
-        Some((keyword, why)) => Err(Error::new(keyword.span(), format!("no `{keyword}` beside `tx`: {why}"))),
+        Some((keyword, why)) => Err(Error::new(keyword.span(), format!("`{keyword}` cannot be used with `tx`: {why}"))),
         None => Ok(()),
     }
 }
@@ -84,7 +81,7 @@ fn keyword<T>(given: Option<&Given<T>>) -> Option<&Ident> {
 /// A task outlives its caller, so it can't borrow. The compiler reports borrows that can't be seen here.
 fn require_owned(sig: &Signature) -> Result<()> {
     let complain = |span, instead| {
-        let sentence = format!("`detach` runs the body in a task of its own, which cannot borrow: take {instead}");
+        let sentence = format!("`detach` spawns a task, which cannot borrow its arguments: take {instead}");
         Err(Error::new(span, sentence))
     };
     for input in &sig.inputs {
@@ -148,20 +145,19 @@ fn check_durations(retention: Option<&Given<Duration>>, lease: Option<&Given<Dur
     {
         return Err(Error::new(
             retention.literal.span(),
-            "a `retention` of zero keeps no result, so no repeat would ever be recognised: write how long repeats may come, as \
-             in \"24h\"",
+            "`retention` must be greater than zero; set it to cover the retry window, as in \"24h\"",
         ));
     }
     if let Some(lease) = lease
         && lease.millis < 100
     {
-        return Err(Error::new(lease.literal.span(), "a `lease` is at least 100 ms"));
+        return Err(Error::new(lease.literal.span(), "`lease` must be at least 100 ms"));
     }
     for (name, given) in [("retention", retention), ("lease", lease)] {
         if let Some(given) = given
             && given.millis > TEN_YEARS_MILLIS
         {
-            return Err(Error::new(given.literal.span(), format!("a `{name}` is at most ten years: \"3650d\"")));
+            return Err(Error::new(given.literal.span(), format!("`{name}` must be at most ten years (\"3650d\")")));
         }
     }
     if let (Some(retention), Some(lease)) = (retention, lease)
@@ -169,7 +165,7 @@ fn check_durations(retention: Option<&Given<Duration>>, lease: Option<&Given<Dur
     {
         return Err(Error::new(
             lease.literal.span(),
-            format!("a `lease` is shorter than the `retention`, which is \"{}\" here", retention.literal.value()),
+            format!("`lease` must be shorter than `retention`, which is \"{}\" here", retention.literal.value()),
         ));
     }
     Ok(())

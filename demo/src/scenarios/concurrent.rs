@@ -13,14 +13,14 @@ const WORKERS: usize = 4;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "concurrent-duplicates",
-    story: "one order is delivered to four workers at once; who is refused gets it again later",
+    story: "one order is delivered to four workers at once, and redelivered after each conflict",
     // Long enough for four claims to arrive while the winner is held up, however busy the machine is.
     lease: Duration::from_secs(2),
     restarts_redis: false,
     play,
     effects: &[false],
-    guarantee: "One effect: a claim is one atomic command, so one call won; the others were refused at once and told when \
-                to come back, instead of queueing or running too, and then got the winner's receipt.",
+    guarantee: "Charged once. Claims are atomic, so only one call ran. The others failed immediately with a retry delay, and \
+     their retries received the stored receipt.",
 };
 
 fn play(play: &mut Play<'_>) -> Result<(), Error> {

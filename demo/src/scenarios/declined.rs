@@ -7,13 +7,13 @@ use crate::wire::Answer;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "declined-then-charged",
-    story: "the card is declined at first; the order is delivered again, and then once more",
+    story: "the card is declined once, and the order is then redelivered twice",
     lease: LEASE,
     restarts_redis: false,
     play,
     effects: &[false],
-    guarantee: "One effect, none by the declined attempt: an error is passed on and not kept, and its claim is released at \
-                once, so the next delivery ran without waiting for a lease to end; only success is replayed.",
+    guarantee: "Charged once. The error was not stored and released the key immediately, so the second delivery ran without \
+     waiting for the lease. The third received the stored receipt.",
 };
 
 fn play(play: &mut Play<'_>) -> Result<(), Error> {

@@ -6,25 +6,25 @@ use crate::gateway::{Faults, Point};
 
 pub(super) const BEFORE_EFFECT: Scenario = Scenario {
     name: "killed-before-effect",
-    story: "a worker is killed inside the charge, before the money moves; the order is delivered again",
+    story: "a worker is killed before it charges the card, and the order is redelivered",
     lease: LEASE,
     restarts_redis: false,
     play: |play| kill_and_redeliver(play, Point::BeforeEffect),
     effects: &[true],
-    guarantee: "Not lost, and one effect, marked: the claim outlives its owner by no more than a lease, then the next \
-                delivery takes over. It is told so, because nothing in Redis can tell this crash from that of the next scenario.",
+    guarantee: "Charged once. The next delivery took over when the lease expired. It is flagged as a takeover, because idem \
+     cannot distinguish this crash from the one in the next scenario.",
 };
 
 pub(super) const AFTER_EFFECT: Scenario = Scenario {
     name: "killed-after-effect",
-    story: "a worker is killed after the money moved, before that is recorded; the order is delivered again",
+    story: "a worker is killed between charging the card and storing the result, and the order is redelivered",
     lease: LEASE,
     restarts_redis: false,
     play: |play| kill_and_redeliver(play, Point::AfterEffect),
     effects: &[false, true],
-    guarantee: "Two effects, the second not in silence: Redis cannot record an effect elsewhere in the same instant, so a \
-                crash in between leaves an unknown outcome. It was counted, re-run as the default policy says, and the \
-                re-run knew: its ledger line carries the mark by which it is found and refunded.",
+    guarantee: "Charged twice, with the second charge flagged for a refund. Redis cannot commit atomically with an external \
+     side effect, so the outcome was unknown and the default policy ran the charge again. `recover` or \
+     `OnCrash::Refuse` prevents this.",
 };
 
 fn kill_and_redeliver(play: &mut Play<'_>, point: Point) -> Result<(), Error> {

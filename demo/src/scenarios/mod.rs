@@ -75,7 +75,11 @@ pub(crate) fn run(out: Out) -> Result<Results, Error> {
     let mut results = Results::default();
     for (index, scenario) in ALL.iter().enumerate() {
         let row = if scenario.restarts_redis && stage.is_shared() {
-            out.line(format_args!("\n{}. {}: skipped, the server is not ours to restart", index + 1, scenario.name));
+            out.line(format_args!(
+                "\n{}. {}: skipped, because the demo does not restart an external server",
+                index + 1,
+                scenario.name
+            ));
             Row::skipped(scenario.name)
         } else {
             out.line(format_args!("\n{}. {}: {}", index + 1, scenario.name, scenario.story));
@@ -101,7 +105,7 @@ fn play(scenario: &Scenario, order: Order, stage: &Stage, totals: &mut Totals, o
     }
     let complaint = played.err().map(|error| error.to_string()).or_else(|| disagreement(&effects, scenario.effects));
     match &complaint {
-        Some(complaint) => play.broker.say(&format!("NOT AS GUARANTEED: {complaint}")),
+        Some(complaint) => play.broker.say(&format!("GUARANTEE VIOLATED: {complaint}")),
         None => out.paragraph("   => ", scenario.guarantee),
     }
     Ok(Row::new(scenario.name, play.broker.tally, &effects, complaint.is_none()))

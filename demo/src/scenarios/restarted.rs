@@ -8,14 +8,14 @@ use crate::gateway::Faults;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarted-redis",
-    story: "a Redis with appendonly yes, appendfsync always is killed and started again before the duplicates come",
+    story: "Redis (appendonly yes, appendfsync always) is killed and restarted before the duplicates arrive",
     lease: LEASE,
     restarts_redis: true,
     play,
     effects: &[false],
-    guarantee: "One effect: with these two settings the receipt was on Redis' disk before the first delivery was answered, so \
-                it survived a kill -9 of the server, and both a worker of before and a new one replayed it. A Redis without \
-                persistence forgets, and a duplicate then runs again.",
+    guarantee: "Charged once. With these settings the receipt reached the disk before the first call returned, so both an \
+     existing and a new worker replayed it after the restart. Without persistence, the duplicate would have run \
+     again.",
 };
 
 fn play(play: &mut Play<'_>) -> Result<(), Error> {
@@ -26,7 +26,7 @@ fn play(play: &mut Play<'_>) -> Result<(), Error> {
 
     server.kill()?;
     server.restart()?;
-    play.broker.say("redis: killed (SIGKILL) and started again from its append-only file");
+    play.broker.say("redis: killed (SIGKILL) and restarted from its append-only file");
 
     play.broker.deliver_until_settled(&mut early, &play.order, Faults::default())?.replays(&receipt)?;
     let mut late = play.worker()?;

@@ -8,13 +8,13 @@ use crate::wire::Answer;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "reused-key",
-    story: "an order comes a second time with another amount, and a third time as it was",
+    story: "an order ID is reused with a different amount, then retried with the original amount",
     lease: LEASE,
     restarts_redis: false,
     play,
     effects: &[false],
-    guarantee: "One effect, with the first amount: the record holds a digest of the arguments, so a bug upstream is refused \
-                aloud instead of being answered with the receipt of a different charge.",
+    guarantee: "Charged once, with the original amount. The record holds a fingerprint of the arguments, so the faulty request \
+     failed instead of receiving the receipt for a different charge.",
 };
 
 fn play(play: &mut Play<'_>) -> Result<(), Error> {

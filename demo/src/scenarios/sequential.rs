@@ -11,8 +11,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     restarts_redis: false,
     play,
     effects: &[false],
-    guarantee: "One effect: the first call kept its receipt in Redis, and every repeat, on whichever worker, was answered \
-                from there without running.",
+    guarantee: "Charged once. The first call stored its receipt in Redis, and both workers replayed it to the duplicates.",
 };
 
 fn play(play: &mut Play<'_>) -> Result<(), Error> {

@@ -17,15 +17,15 @@ use crate::out::Out;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "snake_case")]
 pub(crate) enum Cause {
-    /// Every sender makes a new key for each try
+    /// Clients generate a new key for each retry
     DuplicatesZero,
-    /// A queue that stood for most of the retention is worked off
+    /// A backlog is redelivered near the end of the retention period
     DuplicateAge,
     /// Many charges fail at first
     Retries,
-    /// Senders repeat while the work is done
+    /// Clients retry while the original call is in flight
     Conflicts,
-    /// Keys are used again with other arguments
+    /// Keys are reused with different arguments
     Mismatches,
     /// A deploy changed the type of a result
     Undecodable,
@@ -33,21 +33,21 @@ pub(crate) enum Cause {
     Refused,
     /// Workers are killed inside a charge
     Takeovers,
-    /// The bank does not answer, and senders repeat
+    /// Requests to the bank time out, and clients retry
     UnknownOutcomes,
-    /// A payout died ten minutes ago, and nobody asked for it
+    /// A payout crashed ten minutes ago and was never retried
     Unresolved,
-    /// Exports take longer than they may
+    /// Exports exceed their maximum run time
     LeasesLost,
-    /// The store goes away while bodies run
+    /// The store becomes unavailable while bodies run
     Unrecorded,
     /// The server loses records
     LostRecords,
     /// The server is restarted
     StoreIncidents,
-    /// The store cannot be reached, again and again
+    /// The store is intermittently unreachable
     StoreErrors,
-    /// The same, and an operation that runs all the same
+    /// An operation runs unprotected during store outages
     Unprotected,
     /// Bodies block the only thread
     RenewerLag,

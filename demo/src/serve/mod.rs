@@ -37,16 +37,16 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The port of 127.0.0.1 that /metrics is served at; a free one unless given
+    /// Serve /metrics on this port of 127.0.0.1; 0 picks a free port
     #[arg(long, default_value_t = 0)]
     port: u16,
     /// Orders per second
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rate: u32,
-    /// Nothing that an alert is for: repeats, some waits, conflicts and errors
+    /// Generate only normal traffic that triggers no alert
     #[arg(long, conflicts_with = "provoke")]
     healthy: bool,
-    /// A healthy load beside the cause of this alert; may be given several times
+    /// Add the cause of this alert to normal traffic; can be repeated
     #[arg(long, value_enum, value_name = "CAUSE")]
     provoke: Vec<Cause>,
     /// End with standard input, as whoever starts this from a program wants it

@@ -26,7 +26,9 @@ pub(crate) fn enclosed<F: Future>(call: F) -> impl Future<Output = F::Output> {
     DETACHED_FROM.scope(enclosing(), call)
 }
 
-/// The attempt that a body belongs to. Cheap to clone, and can be taken along into a spawned task.
+/// Information about the running attempt: its number, fencing token and lease.
+///
+/// It is cheap to clone and can be moved into a spawned task.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem_core::Error> {
@@ -47,70 +49,68 @@ impl Attempt {
         Self(claim)
     }
 
-    /// The attempt of the body that runs now.
+    /// Returns the current attempt.
     ///
     /// # Panics
     ///
-    /// Outside the body of an idempotent operation: in a spawned task, say, which does not inherit it.
+    /// Panics outside the body of an idempotent operation. Spawned tasks do not inherit the attempt.
     #[must_use]
     pub fn current() -> Self {
         Self::try_current().expect("no attempt: not called from the body of an idempotent operation")
     }
 
-    /// The attempt of the body that runs now, or `None` outside any.
+    /// Returns the current attempt, or `None` outside the body of an idempotent operation.
     #[must_use]
     pub fn try_current() -> Option<Self> {
         CURRENT.try_with(Clone::clone).ok()
     }
 
-    /// What this attempt is about, to [inspect](crate::Engine::inspect), [resolve](crate::Engine::resolve) or
-    /// [forget](crate::Engine::forget) its record later.
+    /// Returns the identity with which to [inspect](crate::Engine::inspect), [resolve](crate::Engine::resolve) or
+    /// [forget](crate::Engine::forget) the record.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.0.claim.identity
     }
 
-    /// 1 for the first attempt under a key, one more for each later one. After [`Engine::forget`](crate::Engine::forget) the
-    /// count begins anew.
+    /// Returns the attempt number, starting at 1. [`Engine::forget`](crate::Engine::forget) resets the count.
     #[must_use]
     pub fn number(&self) -> u32 {
         self.0.grant.attempt
     }
 
-    /// Whether a claim keeps others out while the body runs. `false` only if the policy lets calls run without a store
-    /// ([`OnOutage::RunUnprotected`](crate::OnOutage)) or [without a key](crate::Policy::run_without_key); then the attempt's
-    /// number is 0.
+    /// Returns `true` if the attempt holds a claim. Calls that run [during an outage](crate::OnOutage::RunUnprotected)
+    /// or [without a key](crate::Policy::run_without_key) are unprotected and have attempt number 0.
     #[must_use]
     pub fn is_protected(&self) -> bool {
         self.0.is_protected()
     }
 
-    /// A number that rises with each attempt. A downstream store that keeps the highest one it has seen can refuse what a late
-    /// attempt sends.
+    /// Returns the fencing token, which a downstream system can use to reject writes from superseded attempts.
     #[must_use]
     pub fn fence(&self) -> Fence {
         self.0.grant.fence
     }
 
-    /// Whether an earlier attempt may have had its effect without anybody knowing: it crashed, its error left the outcome
-    /// unknown, or a person freed it. This stays `true` for later attempts, until one completes.
+    /// Returns `true` if an earlier attempt may already have performed the side effect, because it crashed, returned an
+    /// `unknown` error or was freed by an operator. This remains `true` for later attempts until one completes.
     #[must_use]
     pub fn is_takeover(&self) -> bool {
         self.0.grant.origin.follows_takeover()
     }
 
-    /// How long the lease surely lasts from now on, if it isn't renewed again. Zero if it may be over. In a
-    /// [transaction](crate::Call::run_in) there is no lease: then this is years.
+    /// Returns a lower bound on the time until the lease expires, or zero if it may have expired. A call in a
+    /// [transaction](crate::Call::run_in) has no lease and returns a duration of years.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.0.lease.remaining()
     }
 
-    /// An idempotency key for a service that the body calls, such as a payment provider. It is the same for every attempt under
-    /// this key, in every process, and different for every other key and every other `downstream`: 32 hexadecimal digits that
-    /// tell nothing of the key.
+    /// Derives an idempotency key for a downstream service, such as a payment provider.
     ///
-    /// If a body crashed after its effect, it runs again. A service that knows this key then returns the first effect.
+    /// The result is a hash of the identity and `downstream`, as 32 hexadecimal digits. It is the same for every
+    /// attempt and in every process.
+    ///
+    /// If the body runs again after a crash, the service recognizes the key and does not repeat the side effect.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem_core::Error> {
@@ -135,13 +135,14 @@ impl Attempt {
         digest.finalize().to_hex()[..32].to_owned()
     }
 
-    /// Waits until the lease has expired or is lost: for a body that can stop its work in order. By default a body is cancelled
-    /// once another call has taken over, so it only ever sees [`Loss::Expired`] here; see
+    /// Waits until the lease expires or is lost, so that the body can stop cleanly.
+    ///
+    /// By default a takeover cancels the body, which therefore only observes [`Loss::Expired`]. See
     /// [`Policy::cancel_on`](crate::Policy::cancel_on).
     ///
     /// # Cancellation
     ///
-    /// Safe: call it again, and nothing is missed.
+    /// This method is cancel safe.
     pub async fn lost(&self) -> Loss {
         let lease = &self.0.lease;
         if !self.is_protected() {
@@ -156,7 +157,7 @@ impl Attempt {
         }
     }
 
-    /// Whether the lease has expired or is lost, as far as is known now.
+    /// Returns whether the lease is known to be expired or lost, without contacting the store.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         let is_over = || self.is_protected() && self.remaining().is_zero();

@@ -16,21 +16,23 @@ tokio::task_local! {
     static OF_THIS_TASK: Engine;
 }
 
-/// Makes `engine` the one that annotated functions use, for the whole process.
+/// Installs `engine` as the process-wide default for annotated functions.
 ///
 /// # Errors
 ///
-/// [`AlreadyInstalled`], if there is one already; it stays.
+/// Returns [`AlreadyInstalled`] if an engine is already installed. That engine remains in place.
 pub fn install(engine: Engine) -> Result<(), AlreadyInstalled> {
     INSTALLED.set(engine).map_err(|_| AlreadyInstalled)
 }
 
-/// Runs `future` with `engine` as the one that annotated functions use: for tests. It wins over the installed one. A task
-/// that `future` spawns does not inherit it. [`test_engine!`](crate::test_engine) does the same for all of a test.
+/// Runs `future` with `engine` as the default for annotated functions, overriding the installed engine.
 ///
-/// **Paused clocks and Redis.** Under `#[tokio::test(start_paused = true)]` tokio's clock jumps ahead whenever a test waits for
-/// IO alone, so every call on a Redis store times out. Use [`Engine::in_memory`] there, whose leases follow that clock, or
-/// call `tokio::time::resume()` first.
+/// Spawned tasks do not inherit it. Use [`test_engine!`](crate::test_engine) to cover a whole test, including its
+/// tasks.
+///
+/// With `#[tokio::test(start_paused = true)]`, tokio advances the clock whenever the test waits for I/O, so requests to
+/// a real store time out. Use [`Engine::in_memory`], whose leases follow tokio's clock, or call `tokio::time::resume()`
+/// first.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -45,30 +47,30 @@ pub async fn with_engine<F: Future>(engine: Engine, future: F) -> F::Output {
     OF_THIS_TASK.scope(engine, future).await
 }
 
-/// Gives each test an in-memory engine of its own, which annotated functions use: for tests that were there before the
-/// attribute. One line in the set-up function that a file's tests share is enough, or one at the start of a test. Called again in
-/// the same test it changes nothing.
+/// Gives the current test its own in-memory engine for annotated functions.
 ///
-/// The engine belongs to the test's runtime, so tasks that the test spawns use it too. It wins over an
-/// [installed](crate::install) one; [`with_engine`](crate::with_engine) wins over it. Outside of tests this does not compile.
+/// Call it at the start of a test or in a shared setup function. Further calls in the same test have no effect.
+///
+/// The engine belongs to the test's runtime, so spawned tasks use it too. It overrides the [installed](crate::install)
+/// engine and is overridden by [`with_engine`](crate::with_engine). The macro compiles only under `cfg(test)`.
 ///
 /// ```
 /// #[cfg(test)]
 /// mod tests {
 ///     fn set_up() {
-///         idem_core::test_engine!(); // `idem::test_engine!()` by the facade
+///         idem_core::test_engine!(); // re-exported as `idem::test_engine!()`
 ///     }
 /// }
 /// ```
 ///
 /// # Panics
 ///
-/// Outside of a tokio runtime.
+/// Panics if called outside a tokio runtime.
 #[macro_export]
 macro_rules! test_engine {
     () => {{
         #[cfg(not(test))]
-        ::core::compile_error!("`test_engine!` is for tests: a service calls `install` with an engine on its store");
+        ::core::compile_error!("`test_engine!` is only available in tests; call `idem::install` in production");
         $crate::macros::test_engine()
     }};
 }
@@ -88,9 +90,9 @@ fn of_this_test() -> Option<Engine> {
     engines.iter().find(|(of, _)| *of == runtime).map(|(_, engine)| engine.clone())
 }
 
-/// There is an installed engine already.
+/// The error returned by [`install`] if an engine is already installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("an engine is installed already")]
+#[error("an engine is already installed")]
 pub struct AlreadyInstalled;
 
 /// `future` with the engine of this task, for another task.

@@ -121,7 +121,7 @@ impl OwnedClaim {
     pub(crate) fn lose(&self) {
         if self.lease.lose() {
             self.instruments.add_one(metrics::LEASES_LOST);
-            self.warn("a running body lost its lease: another call took over, or a person resolved its record");
+            self.warn("a running body lost its lease: another call took over, or an operator resolved its record");
         }
     }
 
@@ -130,7 +130,7 @@ impl OwnedClaim {
         self.warn(if self.is_renewed(Instant::now()) {
             "the lease of a running body could not be renewed in time: another call may take over"
         } else {
-            "a running body has exceeded `max_run`, and its lease is over: another call may take over"
+            "a running body has exceeded `max_run`, and its lease has expired: another call may take over"
         });
     }
 

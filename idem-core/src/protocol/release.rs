@@ -9,20 +9,19 @@ use super::{Claim, Step, Stored, UNKNOWN_TTL, Write};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Release {
-    /// Whose record.
+    /// The record's identity.
     pub identity: Identity,
     /// The claim's token.
     pub token: Token,
-    /// The claim's fence, once its body has begun. `None` for a claim under which nothing ran: its answer never came, or came
-    /// too late.
+    /// The fencing token, or `None` if the body never started because the claim's reply was lost or late.
     pub fence: Option<Fence>,
-    /// What the body's error says of its effect. Ignored if nothing ran.
+    /// The classification of the body's error. Ignored if the body never started.
     pub given_up: GivenUp,
-    /// How long the released record is remembered, in milliseconds.
+    /// The TTL of the released record in milliseconds.
     pub ttl: u64,
 }
 
-/// What an error says of the effect of the body that ended with it.
+/// What an error implies about the body's side effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GivenUp {

@@ -14,7 +14,9 @@ use crate::record::Corrupt;
 
 use super::{Cause, Store, StoreError};
 
-/// A store that can decide inside of its own transaction: a lock, a row lock, compare-and-set. It is a [`Store`] as well.
+/// A storage backend with an atomic read-modify-write operation, such as a row lock or compare-and-set.
+///
+/// Every `RecordStore` also implements [`Store`].
 ///
 /// ```
 /// use std::collections::HashMap;
@@ -25,7 +27,7 @@ use super::{Cause, Store, StoreError};
 /// use idem_core::record::Record;
 /// use idem_core::store::{RecordStore, StoreError};
 ///
-/// /// Never forgets. A real store deletes a record when its life is over.
+/// /// Ignores the passage of time. A real store reports the remaining TTL and expires records.
 /// #[derive(Debug, Default)]
 /// struct Table(Mutex<HashMap<String, (Record, u64)>>);
 ///
@@ -53,23 +55,23 @@ use super::{Cause, Store, StoreError};
 /// }
 /// ```
 pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
-    /// Reads the record, lets `decide` say what follows, and writes that, all in one transaction. A transaction that has to be
-    /// repeated calls `decide` again.
+    /// Atomically reads the record, calls `decide`, and applies the write that it returns. If the transaction is
+    /// retried, call `decide` again.
     ///
     /// # Errors
     ///
-    /// [`StoreError`], if there is no clear answer; [`StoreError::Corrupt`], if the record can't be read.
+    /// Returns [`StoreError`] if the request fails, or [`StoreError::Corrupt`] if the record cannot be parsed.
     fn update<R: Send>(
         &self,
         identity: &Identity,
         decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
     ) -> impl Future<Output = Result<R, StoreError>> + Send;
 
-    /// Lists a part of the records: few enough to hold up nobody else.
+    /// Returns a page of records, small enough not to delay other requests.
     ///
     /// # Errors
     ///
-    /// [`StoreError`], if there is no clear answer.
+    /// Returns [`StoreError`] if the request fails.
     fn page(&self, request: &List) -> impl Future<Output = Result<Page, StoreError>> + Send;
 
     /// Returns whether the store can confirm writes at `level`. See [`Store::supports`].

@@ -22,13 +22,14 @@ use crate::protocol::{
 };
 use crate::record::{Record, State};
 
-/// Another store, with a cache of its results: repeats that the cache can answer send nothing.
+/// Wraps a store with an in-process cache, so that cached results are replayed without a round trip.
 ///
-/// It knows the results that this process recorded or replayed, and for one lease which calls it has begun. So of many duplicates at a
-/// time only one asks the store. With [`OnConflict::Wait`](crate::OnConflict::Wait) the others get its result from the cache.
+/// It caches the results that this process stored or replayed, and its own claims for one lease. Concurrent duplicates
+/// share one store request, and with [`OnConflict::Wait`](crate::OnConflict::Wait) they receive the result from the
+/// cache.
 ///
-/// An answer may be up to `max_age` old. So if a person resolves a record, or has it forgotten, other processes may answer from it
-/// for that long. A repeat with other arguments always asks the store.
+/// After an operator resolves or forgets a record, other processes may return the stale result for up to `max_age`. A
+/// call with different arguments always queries the store.
 ///
 /// ```
 /// use idem_core::{CachedStore, Engine, MemoryStore};

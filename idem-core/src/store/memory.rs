@@ -14,8 +14,9 @@ use crate::record::Record;
 
 use super::{Cause, RecordStore, StoreError};
 
-/// A [`Store`](crate::Store) in memory: for tests, and for what need not outlive the process. It follows tokio's clock, so a
-/// paused clock moves its leases and retentions.
+/// An in-memory [`Store`](crate::Store) for tests and for deduplication within one process.
+///
+/// Leases and retention follow tokio's clock, so tests can pause and advance time.
 #[derive(Default)]
 pub struct MemoryStore {
     entries: Mutex<Entries>,

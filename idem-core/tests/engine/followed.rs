@@ -189,6 +189,6 @@ async fn what_is_logged_of_a_lost_lease_is_true_of_a_claim_that_a_person_freed()
     assert_eq!(run.await.expect_err("cancelled").kind(), ErrorKind::LeaseLost);
     let seen = traced.seen();
     let said: Vec<_> = seen.events.iter().map(|(_, fields)| fields["message"].as_str()).collect();
-    assert!(said.iter().any(|said| said.contains("a person resolved its record")), "{said:?}");
+    assert!(said.iter().any(|said| said.contains("an operator resolved its record")), "{said:?}");
     assert!(!said.iter().any(|said| said.contains("lost to another call")), "{said:?}");
 }

@@ -41,7 +41,7 @@ impl OfField {
     pub(super) fn mark(&self) -> Result<Mark> {
         match (&self.key, &self.skip) {
             (Some(_), Some(skip)) => {
-                Err(Error::new(skip.keyword.span(), "a field is the key or left out, not both: write one of the two"))
+                Err(Error::new(skip.keyword.span(), "`key` and `skip` cannot be used on the same field"))
             }
             (Some(_), None) => Ok(Mark::Key),
             (None, Some(_)) => Ok(Mark::Skip),
@@ -59,7 +59,7 @@ impl OfVariant {
         })?;
         match &this.rename {
             Some(Given { value, .. }) if value.value().trim().is_empty() => {
-                Err(Error::new(value.span(), "the name of a variant cannot be empty: it tells its keys from others'"))
+                Err(Error::new(value.span(), "a variant's name must not be empty, because it is part of the key"))
             }
             _ => Ok(this),
         }
@@ -108,12 +108,12 @@ fn each(attrs: &[Attribute], mut read: impl FnMut(Ident, ParseStream<'_>) -> Res
 
 fn misplaced(keyword: &Ident) -> Error {
     let sentence = match keyword.to_string().as_str() {
-        word @ ("key" | "skip") => format!("`{word}` stands on a field: `#[idem({word})]`"),
-        "rename" => "`rename` stands on a variant of an enum, whose name is in the key; other names are not".to_owned(),
-        "crate" => "`crate` stands on the type: `#[idem(crate = path)]`".to_owned(),
+        word @ ("key" | "skip") => format!("`#[idem({word})]` is only allowed on fields"),
+        "rename" => "`#[idem(rename)]` is only allowed on enum variants".to_owned(),
+        "crate" => "`#[idem(crate = path)]` is only allowed on the type".to_owned(),
         unknown => format!(
-            "`#[idem(…)]` has no argument `{unknown}`; it has: `key` and `skip` for fields, `rename` for variants, \
-             `crate` for the type"
+            "unknown argument `{unknown}`; expected `key` or `skip` on a field, `rename` on a variant, or `crate` \
+             on the type"
         ),
     };
     Error::new(keyword.span(), sentence)

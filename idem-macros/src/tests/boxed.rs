@@ -55,6 +55,6 @@ fn what_no_known_release_hands_on_is_told() {
     let error = crate::expand_idempotent(quote!(name = "n", key = id), item).expect_err("an error");
     assert_eq!(
         error.to_string(),
-        "this release of `#[async_trait]` is unknown to `#[idempotent]`: write the trait with a native `async fn`"
+        "`#[idempotent]` does not support this version of `#[async_trait]`; use a native `async fn` in the trait"
     );
 }

@@ -46,42 +46,45 @@ fn the_implementation_reads_like_code() {
 
 #[test]
 fn a_type_without_a_key_is_asked_for_one() {
-    let mark = "mark it `#[idem(key)]`; the others are compared, or left out with `#[idem(skip)]`";
+    let mark = "mark one with `#[idem(key)]`; other fields are compared unless marked `#[idem(skip)]`";
     for item in [
         quote! { struct Order { id: u64 } },
         quote! { struct Order(u64, u8); },
         quote! { struct Order(#[idem(skip)] u64); },
         quote! { struct Order { id: u64, #[idem(skip)] at: u8 } },
     ] {
-        assert_eq!(error(item), format!("which field of `Order` is the key? {mark}"));
+        assert_eq!(error(item), format!("`Order` has no key field: {mark}"));
     }
     for item in [
         quote! { enum Event { Paid { order: u64, cents: u64 }, Closed(#[idem(key)] u64) } },
         quote! { enum Event { Paid(u64, u64), Closed(#[idem(skip)] u64) } },
     ] {
-        assert_eq!(error(item), format!("which field of `Paid` is the key? {mark}"));
+        assert_eq!(error(item), format!("`Paid` has no key field: {mark}"));
     }
     for item in [quote! { struct Nothing; }, quote! { struct Nothing {} }, quote! { struct Nothing(); }] {
-        assert_eq!(error(item), "a key without fields is the same for every call: give it one that names the intent");
+        assert_eq!(
+            error(item),
+            "a key without fields is the same for every call; add a field that identifies the request"
+        );
     }
-    assert_eq!(error(quote! { enum Never {} }), "an enum without variants has no value that could be a key");
+    assert_eq!(error(quote! { enum Never {} }), "`IdempotencyKey` cannot be derived for an enum without variants");
 }
 
 #[test]
 fn marks_that_contradict_or_stand_elsewhere() {
     let field = |marks: TokenStream| error(quote! { struct S { #marks a: u8 } });
-    assert_eq!(field(quote!(#[idem(key)] #[idem(key)])), "`key` is given twice: write it once");
-    assert_eq!(field(quote!(#[idem(crate = idem)])), "`crate` stands on the type: `#[idem(crate = path)]`");
-    assert_eq!(error(quote! { enum E { #[idem(skip)] A } }), "`skip` stands on a field: `#[idem(skip)]`");
+    assert_eq!(field(quote!(#[idem(key)] #[idem(key)])), "duplicate argument `key`");
+    assert_eq!(field(quote!(#[idem(crate = idem)])), "`#[idem(crate = path)]` is only allowed on the type");
+    assert_eq!(error(quote! { enum E { #[idem(skip)] A } }), "`#[idem(skip)]` is only allowed on fields");
 }
 
 #[test]
 fn names_of_variants_tell_them_apart() {
-    let sentence = "two variants are `paid` in the key, so two intents would be one: rename one of them";
+    let sentence = "two variants use the name `paid`, so their keys would collide; rename one of them";
     assert_eq!(error(quote! { enum E { paid, #[idem(rename = "paid")] B } }), sentence);
     assert_eq!(error(quote! { enum E { #[idem(rename = "paid")] B, r#paid } }), sentence);
     assert_eq!(
         error(quote! { enum E { #[idem(rename = " ")] A } }),
-        "the name of a variant cannot be empty: it tells its keys from others'"
+        "a variant's name must not be empty, because it is part of the key"
     );
 }

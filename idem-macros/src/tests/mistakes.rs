@@ -23,11 +23,11 @@ fn what_borrows_cannot_be_kept() {
     for (item, sentence) in [
         (
             quote! { async fn f(id: &str) -> Result<&str, E> { todo!() } },
-            "a kept value must own its data: return `String`",
+            "a stored result must own its data: return `String`",
         ),
         (
             quote! { async fn f<'a>(id: &'a [u8]) -> io::Result<Option<&'a [u8]>> { todo!() } },
-            "a kept value must own its data: return a `Vec`",
+            "a stored result must own its data: return a `Vec`",
         ),
     ] {
         assert_eq!(error(ok.clone(), item.clone()), sentence, "{item}");
@@ -38,7 +38,7 @@ fn what_borrows_cannot_be_kept() {
 fn a_transaction_of_the_callers_is_not_to_be_skipped() {
     for ty in [quote!(Transaction<'_>), quote!(sqlx::Transaction<'_, Postgres>), quote!(PgConnection)] {
         let sentence = error(quote!(key = id), quote! { async fn f(tx: &mut #ty, id: u8) -> R { todo!() } });
-        assert!(sentence.starts_with("write `tx = tx`, and the result commits with"), "{sentence}");
+        assert!(sentence.starts_with("write `tx = tx` to commit the result in"), "{sentence}");
         assert!(!sentence.contains("skip"), "{sentence}");
     }
 }
@@ -56,7 +56,7 @@ fn beside_a_transaction_other_arguments_have_no_meaning() {
         (quote!(reject = E::is_invalid, tx = tx), "reject"),
         (quote!(detach, tx = tx), "detach"),
     ] {
-        assert!(with(args).starts_with(&format!("no `{keyword}` beside `tx`: ")));
+        assert!(with(args).starts_with(&format!("`{keyword}` cannot be used with `tx`: ")));
     }
     for no_argument in [quote!(tx = id), quote!(tx = other), quote!(tx = pool.begin())] {
         assert!(with(no_argument).starts_with("`tx` names the `&mut` argument"));
@@ -72,7 +72,7 @@ fn what_a_type_borrows_without_holding_it_is_no_matter() {
 
 #[test]
 fn methods_need_a_name() {
-    let sentence = "a method needs a `name`, since an attribute cannot see the type it belongs to: \
+    let sentence = "methods require a `name`, because the attribute cannot see the enclosing type: \
                     `name = \"orders.charge\"`";
     for method in [
         quote! { async fn f(&self, id: u8) -> R { todo!() } },
@@ -90,7 +90,7 @@ fn keys_that_tell_no_intents_apart() {
     let item = quote! { async fn f(&self, db: &Db, id: u8, n: u8) -> R { todo!() } };
     let with = |key: TokenStream| error(quote!(name = "n", skip(db), key = #key), item.clone());
     let unmentioned =
-        "this key mentions no argument, so every call would be a repeat of the first; use one of `id`, `n`";
+        "this key uses no argument, so every call would be a duplicate of the first; use one of `id`, `n`";
     for key in [quote!("order"), quote!("order-{id}"), quote!((1, Self::KIND)), quote!(x.id)] {
         assert_eq!(with(key), unmentioned);
     }
@@ -100,11 +100,11 @@ fn keys_that_tell_no_intents_apart() {
 fn keys_without_anything_to_mention() {
     assert_eq!(
         error(quote!(key = 1, name = "n"), quote! { async fn f(&self) -> R { todo!() } }),
-        "this key mentions no argument, so every call would be a repeat of the first; use a field of `self`"
+        "this key uses no argument, so every call would be a duplicate of the first; use a field of `self`"
     );
     assert_eq!(
         error(quote!(key = 1, skip_all), quote! { async fn f(a: A) -> R { todo!() } }),
-        "this key mentions no argument, so every call would be a repeat of the first; use one of `a`"
+        "this key uses no argument, so every call would be a duplicate of the first; use one of `a`"
     );
 }
 
@@ -120,12 +120,12 @@ fn skips_that_skip_nothing() {
 #[test]
 fn durations_that_cannot_be() {
     let with = |args: TokenStream| error(quote!(key = id, #args), quote! { async fn f(id: u8) -> R { todo!() } });
-    assert_eq!(with(quote!(retention = "3651d")), "a `retention` is at most ten years: \"3650d\"");
-    assert_eq!(with(quote!(lease = "3651d")), "a `lease` is at most ten years: \"3650d\"");
+    assert_eq!(with(quote!(retention = "3651d")), "`retention` must be at most ten years (\"3650d\")");
+    assert_eq!(with(quote!(lease = "3651d")), "`lease` must be at most ten years (\"3650d\")");
     for lease in ["60m", "2h"] {
         assert_eq!(
             with(quote!(lease = #lease, retention = "1h")),
-            "a `lease` is shorter than the `retention`, which is \"1h\" here"
+            "`lease` must be shorter than `retention`, which is \"1h\" here"
         );
     }
 }
