@@ -48,7 +48,7 @@ local key, proposed, ttl, lease = KEYS[1], ARGV[1], ARGV[2], tonumber(ARGV[3])
 local on_crash, most, unknown_ttl = ARGV[4], ARGV[5], ARGV[6]
 local reply, record, life = 'acquired', proposed, ttl
 
-local raw = redis.call('GET', key)
+local raw = translate_origin(redis.call('GET', key))
 if raw then
   local wrong = damage(raw)
   if wrong then

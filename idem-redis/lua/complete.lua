@@ -19,6 +19,7 @@ end
 if raw and raw ~= claimed then
   -- Not before: the server defines the functions at each call, and most calls don't need them.
   -- include record.lua
+  raw = translate_origin(raw)
   local wrong = damage(raw)
   if wrong == 'unknown_version' then
     return 'lost' -- a newer release wrote it, so another claim came after this one

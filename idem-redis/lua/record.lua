@@ -2,7 +2,7 @@
 -- Layout, counted from 1: version 1, state 2, codec 3, scheme 4, fence 5-15, attempt 16-18, fingerprint 19-40;
 -- unfinished records also: token 41-62, floor 63-75, origin 76. Numbers are digits that sort as the numbers do.
 -- States: I in flight, R released, U unknown, C completed, F failed; the last two are finished.
--- Origins: f fresh, t takeover, a after a takeover, r recovering.
+-- Origins: f fresh, n after a rejection, t takeover, a after a takeover, r recovering.
 
 -- What is wrong with a stored value, as a word; nil where it is a record of format 1.
 local function damage(raw)
@@ -70,4 +70,25 @@ end
 local function freed(raw)
   local origin = string.find(raw, '^1R') and string.sub(raw, 76) or 'a'
   return '1R' .. string.sub(raw, 3, 15) .. '---' .. string.sub(raw, 19, 75) .. origin
+end
+
+-- Rewrites an unfinished record that has an origin letter of the first release, and returns any other value unchanged.
+-- Mirrors `translate_origin` in record/wire.rs, which explains the cases.
+local function translate_origin(raw)
+  if not raw or #raw ~= 76 or not string.find(raw, '^1[IRU]') then
+    return raw
+  end
+  local state, floor, origin = string.sub(raw, 2, 2), string.sub(raw, 63, 75), string.sub(raw, 76)
+  if origin == 's' then
+    origin = 'a'
+  elseif origin == 'd' and state ~= 'R' then
+    origin = 'r'
+  elseif origin == 'r' and state == 'R' then
+    origin = string.sub(raw, 4, 4) == '-' and 'n' or 'f'
+  elseif origin == 'r' and state == 'I' and below(floor, '0000302399998') then
+    origin = 'f'
+  elseif origin == 't' and state == 'R' and string.find(floor, '^[0-9]+$') then
+    return '1I' .. string.sub(raw, 3, 62) .. '9999999999999t'
+  end
+  return string.sub(raw, 1, 75) .. origin
 end

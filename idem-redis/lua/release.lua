@@ -14,7 +14,7 @@
 local key, token, fence, given_up, ttl, unknown_ttl = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
 local ran = fence ~= ''
 
-local raw = redis.call('GET', key)
+local raw = translate_origin(redis.call('GET', key))
 if not raw then
   return 'unchanged'
 end

@@ -13,7 +13,7 @@
 local key, fence, resolution, ending, ttl = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local forgets = resolution == 'forget' or resolution == 'forget_running'
 
-local raw = redis.call('GET', key)
+local raw = translate_origin(redis.call('GET', key))
 if not raw then
   return 'absent'
 end

@@ -85,6 +85,9 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         let mut claim = intent.claim_from(Fence::new(claiming.proposed));
         (claim.lease, claim.ttl) = (claiming.lease, claiming.ttl);
         (claim.on_crash, claim.max_attempts) = (claiming.on_crash, claiming.max_attempts);
+        if claim.on_crash == protocol::OnCrash::Recover {
+            claim.ttl = claim.ttl.max(protocol::UNKNOWN_TTL);
+        }
         claim
     }
 
@@ -120,7 +123,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
     fn release(&mut self, of: usize, answered: bool, given_up: GivenUp, before: Option<&Held>) {
         let Some((claim, grant)) = self.nth(of) else { return };
         let mut request = self.intent.release(&claim, grant.filter(|_| answered));
-        (request.given_up, request.ttl) = (given_up, RETENTION);
+        (request.given_up, request.ttl) = (given_up, request.ttl.max(RETENTION));
         let reply = self.runtime.block_on(self.store.release(&request)).expect("an answer");
         self.agree("release", before, reply, ReleaseReply::Unchanged, ReleaseReply::Corrupt, |stored| {
             protocol::release(stored, &request)

@@ -81,7 +81,8 @@ impl Intent {
     /// A claim that meets a crash so.
     #[must_use]
     pub fn claim_on_crash(&self, on_crash: OnCrash) -> Claim {
-        Claim { on_crash, ..self.claim() }
+        let ttl = if on_crash == OnCrash::Recover { crate::protocol::UNKNOWN_TTL } else { TTL };
+        Claim { on_crash, ttl, ..self.claim() }
     }
 
     /// The renewal of what `claim` won.
@@ -111,7 +112,7 @@ impl Intent {
             token: claim.token,
             fence: grant.map(|grant| grant.fence),
             given_up: GivenUp::Released,
-            ttl: TTL,
+            ttl: if claim.on_crash == OnCrash::Recover { claim.ttl } else { TTL },
         }
     }
 

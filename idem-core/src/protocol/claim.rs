@@ -22,7 +22,8 @@ pub struct Claim {
     pub proposed: Fence,
     /// How long the claim holds, in milliseconds.
     pub lease: u64,
-    /// How long an unfinished claim is remembered, in milliseconds; at least twice the lease.
+    /// How long an unfinished claim is remembered, in milliseconds; at least twice the lease. With [`OnCrash::Recover`] it must
+    /// be at least [`UNKNOWN_TTL`], which distinguishes a recovering claim from a retry written by the first release.
     pub ttl: u64,
     /// What to do about a crashed attempt. The call that meets it decides, not the one that crashed.
     pub on_crash: OnCrash,

@@ -79,6 +79,8 @@ impl Record {
     ///
     /// [`Corrupt`], if this release can't read the record.
     pub fn from_bytes(bytes: &Bytes) -> Result<Self, Corrupt> {
+        let translated = translate_origin(bytes);
+        let bytes = translated.as_ref().unwrap_or(bytes);
         let [version, letter, codec, scheme, ..] = bytes[..] else {
             return Err(Corrupt::Unreadable);
         };
@@ -117,6 +119,30 @@ impl Record {
             state,
         })
     }
+}
+
+/// Rewrites an unfinished record that has an origin letter of the first release, c11a728. Mirrors `translate_origin` in `record.lua`.
+///
+/// That release wrote `s` for `a`, `d` for `r`, and `r` for a claim after a release. Later releases write none of the combinations
+/// below, so their records are unchanged.
+fn translate_origin(bytes: &[u8]) -> Option<Bytes> {
+    /// A recovering claim has a TTL of at least seven days, of which its lease takes at most half.
+    const MIN_RECOVERING_FLOOR: &[u8] = b"0000302399998";
+
+    let mut record: [u8; UNFINISHED] = bytes.try_into().ok()?;
+    match (record[1], record[ORIGIN]) {
+        (b'I' | b'R' | b'U', b's') => record[ORIGIN] = b'a',
+        (b'I' | b'U', b'd') => record[ORIGIN] = b'r',
+        (b'R', b'r') => record[ORIGIN] = if record[3] == OPEN { b'n' } else { b'f' },
+        (b'I', b'r') if FLOOR.of(bytes) < MIN_RECOVERING_FLOOR => record[ORIGIN] = b'f',
+        // A takeover that never started its body. The crash before it is still unresolved, so it reads as an expired lease.
+        (b'R', b't') if FLOOR.of(bytes).iter().all(u8::is_ascii_digit) => {
+            record[1] = b'I';
+            record[FLOOR.0..FLOOR.1].fill(b'9');
+        }
+        _ => return None,
+    }
+    Some(Bytes::copy_from_slice(&record))
 }
 
 /// `number` in as many decimal digits as the floor has: it is the one number that a script counts with.
