@@ -2,6 +2,7 @@
 
 pub(crate) mod attempt;
 mod claim;
+mod locations;
 mod record;
 mod replay;
 pub(crate) mod run;
@@ -20,6 +21,7 @@ use serde::Serialize;
 
 use self::attempt::Attempt;
 use self::claim::{Claiming, FormerFingerprint};
+use self::locations::{FirstRelease, Location, Parts};
 use self::replay::Answer;
 use self::run::Run;
 use self::span::CallSpan;
@@ -51,6 +53,7 @@ pub struct Operation {
     site: Option<&'static Site>,
     engine: Option<Engine>,
     scope: Option<Result<Key, InvalidKey>>,
+    first_scope: Option<Box<Key>>,
     policy: Option<Policy>,
     retention: Option<Duration>,
     lease: Option<Duration>,
@@ -58,7 +61,16 @@ pub struct Operation {
 
 impl Operation {
     fn new(name: Cow<'static, str>) -> Self {
-        Self { name, site: None, engine: None, scope: None, policy: None, retention: None, lease: None }
+        Self {
+            name,
+            site: None,
+            engine: None,
+            scope: None,
+            first_scope: None,
+            policy: None,
+            retention: None,
+            lease: None,
+        }
     }
 
     /// The operation of an annotated function.
@@ -83,6 +95,7 @@ impl Operation {
     /// or blank scope is refused when the call is made.
     pub fn scope<K: IdempotencyKey + ?Sized>(mut self, scope: &K) -> Self {
         self.scope = Some(Key::of(scope));
+        self.first_scope = FirstRelease::text(scope).map(Box::new);
         self
     }
 
@@ -92,7 +105,14 @@ impl Operation {
     /// of your own type says [beyond its text](IdempotencyKey::fingerprint) is compared.
     pub fn key<K: IdempotencyKey + ?Sized>(self, key: &K) -> Call {
         let arguments = Arguments::Listed(key.fingerprint(FingerprintBuilder::new()));
-        Call { operation: self, key: Key::of(key), arguments, former: None, recovers: false }
+        Call {
+            operation: self,
+            key: Key::of(key),
+            arguments,
+            former: None,
+            first_release: FirstRelease::of(key),
+            recovers: false,
+        }
     }
 
     /// [`key`](Self::key), without what it says beyond its text.
@@ -109,6 +129,7 @@ pub struct Call {
     key: Result<Key, InvalidKey>,
     arguments: Arguments,
     former: Option<FormerFingerprint>,
+    first_release: Option<Box<FirstRelease>>,
     /// Whether it can find out what became of a crashed attempt.
     recovers: bool,
 }
@@ -136,6 +157,9 @@ impl Call {
     /// mismatch.
     pub fn fingerprint<T: Serialize + ?Sized>(mut self, arguments: &T) -> Self {
         self.arguments = Arguments::Given(Fingerprint::of(arguments));
+        if let Some(first) = &mut self.first_release {
+            first.arguments = None;
+        }
         self
     }
 
@@ -152,6 +176,9 @@ impl Call {
     pub fn arg<T: Argument + ?Sized>(mut self, argument: &T) -> Self {
         if let Arguments::Listed(listed) = self.arguments {
             self.arguments = Arguments::Listed(argument.add_to(listed));
+        }
+        if let Some(first) = &mut self.first_release {
+            first.arguments = first.arguments.take().map(|listed| argument.add_to(listed));
         }
         self
     }
@@ -233,13 +260,13 @@ impl Call {
         };
         let former = self.former.take();
         match self.prepare(&engine, may_be_unknown) {
-            Ok((policy, claim, has_key)) => Claiming::begin(engine, policy, claim, former, has_key),
+            Ok((policy, claim, old, has_key)) => Claiming::begin(engine, policy, claim, former, old, has_key),
             Err(failure) => Err(CallSpan::begin(&engine, name, None).refuse(failure)),
         }
     }
 
-    fn prepare(self, engine: &Engine, may_be_unknown: bool) -> Result<(Policy, Claim, bool), Failure> {
-        let Operation { name, site, scope, policy, retention, lease, .. } = self.operation;
+    fn prepare(self, engine: &Engine, may_be_unknown: bool) -> Result<(Policy, Claim, Box<[Location]>, bool), Failure> {
+        let Operation { name, site, scope, first_scope, policy, retention, lease, .. } = self.operation;
         if let Some(site) = site {
             engine.check_name(site).map_err(Failure::Name)?;
         }
@@ -270,7 +297,13 @@ impl Call {
             on_crash,
             max_attempts: policy.max_attempts.map(u32::from),
         };
-        Ok((policy, claim, has_key))
+        let old = if has_key && !engine.fallbacks().is_empty() {
+            let (scope, first_scope) = (scope.as_ref(), first_scope.as_deref());
+            Parts { scope, key: &key, first_scope, first_release: self.first_release }.locations(engine, &claim)
+        } else {
+            Box::default()
+        };
+        Ok((policy, claim, old, has_key))
     }
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod builder;
 pub(crate) mod current;
 pub(crate) mod deferred;
+pub(crate) mod fallback;
 mod names;
 pub(crate) mod nesting;
 pub(crate) mod owned;
@@ -24,6 +25,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use self::builder::{EngineBuilder, Settings};
 use self::deferred::MAX_UNSENT;
+use self::fallback::Source;
 use self::names::Names;
 use self::renewer::Renewer;
 use crate::policy::Policy;
@@ -52,6 +54,7 @@ pub struct Engine(Arc<Inner>);
 struct Inner {
     settings: Settings,
     store: Client,
+    fallbacks: Vec<Source>,
     names: Names,
     renewers: Mutex<HashMap<runtime::Id, Renewer>>,
     /// The running calls, and what they left to be sent.
@@ -78,13 +81,14 @@ impl Engine {
         EngineBuilder::new(store)
     }
 
-    fn built(settings: Settings, store: Client) -> Self {
+    fn built(settings: Settings, store: Client, running: TaskTracker, fallbacks: Vec<Source>) -> Self {
         Self(Arc::new(Inner {
             settings,
             store,
             names: Names::new(),
             renewers: Mutex::default(),
-            running: TaskTracker::new(),
+            running,
+            fallbacks,
             deferred: Arc::new(Semaphore::new(MAX_UNSENT)),
             instrumentation: Instrumentation::default(),
         }))
@@ -108,7 +112,18 @@ impl Engine {
     ///
     /// Nothing is left behind but connections, which the first calls use.
     pub async fn ready(&self) -> Result<(), NotReady> {
-        let ready = tokio::time::timeout(READY_LIMIT, self.0.store.store().ready()).await;
+        let all = async {
+            self.store().store().ready().await?;
+            for old in self.old_engines() {
+                old.store()
+                    .store()
+                    .ready()
+                    .await
+                    .map_err(|cause| format!("the fallback store is not ready: {cause}"))?;
+            }
+            Ok::<_, crate::store::Cause>(())
+        };
+        let ready = tokio::time::timeout(READY_LIMIT, all).await;
         Ok(ready.unwrap_or_else(|elapsed| Err(elapsed.into()))?)
     }
 
@@ -173,6 +188,15 @@ impl Engine {
 
     pub(crate) fn store(&self) -> &Client {
         &self.0.store
+    }
+
+    pub(crate) fn fallbacks(&self) -> &[Source] {
+        &self.0.fallbacks
+    }
+
+    /// Returns the engines of the fallback stores.
+    fn old_engines(&self) -> Vec<&Self> {
+        self.fallbacks().iter().filter_map(|source| source.engine.as_ref()).collect()
     }
 
     pub(crate) fn check_name(&self, site: &'static Site) -> Result<(), NameError> {

@@ -119,6 +119,8 @@ pub struct FingerprintBuilder {
     end: usize,
     /// How often something was to be written [apart](Self::apart).
     groups: u64,
+    /// Whether to compute the first release's digest, which has no groups and includes trailing `None`s.
+    first_release: bool,
     failed: Option<FingerprintError>,
 }
 
@@ -127,7 +129,11 @@ impl FingerprintBuilder {
     pub fn new() -> Self {
         let mut canon = Canon::new();
         canon.open_sequence();
-        Self { canon, end: 0, groups: 0, failed: None }
+        Self { canon, end: 0, groups: 0, first_release: false, failed: None }
+    }
+
+    pub(crate) fn first_release() -> Self {
+        Self { first_release: true, ..Self::new() }
     }
 
     /// Appends one argument. A failure shows in [`finish`](Self::finish).
@@ -136,7 +142,7 @@ impl FingerprintBuilder {
         if self.failed.is_none() && value.serialize(&mut self.canon).is_err() {
             self.failed = Some(FingerprintError::new::<T>());
         }
-        if self.canon.bytes[start..] != [NONE] {
+        if self.first_release || self.canon.bytes[start..] != [NONE] {
             self.end = self.canon.bytes.len();
         }
         self
@@ -167,6 +173,9 @@ impl FingerprintBuilder {
     /// Appends what `write` does as one group, with its place among the groups; nothing if `write` appends nothing. So
     /// groups stay apart, and the empty ones cost no mismatch.
     pub(crate) fn apart(mut self, write: impl FnOnce(Self) -> Self) -> Self {
+        if self.first_release {
+            return write(self);
+        }
         let (start, end, groups) = (self.canon.bytes.len(), self.end, self.groups);
         self.canon.open_group(groups);
         let mut inner = write(Self { end: 0, groups: 0, ..self });

@@ -97,6 +97,8 @@ pub struct KeyWriter {
     parts: usize,
     blank: bool,
     missing: bool,
+    /// Whether to write the first release's text, which has no marks around nested keys.
+    first_release: bool,
 }
 
 impl KeyWriter {
@@ -115,6 +117,9 @@ impl KeyWriter {
     ///
     /// A key with one part reads as that part (`shop:7`). Any other stands between marks (`shop:%(7:8%)`).
     pub fn nested<K: IdempotencyKey + ?Sized>(&mut self, inner: &K) {
+        if self.first_release {
+            return inner.write_key(self);
+        }
         self.begin_part();
         let (start, parts) = (self.text.len(), mem::take(&mut self.parts));
         inner.write_key(self);
@@ -156,7 +161,12 @@ impl Key {
     ///
     /// [`InvalidKey`], if a part is `None` or there is nothing in it but white space and control characters.
     pub fn of(value: &(impl IdempotencyKey + ?Sized)) -> Result<Self, InvalidKey> {
-        let mut writer = KeyWriter { text: String::with_capacity(40), parts: 0, blank: true, missing: false };
+        Self::encode(value, false)
+    }
+
+    pub(crate) fn encode(value: &(impl IdempotencyKey + ?Sized), first_release: bool) -> Result<Self, InvalidKey> {
+        let mut writer =
+            KeyWriter { text: String::with_capacity(40), parts: 0, blank: true, missing: false, first_release };
         value.write_key(&mut writer);
         match writer {
             KeyWriter { missing: true, .. } => Err(InvalidKey::Missing),

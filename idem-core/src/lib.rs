@@ -37,6 +37,7 @@ pub use durability::Durability;
 pub use engine::Engine;
 pub use engine::builder::EngineBuilder;
 pub use engine::current::{AlreadyInstalled, install, with_engine};
+pub use engine::fallback::Fallback;
 pub use engine::resolve::Resolving;
 pub use engine::sample::Sampler;
 pub use error::{Error, ErrorKind};

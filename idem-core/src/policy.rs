@@ -285,6 +285,8 @@ pub enum ConfigError {
     Transaction,
     /// The store's time-out is below 10 ms or above an hour.
     StoreTimeout,
+    /// A [`Fallback`](crate::Fallback) describes the current location instead of an old one.
+    Fallback,
 }
 
 impl ConfigError {
@@ -296,6 +298,7 @@ impl ConfigError {
             Self::Wait => "the limit on waiting must be at most ten years",
             Self::NoRecover => "on_crash is `Recover`, but the operation has no `recover`",
             Self::Transaction => "a call in a transaction has neither `OnConflict::Wait` nor `max_attempts`",
+            Self::Fallback => "a fallback needs a different name, `store`, `before_tx` or `first_release`",
             Self::StoreTimeout => "the store's time-out must be between 10 ms and an hour",
         }
     }

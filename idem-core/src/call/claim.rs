@@ -1,6 +1,9 @@
 //! Act 1: a call claims its key. It gets the claim, a kept result, or an error.
 
+mod fallback;
+
 use std::future::Future;
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +11,7 @@ use std::time::Duration;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::attempt;
+use super::locations::Location;
 use super::replay::Answer;
 use super::run::Run;
 use super::span::CallSpan;
@@ -36,6 +40,10 @@ pub(crate) struct Claiming {
     /// The request, except for the token and the fence, which are new for each try.
     pub(crate) claim: Claim,
     pub(crate) former: Option<FormerFingerprint>,
+    /// Where the record may have been before a migration.
+    old: Box<[Location]>,
+    /// Whether `engine` and `claim` point at one of those locations.
+    is_relocated: bool,
     pub(crate) nesting: Nesting,
     pub(crate) span: CallSpan,
     pub(crate) renewer: Renewer,
@@ -76,6 +84,7 @@ impl Claiming {
         policy: Policy,
         claim: Claim,
         former: Option<FormerFingerprint>,
+        old: Box<[Location]>,
         has_key: bool,
     ) -> Result<Self, Error> {
         let identity = has_key.then(|| claim.identity.clone());
@@ -83,7 +92,8 @@ impl Claiming {
         let nesting = Nesting::new(&engine, attempt::enclosing());
         match engine.enter(nesting.is_step) {
             Some(running) => {
-                Ok(Self { renewer: engine.renewer(), engine, policy, claim, former, nesting, span, running })
+                let (renewer, is_relocated) = (engine.renewer(), false);
+                Ok(Self { renewer, engine, policy, claim, former, old, is_relocated, nesting, span, running })
             }
             None => Err(span.refuse(Failure::ShutDown)),
         }
@@ -91,15 +101,19 @@ impl Claiming {
 
     /// Claims. The body may run under what it returns.
     #[expect(clippy::manual_async_fn, reason = "the future of an async function would hold the call twice")]
-    pub(crate) fn claim(self) -> impl Future<Output = Result<Box<Run>, Answer>> + Send {
+    pub(crate) fn claim(mut self) -> impl Future<Output = Result<Box<Run>, Answer>> + Send {
         async move {
-            let won = self.span.inside(pin!(self.win())).await;
+            let won = if self.old.is_empty() {
+                self.span.inside(pin!(self.win())).await
+            } else {
+                Box::pin(self.win_with_fallback()).await
+            };
             self.own(won).map(Run::renewed)
         }
     }
 
     /// Claims in `tx`. The claim holds until that ends, so there is no lease to renew.
-    pub(crate) async fn claim_in<Via, X: Transaction<Via> + ?Sized>(self, tx: &mut X) -> Result<Box<Run>, Answer> {
+    pub(crate) async fn claim_in<Via, X: Transaction<Via> + ?Sized>(mut self, tx: &mut X) -> Result<Box<Run>, Answer> {
         // A transaction that waits holds up others, and one that is rolled back leaves no attempt to count.
         if self.policy.on_conflict != OnConflict::Refuse || self.policy.max_attempts.is_some() {
             return self.own(Err(Failure::Policy(ConfigError::Transaction)));
@@ -107,8 +121,19 @@ impl Claiming {
         if !self.span.has_identity() {
             return self.own(Ok(Won::Unprotected));
         }
+        let mut is_takeover = false;
+        if !self.old.is_empty() {
+            match Box::pin(self.fallback_in(tx)).await {
+                Ok(ControlFlow::Continue(follows_crash)) => is_takeover = follows_crash,
+                Ok(ControlFlow::Break(won)) => return self.own(Ok(won)),
+                Err(failure) => return self.own(Err(failure)),
+            }
+        }
         let won = match self.span.inside(pin!(tx.claim(&self.claim))).await {
-            Ok(ClaimReply::Acquired(grant)) => {
+            Ok(ClaimReply::Acquired(mut grant)) => {
+                if is_takeover {
+                    grant.origin = Origin::Takeover;
+                }
                 self.claimed(&grant);
                 Ok(Won::Claim(self.claim.clone(), grant, Lease::since(Moment::now(), millis(Policy::MAX_DURATION))))
             }
@@ -176,7 +201,8 @@ impl Claiming {
     /// Claims at `sent`, which is now, and once more if the answer comes too late to begin a body under that lease.
     async fn try_once(&self, mut sent: Instant) -> Result<Won, Failure> {
         for _ in 0..2 {
-            let mut claim = Claim { token: Token::random(), proposed: clock::proposed_fence(), ..self.claim.clone() };
+            let proposed = if self.is_relocated { fallback::CONTINUE } else { clock::proposed_fence() };
+            let mut claim = Claim { token: Token::random(), proposed, ..self.claim.clone() };
             // Noted before the request: the host may be suspended until the answer arrives.
             let began = Moment::known(sent);
             let reply = match self.send(&claim, sent).await? {
@@ -198,7 +224,7 @@ impl Claiming {
                 reply => return Won::without_claim(reply, claim.lease),
             }
             // Given up before the next one is sent, which would meet this one in flight.
-            Box::pin(self.give_up(&claim)).await?;
+            Box::pin(self.give_up(&claim, Release::unused(&claim))).await?;
             sent = Instant::now();
         }
         Err(Failure::TooLate)
@@ -235,9 +261,8 @@ impl Claiming {
         }
     }
 
-    async fn give_up(&self, claim: &Claim) -> Result<(), Failure> {
+    async fn give_up(&self, claim: &Claim, release: Release) -> Result<(), Failure> {
         let mut unanswered = Unanswered { call: self, claim, may_have_won: true };
-        let release = Release::unused(claim);
         let answer = self.engine.store().release(&release, Instant::now(), self.span.instruments()).await;
         unanswered.may_have_won = answer.is_err();
         answer.map(drop).map_err(Failure::Store)

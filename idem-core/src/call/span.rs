@@ -43,6 +43,11 @@ impl CallSpan {
         Self { identity, instruments: engine.instrumentation().of(operation), span, has_ended: AtomicBool::new(false) }
     }
 
+    /// Makes errors name `identity`, under which the fallback lookup found the call's record.
+    pub(crate) fn relocate(&mut self, identity: Identity) {
+        self.identity = Some(identity);
+    }
+
     /// Whether the call has a valid key.
     pub(crate) fn has_identity(&self) -> bool {
         self.identity.is_some()

@@ -1,9 +1,13 @@
 //! How an engine is configured.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use tokio_util::task::TaskTracker;
+
 use super::Engine;
+use super::fallback::{Fallback, Source};
 use crate::codec::Codec;
 use crate::policy::{ConfigError, Policy};
 use crate::store::client::Client;
@@ -19,13 +23,15 @@ pub struct EngineBuilder {
     settings: Settings,
     store: Box<dyn AnyStore>,
     store_timeout: Duration,
+    fallbacks: Vec<Fallback>,
 }
 
 /// The settings of an engine.
+#[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) policy: Policy,
     pub(crate) codec: Codec,
-    pub(crate) migrate: Option<Box<Migrate>>,
+    pub(crate) migrate: Option<Arc<Migrate>>,
     pub(crate) shown_keys: ShownKeys,
 }
 
@@ -42,6 +48,7 @@ impl EngineBuilder {
             },
             store: Box::new(store),
             store_timeout: Duration::from_secs(1),
+            fallbacks: Vec::new(),
         }
     }
 
@@ -74,7 +81,13 @@ impl EngineBuilder {
     /// # Ok::<_, idem_core::ConfigError>(())
     /// ```
     pub fn migrate(mut self, migrate: impl Fn(&str, Codec, &[u8]) -> Option<Vec<u8>> + Send + Sync + 'static) -> Self {
-        self.settings.migrate = Some(Box::new(migrate));
+        self.settings.migrate = Some(Arc::new(migrate));
+        self
+    }
+
+    /// Adds a location where records were stored before a migration. See [`Fallback`].
+    pub fn fallback(mut self, fallback: Fallback) -> Self {
+        self.fallbacks.push(fallback);
         self
     }
 
@@ -105,12 +118,21 @@ impl EngineBuilder {
         if !(MIN_TIMEOUT..=MAX_TIMEOUT).contains(&self.store_timeout) {
             return Err(ConfigError::StoreTimeout);
         }
+        if !self.fallbacks.iter().all(Fallback::is_valid) {
+            return Err(ConfigError::Fallback);
+        }
         Ok(self.build_valid())
     }
 
     /// The engine, if the values are known to be valid.
     pub(super) fn build_valid(self) -> Engine {
-        Engine::built(self.settings, Client::new(self.store, self.store_timeout))
+        // The engines of old stores share the tracker, so that a shutdown covers the calls that continue there.
+        let running = TaskTracker::new();
+        let build = |store, fallbacks| {
+            Engine::built(self.settings.clone(), Client::new(store, self.store_timeout), running.clone(), fallbacks)
+        };
+        let source = |Fallback { rule, store }| Source { rule, engine: store.map(|store| build(store, Vec::new())) };
+        build(self.store, self.fallbacks.into_iter().map(source).collect())
     }
 }
 

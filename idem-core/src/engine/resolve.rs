@@ -19,7 +19,8 @@ impl Engine {
     ///
     /// [`Store`](crate::ErrorKind::Store), if there is no clear answer.
     pub async fn inspect(&self, identity: &Identity) -> Result<InspectReply, Error> {
-        self.ask("inspect", identity, self.store().timeout(), |store| store.inspect(identity)).await
+        self.ask("inspect", identity, self.store().timeout(), InspectReply::Absent, |store| store.inspect(identity))
+            .await
     }
 
     /// Resolves an unknown outcome, once a person or a job found out what happened. `fence` names the attempt that was looked
@@ -107,15 +108,22 @@ impl Engine {
     }
 
     /// Sends a request about `identity`, and once more if its answer is missing: the second one finds what the first one did.
-    async fn ask<'a, R>(
+    /// While the reply is `absent`, the request goes to the next fallback store.
+    async fn ask<'a, R: PartialEq>(
         &'a self,
         verb: &'static str,
         identity: &Identity,
         limit: Duration,
+        absent: R,
         request: impl Fn(&'a dyn AnyStore) -> Answer<'a, R>,
     ) -> Result<R, Error> {
         let instruments = self.instrumentation().of(identity.shared_name());
-        let answer = self.store().ask(verb, 2, limit, &instruments, request).await;
+        let mut answer = self.store().ask(verb, 2, limit, &instruments, &request).await;
+        for old in self.old_engines() {
+            if answer.as_ref().is_ok_and(|reply| *reply == absent) {
+                answer = old.store().ask(verb, 2, limit, &instruments, &request).await;
+            }
+        }
         answer.map_err(|error| Error::new(identity.shared_name(), Some(identity.clone()), Failure::NoAnswer(error)))
     }
 }
@@ -183,6 +191,10 @@ impl Resolving<'_> {
             _ => (0, engine.settings().policy.unfinished_ttl(true).max(millis(retention))),
         };
         let request = Resolve { identity: identity.clone(), fence, resolution, ttl };
-        engine.ask("resolve", identity, engine.store().timeout_for(bytes), |store| store.resolve(&request)).await
+        engine
+            .ask("resolve", identity, engine.store().timeout_for(bytes), ResolveReply::Absent, |store| {
+                store.resolve(&request)
+            })
+            .await
     }
 }

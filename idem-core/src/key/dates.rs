@@ -10,7 +10,18 @@ fn write(key: &mut KeyWriter, date: impl fmt::Display, time: [u32; 3], nanos: u3
     let [hour, minute, second] = [time[0], time[1], time[2] + nanos / 1_000_000_000];
     let fraction = format!(".{:09}", nanos % 1_000_000_000);
     let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
-    key.part(format_args!("{date}T{hour:02}:{minute:02}:{second:02}{fraction}{zone}"));
+    dated(key, format_args!("{date}T{hour:02}:{minute:02}:{second:02}{fraction}{zone}"));
+}
+
+/// Appends a part that starts with a date. The first release padded signed years to six digits.
+fn dated(key: &mut KeyWriter, part: impl fmt::Display) {
+    if key.first_release
+        && let Some((sign @ ("+" | "-"), unsigned)) = part.to_string().split_at_checked(1)
+        && let Some((year, rest)) = unsigned.split_once('-')
+    {
+        return key.part(format_args!("{sign}{year:0>6}-{rest}"));
+    }
+    key.part(part);
 }
 
 /// Keys that are written by an expression.
@@ -30,14 +41,14 @@ macro_rules! keys {
 mod of_chrono {
     use chrono::{DateTime, NaiveDate, NaiveDateTime, TimeZone, Timelike};
 
-    use super::{IdempotencyKey, KeyWriter, write};
+    use super::{IdempotencyKey, KeyWriter, dated, write};
 
     fn date_time(at: NaiveDateTime, key: &mut KeyWriter, zone: &str) {
         write(key, at.date(), [at.hour(), at.minute(), at.second()], at.nanosecond(), zone);
     }
 
     keys! {
-        NaiveDate: |date, key| key.part(date);
+        NaiveDate: |date, key| dated(key, date);
         NaiveDateTime: |at, key| date_time(*at, key, "");
     }
 
@@ -52,14 +63,14 @@ mod of_chrono {
 mod of_time {
     use time::{Date, OffsetDateTime, PrimitiveDateTime, UtcDateTime, UtcOffset};
 
-    use super::{IdempotencyKey, KeyWriter, write};
+    use super::{IdempotencyKey, KeyWriter, dated, write};
 
     fn date_time(date: Date, (hour, minute, second, nanos): (u8, u8, u8, u32), key: &mut KeyWriter, zone: &str) {
         write(key, date, [hour, minute, second].map(u32::from), nanos, zone);
     }
 
     keys! {
-        Date: |date, key| key.part(date);
+        Date: |date, key| dated(key, date);
         PrimitiveDateTime: |at, key| date_time(at.date(), at.as_hms_nano(), key, "");
         UtcDateTime: |at, key| date_time(at.date(), at.as_hms_nano(), key, "Z");
         OffsetDateTime: |at, key| match at.checked_to_offset(UtcOffset::UTC) {
@@ -75,7 +86,7 @@ mod of_jiff {
     use jiff::tz::Offset;
     use jiff::{Timestamp, ZonedDateTime, civil};
 
-    use super::{IdempotencyKey, KeyWriter, write};
+    use super::{IdempotencyKey, KeyWriter, dated, write};
 
     fn date_time(at: civil::DateTime, key: &mut KeyWriter, zone: &str) {
         let time = [at.hour(), at.minute(), at.second()].map(|part| part.unsigned_abs().into());
@@ -83,7 +94,7 @@ mod of_jiff {
     }
 
     keys! {
-        civil::Date: |date, key| key.part(date);
+        civil::Date: |date, key| dated(key, date);
         civil::DateTime: |at, key| date_time(*at, key, "");
         Timestamp: |at, key| date_time(Offset::UTC.to_datetime(*at), key, "Z");
         ZonedDateTime: |at, key| at.timestamp().write_key(key);

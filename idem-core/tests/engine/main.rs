@@ -7,6 +7,7 @@ mod choices;
 mod conformance;
 mod documented;
 mod endings;
+mod fallback;
 mod fingerprint;
 mod fingerprint_golden;
 mod followed;
