@@ -56,6 +56,9 @@ pub use idem_macros::IdempotencyKey;
 pub use idem_macros::idempotent;
 #[cfg(feature = "redis")]
 pub use idem_redis::RedisStore;
+#[cfg(feature = "testing")]
+#[doc(inline)]
+pub use idem_testing as testing;
 
 /// For the attribute's expansion. Not public API.
 #[doc(hidden)]

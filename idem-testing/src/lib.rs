@@ -1,0 +1,1 @@
+//! Tools for testing that your handlers survive crashes, duplicates and store failures.
