@@ -11,7 +11,7 @@ use crate::call::{Call, Operation, attempt};
 use crate::error::{Error, Failure};
 use crate::store::Transaction;
 
-pub use crate::engine::current::{carried, test_engine};
+pub use crate::engine::current::{RuntimeEngine, carried, test_engine};
 pub use crate::fingerprint::{Argument, FingerprintBuilder};
 pub use crate::key::KeyOnly;
 pub use crate::returns::{Returns, returns};

@@ -1,7 +1,7 @@
 //! Where a call finds its engine when none is named: the task's own, else the installed one.
 
 use std::future::Future;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::runtime::{Handle, Id};
 
@@ -78,10 +78,33 @@ macro_rules! test_engine {
 /// What [`test_engine!`](crate::test_engine) calls, which checks that this is a test.
 pub fn test_engine() {
     let runtime = Handle::current().id();
-    let mut engines = OF_TESTS.get_or_init(Mutex::default).lock().unwrap_or_else(PoisonError::into_inner);
+    let mut engines = test_engines();
     if engines.iter().all(|(of, _)| *of != runtime) {
         engines.push((runtime, Engine::in_memory()));
     }
+}
+
+/// Makes an engine the default for all tasks of one runtime, until this guard is dropped. The testing kit uses it.
+#[derive(Debug)]
+pub struct RuntimeEngine(Id);
+
+impl RuntimeEngine {
+    /// Registers `engine` for a runtime that has none yet.
+    #[must_use]
+    pub fn new(runtime: &Handle, engine: Engine) -> Self {
+        test_engines().push((runtime.id(), engine));
+        Self(runtime.id())
+    }
+}
+
+impl Drop for RuntimeEngine {
+    fn drop(&mut self) {
+        test_engines().retain(|(runtime, _)| *runtime != self.0);
+    }
+}
+
+fn test_engines() -> MutexGuard<'static, Vec<(Id, Engine)>> {
+    OF_TESTS.get_or_init(Mutex::default).lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn of_this_test() -> Option<Engine> {

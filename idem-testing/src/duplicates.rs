@@ -1,0 +1,98 @@
+//! Checks that duplicates do not change the final state.
+
+use std::fmt;
+
+use futures_util::future::join_all;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::seq::SliceRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+
+use crate::failure::Failure;
+use crate::simulation::Simulation;
+
+const SCHEDULES: usize = 16;
+
+impl<S> Simulation<'_, S> {
+    /// Checks that delivering each message one to three times leaves the same state as delivering each once. Returns
+    /// that state, as extracted by `observe`.
+    ///
+    /// `seed` determines 16 delivery schedules. First deliveries keep their order. A duplicate arrives either
+    /// concurrently with the first delivery or at any later position. The handler's return value is ignored, because
+    /// a concurrent duplicate may fail with `InFlight`; assert on the returned state to check that work was done.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`Failure`] with the seed and the schedule if the states differ or the handler panics. Also fails if
+    /// two runs without duplicates leave different states.
+    pub fn duplicates<M, T, O: PartialEq + fmt::Debug>(
+        &self,
+        seed: u64,
+        messages: &[M],
+        handle: impl AsyncFn(&S, &M) -> T,
+        observe: impl AsyncFn(&S) -> O,
+    ) -> Result<O, Failure> {
+        let deliver = |schedule: &Schedule| {
+            let (process, state) = self.start()?;
+            for &Delivery { message, copies } in &schedule.0 {
+                process.run(async { join_all((0..copies).map(|_| handle(&state, &messages[message]))).await })?;
+            }
+            process.settle();
+            process.run(observe(&state))
+        };
+        let once = Schedule((0..messages.len()).map(|message| Delivery { message, copies: 1 }).collect());
+        let expected = deliver(&once)?;
+        let compare = |schedule: &Schedule| match deliver(schedule)? {
+            actual if actual == expected => Ok(()),
+            actual => Err(Failure(format!("expected: {expected:?}\n  actual: {actual:?}"))),
+        };
+        compare(&once).map_err(|failure| {
+            failure.context("two runs without duplicates differ: leave timestamps and random IDs out of `observe`")
+        })?;
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+        for _ in 0..SCHEDULES {
+            let schedule = Schedule::random(messages.len(), &mut rng);
+            compare(&schedule)
+                .map_err(|failure| failure.context(format!("failed with duplicates (seed {seed})\n{schedule}")))?;
+        }
+        Ok(expected)
+    }
+}
+
+struct Schedule(Vec<Delivery>);
+
+struct Delivery {
+    message: usize,
+    /// How many copies arrive concurrently.
+    copies: usize,
+}
+
+impl Schedule {
+    fn random(messages: usize, rng: &mut Xoshiro256PlusPlus) -> Self {
+        // Each delivery is paired with the index of the first delivery that it follows.
+        let (mut first, mut late) = (Vec::new(), Vec::new());
+        for message in 0..messages {
+            let mut copies = 1;
+            for _ in 0..rng.random_range(0..=2) {
+                if rng.random_ratio(1, 3) {
+                    copies += 1;
+                } else {
+                    late.push((rng.random_range(message..messages), Delivery { message, copies: 1 }));
+                }
+            }
+            first.push((message, Delivery { message, copies }));
+        }
+        late.shuffle(rng);
+        first.append(&mut late);
+        first.sort_by_key(|(follows, _)| *follows);
+        Self(first.into_iter().map(|(_, delivery)| delivery).collect())
+    }
+}
+
+impl fmt::Display for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("deliveries by message index (+ means concurrently):")?;
+        self.0
+            .iter()
+            .try_for_each(|Delivery { message, copies }| write!(f, " {}", vec![message.to_string(); *copies].join("+")))
+    }
+}

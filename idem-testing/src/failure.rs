@@ -1,0 +1,38 @@
+//! The error that a simulation returns.
+
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// A failed [`Simulation`](crate::Simulation). The message names the crash point or the delivery schedule.
+///
+/// Return it from the test, or use `?` inside `proptest!`.
+pub struct Failure(pub(crate) String);
+
+impl Failure {
+    pub(crate) fn context(self, context: impl fmt::Display) -> Self {
+        Self(format!("{context}\n{self}"))
+    }
+
+    /// Runs user code and turns a panic, such as a failed assertion, into a failure.
+    pub(crate) fn catch<T>(code: impl FnOnce() -> T) -> Result<T, Self> {
+        catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {
+            let message = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
+            Self(message.unwrap_or("panicked without a message").to_owned())
+        })
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Same as `Display`, because the test harness prints errors with `Debug`.
+impl fmt::Debug for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Failure {}

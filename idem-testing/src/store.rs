@@ -1,0 +1,158 @@
+//! A store wrapper that injects faults.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use idem_core::preflight::Preflight;
+use idem_core::protocol::{
+    Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, Found, InspectReply, List, Page, Release,
+    ReleaseReply, Renew, RenewReply, Resolve, ResolveReply,
+};
+use idem_core::store::{Cause, StoreError};
+use idem_core::{Durability, Identity, Store};
+
+use crate::faults::{Faults, StoreFault, StoreRequest};
+use crate::point::Point;
+
+/// Starts the suffix of an alias. Escaping keeps this sequence out of real identities.
+const ALIAS_MARK: &str = "%!";
+
+/// Wraps a [`Store`] so that it fails, delays requests, or loses replies or records on demand.
+///
+/// Get a handle with [`faults`](Self::faults) before passing the store to an engine.
+///
+/// Losing a record deletes nothing. The wrapper uses a different key for that record from then on, so other clients of
+/// the same server still see the old one.
+#[derive(Debug)]
+pub struct FaultyStore<S> {
+    inner: S,
+    faults: Faults,
+    aliases: Mutex<HashMap<Identity, Identity>>,
+}
+
+impl<S: Store> FaultyStore<S> {
+    /// Wraps `store`. Requests pass through unchanged until a fault is scheduled.
+    pub fn new(store: S) -> Self {
+        Self { inner: store, faults: Faults::new(), aliases: Mutex::default() }
+    }
+
+    /// Returns the handle that schedules faults.
+    pub fn faults(&self) -> Faults {
+        self.faults.clone()
+    }
+
+    /// Awaits `send`, subject to the next fault for this kind of request.
+    async fn inject<R, E: From<StoreError>>(
+        &self,
+        kind: StoreRequest,
+        identity: Option<&Identity>,
+        send: impl Future<Output = Result<R, E>>,
+    ) -> Result<R, E> {
+        // Renewals happen in the background and say nothing about the handler's progress.
+        let is_crash_point = kind != StoreRequest::Renew;
+        if is_crash_point {
+            Point::Request(kind).pass().await;
+        }
+        let fault = self.faults.take(kind, identity.is_some());
+        match (fault, identity) {
+            (Some(StoreFault::Fail), _) => return Err(StoreError::Unavailable("injected failure".into()).into()),
+            (Some(StoreFault::Delay(delay)), _) => tokio::time::sleep(delay).await,
+            (Some(StoreFault::LoseRecord), Some(identity)) => self.lose(identity),
+            _ => {}
+        }
+        let reply = send.await;
+        if is_crash_point {
+            Point::Reply(kind).pass().await;
+        }
+        match fault {
+            Some(StoreFault::LoseReply) => Err(StoreError::Ambiguous("injected loss of a reply".into()).into()),
+            _ => reply,
+        }
+    }
+
+    fn lose(&self, identity: &Identity) {
+        let alias = Identity::from_text(&format!("{}{ALIAS_MARK}{:x}", identity.text(), rand::random::<u64>()));
+        self.aliases().insert(identity.clone(), alias.expect("the suffix keeps an identity valid"));
+    }
+
+    /// Returns the identity under which the inner store holds this record.
+    fn alias(&self, identity: &Identity) -> Identity {
+        self.aliases().get(identity).unwrap_or(identity).clone()
+    }
+
+    /// Restores the real identity of a listed record, or hides the record if it was lost.
+    fn visible(&self, found: &Found) -> Option<Found> {
+        let identity = Identity::from_text(found.identity.text().split(ALIAS_MARK).next()?)?;
+        (self.alias(&identity) == found.identity).then_some(Found { identity, reply: found.reply })
+    }
+
+    fn aliases(&self) -> MutexGuard<'_, HashMap<Identity, Identity>> {
+        self.aliases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Forwards a request that has an `identity` field.
+macro_rules! forward {
+    ($store:ident.$method:ident($request:ident), $kind:ident) => {
+        $store.inject(StoreRequest::$kind, Some(&$request.identity), async {
+            let mut request = $request.clone();
+            request.identity = $store.alias(&request.identity);
+            $store.inner.$method(&request).await
+        })
+    };
+}
+
+#[deny(clippy::missing_trait_methods, reason = "a wrapper must forward provided methods too")]
+impl<S: Store> Store for FaultyStore<S> {
+    fn set_timeout(&mut self, timeout: Duration) {
+        self.inner.set_timeout(timeout);
+    }
+
+    fn supports(&self, level: Durability) -> bool {
+        self.inner.supports(level)
+    }
+
+    async fn ready(&self) -> Result<(), Cause> {
+        self.inject(StoreRequest::Any, None, async { self.inner.ready().await }).await
+    }
+
+    async fn preflight(&self, level: Durability) -> Result<Preflight, Cause> {
+        self.inject(StoreRequest::Any, None, async { self.inner.preflight(level).await }).await
+    }
+
+    async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
+        self.faults.note_lease(Duration::from_millis(request.lease));
+        forward!(self.claim(request), Claim).await
+    }
+
+    async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {
+        forward!(self.renew(request), Renew).await
+    }
+
+    async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
+        forward!(self.complete(request), Complete).await
+    }
+
+    async fn release(&self, request: &Release) -> Result<ReleaseReply, StoreError> {
+        forward!(self.release(request), Release).await
+    }
+
+    async fn confirm(&self, request: &Confirm) -> Result<ConfirmReply, StoreError> {
+        forward!(self.confirm(request), Confirm).await
+    }
+
+    async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
+        forward!(self.resolve(request), Resolve).await
+    }
+
+    async fn inspect(&self, identity: &Identity) -> Result<InspectReply, StoreError> {
+        let send = async { self.inner.inspect(&self.alias(identity)).await };
+        self.inject(StoreRequest::Inspect, Some(identity), send).await
+    }
+
+    async fn list(&self, request: &List) -> Result<Page, StoreError> {
+        let page = self.inject(StoreRequest::List, None, async { self.inner.list(request).await }).await?;
+        Ok(Page { found: page.found.iter().filter_map(|found| self.visible(found)).collect(), next: page.next })
+    }
+}
