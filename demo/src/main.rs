@@ -20,12 +20,14 @@
 //! | `stage.rs`, `scenarios/` | where the demo plays, and what is played |
 //! | `booker.rs`, `bookings.rs` | payments in Postgres, which are booked exactly once |
 //! | `storm.rs` | the same under many kills |
+//! | `chaos/` | fault injection on every topology, and the history checker |
 //! | `serve/` | a service under a steady load, and what can go wrong with it |
 //! | `report.rs`, `totals.rs`, `out.rs` | what is shown |
 
 mod booker;
 mod bookings;
 mod broker;
+mod chaos;
 mod charge;
 mod error;
 mod gateway;
@@ -69,6 +71,11 @@ struct Cli {
 enum Command {
     /// Kill workers at random moments of a charge, and look for an effect that repeats in silence
     Storm(storm::Args),
+    /// Inject faults into workers, links and servers, and check the history against the guarantees
+    Chaos(chaos::Args),
+    /// Handle the calls of a chaos run (started by the run itself)
+    #[command(hide = true)]
+    ChaosWorker(chaos::service::Args),
     /// Keep a steady load and serve its metrics to Prometheus, until stopped
     Serve(serve::Args),
     /// Charge what standard input delivers (the demo starts such processes itself)
@@ -87,6 +94,8 @@ fn main() -> ExitCode {
         Some(Command::Booker(args)) => booker::run(&args).map(|()| true),
         Some(Command::Serve(args)) => serve::run(&args, out).map(|()| true),
         Some(Command::Storm(args)) => storm::run(&args, out).map(|storm| storm.conclude(out, cli.json)),
+        Some(Command::Chaos(args)) => return chaos::run(&args, out, cli.json),
+        Some(Command::ChaosWorker(args)) => chaos::service::run(&args).map(|()| true),
         None => play(out).map(|results| results.conclude(out, cli.json, cli.metrics)),
     };
     match ok {

@@ -53,7 +53,7 @@ impl Worker {
         Self::run(&mut command)
     }
 
-    fn run(command: &mut Command) -> Result<Self, Error> {
+    pub(crate) fn run(command: &mut Command) -> Result<Self, Error> {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
         let worker = Self { child, stdin, reports: listen(stdout) };
@@ -112,7 +112,7 @@ impl Worker {
         Ok(metrics)
     }
 
-    fn send(&mut self, request: &Request) -> Result<(), Error> {
+    pub(crate) fn send(&mut self, request: &impl serde::Serialize) -> Result<(), Error> {
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
         let pid = self.pid();

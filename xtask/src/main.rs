@@ -7,6 +7,7 @@
 
 mod bench;
 mod cargo;
+mod chaos;
 mod checks;
 mod conda;
 mod demo;
@@ -42,6 +43,8 @@ enum Task {
     Ci(checks::Args),
     /// Run the slow checks before a release: semver, licenses, the minimum Rust version and installation
     ReleaseCheck(checks::Args),
+    /// Inject faults on every topology, and check the history against the guarantees
+    Chaos(chaos::Args),
     /// Measure throughput, latency and memory use
     Bench(bench::Args),
     /// Regenerate docs/dashboard.png from the demo's metrics
@@ -54,6 +57,7 @@ fn main() -> ExitCode {
         Task::Test(args) => Ok(checks::run(&args, &[steps::Step::Test])),
         Task::Ci(args) => Ok(checks::run(&args, steps::CI)),
         Task::ReleaseCheck(args) => Ok(checks::run(&args, steps::RELEASE)),
+        Task::Chaos(args) => chaos::run(&args),
         Task::Bench(args) => bench::run(&args),
         Task::Picture(args) => picture::run(&args),
     };

@@ -5,7 +5,7 @@ use clap::ValueEnum;
 use crate::cargo::{Outcome, cargo, check};
 use crate::error::Error;
 use crate::suite::{FEATURES, tests};
-use crate::{bench, lua, published, release, servers};
+use crate::{bench, chaos, lua, published, release, servers};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Step {
@@ -30,6 +30,8 @@ pub(crate) enum Step {
     SerdeJson,
     /// Each alert fires on a real Prometheus
     Alerts,
+    /// Two minutes of fault injection on every setup, with a fixed seed
+    Chaos,
     /// cargo-semver-checks against the latest release
     Semver,
     /// cargo-deny's checks of licenses, bans and sources
@@ -53,6 +55,7 @@ pub(crate) const CI: &[Step] = &[
     Step::SerdeJson,
     Step::Servers,
     Step::Alerts,
+    Step::Chaos,
 ];
 
 /// The steps of `cargo xtask release-check`.
@@ -98,6 +101,7 @@ impl Step {
             Self::Servers => servers::check(),
             Self::SerdeJson => check(&mut tests(&["--features", SERDE_JSON, "--test", "codec"])?),
             Self::Alerts => check(&mut tests(&["--test", "dashboards", ALERTS])?),
+            Self::Chaos => check(&mut chaos::command(&chaos::CI)?),
             Self::Semver => release::semver(),
             Self::Deny => release::deny(),
             Self::Msrv => release::msrv(),

@@ -1,0 +1,213 @@
+//! The history checker.
+//!
+//! A repeated side effect or a lost result is acceptable only if `docs/guarantees.md` lists it as an exception, and a
+//! fault that causes this exception could reach the key at that time. A wrong replay is never acceptable.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use idem::Durability;
+
+use super::fault::{Fault, Harm, Kind, Reach};
+use super::journal::{CallId, Entry, Event, LEASE, Reply, SECOND, Step, Time};
+use super::setup::Setup;
+
+/// How far a healthy replica may lag behind its primary.
+const REPLICATION_LAG: Time = SECOND;
+/// How long a worker may take to reconnect after a fault has been healed.
+const RECONNECT: Time = SECOND;
+
+/// Everything that happened in one run.
+pub(super) struct History {
+    setup: Setup,
+    pub(super) keys: BTreeMap<u32, Vec<Event>>,
+    faults: Vec<Fault>,
+    /// The hash slot of each key, on a cluster.
+    pub(super) slots: HashMap<u32, usize>,
+    /// The numbers of the calls that committed, if side effects are transactional.
+    pub(super) committed: Option<HashSet<u32>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Anomaly {
+    /// A side effect repeated after the first call's lease had expired, and the second body knew that it might.
+    Takeover,
+    /// A side effect repeated during the first call's lease, or without the second body knowing.
+    LostClaim,
+    /// A result was reported as stored, but the body ran again or another result replaced it.
+    LostResult,
+    /// A call returned a result that no body of its key had produced.
+    WrongReplay,
+    UnexpectedError,
+    /// A worker did not serve the key although the faults had ended.
+    NoRecovery,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Finding {
+    pub(super) key: u32,
+    pub(super) anomaly: Anomaly,
+    /// The fault that explains the anomaly, if there is one.
+    pub(super) cause: Option<Kind>,
+}
+
+/// A call whose side effect happened.
+struct Execution {
+    call: CallId,
+    worker: usize,
+    fence: u64,
+    takeover: bool,
+    called: Time,
+    effect: Time,
+    finished: Option<Time>,
+    returned: Option<Time>,
+    /// When any caller first received this call's result as a stored one.
+    stored: Option<Time>,
+}
+
+impl History {
+    pub(super) fn new(setup: Setup, entries: Vec<Entry>, mut faults: Vec<Fault>) -> Self {
+        let mut keys = BTreeMap::<_, Vec<_>>::new();
+        for entry in entries {
+            match entry {
+                Entry::Event(event) => keys.entry(event.call.key).or_default().push(event),
+                Entry::Stall { worker, start, end } => {
+                    faults.push(Fault {
+                        kind: Kind::Stall,
+                        reach: Reach::Worker(worker),
+                        harm: Harm::Interrupts,
+                        start,
+                        end,
+                    });
+                }
+            }
+        }
+        Self { setup, keys, faults, slots: HashMap::new(), committed: None }
+    }
+
+    pub(super) fn check(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for (&key, events) in &self.keys {
+            let executions = self.executions(events);
+            let invalid = events.iter().filter_map(|event| invalid_reply(event, &executions));
+            findings.extend(invalid.map(|anomaly| Finding { key, anomaly, cause: None }));
+            for (index, first) in executions.iter().enumerate() {
+                if let Some((anomaly, fault)) = self.explain(first, &executions[index + 1..]) {
+                    // Transactions have no exceptions.
+                    let cause = fault.filter(|_| self.setup != Setup::Tx).map(|fault| fault.kind);
+                    findings.push(Finding { key, anomaly, cause });
+                }
+            }
+        }
+        findings
+    }
+
+    /// Returns a key's executions in the order of their claims. A frozen worker may perform its side effect later.
+    fn executions(&self, events: &[Event]) -> Vec<Execution> {
+        let first =
+            |matches: &dyn Fn(&Event) -> bool| events.iter().filter(|event| matches(event)).map(|event| event.at).min();
+        let execution = |event: &Event| {
+            let Event { at, worker, call, step: Step::Effect { fence, takeover, .. } } = *event else { return None };
+            self.committed.as_ref().is_none_or(|committed| committed.contains(&call.number)).then(|| Execution {
+                call,
+                worker,
+                fence,
+                takeover,
+                called: first(&|event| event.call == call).unwrap_or(at),
+                effect: at,
+                finished: first(&|event| event.call == call && event.step == Step::Finished),
+                returned: first(&|event| event.call == call && matches!(event.step, Step::Returned(_))),
+                stored: first(&|event| event.step == Step::Returned(Reply::Stored { of: call })),
+            })
+        };
+        let mut executions: Vec<_> = events.iter().filter_map(execution).collect();
+        executions.sort_by_key(|execution| execution.fence);
+        executions
+    }
+
+    /// Classifies the repetition of `first` by the `later` executions, and looks for the fault that allowed it.
+    fn explain(&self, first: &Execution, later: &[Execution]) -> Option<(Anomaly, Option<&Fault>)> {
+        let next = later.first()?;
+        if let Some(stored) = first.stored {
+            for other in later {
+                if other.called > stored {
+                    return Some((Anomaly::LostResult, self.lost_result(first, other.effect)));
+                }
+                if let Some(also_stored) = other.stored {
+                    // The calls overlapped, so either result may be the one that was lost.
+                    let cause = self.lost_result(first, also_stored).or_else(|| self.lost_result(other, stored));
+                    return Some((Anomaly::LostResult, cause));
+                }
+            }
+        }
+        let both_ran = first.effect.max(next.effect);
+        let lost_claim = |of: &Execution| self.loss(of, of.called, of.effect, both_ran);
+        if next.takeover && next.effect >= first.called + LEASE {
+            return Some((Anomaly::Takeover, self.interruption(first, next.effect).or_else(|| lost_claim(first))));
+        }
+        // Fencing tokens do not order two concurrent claims if the store lost one of them.
+        let reversed = || lost_claim(next).filter(|_| next.called < first.effect);
+        Some((Anomaly::LostClaim, lost_claim(first).or_else(reversed)))
+    }
+
+    fn lost_result(&self, of: &Execution, noticed: Time) -> Option<&Fault> {
+        self.loss(of, of.finished?, of.stored?, noticed)
+    }
+
+    /// Finds a fault that began before `noticed` and could lose a write made between `from` and `to`.
+    fn loss(&self, of: &Execution, from: Time, to: Time, noticed: Time) -> Option<&Fault> {
+        let unreplicated = self.setup.durability() == Durability::Acknowledged;
+        self.reaching(of).filter(|fault| fault.start <= noticed && from <= fault.end).find(|fault| match fault.harm {
+            Harm::LosesAll => true,
+            Harm::LosesUnreplicated => unreplicated && to >= fault.start - REPLICATION_LAG,
+            Harm::None | Harm::Interrupts => false,
+        })
+    }
+
+    /// Finds a fault that could keep a running call from renewing its lease or storing its result.
+    fn interruption(&self, of: &Execution, taken_over: Time) -> Option<&Fault> {
+        let until = of.returned.map_or(taken_over, |returned| returned.min(taken_over));
+        self.reaching(of)
+            .find(|fault| fault.harm != Harm::None && fault.start <= until && of.called <= fault.end + RECONNECT)
+    }
+
+    fn reaching(&self, execution: &Execution) -> impl Iterator<Item = &Fault> + use<'_> {
+        let (worker, slot) = (execution.worker, self.slots.get(&execution.call.key).copied());
+        self.faults.iter().filter(move |fault| fault.reaches(worker, slot))
+    }
+
+    /// Formats a key's events and the faults that could reach it, with times relative to `origin`.
+    pub(super) fn timeline(&self, key: u32, origin: Time) -> Vec<String> {
+        let events = self.keys.get(&key).map_or(&[][..], Vec::as_slice);
+        let describe = |Event { at, worker, call, step }: &Event| {
+            (*at, format!("worker {worker}, call {}: {step:?}", call.number))
+        };
+        let mut lines: Vec<_> = events.iter().map(describe).collect();
+        for fault in &self.faults {
+            let reaches = events.iter().any(|event| fault.reaches(event.worker, self.slots.get(&key).copied()));
+            let is_near = events.iter().any(|event| (fault.start - LEASE..fault.end + LEASE).contains(&event.at));
+            if reaches && is_near {
+                let target =
+                    if let Reach::Worker(worker) = fault.reach { format!(" (worker {worker})") } else { String::new() };
+                lines.push((fault.start, format!("-- {:?}{target} starts", fault.kind)));
+                lines.push((fault.end, format!("-- {:?}{target} ends", fault.kind)));
+            }
+        }
+        lines.sort_by_key(|(at, _)| *at);
+        lines.into_iter().map(|(at, line)| format!("{:>8} ms  {line}", (at - origin) / 1000)).collect()
+    }
+}
+
+fn invalid_reply(event: &Event, executions: &[Execution]) -> Option<Anomaly> {
+    match event.step {
+        Step::Returned(Reply::Stored { of } | Reply::Unconfirmed { of }) => {
+            let produced =
+                |execution: &Execution| execution.call == of && execution.finished.is_some_and(|at| at <= event.at);
+            (!executions.iter().any(produced)).then_some(Anomaly::WrongReplay)
+        }
+        Step::Returned(Reply::Unexpected(_)) => Some(Anomaly::UnexpectedError),
+        _ => None,
+    }
+}

@@ -1,0 +1,130 @@
+//! Small histories of one key. Times are in seconds, and call `n` runs on worker `n`.
+
+use super::*;
+
+const KEY: u32 = 7;
+const SLOT: usize = 70;
+
+fn id(number: u32) -> CallId {
+    CallId { key: KEY, number }
+}
+
+fn event(number: u32, at: Time, step: Step) -> Event {
+    Event { at: at * SECOND, worker: number as usize, call: id(number), step }
+}
+
+/// A call that performs its side effect at `start` and, unless it crashes, stores its result at `end`.
+fn runs(number: u32, start: Time, end: Option<Time>, takeover: bool) -> Vec<Event> {
+    let effect = Step::Effect { fence: number.into(), takeover, identity: String::new() };
+    let mut events = vec![event(number, start, Step::Called), event(number, start, effect)];
+    if let Some(end) = end {
+        events.push(event(number, end, Step::Finished));
+        events.extend(replays(number, end, id(number)));
+    }
+    events
+}
+
+fn replays(number: u32, at: Time, of: CallId) -> Vec<Event> {
+    vec![event(number, at, Step::Returned(Reply::Stored { of }))]
+}
+
+fn fault(harm: Harm, reach: Reach, start: Time) -> Fault {
+    Fault { kind: Kind::Partition, reach, harm, start: start * SECOND, end: (start + 1) * SECOND }
+}
+
+fn history(setup: Setup, calls: &[Vec<Event>], fault: Fault) -> History {
+    let mut history = History::new(setup, calls.concat().into_iter().map(Entry::Event).collect(), vec![fault]);
+    history.slots.insert(KEY, SLOT);
+    history
+}
+
+/// Returns each anomaly and whether it is explained.
+fn check(setup: Setup, calls: &[Vec<Event>], fault: Fault) -> Vec<(Anomaly, bool)> {
+    history(setup, calls, fault).check().iter().map(|finding| (finding.anomaly, finding.cause.is_some())).collect()
+}
+
+#[test]
+fn a_takeover_needs_a_fault_that_interrupted_the_first_call() {
+    let calls = [runs(0, 10, None, false), runs(1, 13, Some(13), true)];
+    for (harm, worker, start, explained) in [
+        (Harm::Interrupts, 0, 10, true),
+        (Harm::Interrupts, 1, 10, false),
+        (Harm::Interrupts, 0, 5, false),
+        (Harm::Interrupts, 0, 14, false),
+        (Harm::None, 0, 10, false),
+    ] {
+        let found = check(Setup::Redis, &calls, fault(harm, Reach::Worker(worker), start));
+        assert_eq!(found, [(Anomaly::Takeover, explained)], "{harm:?} on worker {worker} at {start}");
+    }
+}
+
+#[test]
+fn a_silent_or_early_takeover_needs_data_loss() {
+    for second in [runs(1, 13, Some(13), false), runs(1, 11, Some(11), true)] {
+        let calls = [runs(0, 10, None, false), second];
+        for (harm, explained) in [(Harm::Interrupts, false), (Harm::LosesAll, true)] {
+            assert_eq!(check(Setup::Redis, &calls, fault(harm, Reach::All, 10)), [(Anomaly::LostClaim, explained)]);
+        }
+    }
+}
+
+#[test]
+fn a_failover_explains_only_recent_unreplicated_results_of_its_shard() {
+    let calls = [runs(0, 10, Some(10), false), runs(1, 30, Some(30), false)];
+    for (setup, slot, start, explained) in [
+        (Setup::Cluster, SLOT, 10, true),
+        (Setup::Cluster, SLOT + 1, 10, false),
+        (Setup::Cluster, SLOT, 5, false),
+        (Setup::Cluster, SLOT, 20, false),
+        (Setup::ClusterReplicated, SLOT, 10, false),
+    ] {
+        let found = check(setup, &calls, fault(Harm::LosesUnreplicated, Reach::Slots([slot].into()), start));
+        assert_eq!(found, [(Anomaly::LostResult, explained)], "{setup}, slot {slot} at {start}");
+    }
+}
+
+#[test]
+fn one_restart_explains_one_loss() {
+    let calls = [runs(0, 10, Some(10), false), runs(1, 30, Some(30), false), runs(2, 50, Some(50), false)];
+    for (start, explained) in [(20, [true, false]), (40, [false, true])] {
+        let found = check(Setup::Redis, &calls, fault(Harm::LosesAll, Reach::All, start));
+        assert_eq!(found, explained.map(|explained| (Anomaly::LostResult, explained)));
+    }
+}
+
+#[test]
+fn a_frozen_worker_must_not_overwrite_its_successors_result() {
+    let calls = [runs(0, 10, Some(15), false), runs(1, 13, Some(13), true)];
+    assert_eq!(check(Setup::Redis, &calls, fault(Harm::Interrupts, Reach::All, 10)), [(Anomaly::LostResult, false)]);
+}
+
+#[test]
+fn no_fault_explains_a_wrong_reply() {
+    let after =
+        |reply| check(Setup::Redis, &[runs(0, 10, Some(12), false), reply], fault(Harm::LosesAll, Reach::All, 10));
+    assert_eq!(after(replays(1, 13, id(0))), []);
+    assert_eq!(after(replays(1, 11, id(0))), [(Anomaly::WrongReplay, false)]);
+    assert_eq!(after(replays(1, 13, CallId { key: KEY + 1, number: 0 })), [(Anomaly::WrongReplay, false)]);
+    let mismatch = event(1, 13, Step::Returned(Reply::Unexpected("mismatch".into())));
+    assert_eq!(after(vec![mismatch]), [(Anomaly::UnexpectedError, false)]);
+}
+
+#[test]
+fn exactly_the_acknowledged_transaction_commits() {
+    let calls = [runs(0, 10, None, false), runs(1, 13, Some(13), true)];
+    let mut history = history(Setup::Tx, &calls, fault(Harm::Interrupts, Reach::All, 10));
+    for (committed, anomaly) in
+        [(vec![1], None), (vec![0, 1], Some(Anomaly::Takeover)), (vec![], Some(Anomaly::WrongReplay))]
+    {
+        history.committed = Some(committed.into_iter().collect());
+        assert_eq!(history.check(), anomaly.map(|anomaly| Finding { key: KEY, anomaly, cause: None }).as_slice());
+    }
+}
+
+#[test]
+fn a_timeline_interleaves_calls_and_faults() {
+    let history = history(Setup::Redis, &[runs(0, 10, Some(13), false)], fault(Harm::None, Reach::Worker(0), 11));
+    let timeline = history.timeline(KEY, 10 * SECOND);
+    assert_eq!(timeline[2], "    1000 ms  -- Partition (worker 0) starts");
+    assert_eq!(timeline[4], "    3000 ms  worker 0, call 0: Finished");
+}

@@ -1,0 +1,62 @@
+//! One Redis server, with a proxy for each worker.
+
+use std::thread;
+
+use rand::RngExt;
+use rand::rngs::StdRng;
+use test_support::{Proxy, RedisServer};
+
+use super::{Deployment, LINK_FAULTS, Probe, REDIS_FAULTS, fill_memory, flush_scripts, link_fault};
+use crate::chaos::fault::{Harm, Kind, OUTAGE, Reach};
+use crate::chaos::fleet::WORKERS;
+use crate::error::Error;
+
+pub(crate) struct Single {
+    proxies: Vec<Proxy>,
+    server: RedisServer,
+    has_aof: bool,
+}
+
+impl Single {
+    pub(crate) fn start(has_aof: bool) -> Result<Self, Error> {
+        // The page cache survives a killed process, so an fsync would only make the run depend on the disk's speed.
+        let builder = RedisServer::builder().option("appendfsync", "no");
+        let server = builder.option("appendonly", if has_aof { "yes" } else { "no" }).start()?;
+        let proxies = (0..WORKERS).map(|_| Proxy::start(server.port())).collect::<Result<_, _>>()?;
+        Ok(Self { proxies, server, has_aof })
+    }
+}
+
+impl Deployment for Single {
+    fn urls(&self, worker: usize) -> Vec<String> {
+        vec![self.proxies[worker].url()]
+    }
+
+    fn faults(&self) -> Vec<Kind> {
+        [LINK_FAULTS, REDIS_FAULTS].concat()
+    }
+
+    fn inject(&mut self, kind: Kind, rng: &mut StdRng, _: Probe<'_>) -> Result<(Reach, Harm), Error> {
+        let harm = match kind {
+            Kind::KillServer => {
+                self.server.kill()?;
+                thread::sleep(OUTAGE.mul_f64(rng.random()));
+                self.server.restart()?;
+                if self.has_aof { Harm::Interrupts } else { Harm::LosesAll }
+            }
+            Kind::FreezeServer => {
+                self.server.freeze()?;
+                thread::sleep(OUTAGE);
+                self.server.thaw()?;
+                Harm::Interrupts
+            }
+            Kind::FlushScripts => flush_scripts(&self.server)?,
+            Kind::FullMemory => fill_memory(&self.server)?,
+            _ => {
+                let worker = rng.random_range(0..WORKERS);
+                return Ok((Reach::Worker(worker), link_fault(kind, &self.proxies[worker])));
+            }
+        };
+        Ok((Reach::All, harm))
+    }
+}

@@ -1,0 +1,132 @@
+//! The worker processes of one run, and the faults that affect them.
+
+use std::collections::HashMap;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{io, thread};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
+
+use super::fault::{Fault, Harm, Kind, OUTAGE, Reach};
+use super::journal::{CallId, Entry, Event, Reader, Reply, Step, now};
+use super::service::{Job, Work};
+use super::setup::Setup;
+use crate::error::Error;
+use crate::process::Worker;
+
+pub(super) const WORKERS: usize = 3;
+/// The keys of an overload. Each is sent to one worker four times, all at once.
+const BURST: usize = 100;
+
+pub(super) struct Fleet {
+    setup: Setup,
+    workers: Vec<Mutex<Worker>>,
+    journal: NamedTempFile,
+    log: Mutex<Log>,
+    keys: AtomicU32,
+    calls: AtomicU32,
+}
+
+struct Log {
+    reader: Reader,
+    entries: Vec<Entry>,
+    replies: HashMap<CallId, Reply>,
+}
+
+impl Fleet {
+    pub(super) const FAULTS: [Kind; 3] = [Kind::FreezeWorker, Kind::KillWorker, Kind::Overload];
+
+    pub(super) fn start(setup: Setup, urls: impl Fn(usize) -> Vec<String>) -> Result<Self, Error> {
+        let journal = NamedTempFile::with_prefix("idem-chaos-")?;
+        let log = Log { reader: Reader::open(journal.path())?, entries: Vec::new(), replies: HashMap::new() };
+        let mut fleet = Self { setup, workers: Vec::new(), journal, log: log.into(), keys: 0.into(), calls: 0.into() };
+        for worker in 0..WORKERS {
+            fleet.workers.push(fleet.spawn(worker, &urls(worker))?.into());
+        }
+        Ok(fleet)
+    }
+
+    fn spawn(&self, worker: usize, urls: &[String]) -> Result<Worker, Error> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["chaos-worker", &self.setup.to_string(), &worker.to_string()]);
+        // In its own process group, a frozen worker receives SIGHUP if this process dies.
+        Worker::run(command.arg(self.journal.path()).args(urls).process_group(0))
+    }
+
+    pub(super) fn new_key(&self) -> u32 {
+        self.keys.fetch_add(1, Ordering::Relaxed)
+    }
+
+    pub(super) fn keys(&self) -> u32 {
+        self.keys.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn calls(&self) -> u32 {
+        self.calls.load(Ordering::Relaxed)
+    }
+
+    /// Starts a call without waiting for its reply.
+    pub(super) fn deliver(&self, worker: usize, key: u32, work: Work) -> Result<CallId, Error> {
+        let call = CallId { key, number: self.calls.fetch_add(1, Ordering::Relaxed) };
+        lock(&self.workers[worker]).send(&Job(call, work))?;
+        Ok(call)
+    }
+
+    /// Returns the reply to each of `calls`, or `None` if it has not returned.
+    pub(super) fn replies(&self, calls: &[CallId]) -> Result<Vec<Option<Reply>>, Error> {
+        let mut log = lock(&self.log);
+        for entry in log.reader.read()? {
+            if let Entry::Event(Event { call, step: Step::Returned(reply), .. }) = &entry {
+                log.replies.insert(*call, reply.clone());
+            }
+            log.entries.push(entry);
+        }
+        Ok(calls.iter().map(|call| log.replies.get(call).cloned()).collect())
+    }
+
+    /// Injects one of [`FAULTS`](Self::FAULTS) and heals it. A replacement worker connects to `urls`.
+    pub(super) fn inject(&self, kind: Kind, worker: usize, urls: &[String]) -> Result<Fault, Error> {
+        let start = now();
+        let harm = match kind {
+            Kind::KillWorker => {
+                let replacement = self.spawn(worker, urls)?;
+                std::mem::replace(&mut *lock(&self.workers[worker]), replacement).kill();
+                Harm::Interrupts
+            }
+            Kind::FreezeWorker => {
+                let pid = lock(&self.workers[worker]).pid().cast_signed();
+                signal(pid, Signal::STOP)?;
+                thread::sleep(OUTAGE);
+                signal(pid, Signal::CONT)?;
+                Harm::Interrupts
+            }
+            Kind::Overload => {
+                for key in (0..BURST).flat_map(|_| [self.new_key(); 4]) {
+                    self.deliver(worker, key, Work::Take(5))?;
+                }
+                Harm::None
+            }
+            _ => unreachable!("{kind:?} is not a worker fault"),
+        };
+        Ok(Fault { kind, reach: Reach::Worker(worker), harm, start, end: now() })
+    }
+
+    /// Stops the workers and returns the whole journal.
+    pub(super) fn finish(self) -> Result<Vec<Entry>, Error> {
+        drop(self.workers);
+        let Log { mut reader, mut entries, .. } = self.log.into_inner().unwrap_or_else(PoisonError::into_inner);
+        entries.extend(reader.read()?);
+        Ok(entries)
+    }
+}
+
+pub(super) fn signal(pid: i32, signal: Signal) -> io::Result<()> {
+    Ok(kill_process(Pid::from_raw(pid).ok_or(io::ErrorKind::InvalidInput)?, signal)?)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

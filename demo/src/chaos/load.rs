@@ -1,0 +1,97 @@
+//! The calls of a run: a steady load, recovery probes, and a final duplicate of every key.
+
+use std::collections::BTreeSet;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rand::RngExt;
+use rand::rngs::StdRng;
+
+use super::fleet::{Fleet, WORKERS};
+use super::journal::{CallId, LEASE, Reply, SECOND, Time, now};
+use super::service::Work;
+use crate::error::Error;
+
+/// How long workers may take to serve calls again after a fault.
+const RECOVERY: Duration = Duration::from_secs(20);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Enough keys per worker to reach every shard of a cluster, almost always.
+const PROBES: usize = 12;
+
+/// Delivers `rate` calls per second until the sender of `stop` is dropped.
+pub(super) fn steady(fleet: &Fleet, rate: u32, mut rng: StdRng, stop: &Receiver<()>) -> Result<(), Error> {
+    let mut due = BTreeSet::new();
+    let mut next_key = now();
+    while stop.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout) {
+        while next_key <= now() {
+            // The duplicates race with the original, arrive just after its first lease, and arrive much later.
+            let delays = [0, 1, rng.random_range(LEASE..LEASE * 3 / 2), rng.random_range(2..15 * SECOND)];
+            let key = fleet.new_key();
+            due.extend(delays.map(|delay| (next_key + delay, key)));
+            next_key += 4 * SECOND / Time::from(rate);
+        }
+        let later = due.split_off(&(now(), 0));
+        for (_, key) in std::mem::replace(&mut due, later) {
+            let work = match rng.random_range(0..10) {
+                0 => Work::Decline,
+                // This body keeps its claim only if the lease is renewed.
+                1 => Work::Take(LEASE.unsigned_abs() / 1000 * 3 / 2),
+                2..=4 => Work::Take(700),
+                _ => Work::Take(5),
+            };
+            fleet.deliver(rng.random_range(0..WORKERS), key, work)?;
+        }
+    }
+    Ok(())
+}
+
+/// Sends new keys to every worker, and returns those that are not served in time.
+///
+/// While a replica is missing (`degraded`), `NotDurable` also shows that a worker has found the new primary.
+pub(super) fn probe(fleet: &Fleet, degraded: bool) -> Result<Vec<u32>, Error> {
+    let probes = (0..WORKERS * PROBES).map(|index| (index % WORKERS, fleet.new_key()));
+    unserved(fleet, probes.collect(), degraded)
+}
+
+/// Duplicates every key, which reveals each lost result. Stops at the first keys that stay blocked and returns them.
+pub(super) fn audit(fleet: &Fleet) -> Result<Vec<u32>, Error> {
+    let all: Vec<_> = (0..WORKERS).cycle().zip(0..fleet.keys()).collect();
+    for batch in all.chunks(150) {
+        let blocked = unserved(fleet, batch.to_vec(), false)?;
+        if !blocked.is_empty() {
+            return Ok(blocked);
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// Retries each key on its worker until it returns a stored result, and returns the keys that never do.
+fn unserved(fleet: &Fleet, mut pending: Vec<(usize, u32)>, degraded: bool) -> Result<Vec<u32>, Error> {
+    let deadline = Instant::now() + RECOVERY;
+    loop {
+        let calls = pending.iter().map(|&(worker, key)| fleet.deliver(worker, key, Work::Take(0)));
+        let mut replies = await_replies(fleet, &calls.collect::<Result<Vec<_>, _>>()?)?.into_iter();
+        pending.retain(|_| match replies.next().flatten() {
+            Some(Reply::Stored { .. }) => false,
+            Some(Reply::NotDurable) => !degraded,
+            _ => true,
+        });
+        if pending.is_empty() || Instant::now() > deadline {
+            return Ok(pending.into_iter().map(|(_, key)| key).collect());
+        }
+        thread::sleep(RETRY_DELAY);
+    }
+}
+
+/// Waits for a limited time, because a killed worker never replies.
+fn await_replies(fleet: &Fleet, calls: &[CallId]) -> Result<Vec<Option<Reply>>, Error> {
+    let deadline = Instant::now() + RECOVERY / 4;
+    loop {
+        thread::sleep(Duration::from_millis(50));
+        let replies = fleet.replies(calls)?;
+        if replies.iter().all(Option::is_some) || Instant::now() > deadline {
+            return Ok(replies);
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! `cargo xtask chaos`: worker processes handle duplicates while servers, links and the workers themselves fail.
+//!
+//! `run.rs` drives one setup. Its workers (`service.rs`) record every call and side effect in a journal, and
+//! `check.rs` compares that history with the documented guarantees.
+
+mod check;
+mod deployment;
+mod fault;
+mod fleet;
+mod journal;
+mod load;
+mod run;
+pub(crate) mod service;
+mod setup;
+mod summary;
+
+use std::process::ExitCode;
+use std::thread;
+
+use clap::{ValueEnum, value_parser};
+use serde_json::json;
+
+use self::run::Run;
+use self::setup::Setup;
+use crate::error::Error;
+use crate::out::Out;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// How long to inject faults, up to an hour. All setups run concurrently
+    #[arg(long, default_value_t = 60, value_parser = value_parser!(u32).range(1..=3600))]
+    seconds: u32,
+    /// Determines the sequence of faults [default: random]
+    #[arg(long)]
+    seed: Option<u64>,
+    /// The setups to run, separated by commas [default: all]
+    #[arg(long, value_delimiter = ',')]
+    setup: Vec<Setup>,
+    /// Calls per second and setup, up to 1000
+    #[arg(long, default_value_t = 40, value_parser = value_parser!(u32).range(1..=1000))]
+    rate: u32,
+}
+
+/// Returns status 1 if anything is unexplained, and otherwise 2 if a setup could not be run.
+pub(crate) fn run(args: &Args, out: Out, json: bool) -> ExitCode {
+    let Args { seconds, rate, .. } = *args;
+    let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    out.line(format_args!("Injecting faults for {seconds} s with seed {seed}"));
+    let setups = Setup::value_variants().iter().filter(|setup| args.setup.is_empty() || args.setup.contains(setup));
+    let spawn = |&setup| (setup, thread::spawn(move || Run { setup, seconds, rate, seed, out }.execute()));
+    let threads: Vec<_> = setups.map(spawn).collect();
+    let (mut runs, mut errors) = (Vec::new(), Vec::new());
+    for (setup, thread) in threads {
+        match thread.join().unwrap_or(Err(Error::Panicked)) {
+            Ok(summary) => runs.push(summary),
+            Err(error) => errors.push(format!("{setup} did not finish (seed {seed}): {error}")),
+        }
+    }
+    summary::print_table(&runs, out);
+    for error in &errors {
+        Out::Stderr.line(error);
+    }
+    let status = match (runs.iter().all(|run| run.unexplained == 0), errors.is_empty()) {
+        (true, true) => 0,
+        (false, _) => 1,
+        (true, false) => 2,
+    };
+    if json {
+        Out::Stdout.line(json!({"ok": status == 0, "seed": seed, "seconds": seconds, "runs": runs, "errors": errors}));
+    }
+    ExitCode::from(status)
+}

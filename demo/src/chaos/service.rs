@@ -1,0 +1,197 @@
+//! The service that a chaos worker runs. Even keys use the attribute, and odd keys use the HTTP layer.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::State;
+use axum::http::{Request, StatusCode};
+use axum::routing::post;
+use axum::{Extension, Json, Router};
+use idem::http::IdempotencyLayer;
+use idem::postgres::PostgresStore;
+use idem::{Attempt, Engine, OnUnrecorded, Outcome, Policy, RedisStore, idempotent};
+use serde::{Deserialize, Serialize};
+use sqlx::postgres::PgPoolOptions;
+use sqlx::{PgConnection, PgPool};
+use test_support::MASTER_NAME;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tower::ServiceExt;
+
+use super::journal::{CallId, Entry, Event, LEASE, Reply, Step, Writer, now};
+use super::setup::Setup;
+use crate::error::Error;
+use crate::wire::{Report, tell};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    setup: Setup,
+    worker: usize,
+    journal: PathBuf,
+    #[arg(required = true)]
+    urls: Vec<String>,
+}
+
+/// One line of a worker's standard input.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Job(pub(super) CallId, pub(super) Work);
+
+/// What the body does if it runs.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Work {
+    /// Performs the side effect, then takes this many milliseconds to return.
+    Take(u64),
+    Decline,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum CallError {
+    #[error("declined")]
+    Declined,
+    #[error(transparent)]
+    Sql(#[from] sqlx::Error),
+    #[error("{0}")]
+    Idem(#[from] idem::Error),
+}
+
+struct Service {
+    worker: usize,
+    journal: Writer,
+}
+
+impl Service {
+    fn log(&self, call: CallId, step: Step) {
+        self.journal.append(&Entry::Event(Event { at: now(), worker: self.worker, call, step }));
+    }
+
+    async fn body(&self, Job(call, work): Job) -> Result<CallId, CallError> {
+        let Work::Take(millis) = work else { return Err(CallError::Declined) };
+        let attempt = Attempt::current();
+        let identity = attempt.identity().text().to_owned();
+        self.log(call, Step::Effect { fence: attempt.fence().get(), takeover: attempt.is_takeover(), identity });
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        self.log(call, Step::Finished);
+        Ok(call)
+    }
+
+    async fn report_stalls(self: Arc<Self>) {
+        let mut start = now();
+        loop {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            let end = now();
+            if end - start > LEASE / 2 {
+                self.journal.append(&Entry::Stall { worker: self.worker, start, end });
+            }
+            start = end;
+        }
+    }
+}
+
+#[idempotent(name = "chaos.charge", key = key, skip(service, job))]
+async fn charge(service: &Service, key: u32, job: Job) -> Result<Outcome<CallId>, CallError> {
+    Ok(service.body(job).await?.into())
+}
+
+#[idempotent(name = "chaos.book", key = key, tx = tx, skip(service, job))]
+async fn book(tx: &mut PgConnection, service: &Service, key: u32, job: Job) -> Result<Outcome<CallId>, CallError> {
+    sqlx::query("INSERT INTO effects VALUES ($1)").bind(i64::from(job.0.number)).execute(tx).await?;
+    Ok(service.body(job).await?.into())
+}
+
+async fn transact(pool: &PgPool, service: &Service, job: Job) -> Result<Outcome<CallId>, CallError> {
+    let mut tx = pool.begin().await?;
+    let outcome = book(&mut tx, service, job.0.key, job).await?;
+    tx.commit().await?;
+    Ok(outcome)
+}
+
+async fn handle(
+    State(service): State<Arc<Service>>,
+    Extension(job): Extension<Job>,
+) -> Result<Json<CallId>, StatusCode> {
+    service.body(job).await.map(Json).map_err(|_| StatusCode::BAD_GATEWAY)
+}
+
+async fn request(router: Router, job: Job) -> Result<Reply, axum::BoxError> {
+    let request =
+        Request::post("/charges").header("idempotency-key", format!("order-{:030}", job.0.key)).extension(job);
+    let response = router.oneshot(request.body(Body::empty())?).await?;
+    let status = response.status();
+    let body = to_bytes(response.into_body(), 4096).await?;
+    Ok(match status {
+        StatusCode::OK => Reply::Stored { of: serde_json::from_slice(&body)? },
+        StatusCode::BAD_GATEWAY => Reply::Declined,
+        _ => {
+            let problem: serde_json::Value = serde_json::from_slice(&body)?;
+            let (_, kind) = problem["type"].as_str().and_then(|uri| uri.rsplit_once('#')).ok_or("no problem type")?;
+            classify(kind, format!("{status}: {kind}"))
+        }
+    })
+}
+
+fn reply(result: Result<Outcome<CallId>, CallError>) -> Reply {
+    match result {
+        Ok(outcome) if outcome.is_recorded() => Reply::Stored { of: *outcome },
+        Ok(outcome) => Reply::Unconfirmed { of: *outcome },
+        Err(CallError::Declined) => Reply::Declined,
+        Err(CallError::Sql(error)) => Reply::Failed(error.to_string()),
+        Err(CallError::Idem(error)) => classify(error.kind().as_str(), format!("{error:?}")),
+    }
+}
+
+fn classify(kind: &str, details: String) -> Reply {
+    match kind {
+        "not_durable" => Reply::NotDurable,
+        "conflict" | "lease_lost" | "unrecorded" => Reply::Failed(kind.into()),
+        "store_error" => Reply::Failed(details),
+        _ => Reply::Unexpected(details),
+    }
+}
+
+/// Builds the engine and, for `tx`, the application's pool.
+fn connect(Args { setup, urls, .. }: &Args) -> Result<(Engine, Option<PgPool>), axum::BoxError> {
+    let lease = Duration::from_micros(LEASE.unsigned_abs());
+    let pool = || PgPoolOptions::new().acquire_timeout(lease).connect_lazy(&urls[0]);
+    let builder = match setup {
+        Setup::Postgres | Setup::Tx => Engine::builder(PostgresStore::new(&pool()?)),
+        Setup::Sentinel | Setup::SentinelReplicated => {
+            Engine::builder(RedisStore::from_sentinels(urls, &format!("redis://{MASTER_NAME}"))?)
+        }
+        _ => Engine::builder(RedisStore::from_url(&urls[0])?),
+    };
+    let engine = builder.policy(Policy::new().lease(lease)).build()?;
+    Ok((engine, (*setup == Setup::Tx).then(pool).transpose()?))
+}
+
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn run(args: &Args) -> Result<(), Error> {
+    let (engine, pool) = connect(args).map_err(Error::Setup)?;
+    let service = Arc::new(Service { worker: args.worker, journal: Writer::open(&args.journal)? });
+    // With this policy, a 200 response means that the result is stored at the durability level.
+    let layer = IdempotencyLayer::shared(&engine).policy(engine.policy().on_unrecorded(OnUnrecorded::Fail));
+    let router = Router::new().route("/charges", post(handle).layer(layer)).with_state(Arc::clone(&service));
+    idem::install(engine).map_err(Error::setup)?;
+    tokio::spawn(Arc::clone(&service).report_stalls());
+    tell(&Report::Ready);
+
+    let mut lines = BufReader::new(tokio::io::stdin()).lines();
+    while let Some(line) = lines.next_line().await? {
+        let job @ Job(call, _) = serde_json::from_str(&line)?;
+        service.log(call, Step::Called);
+        let (callee, router, pool) = (Arc::clone(&service), router.clone(), pool.clone());
+        let task = tokio::spawn(async move {
+            match pool {
+                Some(pool) => reply(transact(&pool, &callee, job).await),
+                None if call.key % 2 == 0 => reply(charge(&callee, call.key, job).await),
+                None => request(router, job).await.unwrap_or_else(|error| Reply::Unexpected(error.to_string())),
+            }
+        });
+        let service = Arc::clone(&service);
+        tokio::spawn(async move {
+            let reply = task.await.unwrap_or_else(|panic| Reply::Unexpected(panic.to_string()));
+            service.log(call, Step::Returned(reply));
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! `cargo xtask chaos`: runs the demo package's fault injection on private servers.
+
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
+
+use crate::cargo::cargo;
+use crate::error::Error;
+use crate::setup;
+
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// How long to inject faults, up to an hour. All setups run concurrently [default: 60]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    seconds: Option<u64>,
+    /// Determines the sequence of faults [default: random]
+    #[arg(long)]
+    seed: Option<u64>,
+    /// The setups to run, separated by commas: redis, redis-aof, sentinel, sentinel-replicated, cluster,
+    /// cluster-replicated, postgres, tx [default: all]
+    #[arg(long, value_delimiter = ',')]
+    setup: Vec<String>,
+    /// Calls per second and setup, up to 1000 [default: 40]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    rate: Option<u64>,
+    /// Print one line of JSON to standard output, and everything else to standard error
+    #[arg(long)]
+    json: bool,
+}
+
+/// The run of `cargo xtask ci`. Starting the servers and checking the keys bring it to about two minutes.
+pub(crate) const CI: Args = Args { seconds: Some(90), seed: Some(1), setup: Vec::new(), rate: None, json: false };
+
+/// Replaces this process with the chaos run, so it returns only on failure.
+pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
+    Err(Error::Run { source: command(args)?.exec(), program: "the chaos run".into() })
+}
+
+pub(crate) fn command(args: &Args) -> Result<Command, Error> {
+    let mut chaos = cargo(&["run"]);
+    chaos.args(["--package", "demo", "--", "chaos"]).args(args.json.then_some("--json"));
+    for (flag, value) in [("seconds", args.seconds), ("seed", args.seed), ("rate", args.rate)] {
+        chaos.args(value.map(|value| format!("--{flag}={value}")));
+    }
+    chaos.args(args.setup.iter().map(|setup| format!("--setup={setup}")));
+    let uses_postgres = |setup: &String| setup == "postgres" || setup == "tx";
+    if args.setup.is_empty() || !args.setup.iter().all(uses_postgres) {
+        chaos.env("IDEM_REDIS_SERVER", setup::redis_server()?);
+    }
+    if args.setup.is_empty() || args.setup.iter().any(uses_postgres) {
+        chaos.env("IDEM_POSTGRES", setup::postgres()?);
+    }
+    Ok(chaos)
+}
