@@ -14,7 +14,7 @@ macro_rules! page {
             include_str!(concat!("../docs/", $image)),
             "</script>",
         )])+)?
-        #[doc = include_str!("manual/links.html")]
+        #[cfg_attr(not(doctest), doc = include_str!("manual/links.html"))]
         pub mod $name {}
     };
 }

@@ -51,10 +51,10 @@ use crate::error::Error;
 use crate::out::Out;
 use crate::report::Results;
 
-/// Charges orders with worker processes, repeats and kills them, and checks the ledger
+/// Delivers duplicate orders to worker processes, kills some of them, and checks the ledger
 #[derive(Debug, Parser)]
 #[command(
-    after_help = "Uses the Redis at REDIS_URL if that is set, under keys of its own which it removes; else private servers."
+    after_help = "Starts private servers. If REDIS_URL is set, uses that Redis with a temporary key prefix instead."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -62,21 +62,21 @@ struct Cli {
     /// Print one JSON object to standard output, and all other text to standard error
     #[arg(long, global = true)]
     json: bool,
-    /// Show every metric of the workers, not only what they counted
+    /// Show all worker metrics, not only nonzero counters
     #[arg(long)]
     metrics: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Kill workers at random moments of a charge, and look for an effect that repeats in silence
+    /// Kill workers at random points and check for undetected duplicate charges
     Storm(storm::Args),
     /// Inject faults into workers, links and servers, and check the history against the guarantees
     Chaos(chaos::Args),
     /// Handle the calls of a chaos run (started by the run itself)
     #[command(hide = true)]
     ChaosWorker(chaos::service::Args),
-    /// Keep a steady load and serve its metrics to Prometheus, until stopped
+    /// Generate a steady load and serve Prometheus metrics until stopped
     Serve(serve::Args),
     /// Charge what standard input delivers (the demo starts such processes itself)
     #[command(hide = true)]

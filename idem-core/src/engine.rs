@@ -38,7 +38,9 @@ use crate::telemetry::instruments::Instrumentation;
 /// A store is not ready if it takes longer to say that it is.
 const READY_LIMIT: Duration = Duration::from_secs(10);
 
-/// Runs operations effectively once on a store. A cheap clone; all clones are one engine.
+/// Runs idempotent operations against a store.
+///
+/// Create one engine at startup and [`install`](crate::install) it. Clones are cheap and share the same state.
 ///
 /// ```
 /// use idem_core::{Engine, MemoryStore, Policy};
@@ -64,19 +66,19 @@ struct Inner {
 }
 
 impl Engine {
-    /// An engine on `store`, with the default [`Policy`](crate::Policy).
+    /// Creates an engine with the default [`Policy`].
     #[must_use]
     pub fn new(store: impl Store) -> Self {
         Self::builder(store).build_valid()
     }
 
-    /// An engine on a [`MemoryStore`] of its own: for tests of code that uses idem.
+    /// Creates an engine with a new [`MemoryStore`], for tests. It does not deduplicate across processes or restarts.
     #[must_use]
     pub fn in_memory() -> Self {
         Self::new(MemoryStore::new())
     }
 
-    /// An engine on `store`, to be configured.
+    /// Returns a builder for an engine that uses `store`.
     pub fn builder(store: impl Store) -> EngineBuilder {
         EngineBuilder::new(store)
     }
@@ -94,8 +96,10 @@ impl Engine {
         }))
     }
 
-    /// Connects to the store before the first call, and finds out whether it can serve calls. This may take ten seconds, whatever
-    /// [`store_timeout`](EngineBuilder::store_timeout) says. A store that could lose records is only logged, as a warning.
+    /// Connects to the store and checks that it can serve calls.
+    ///
+    /// The check times out after ten seconds, regardless of [`store_timeout`](EngineBuilder::store_timeout). Settings
+    /// that could lose records only produce a warning. A custom store is checked only if it implements `ready`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem_core::store::NotReady> {
@@ -106,11 +110,12 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// [`NotReady`], with one line that says what is wrong. The engine stays usable: calls work as soon as the store does.
+    /// Returns [`NotReady`] with a one-line diagnosis. The engine remains usable, and calls succeed once the store
+    /// recovers.
     ///
     /// # Cancellation
     ///
-    /// Nothing is left behind but connections, which the first calls use.
+    /// This method is cancel safe. Later calls reuse any connections that it opened.
     pub async fn ready(&self) -> Result<(), NotReady> {
         let all = async {
             self.store().store().ready().await?;
@@ -127,21 +132,21 @@ impl Engine {
         Ok(ready.unwrap_or_else(|elapsed| Err(elapsed.into()))?)
     }
 
-    /// Closes the engine. New calls end with [`ShutDown`](crate::ErrorKind::ShutDown); running ones may finish within `limit`.
-    /// Returns how many were left then: calls, and what ended calls still had to send.
+    /// Shuts down gracefully, waiting up to `limit` for running calls and deferred writes, and returns how many remain.
+    /// New calls fail with [`ShutDown`](crate::ErrorKind::ShutDown).
     ///
     /// A running call can still make nested calls, including `detach`ed ones. A call from a task that its body spawns counts as
     /// new.
     ///
-    /// Calls that are left go on while the process lives, and are recorded when they end. If the process ends first, that is a
-    /// crash: the next call takes over after the lease.
+    /// Remaining calls are not cancelled. If the process exits before they finish, they are treated as crashed once
+    /// their leases expire.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {
     /// # let engine = idem_core::Engine::in_memory();
     /// let left = engine.shutdown(std::time::Duration::from_secs(20)).await;
     /// if left > 0 {
-    ///     eprintln!("{left} calls are cut short; their repeats will be takeovers");
+    ///     eprintln!("{left} calls did not finish; their retries will be takeovers");
     /// }
     /// # }
     /// ```
@@ -175,7 +180,7 @@ impl Engine {
         self.0.running.is_closed()
     }
 
-    /// The policy of operations that name none, for one that differs in a value:
+    /// Returns the default policy. Use it to override a single setting, as in
     /// `engine.operation("report").policy(engine.policy().retention(WEEK))`.
     #[must_use]
     pub fn policy(&self) -> Policy {

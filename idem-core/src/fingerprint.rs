@@ -23,7 +23,7 @@ use self::serializer::Entries;
 /// needs a new scheme.
 pub(crate) const SCHEME: u8 = b'1';
 
-/// A 128-bit digest of arguments, of any type that serde can write.
+/// A 128-bit digest of a call's arguments, computed from any `Serialize` type.
 ///
 /// ```
 /// use idem_core::Fingerprint;
@@ -34,7 +34,7 @@ pub(crate) const SCHEME: u8 = b'1';
 /// # Ok::<(), idem_core::FingerprintError>(())
 /// ```
 ///
-/// # What is the same, what is not
+/// # Equivalence rules
 ///
 /// | values | rule |
 /// |---|---|
@@ -54,10 +54,10 @@ pub(crate) const SCHEME: u8 = b'1';
 /// | `serde_json::Value` | the same as the like-built map, sequence or scalar; an integer beyond 64 bits is a float there, unless digits would be lost that `arbitrary_precision` keeps |
 /// | `serde_json::value::RawValue` | the same as the `Value` it reads as |
 ///
-/// In the body of a `PATCH`, "set to null" and "leave alone" are different. Types that distinguish them write the first one as
-/// `None`, so **both have the same fingerprint**. Their JSON differs: digest `serde_json::json!(patch)` instead.
+/// In a `PATCH` body, "set to null" and "leave unchanged" are different requests. Types that distinguish them serialize
+/// the former as `None`, so **both have the same fingerprint**. Fingerprint `serde_json::json!(patch)` instead.
 ///
-/// A `HashSet` is written in random order, so a repeat may be refused as a mismatch. **Use a `BTreeSet`.** Maps are safe.
+/// A `HashSet` serializes in random order, which causes false mismatches. **Use a `BTreeSet`.** Maps are not affected.
 ///
 /// Fields with `#[serde(skip)]` don't count. Renaming a field or a variant changes the fingerprint.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -77,7 +77,7 @@ impl Fingerprint {
         }
     }
 
-    /// A digest that was kept.
+    /// Creates a fingerprint from a stored digest.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
@@ -90,7 +90,7 @@ impl Fingerprint {
     }
 }
 
-/// Shows nothing: whoever sees the digest can test guesses.
+/// Hides the digest, because it could be used to test guesses about the arguments.
 impl fmt::Debug for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Fingerprint(..)")
@@ -221,7 +221,7 @@ impl fmt::Debug for FingerprintBuilder {
 }
 
 /// Collects named values; see [`FingerprintBuilder::fields`].
-#[must_use = "a writer is handed back when all fields are written"]
+#[must_use = "return the writer after adding all fields"]
 pub struct FieldsWriter<'a> {
     entries: Entries<'a>,
     failed: Option<FingerprintError>,
@@ -258,9 +258,9 @@ impl fmt::Debug for FieldsWriter<'_> {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be part of the fingerprint",
     label = "this type needs `serde::Serialize`",
-    note = "leave out what is not part of the intent (a client, a pool, a context): an argument with `skip(…)`, a field with `#[idem(skip)]`; for the rest write `#[derive(serde::Serialize)]`",
-    note = "do not leave out a transaction that the caller commits: the commit can fail after the result is kept, so begin and commit it inside the body",
-    note = "types of other crates have it by a feature: `Arc` by serde's `rc`, dates and UUIDs by the feature `serde` of their crates"
+    note = "derive `serde::Serialize`, or exclude values that are not part of the request (clients, pools, contexts) with `skip(…)` on the function or `#[idem(skip)]` on the field",
+    note = "do not skip a transaction that the caller commits, because the commit can fail after the result is stored; use `tx`, or begin and commit it inside the body",
+    note = "types from other crates may need a feature: serde's `rc` for `Arc`, or the crate's `serde` feature for dates and UUIDs"
 )]
 pub trait Argument {
     #[doc(hidden)]
@@ -284,7 +284,7 @@ impl<T: Serialize + ?Sized> Argument for T {
 ///
 /// It names only the type, because the message of a failing `Serialize` may quote the value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no fingerprint of `{type_name}`: its `Serialize` failed")]
+#[error("cannot fingerprint `{type_name}`: its `Serialize` failed")]
 pub struct FingerprintError {
     type_name: &'static str,
 }

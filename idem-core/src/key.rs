@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use crate::fingerprint::FingerprintBuilder;
 
-/// A value that names one intent: the same on every repeat, different for every other intent.
+/// A value that identifies one logical request and is the same on every retry.
 ///
-/// These types are keys: text, integers, `bool`, `char`, references and smart pointers to them, `Option` (a call with `None` is
-/// refused), tuples of up to eight keys, and lists of keys. Features add more:
+/// It is implemented for strings, integers, `bool`, `char`, references, smart pointers, `Option` (`None` is an invalid
+/// key), tuples of up to eight keys, and lists of keys. Cargo features add more types:
 ///
 /// | feature | types | text |
 /// |---|---|---|
@@ -26,10 +26,10 @@ use crate::fingerprint::FingerprintBuilder;
 /// | `time` | `Date`, `PrimitiveDateTime`, `OffsetDateTime`, `UtcDateTime` | the same |
 /// | `jiff` | `civil::Date`, `civil::DateTime`, `Timestamp`, `ZonedDateTime` | the same |
 ///
-/// An instant has the same text in every zone and from each of the three crates.
+/// An instant produces the same key regardless of its time zone or crate.
 ///
-/// For your own types use `#[derive(IdempotencyKey)]`. To implement the trait by hand, write a text or a number with
-/// [`KeyWriter::part`], and a value that is itself a key with [`KeyWriter::nested`]:
+/// Use `#[derive(IdempotencyKey)]` for your own types. In a manual implementation, write strings and numbers with
+/// [`KeyWriter::part`], and other keys with [`KeyWriter::nested`]:
 ///
 /// ```
 /// use idem_core::{Key, IdempotencyKey, KeyWriter};
@@ -52,19 +52,18 @@ use crate::fingerprint::FingerprintBuilder;
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be an idempotency key",
-    label = "text, an integer, a tuple of keys, or a type with `#[derive(IdempotencyKey)]`",
-    note = "a key must read the same on every repeat; format what has no stable text yourself",
-    note = "UUIDs, ULIDs and dates are keys by idem's features `uuid`, `ulid`, `chrono`, `time` and `jiff`"
+    label = "expected a string, an integer, a tuple of keys, or a type with `#[derive(IdempotencyKey)]`",
+    note = "a key must be identical on every retry; convert other types to a stable string first",
+    note = "for UUIDs, ULIDs and dates, enable idem's `uuid`, `ulid`, `chrono`, `time` or `jiff` feature"
 )]
 pub trait IdempotencyKey {
-    /// Appends the parts of this key to `key`, in order. The text of a value must never change: records are found by it.
+    /// Appends the parts of this key in order. The output must never change, because it identifies stored records.
     ///
-    /// Call [`KeyWriter::nested`] for a field that is itself a key. Calling the field's own `write_key` instead would mix
-    /// its parts with those beside it, and two different values could become one key.
+    /// Use [`KeyWriter::nested`] for a field that is itself a key. Calling its `write_key` directly loses the boundary
+    /// between fields, so different values could collide.
     fn write_key(&self, key: &mut KeyWriter);
 
-    /// Appends the rest of this value, which isn't part of the key but must be the same in a repeat. By default there is
-    /// none: a text or a number is nothing but its key.
+    /// Appends the fields that are not part of the key but must match in a duplicate. The default appends nothing.
     ///
     /// Call [`FingerprintBuilder::nested`] for a field that is itself a key.
     ///
@@ -102,7 +101,7 @@ pub struct KeyWriter {
 }
 
 impl KeyWriter {
-    /// Appends one part. Parts are kept apart: `("a:b", "c")` and `("a", "b:c")` are different keys.
+    /// Appends one part. Parts are escaped, so `("a:b", "c")` and `("a", "b:c")` are different keys.
     pub fn part(&mut self, part: impl fmt::Display) {
         self.begin_part();
         let mut escape = Escape { text: &mut self.text, blank: &mut self.blank };
@@ -115,7 +114,7 @@ impl KeyWriter {
     /// Appends another key as one part, however many parts it has: `(["a", "b"], ["c"])` and `(["a"], ["b", "c"])` are
     /// different keys.
     ///
-    /// A key with one part reads as that part (`shop:7`). Any other stands between marks (`shop:%(7:8%)`).
+    /// A nested key with one part is written as that part (`shop:7`). Others are bracketed (`shop:%(7:8%)`).
     pub fn nested<K: IdempotencyKey + ?Sized>(&mut self, inner: &K) {
         if self.first_release {
             return inner.write_key(self);
@@ -138,7 +137,7 @@ impl KeyWriter {
         self.parts += 1;
     }
 
-    /// Says that a part is missing, so the whole key is refused.
+    /// Marks a part as missing, which makes the whole key invalid.
     pub fn missing(&mut self) {
         self.missing = true;
     }
@@ -150,16 +149,16 @@ impl fmt::Debug for KeyWriter {
     }
 }
 
-/// A checked key (or scope): never empty, never blank. Its text is escaped, so that joined parts stay apart.
+/// A validated and escaped key or scope. It is never blank.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Key(String);
 
 impl Key {
-    /// The key of `value`.
+    /// Converts `value` to a key.
     ///
     /// # Errors
     ///
-    /// [`InvalidKey`], if a part is `None` or there is nothing in it but white space and control characters.
+    /// Returns [`InvalidKey`] if a part is `None`, or if the key contains only whitespace and control characters.
     pub fn of(value: &(impl IdempotencyKey + ?Sized)) -> Result<Self, InvalidKey> {
         Self::encode(value, false)
     }
@@ -175,7 +174,7 @@ impl Key {
         }
     }
 
-    /// The escaped text, as it stands in the store.
+    /// Returns the escaped text used in the store.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -188,7 +187,7 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Why a key was refused, before anything was sent to the store.
+/// The reason why a key is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidKey {
@@ -370,7 +369,7 @@ macro_rules! keys_by_their_items {
 keys_by_their_items!([] [K], [] Vec<K>, [const N: usize] [K; N]);
 
 impl FingerprintBuilder {
-    /// Appends the [rest](IdempotencyKey::fingerprint) of a key, kept apart from the rests of the keys beside it.
+    /// Appends the [non-key fields](IdempotencyKey::fingerprint) of a nested key as a separate group.
     pub fn nested<K: IdempotencyKey + ?Sized>(self, inner: &K) -> Self {
         self.apart(|rest| inner.fingerprint(rest))
     }

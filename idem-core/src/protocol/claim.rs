@@ -12,34 +12,34 @@ use super::{Step, Stored, UNKNOWN_TTL};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Claim {
-    /// Whose record.
+    /// The record's identity.
     pub identity: Identity,
     /// The digest of this call's arguments.
     pub fingerprint: Fingerprint,
-    /// Proves the ownership of the claim. It stays the same while an answer is missing, and is new after any answer.
+    /// The owner token. It is reused when a request is retried after a lost reply, and regenerated otherwise.
     pub token: Token,
-    /// The least fence to hand out.
+    /// The minimum fencing token to grant.
     pub proposed: Fence,
-    /// How long the claim holds, in milliseconds.
+    /// The lease in milliseconds.
     pub lease: u64,
     /// How long an unfinished claim is remembered, in milliseconds; at least twice the lease. With [`OnCrash::Recover`] it must
     /// be at least [`UNKNOWN_TTL`], which distinguishes a recovering claim from a retry written by the first release.
     pub ttl: u64,
-    /// What to do about a crashed attempt. The call that meets it decides, not the one that crashed.
+    /// What to do if this call finds a crashed attempt.
     pub on_crash: OnCrash,
-    /// No attempt follows after this many.
+    /// The maximum number of attempts.
     pub max_attempts: Option<u32>,
 }
 
-/// What to do about an earlier attempt that crashed: its lease ran out, so it may have had its effect.
+/// What a call does when it finds a crashed attempt, whose side effect may or may not have happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnCrash {
     /// Take over and run again.
     Rerun,
-    /// Nothing runs. The outcome is recorded as unknown, and every call is told so until it is resolved.
+    /// Record the outcome as unknown, which blocks the key until it is resolved or the record expires.
     Refuse,
-    /// Claim, and find out what happened first. Then the result is replayed, or the body runs.
+    /// Run `recover` to determine the outcome, then return the recovered result or run the body.
     Recover,
 }
 
@@ -56,7 +56,7 @@ pub enum ClaimReply {
     },
     /// The operation finished: here is its result.
     Replay(Replay),
-    /// The key is bound to other arguments.
+    /// The key is bound to different arguments.
     Mismatch,
     /// This very token was released before: an old message arrived late.
     Stale,
@@ -65,7 +65,7 @@ pub enum ClaimReply {
         /// The fence of that attempt.
         fence: Fence,
     },
-    /// There were as many attempts as the caller allows; nothing was written.
+    /// The attempt limit has been reached; nothing was written.
     Exhausted,
     /// The record cannot be read; nothing was written.
     Corrupt(Corrupt),
@@ -123,7 +123,7 @@ impl Grant {
 }
 
 impl ClaimReply {
-    /// The reply to a claim that meets this record, if the record is finished.
+    /// Returns the reply to a claim if the record is finished.
     #[must_use]
     pub fn of_finished(record: &Record) -> Option<Self> {
         let (ending, kept) = record.state.kept()?;
@@ -147,10 +147,9 @@ pub fn claim(stored: Option<Stored<'_>>, request: &Claim) -> Step<ClaimReply> {
     follow(stored, request).unwrap_or_else(|corrupt| Step::unchanged(ClaimReply::Corrupt(corrupt)))
 }
 
-/// The part of the decision that needs neither a clock nor a write: what the record alone tells. `None` leaves the rest to
-/// [`claim`].
+/// Decides a claim from the record alone, or returns `None` if [`claim`] is needed to check the TTL or to write.
 ///
-/// The fingerprint comes before the state: a caller with other arguments must not be told to try again later.
+/// The fingerprint is checked before the state, so a caller with different arguments is never told to retry.
 #[must_use]
 pub fn recognise(record: &Record, request: &Claim) -> Option<ClaimReply> {
     if record.fingerprint.is_some_and(|bound| bound != request.fingerprint) {
