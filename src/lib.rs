@@ -2,6 +2,8 @@
 #![doc = include_str!("manual/links.html")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[doc(hidden)]
+mod compat;
 #[cfg(any(doc, doctest))]
 pub mod manual;
 
@@ -11,6 +13,8 @@ pub mod manual;
 pub mod store {
     #[cfg(feature = "conformance")]
     pub use idem_core::conformance;
+    #[doc(hidden)]
+    pub use idem_core::store::compat::*;
     pub use idem_core::store::{Cause, NotReady, RecordStore, Store, StoreError, StoreErrorKind, Transaction};
     pub use idem_core::{protocol, record};
 }
@@ -38,6 +42,8 @@ pub mod redis {
     pub use idem_redis::{BuildError, RedisCause, RedisStoreBuilder};
 }
 
+#[doc(hidden)]
+pub use compat::*;
 #[cfg(feature = "cache")]
 pub use idem_core::CachedStore;
 pub use idem_core::{

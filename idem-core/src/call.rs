@@ -308,11 +308,10 @@ impl Call {
 }
 
 /// A call that says what its errors mean; made by [`Call::errors`].
-#[derive(Debug)]
 #[must_use = "a call does nothing until it runs"]
 pub struct Judged<E> {
-    call: Call,
-    errors: Errors<E>,
+    pub(crate) call: Call,
+    pub(crate) errors: Errors<E>,
 }
 
 impl<E> Judged<E> {
@@ -355,11 +354,10 @@ impl<E> Judged<E> {
 }
 
 /// A call that can find out what became of a crashed attempt; made by [`Judged::recover`].
-#[derive(Debug)]
 #[must_use = "a call does nothing until it runs"]
 pub struct Recovering<E, A> {
-    judged: Judged<E>,
-    recover: A,
+    pub(crate) judged: Judged<E>,
+    pub(crate) recover: A,
 }
 
 impl<E, A> Recovering<E, A> {
@@ -395,5 +393,17 @@ impl<E, A> Recovering<E, A> {
 impl fmt::Debug for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Call").field("operation", &self.operation).finish_non_exhaustive()
+    }
+}
+
+impl<E> fmt::Debug for Judged<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Judged").field("call", &self.call).finish_non_exhaustive()
+    }
+}
+
+impl<E, A> fmt::Debug for Recovering<E, A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Recovering").field("judged", &self.judged).finish_non_exhaustive()
     }
 }

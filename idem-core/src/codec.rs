@@ -1,7 +1,7 @@
 //! Encodes results for the store, and decodes them for repeats.
 //!
 //! A repeat gets the same value as the first call, or the value isn't kept. So encoding refuses values that would come back
-//! changed (see [`EncodeError`]), and `Codec::encode_kept` reads the payload once before it is kept.
+//! changed (see [`EncodeError`]), and `Codec::encode_checked` reads the payload once before it is kept.
 //!
 //! A codec can't see fields with `#[serde(skip)]`, which come back as their default, or which variant an untagged enum had.
 
@@ -114,8 +114,8 @@ impl Codec {
     where
         T: Serialize + DeserializeOwned,
     {
-        let payload = self.encode_kept(value, usize::MAX)?;
-        self.decode(&payload).map_err(EncodeError::Unreadable)
+        let payload = self.encode_checked(value, usize::MAX)?;
+        self.decode_checked(&payload).map_err(EncodeError::Unreadable)
     }
 
     /// Encodes a value and reads it back once, so that no unreadable payload is kept.
@@ -123,12 +123,12 @@ impl Codec {
     /// # Errors
     ///
     /// See [`EncodeError`].
-    pub(crate) fn encode_kept<T>(self, value: &T, max: usize) -> Result<Vec<u8>, EncodeError>
+    pub(crate) fn encode_checked<T>(self, value: &T, max: usize) -> Result<Vec<u8>, EncodeError>
     where
         T: Serialize + DeserializeOwned,
     {
         let payload = self.encode(value, max)?;
-        match self.decode::<T>(&payload) {
+        match self.decode_checked::<T>(&payload) {
             Ok(_) => Ok(payload),
             Err(why) => Err(EncodeError::Unreadable(why)),
         }
@@ -141,14 +141,29 @@ impl Codec {
     /// # Errors
     ///
     /// Returns [`DecodeError`] if the payload is malformed or has a different type.
-    pub fn decode<T: Serialize + DeserializeOwned>(self, payload: &[u8]) -> Result<T, DecodeError> {
+    pub fn decode<T: DeserializeOwned>(self, payload: &[u8]) -> Result<T, DecodeError> {
+        self.decode_with(payload, json::has_no_floats)
+    }
+
+    /// Decodes a stored result, and uses `Serialize` to detect a misread float.
+    pub(crate) fn decode_checked<T: Serialize + DeserializeOwned>(self, payload: &[u8]) -> Result<T, DecodeError> {
+        self.decode_with(payload, json::round_trips)
+    }
+
+    fn decode_with<T: DeserializeOwned>(
+        self,
+        payload: &[u8],
+        is_exact: fn(&T, &[u8]) -> bool,
+    ) -> Result<T, DecodeError> {
         match self {
-            Self::Json => json::decode(payload),
+            Self::Json => json::decode(payload, is_exact),
             #[cfg(feature = "messagepack")]
             Self::MessagePack => messagepack::decode(payload),
             Self::Bytes => Err(DecodeError::new::<T>(DecodeReason::OtherType, None)),
             #[cfg(feature = "compression")]
-            Self::Compressed => decompress::<T>(payload).and_then(|(codec, payload)| codec.decode(&payload)),
+            Self::Compressed => {
+                decompress::<T>(payload).and_then(|(codec, payload)| codec.decode_with(&payload, is_exact))
+            }
         }
     }
 }

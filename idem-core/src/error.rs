@@ -6,7 +6,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::codec::DecodeError;
@@ -200,7 +199,7 @@ impl Error {
 
     /// Returns the result carried by an [`Unrecorded`](ErrorKind::Unrecorded) error, if it decodes as `T`.
     #[must_use]
-    pub fn value<T: Serialize + DeserializeOwned>(&self) -> Option<T> {
+    pub fn value<T: DeserializeOwned>(&self) -> Option<T> {
         match &self.0.failure {
             Failure::Unrecorded(Kept { codec: Some(codec), payload, .. }) => codec.decode(payload).ok(),
             _ => None,

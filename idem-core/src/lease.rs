@@ -1,6 +1,6 @@
 //! How long an owner can count on its claim.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -20,6 +20,8 @@ pub(crate) struct Lease {
     /// Microseconds after `began` up to which the owner is sure.
     sure_for: AtomicU64,
     loss: AtomicU8,
+    /// Whether the store lost the claim's record, which was then written again.
+    pub(crate) restored: AtomicBool,
     changed: Notify,
 }
 
@@ -43,7 +45,14 @@ impl Lease {
     pub(crate) fn since(sent: Moment, millis: u64) -> Self {
         let length = Duration::from_millis(millis);
         let sure_for = AtomicU64::new(micros(sure_part(length)));
-        Self { length, began: sent, sure_for, loss: AtomicU8::new(SURE), changed: Notify::new() }
+        Self {
+            length,
+            began: sent,
+            sure_for,
+            loss: AtomicU8::new(SURE),
+            restored: false.into(),
+            changed: Notify::new(),
+        }
     }
 
     pub(crate) fn length(&self) -> Duration {

@@ -8,6 +8,8 @@
 mod call;
 mod clock;
 mod codec;
+#[doc(hidden)]
+mod compat;
 #[cfg(feature = "conformance")]
 pub mod conformance;
 mod durability;
@@ -33,6 +35,8 @@ mod telemetry;
 pub use call::attempt::Attempt;
 pub use call::{Call, Judged, Operation, Recovering};
 pub use codec::{Codec, DecodeError, DecodeReason, EncodeError};
+#[doc(hidden)]
+pub use compat::*;
 pub use durability::Durability;
 pub use engine::Engine;
 pub use engine::builder::EngineBuilder;

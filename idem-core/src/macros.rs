@@ -9,6 +9,7 @@ use tracing::Instrument as _;
 use crate::call::run::Run;
 use crate::call::{Call, Operation, attempt};
 use crate::error::{Error, Failure};
+use crate::outcome::observer;
 use crate::store::Transaction;
 
 pub use crate::engine::current::{RuntimeEngine, carried, test_engine};
@@ -105,13 +106,16 @@ where
     R: Send + 'static,
     F: Future<Output = R> + Send + 'static,
 {
-    let ended = match tokio::spawn(attempt::enclosed(carried(call)).in_current_span()).await {
-        Ok(answer) => return answer,
-        Err(ended) => ended,
-    };
-    if let Ok(panic) = ended.try_into_panic() {
-        std::panic::resume_unwind(panic);
+    spawn(call).await.unwrap_or_else(|| (returns.refuse)(Error::new(site.name.into(), None, Failure::LeaseLost)))
+}
+
+/// Spawns `call` and propagates its panic. Yields `None` if the runtime shuts down first, which leaves the outcome unknown.
+pub(crate) fn spawn<F: Future<Output: Send> + Send + 'static>(call: F) -> impl Future<Output = Option<F::Output>> {
+    let task = tokio::spawn(observer::carried(attempt::enclosed(carried(call))).in_current_span());
+    async move {
+        match task.await {
+            Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
+            ended => ended.ok(),
+        }
     }
-    // The runtime ended, and the task with it: as after a crash, nobody knows how far it came.
-    (returns.refuse)(Error::new(site.name.into(), None, Failure::LeaseLost))
 }

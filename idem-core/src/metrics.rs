@@ -124,6 +124,25 @@ const AGES: &[f64] = &[
 /// Up to the default of `max_result`.
 const SIZES: &[f64] = &[64.0, 256.0, 1_024.0, 4_096.0, 16_384.0, 65_536.0, 262_144.0, 524_288.0, 1_048_576.0];
 
+#[doc(hidden)]
+#[deprecated(note = "use `LOST_RECORDS`")]
+pub const VANISHED: &str = LOST_RECORDS;
+#[doc(hidden)]
+#[deprecated(note = "use `UNKNOWN_OUTCOMES`")]
+pub const UNCERTAIN: &str = UNKNOWN_OUTCOMES;
+#[doc(hidden)]
+#[deprecated(note = "use `STORE_INCIDENTS`")]
+pub const STORE_EPOCHS: &str = STORE_INCIDENTS;
+#[doc(hidden)]
+#[deprecated(note = "use `RENEWER_LAG_SECONDS`")]
+pub const KEEPER_LAG_SECONDS: &str = RENEWER_LAG_SECONDS;
+#[doc(hidden)]
+#[deprecated(note = "use `CONNECTIONS`")]
+pub const LIVE_LANES: &str = CONNECTIONS;
+#[doc(hidden)]
+#[deprecated(note = "use `OLDEST_UNRESOLVED_SECONDS`")]
+pub const OLDEST_UNSETTLED_SECONDS: &str = OLDEST_UNRESOLVED_SECONDS;
+
 impl Metric {
     /// Returns the recommended histogram bucket bounds, or an empty slice for other metric types.
     ///

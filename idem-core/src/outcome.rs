@@ -1,5 +1,7 @@
 //! A result that can be kept, and how a call came to it: [`Outcome`].
 
+pub(crate) mod observer;
+
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
@@ -35,11 +37,11 @@ pub trait Keepable: Sized {
 #[diagnostic::do_not_recommend]
 impl<T: Serialize + DeserializeOwned> Keepable for T {
     fn encode(&self, codec: Codec, max: usize) -> Result<Kept, EncodeError> {
-        codec.encode_kept(self, max).map(|payload| Kept::new(codec, payload))
+        codec.encode_checked(self, max).map(|payload| Kept::new(codec, payload))
     }
 
     fn decode(codec: Codec, payload: &[u8]) -> Result<Self, DecodeError> {
-        codec.decode(payload)
+        codec.decode_checked(payload)
     }
 }
 
@@ -79,7 +81,7 @@ impl<T: Keepable> Keepable for Outcome<T> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outcome<T> {
     value: T,
-    answered: Answered,
+    pub(crate) answered: Answered,
 }
 
 /// How a call was answered.
@@ -87,6 +89,8 @@ pub struct Outcome<T> {
 pub struct Answered {
     pub(crate) replayed: bool,
     pub(crate) recorded: bool,
+    /// Whether the store lost the record while the body ran.
+    pub(crate) restored: bool,
     pub(crate) attempt: u32,
     pub(crate) fence: Option<Fence>,
     pub(crate) age: Duration,

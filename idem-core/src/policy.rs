@@ -29,6 +29,10 @@ pub struct Policy {
     pub(crate) max_run: Option<Duration>,
     /// The least loss that cancels a body.
     pub(crate) cancel_on: Option<Loss>,
+    /// Remembers the deprecated `on_lost(RunOn)` while `on_doubt(Cancel)` overrides it.
+    pub(crate) runs_on_lost: bool,
+    /// Replaces the retention for released records. Only a deprecated setter changes it.
+    pub(crate) release_retention: Option<Duration>,
     pub(crate) on_crash: OnCrash,
     pub(crate) on_conflict: OnConflict,
     pub(crate) on_outage: OnOutage,
@@ -87,6 +91,8 @@ impl Policy {
             compress_above: usize::MAX,
             max_run: None,
             cancel_on: Some(Loss::Lost),
+            runs_on_lost: false,
+            release_retention: None,
             on_crash: OnCrash::Rerun,
             on_conflict: OnConflict::Refuse,
             on_outage: OnOutage::Refuse,
@@ -240,7 +246,10 @@ impl Policy {
         let max_run = if let Some(max_run) = self.max_run { max_run } else { Duration::ZERO };
         if less(self.lease, Self::MIN_LEASE) || less(Self::MAX_DURATION, self.lease) {
             Err(ConfigError::Lease)
-        } else if self.retention.is_zero() || less(Self::MAX_DURATION, self.retention) {
+        } else if self.retention.is_zero()
+            || less(Self::MAX_DURATION, self.retention)
+            || matches!(self.release_retention, Some(retention) if less(Self::MAX_DURATION, retention))
+        {
             Err(ConfigError::Retention)
         } else if less(Self::MAX_DURATION, max_run) {
             Err(ConfigError::MaxRun)

@@ -94,3 +94,9 @@ impl Stored<'_> {
         idle && self.record.fence < later.fence && (1..later.attempt).contains(&self.record.attempt)
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `UNKNOWN_TTL`")]
+pub const UNCERTAIN_LINGER: u64 = UNKNOWN_TTL;
+#[doc(hidden)]
+pub use resolve::resolve as settle;

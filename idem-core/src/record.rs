@@ -132,6 +132,10 @@ pub enum Corrupt {
     FenceLimit,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `Owner`")]
+pub type Claimed = Owner;
+
 impl Record {
     /// Whether both are unfinished records of one claim. One token can win twice, when a late message wins again; the fence
     /// tells the two apart.

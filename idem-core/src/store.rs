@@ -7,6 +7,8 @@ mod atomic;
 #[cfg(feature = "cache")]
 pub(crate) mod cached;
 pub(crate) mod client;
+#[doc(hidden)]
+pub mod compat;
 pub(crate) mod memory;
 mod transaction;
 
@@ -20,13 +22,12 @@ use futures_util::future::BoxFuture;
 use crate::durability::Durability;
 use crate::identity::Identity;
 use crate::preflight::Preflight;
-use crate::protocol::{
-    Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List, Page, Release, ReleaseReply,
-    Renew, RenewReply, Resolve, ResolveReply,
-};
+use crate::protocol::{Confirm, ConfirmReply, List, Resolve, ResolveReply};
 use crate::record::Corrupt;
 
 pub use atomic::RecordStore;
+#[doc(hidden)]
+pub use compat::*;
 pub use transaction::Transaction;
 
 /// A storage backend with one method per protocol step.

@@ -50,7 +50,8 @@ impl Parse for Args {
                 "retention" => set(&mut args.retention, keyword, input)?,
                 "lease" => set(&mut args.lease, keyword, input)?,
                 "engine" => set(&mut args.engine, keyword, input)?,
-                "unknown" => set(&mut args.unknown, keyword, input)?,
+                // `hold` is the first release's name.
+                "unknown" | "hold" => set(&mut args.unknown, keyword, input)?,
                 "keep" => set(&mut args.keep, keyword, input)?,
                 "reject" => set(&mut args.reject, keyword, input)?,
                 "recover" => set(&mut args.recover, keyword, input)?,

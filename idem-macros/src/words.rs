@@ -102,7 +102,7 @@ fn own_call(tokens: TokenStream, name: &Ident, is_method: bool) -> Option<Ident>
     let trees: Vec<TokenTree> = tokens.into_iter().collect();
     trees.iter().enumerate().find_map(|(at, tree)| match tree {
         TokenTree::Group(group) => own_call(group.stream(), name, is_method),
-        TokenTree::Ident(ident) if ident == name && matches!(trees.get(at + 1), Some(TokenTree::Group(_))) => {
+        TokenTree::Ident(ident) if ident == name && trees.get(at + 1).is_some_and(is_argument_list) => {
             let is_own = match &trees[..at] {
                 [.., TokenTree::Ident(of), dot] if is_punct(dot, '.') => is_method && of == "self",
                 [.., TokenTree::Ident(of), _, colon] if is_punct(colon, ':') => is_method && of == "Self",
@@ -113,6 +113,10 @@ fn own_call(tokens: TokenStream, name: &Ident, is_method: bool) -> Option<Ident>
         }
         _ => None,
     })
+}
+
+fn is_argument_list(tree: &TokenTree) -> bool {
+    matches!(tree, TokenTree::Group(group) if group.delimiter() == Delimiter::Parenthesis)
 }
 
 fn is_punct(tree: &TokenTree, char: char) -> bool {

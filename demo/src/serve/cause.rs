@@ -34,22 +34,27 @@ pub(crate) enum Cause {
     /// Workers are killed inside a charge
     Takeovers,
     /// Requests to the bank time out, and clients retry
+    #[value(alias = "uncertain")]
     UnknownOutcomes,
     /// A payout crashed ten minutes ago and was never retried
+    #[value(alias = "unsettled")]
     Unresolved,
     /// Exports exceed their maximum run time
     LeasesLost,
     /// The store becomes unavailable while bodies run
     Unrecorded,
     /// The server loses records
+    #[value(alias = "vanished")]
     LostRecords,
     /// The server is restarted
+    #[value(alias = "store_epochs")]
     StoreIncidents,
     /// The store is intermittently unreachable
     StoreErrors,
     /// An operation runs unprotected during store outages
     Unprotected,
     /// Bodies block the only thread
+    #[value(alias = "keeper_lag")]
     RenewerLag,
 }
 
@@ -159,4 +164,18 @@ async fn block(shop: &Shop, order: &Order) -> Result<(), Error> {
     });
     let (waited, summed) = tokio::join!(waits, sums);
     waited.and(summed).or_else(|error| if error.is_retryable() { Ok(()) } else { Err(Error::setup(error)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum as _;
+
+    use super::Cause::{self, LostRecords, RenewerLag, StoreIncidents, UnknownOutcomes, Unresolved};
+
+    #[test]
+    fn causes_keep_the_names_of_the_first_release() {
+        let parsed = ["uncertain", "unsettled", "vanished", "store_epochs", "keeper_lag"]
+            .map(|name| Cause::from_str(name, false));
+        assert_eq!(parsed, [UnknownOutcomes, Unresolved, LostRecords, StoreIncidents, RenewerLag].map(Ok));
+    }
 }

@@ -12,7 +12,7 @@ use crate::engine::deferred::Unsent;
 use crate::error::{Error, Failure};
 use crate::lease::Loss;
 use crate::metrics;
-use crate::outcome::Answered;
+use crate::outcome::{Answered, observer};
 use crate::policy::OnUnrecorded;
 use crate::protocol::{CompleteReply, GivenUp, ReleaseReply};
 use crate::record::{Ending, Kept, Origin};
@@ -205,7 +205,17 @@ impl Run {
 
     fn answered(&self, replayed: bool, recorded: bool) -> Answered {
         let grant = &self.claim.grant;
-        Answered { replayed, recorded, attempt: grant.attempt, fence: Some(grant.fence), age: Duration::ZERO }
+        let restored = self.claim.lease.restored.load(Ordering::Relaxed);
+        let answered = Answered {
+            replayed,
+            recorded,
+            restored,
+            attempt: grant.attempt,
+            fence: Some(grant.fence),
+            age: Duration::ZERO,
+        };
+        observer::note(Some(answered));
+        answered
     }
 
     /// The end of a call that lost its lease.

@@ -46,7 +46,7 @@ impl Answer {
         };
         let Some(codec) = kept.codec else { return Self::Refused(span.refuse(Failure::ResultNotKept)) };
         let age = clock::age(fence);
-        let answered = Answered { replayed: true, recorded: true, attempt, fence: Some(fence), age };
+        let answered = Answered { replayed: true, recorded: true, restored: false, attempt, fence: Some(fence), age };
         let is_late = age > policy.retention / 4 * 3;
         Self::Replayed(Replayed { engine, span, ending, codec, kept, answered, is_late })
     }

@@ -14,7 +14,7 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Failure};
 use crate::identity::Identity;
 use crate::metrics;
-use crate::outcome::Answered;
+use crate::outcome::{Answered, observer};
 use crate::protocol::Grant;
 use crate::record::Fence;
 use crate::telemetry::instruments::{self, Instruments};
@@ -89,6 +89,7 @@ impl CallSpan {
 
     /// The end of a call that gets a kept result.
     pub(crate) fn replayed(&self, answered: &Answered, is_late: bool) {
+        observer::note(Some(*answered));
         let age = answered.age.as_secs_f64();
         self.instruments.add_one(metrics::DUPLICATES_SUPPRESSED);
         self.instruments.record(metrics::DUPLICATE_AGE_SECONDS, age);
@@ -104,6 +105,7 @@ impl CallSpan {
 
     /// The end of a call that has no result.
     pub(crate) fn refuse(&self, failure: Failure) -> Error {
+        observer::note(None);
         let error = Error::new(self.instruments.operation().clone(), self.identity.clone(), failure);
         let (kind, operation, cause) = (error.kind(), self.operation(), error.source());
         let outcome = kind.as_str();

@@ -38,9 +38,9 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T, max: usize) -> Result<Vec
     }))
 }
 
-pub(super) fn decode<T: Serialize + DeserializeOwned>(payload: &[u8]) -> Result<T, DecodeError> {
+pub(super) fn decode<T: DeserializeOwned>(payload: &[u8], is_exact: fn(&T, &[u8]) -> bool) -> Result<T, DecodeError> {
     let read = serde_json::from_slice(payload);
-    let read = if *FLOATS_ARE_MAPS { reread(read, payload) } else { read };
+    let read = if *FLOATS_ARE_MAPS { reread(read, payload, is_exact) } else { read };
     read.map_err(|why| DecodeError::new::<T>(reason(&why, payload), Some((why.line(), why.column()))))
 }
 
@@ -48,12 +48,33 @@ pub(super) fn decode<T: Serialize + DeserializeOwned>(payload: &[u8]) -> Result<
 /// and untagged enums, flattened fields), a float is then a map, which reads as no number, or as another variant.
 static FLOATS_ARE_MAPS: LazyLock<bool> = LazyLock::new(|| serde_json::from_str::<Value>("1e999").is_ok());
 
-/// Reads `payload` by way of a [`Value`], whose floats are floats, unless what was `read` at once is written as `payload`.
-fn reread<T: Serialize + DeserializeOwned>(read: serde_json::Result<T>, payload: &[u8]) -> serde_json::Result<T> {
-    if read.as_ref().is_ok_and(|value| encode(value, payload.len()).is_ok_and(|written| written == payload)) {
+/// Reads `payload` by way of a [`Value`], whose floats are floats, unless what was `read` directly is known to be exact.
+fn reread<T: DeserializeOwned>(
+    read: serde_json::Result<T>,
+    payload: &[u8],
+    is_exact: fn(&T, &[u8]) -> bool,
+) -> serde_json::Result<T> {
+    if read.as_ref().is_ok_and(|value| is_exact(value, payload)) {
         return read;
     }
     serde_json::from_slice::<Value>(payload).and_then(serde_json::from_value).or(read)
+}
+
+/// Returns whether `value` encodes as `payload`.
+pub(super) fn round_trips<T: Serialize>(value: &T, payload: &[u8]) -> bool {
+    encode(value, payload.len()).is_ok_and(|written| written == payload)
+}
+
+/// Returns whether `payload` contains nothing that can be misread, for types that cannot be encoded again.
+pub(super) fn has_no_floats<T>(_: &T, payload: &[u8]) -> bool {
+    fn has_float(value: &Value) -> bool {
+        match value {
+            Value::Array(items) => items.iter().any(has_float),
+            Value::Object(members) => members.values().any(has_float),
+            scalar => scalar.is_f64(),
+        }
+    }
+    !serde_json::from_slice(payload).is_ok_and(|value| has_float(&value))
 }
 
 fn reason(why: &serde_json::Error, payload: &[u8]) -> DecodeReason {

@@ -19,6 +19,9 @@ pub mod renew;
 pub mod resolve;
 
 pub use intent::Intent;
+// The first release's names.
+#[doc(hidden)]
+pub use self::{resolve as forget, resolve as settle};
 
 use crate::store::Store;
 

@@ -20,7 +20,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Configures an [`Engine`].
 #[must_use = "a builder does nothing until it builds"]
 pub struct EngineBuilder {
-    settings: Settings,
+    pub(crate) settings: Settings,
     store: Box<dyn AnyStore>,
     store_timeout: Duration,
     fallbacks: Vec<Fallback>,

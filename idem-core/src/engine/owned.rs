@@ -80,7 +80,7 @@ impl OwnedClaim {
 
     /// The release of this claim after an error of its body.
     pub(crate) fn release(&self, given_up: GivenUp) -> Release {
-        let ttl = millis(self.policy.retention).max(2 * self.claim.lease);
+        let ttl = millis(self.policy.release_retention.unwrap_or(self.policy.retention)).max(2 * self.claim.lease);
         // An earlier crash is remembered for longer than an ordinary failure.
         let ttl = if self.grant.origin.follows_takeover() { ttl.max(self.claim.ttl) } else { ttl };
         Release { fence: Some(self.grant.fence), given_up, ttl, ..Release::unused(&self.claim) }
@@ -135,6 +135,7 @@ impl OwnedClaim {
     }
 
     pub(crate) fn note_lost_record(&self) {
+        self.lease.restored.store(true, Ordering::Relaxed);
         self.instruments.add_one(metrics::LOST_RECORDS);
         self.warn("the store lost a claim's record; it was written again");
     }

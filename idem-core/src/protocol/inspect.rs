@@ -15,6 +15,9 @@ use super::Stored;
 pub struct Inspection {
     /// The status of the latest attempt.
     pub status: Status,
+    #[doc(hidden)]
+    #[deprecated(note = "use `status`")]
+    pub standing: Status,
     /// The fence of that attempt.
     pub fence: Fence,
     /// The number of attempts since the record was created or an operator last freed it.
@@ -142,5 +145,12 @@ pub fn inspect(stored: Option<Stored<'_>>) -> InspectReply {
         State::Failed(_) => Status::Failed,
     };
     let expires_in = stored.left.map(Duration::from_millis);
-    InspectReply::Known(Inspection { status, fence: record.fence, attempt: record.attempt, expires_in })
+    #[expect(deprecated, reason = "the old field mirrors the new one")]
+    InspectReply::Known(Inspection {
+        status,
+        standing: status,
+        fence: record.fence,
+        attempt: record.attempt,
+        expires_in,
+    })
 }

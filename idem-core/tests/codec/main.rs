@@ -42,6 +42,7 @@ fn comes_back_in<T: Serialize + DeserializeOwned + PartialEq + Debug>(codec: Cod
     assert_eq!(codec.replayed(value).as_ref(), Ok(value), "{codec:?}");
     let payload = codec.encode(value, NO_LIMIT).expect("a payload");
     assert!(!payload.is_empty());
+    assert_eq!(codec.decode(&payload).as_ref(), Ok(value), "{codec:?}");
     // The header may be lost, the payload's end may not: nothing may follow it.
     let longer = [&payload[..], b"0]"].concat();
     assert!(codec.decode::<T>(&longer).is_err(), "{codec:?}");

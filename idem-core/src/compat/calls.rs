@@ -1,0 +1,175 @@
+//! The first release's ways to run and observe a call.
+
+use std::future::Future;
+use std::pin::pin;
+use std::time::Duration;
+
+use crate::call::attempt::Attempt;
+use crate::call::run::Run;
+use crate::call::{Call, Judged, Recovering};
+use crate::error::{Error, Failure};
+use crate::macros::spawn;
+use crate::outcome::{Answered, Keepable, Outcome, observer};
+use crate::record::Fence;
+use crate::returns::{CarriesIdem, Errors, Reply, Returns, returns};
+
+#[deprecated(note = "use the methods of `Outcome`")]
+pub type Seen = Answered;
+
+#[deprecated(note = "use `Attempt::current`")]
+#[must_use]
+pub fn attempt() -> Attempt {
+    Attempt::current()
+}
+
+#[deprecated(note = "return an `Outcome` from the function")]
+pub async fn observe<F: Future>(call: F) -> (F::Output, Option<Seen>) {
+    observer::scope(call).await
+}
+
+#[doc(hidden)]
+impl Answered {
+    #[must_use]
+    pub fn is_replayed(&self) -> bool {
+        self.replayed
+    }
+
+    #[must_use]
+    pub fn is_recorded(&self) -> bool {
+        self.recorded
+    }
+
+    #[must_use]
+    pub fn had_vanished(&self) -> bool {
+        self.restored
+    }
+
+    #[must_use]
+    pub fn attempt(&self) -> u32 {
+        self.attempt
+    }
+
+    #[must_use]
+    pub fn fence(&self) -> Fence {
+        self.fence.unwrap_or(Fence::new(0))
+    }
+
+    #[must_use]
+    pub fn age(&self) -> Duration {
+        self.age
+    }
+}
+
+#[doc(hidden)]
+impl<T> Outcome<T> {
+    #[deprecated(note = "use the methods of `Outcome`")]
+    pub fn seen(&self) -> Option<&Seen> {
+        self.answered.fence.map(|_| &self.answered)
+    }
+}
+
+#[doc(hidden)]
+impl Call {
+    #[deprecated(note = "use `errors` with `Errors::unknown`")]
+    pub fn hold<E>(self, which: fn(&E) -> bool) -> Judged<E> {
+        self.errors(Errors::new().unknown(which))
+    }
+
+    #[deprecated(note = "use `errors` with `Errors::keep`")]
+    pub fn keep<E: Keepable>(self, which: fn(&E) -> bool) -> Judged<E> {
+        self.errors(Errors::new().keep(which))
+    }
+
+    #[deprecated(note = "use `errors` with `Errors::reject`")]
+    pub fn reject<E>(self, which: fn(&E) -> bool) -> Judged<E> {
+        self.errors(Errors::new().reject(which))
+    }
+
+    #[deprecated(note = "use the attribute's `detach`, or spawn `run`")]
+    pub async fn run_detached<R, F>(self, body: impl FnOnce(Attempt) -> F) -> R
+    where
+        R: Reply + Send + 'static,
+        R::Error: 'static,
+        F: Future<Output = R> + Send + 'static,
+    {
+        let returns = returns();
+        match self.begin(&returns).await {
+            Ok(run) => detach(run, returns, body).await,
+            Err(answer) => answer.reply(&returns),
+        }
+    }
+}
+
+#[doc(hidden)]
+impl<E> Judged<E> {
+    #[deprecated(note = "use `Errors::unknown`")]
+    pub fn hold(self, which: fn(&E) -> bool) -> Self {
+        self.call.errors(self.errors.unknown(which))
+    }
+
+    #[deprecated(note = "use `Errors::keep`")]
+    pub fn keep(self, which: fn(&E) -> bool) -> Self
+    where
+        E: Keepable,
+    {
+        self.call.errors(self.errors.keep(which))
+    }
+
+    #[deprecated(note = "use `Errors::reject`")]
+    pub fn reject(self, which: fn(&E) -> bool) -> Self {
+        self.call.errors(self.errors.reject(which))
+    }
+
+    #[deprecated(note = "use the attribute's `detach`, or spawn `run`")]
+    pub async fn run_detached<T, F>(self, body: impl FnOnce(Attempt) -> F) -> Result<T, E>
+    where
+        T: Keepable + Send + 'static,
+        E: CarriesIdem + Send + 'static,
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        let mut returns = returns::<Result<T, E>>();
+        returns.errors = self.errors;
+        match self.call.begin(&returns).await {
+            Ok(run) => detach(run, returns, body).await,
+            Err(answer) => answer.reply(&returns),
+        }
+    }
+}
+
+#[doc(hidden)]
+impl<E, A> Recovering<E, A> {
+    #[deprecated(note = "use the attribute's `detach`, or spawn `run`")]
+    pub async fn run_detached<T, F>(self, body: impl FnOnce(Attempt) -> F) -> Result<T, E>
+    where
+        T: Keepable + Send + 'static,
+        E: CarriesIdem + Send + 'static,
+        A: AsyncFnOnce() -> Result<Option<T>, E>,
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        let Self { judged: Judged { call, errors }, recover } = self;
+        let mut returns = returns::<Result<T, E>>();
+        returns.errors = errors;
+        let run = match call.recovering().begin(&returns).await {
+            Ok(run) => run,
+            Err(answer) => return answer.reply(&returns),
+        };
+        match run.recover(&returns, pin!(async { recover().await.transpose() })).await {
+            Ok(run) => detach(run, returns, body).await,
+            Err(answer) => answer,
+        }
+    }
+}
+
+/// Spawns only the body's future, so the closure that creates it can borrow.
+async fn detach<R, E, F>(mut run: Box<Run>, returns: Returns<R, E>, body: impl FnOnce(Attempt) -> F) -> R
+where
+    R: Send + 'static,
+    E: 'static,
+    F: Future<Output = R> + Send + 'static,
+{
+    let attempt = run.begin();
+    let name = attempt.identity().shared_name();
+    let body = body(attempt);
+    let ended = spawn(async move { run.run(&returns, pin!(body)).await }).await;
+    ended.unwrap_or_else(|| (returns.refuse)(Error::new(name, None, Failure::LeaseLost)))
+}

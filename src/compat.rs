@@ -1,0 +1,17 @@
+//! Names that the first release, c11a728, exported from the crate root.
+
+#![allow(deprecated, reason = "this module re-exports the deprecated names")]
+
+// Moved items are re-exported instead of aliased, so that glob imports of both paths stay unambiguous.
+#[cfg(feature = "conformance")]
+pub use idem_core::conformance;
+pub use idem_core::{
+    AlreadyInstalled, Argument, Call, CarriesIdem, DecodeError, DecodeReason, EncodeError, FieldsWriter, Fingerprint,
+    FingerprintBuilder, FingerprintError, Inspection, InvalidKey, Judged, Keepable, KeepableError, Key, Named, OnLoss,
+    Recovering, Reply, Seen, Settling, Standing, Store, StoreErrorKind, attempt, observe,
+};
+#[cfg(feature = "redis")]
+pub use idem_redis::{BuildError, RedisCause, RedisStoreBuilder};
+
+#[deprecated(note = "use `Identity`")]
+pub type Operation = idem_core::Identity;
