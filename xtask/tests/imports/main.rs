@@ -8,25 +8,42 @@ mod crates;
 mod paths;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use circles::circles;
 use crates::Crate;
+use serde_json::{Value, json};
 
-/// The crates that are published.
-const CRATES: &[&str] = &["idem-core", "idem-macros", "idem-redis"];
+/// Returns the root file of every library and binary that the workspace publishes.
+fn published_roots() -> Vec<PathBuf> {
+    let arguments = ["metadata", "--format-version=1", "--no-deps", "--offline"];
+    let output = Command::new(env!("CARGO")).args(arguments).output().expect("cargo starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let metadata: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let packages = metadata["packages"].as_array().expect("packages").iter();
+    packages
+        .filter(|package| package["publish"] != json!([]))
+        .flat_map(|package| package["targets"].as_array().expect("targets"))
+        .filter(|target| !matches!(target["kind"][0].as_str(), Some("test" | "example" | "bench" | "custom-build")))
+        .map(|target| target["src_path"].as_str().expect("a path").into())
+        .collect()
+}
 
-fn read(name: &str) -> Crate {
-    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name).join("src");
-    Crate::read(&|file| fs::read_to_string(src.join(file)).ok())
+fn read(root: &Path) -> Crate {
+    let path = |file: &Path| if file == Path::new("lib.rs") { root.to_owned() } else { root.with_file_name(file) };
+    Crate::read(&|file| fs::read_to_string(path(file)).ok())
 }
 
 #[test]
 fn modules_import_each_other_in_no_circle() {
-    for name in CRATES {
-        let found = circles(&read(name));
-        assert!(found.is_empty(), "{name}:\n{}", found.join("\n"));
+    let roots = published_roots();
+    assert!(roots.iter().any(|root| root.ends_with("idem-http/src/lib.rs")), "{roots:?}");
+    let mut found = Vec::new();
+    for root in roots {
+        found.extend(circles(&read(&root)).iter().map(|cycle| format!("{}: {cycle}", root.display())));
     }
+    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 /// A crate of these files.
