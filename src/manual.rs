@@ -30,6 +30,7 @@ page!(errors, "errors.md");
 page!(recovery, "recovery.md");
 
 // Integrations
+page!(http, "http.md", features: ["axum"]);
 page!(postgres, "postgres.md", features: ["postgres"]);
 
 // Operations

@@ -1,13 +1,13 @@
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use reqwest::{RequestBuilder, StatusCode};
 use serde_json::Value;
 use tower::retry::budget::{Budget, TpsBudget};
 
-/// Sends a request until it has a final response. All requests to one service share a `budget`, so that repeats can't overload it.
+/// Sends a request until it has a final response. All requests to one service share a `budget`, so that retries can't overload it.
 async fn send(request: RequestBuilder, budget: &TpsBudget) -> reqwest::Result<(StatusCode, Bytes)> {
-    // Made once, outside of the loop: another key would be another request.
+    // Generate the key outside the loop, because a new key would make a retry a new request.
     let request = request.header("idempotency-key", uuid::Uuid::new_v4().to_string());
     budget.deposit();
     let (mut tries, mut longest) = (0, Duration::from_millis(100));
@@ -15,21 +15,19 @@ async fn send(request: RequestBuilder, budget: &TpsBudget) -> reqwest::Result<(S
         tries += 1;
         let sent = send_once(request.try_clone().expect("the body is no stream")).await;
         let wait = match &sent {
-            Ok((status, after, body)) => match status.as_u16() {
-                // A problem can say that a repeat is of no use.
-                _ if is_final(body) => None,
-                408 | 429 | 500.. => Some(after.unwrap_or_default()),
-                // Another conflict is one that the service found, and stays.
-                409 => *after,
+            Ok((status, after, body)) => match (status.as_u16(), is_retryable(body)) {
+                (400.., Some(true)) | (408 | 429 | 500.., None) => Some(after.unwrap_or_default()),
+                // Without `Retry-After`, this is a conflict in the application.
+                (409, None) => *after,
                 _ => None,
             },
-            // Nobody knows whether the service got the request.
+            // The service may or may not have received the request.
             Err(_) => Some(Duration::ZERO),
         };
         let Some(wait) = wait.filter(|_| tries < 10 && budget.withdraw()) else {
             return sent.map(|(status, _, body)| (status, body));
         };
-        // Clients that failed at the same time come back at different times.
+        // Exponential backoff with jitter.
         tokio::time::sleep(wait + longest.mul_f64(rand::random())).await;
         longest = (longest * 2).min(Duration::from_secs(10));
     }
@@ -37,10 +35,18 @@ async fn send(request: RequestBuilder, budget: &TpsBudget) -> reqwest::Result<(S
 
 async fn send_once(request: RequestBuilder) -> reqwest::Result<(StatusCode, Option<Duration>, Bytes)> {
     let response = request.send().await?;
-    let after = response.headers().get("retry-after").and_then(|value| value.to_str().ok()?.parse().ok());
-    Ok((response.status(), after.map(Duration::from_secs), response.bytes().await?))
+    let after = response.headers().get("retry-after").and_then(|value| delay(value.to_str().ok()?));
+    Ok((response.status(), after, response.bytes().await?))
 }
 
-fn is_final(body: &[u8]) -> bool {
-    serde_json::from_slice::<Value>(body).is_ok_and(|problem| problem["retryable"] == false)
+/// `Retry-After` is a number of seconds or a date.
+fn delay(retry_after: &str) -> Option<Duration> {
+    if let Ok(seconds) = retry_after.parse::<u32>() {
+        return Some(Duration::from_secs(seconds.into()));
+    }
+    Some(httpdate::parse_http_date(retry_after).ok()?.duration_since(SystemTime::now()).unwrap_or_default())
+}
+
+fn is_retryable(body: &[u8]) -> Option<bool> {
+    serde_json::from_slice::<Value>(body).ok()?["retryable"].as_bool()
 }

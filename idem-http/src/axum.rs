@@ -1,4 +1,4 @@
-//! For handlers that call annotated functions: the key and the marks of a replay.
+//! Extractors, responses and adapters for axum.
 
 use std::convert::Infallible;
 
@@ -6,15 +6,31 @@ use axum::body::Body;
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse, IntoResponseParts, Response, ResponseParts};
 use http::request::Parts;
-use http::{HeaderName, HeaderValue};
+use http::{HeaderValue, Request};
+use tower::util::MapRequestLayer;
+use tower_layer::Stack;
 
-use crate::key;
+use crate::key::parse_key;
+use crate::layer::IdempotencyLayer;
 use crate::problem::Problem;
-use crate::service::REPLAYED;
+use crate::replay::REPLAYED;
 
-/// The `Idempotency-Key` of a request, for handlers that call an annotated function instead of using the layer.
+type IntoAxum = fn(Request<crate::Body>) -> Request<Body>;
+
+impl IdempotencyLayer {
+    /// Forwards requests with axum's body type instead of [`Body`](crate::Body).
+    ///
+    /// Call this last if `axum::middleware::from_fn`, which accepts no other type, follows this layer in one `ServiceBuilder`.
+    /// Separate calls to `Router::layer` don't need it.
+    #[must_use]
+    pub fn for_axum(self) -> Stack<MapRequestLayer<IntoAxum>, Self> {
+        Stack::new(MapRequestLayer::new(|request| request.map(Body::new)), self)
+    }
+}
+
+/// Extracts the `Idempotency-Key`, for handlers that call an annotated function instead of using the layer.
 ///
-/// Pass it on as it is: a missing key is `None`, one that isn't valid is blank, and idem refuses both.
+/// A missing key is `None` and an invalid key is blank. Pass it on unchanged: the function fails with `InvalidKey` for both.
 ///
 /// ```
 /// use idem_http::{KeyHeader, Problem, Replayed};
@@ -36,11 +52,11 @@ impl<S: Sync> FromRequestParts<S> for KeyHeader {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(Self(key::read(&parts.headers, &HeaderName::from_static("idempotency-key"), 1)))
+        Ok(Self(parse_key(parts.headers.get_all("idempotency-key")).unwrap_or_else(|_| Some(String::new()))))
     }
 }
 
-/// Marks a response with `Idempotent-Replayed: true`, if it is one to a repeat. See [`KeyHeader`] for an example.
+/// Adds `Idempotent-Replayed: true` to a response if the value is `true`. See [`KeyHeader`] for an example.
 #[derive(Debug, Clone, Copy)]
 pub struct Replayed(pub bool);
 

@@ -1,21 +1,26 @@
-//! Reads bodies whole, up to a limit.
+//! The layer's body type, and buffering of request bodies.
 
 use std::error::Error;
-use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::{fmt, mem};
 
-use bytes::Bytes;
-use futures_util::stream::{StreamExt as _, iter};
+use bytes::{Bytes, BytesMut};
+use futures_util::stream::iter;
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
+use http_body_util::{BodyExt as _, Limited, StreamBody};
 
 pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
-/// The body of the requests that the layer passes on, and of its responses.
-pub struct Body(UnsyncBoxBody<Bytes, BoxError>);
+/// The body of the requests that the layer forwards, and of its responses. The default is empty.
+#[derive(Default)]
+pub struct Body {
+    /// Data that the layer has already read. It is yielded first.
+    buffered: Bytes,
+    rest: Option<UnsyncBoxBody<Bytes, BoxError>>,
+}
 
 impl Body {
     pub(crate) fn new<B>(body: B) -> Self
@@ -23,8 +28,27 @@ impl Body {
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        Self(body.map_err(Into::into).boxed_unsync())
+        Self { buffered: Bytes::new(), rest: Some(body.map_err(|error| unwrapped(error.into())).boxed_unsync()) }
     }
+
+    pub(crate) fn full(buffered: Bytes) -> Self {
+        Self { buffered, rest: None }
+    }
+
+    /// Creates a body of unknown length with at most one frame. HTTP/1.1 only sends trailers if the length is unknown.
+    pub(crate) fn chunked(frame: Option<Result<Frame<Bytes>, BoxError>>) -> Self {
+        Self::new(StreamBody::new(iter(frame)))
+    }
+
+    /// Puts `buffered` before this body.
+    pub(crate) fn after(self, buffered: Bytes) -> Self {
+        Self { buffered, ..if self.buffered.is_empty() { self } else { Self::new(self) } }
+    }
+}
+
+/// Removes axum's wrappers. Each change of body type adds one, and axum recognizes a length limit under at most two.
+fn unwrapped(error: BoxError) -> BoxError {
+    error.downcast::<::axum::Error>().map_or_else(|error| error, |wrapper| unwrapped(wrapper.into_inner()))
 }
 
 impl HttpBody for Body {
@@ -32,15 +56,24 @@ impl HttpBody for Body {
     type Error = BoxError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        Pin::new(&mut self.0).poll_frame(cx)
+        if !self.buffered.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(mem::take(&mut self.buffered)))));
+        }
+        self.rest.as_mut().map_or(Poll::Ready(None), |rest| Pin::new(rest).poll_frame(cx))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.is_end_stream()
+        self.buffered.is_empty() && self.rest.as_ref().is_none_or(HttpBody::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.size_hint()
+        let mut hint = self.rest.as_ref().map_or_else(|| SizeHint::with_exact(0), HttpBody::size_hint);
+        let buffered = self.buffered.len() as u64;
+        if let Some(upper) = hint.upper() {
+            hint.set_upper(upper.saturating_add(buffered));
+        }
+        hint.set_lower(hint.lower().saturating_add(buffered));
+        hint
     }
 }
 
@@ -50,52 +83,33 @@ impl fmt::Debug for Body {
     }
 }
 
-/// A body that was read.
+/// A body that has been read to its end.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Whole {
     pub(crate) data: Bytes,
-    /// Rare, so they are in a box.
+    /// Boxed because they are rare.
     pub(crate) trailers: Option<Box<HeaderMap>>,
 }
 
 impl From<Whole> for Body {
     fn from(Whole { data, trailers }: Whole) -> Self {
         match trailers {
-            // Only so does the body know its length.
-            None => Self::new(Full::new(data)),
-            Some(trailers) => Self::new(Full::new(data).with_trailers(async { Some(Ok(*trailers)) })),
+            None => Self::full(data),
+            Some(trailers) => Self::chunked(Some(Ok(Frame::trailers(*trailers)))).after(data),
         }
     }
 }
 
-/// Why a body was not read whole.
-pub(crate) enum Unread {
-    /// It is longer than allowed. This is all of it.
-    TooLong(Body),
-    /// It broke.
-    Broken,
-}
-
-/// Reads `body` if it has no more than `max` bytes.
-pub(crate) async fn read(mut body: Body, max: usize) -> Result<Whole, Unread> {
-    if body.size_hint().lower() > max as u64 {
-        return Err(Unread::TooLong(body));
-    }
-    let (mut parts, mut length, mut trailers) = (Vec::new(), 0, None);
+/// Reads `body`, and fails with a `LengthLimitError` as soon as it exceeds `max` bytes.
+pub(crate) async fn read(body: Body, max: usize) -> Result<Whole, BoxError> {
+    let mut body = Limited::new(body, max);
+    let (mut buffer, mut trailers) = (BytesMut::new(), None);
     while let Some(frame) = body.frame().await {
-        match frame.map_err(|_| Unread::Broken)?.into_data() {
-            Ok(data) => {
-                length += data.len();
-                parts.push(data);
-            }
+        match frame?.into_data() {
+            Ok(data) if buffer.is_empty() && body.is_end_stream() => return Ok(Whole { data, trailers }),
+            Ok(data) => buffer.extend_from_slice(&data),
             Err(frame) => trailers = frame.into_trailers().ok().map(Box::new),
         }
-        if length > max {
-            let begun = iter(parts).map(|data| Ok(Frame::data(data)));
-            return Err(Unread::TooLong(Body::new(StreamBody::new(begun.chain(BodyStream::new(body))))));
-        }
     }
-    // Most bodies come in one part, which need not be copied.
-    let data = if parts.len() == 1 { parts.swap_remove(0) } else { parts.concat().into() };
-    Ok(Whole { data, trailers })
+    Ok(Whole { data: buffer.freeze(), trailers })
 }

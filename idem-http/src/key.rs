@@ -1,50 +1,48 @@
-//! The key, as its header has it.
+//! Parses the `Idempotency-Key` header.
 
-use http::{HeaderMap, HeaderName};
+use std::borrow::Cow;
+
+use sfv::{Parser, StringRef};
+
+use crate::problem::Problem;
 
 const LONGEST: usize = 255;
 
-/// The key in the header `name`, or `None` if there is no such header. A key that isn't valid is blank, which idem refuses.
-pub(crate) fn read(headers: &HeaderMap, name: &HeaderName, shortest: usize) -> Option<String> {
-    let mut values = headers.get_all(name).iter();
-    let value = values.next()?;
-    let key = value.to_str().ok().filter(|_| values.next().is_none()).and_then(parse);
-    Some(key.filter(|key| (shortest..=LONGEST).contains(&key.len())).unwrap_or_default())
+/// Parses the values of a request's `Idempotency-Key` header, for frameworks that can't use the layer.
+///
+/// Accepts a structured field string (RFC 9651), as the IETF draft specifies, and the bare text that most clients send. Returns
+/// `None` if there are no values.
+///
+/// # Errors
+///
+/// Fails if the header is repeated or malformed, or if the key is blank or longer than 255 characters.
+pub fn parse_key(values: impl IntoIterator<Item: AsRef<[u8]>>) -> Result<Option<String>, Problem> {
+    let mut values = values.into_iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let detail = match parse(value.as_ref().trim_ascii()) {
+        _ if values.next().is_some() => "The request must have only one idempotency key.",
+        None => "The key must be printable ASCII: either a quoted string, or text without commas and quotes.",
+        Some(key) if key.trim().is_empty() => "The key must not be blank.",
+        Some(key) if key.len() > LONGEST => "The key must have at most 255 characters.",
+        key => return Ok(key),
+    };
+    Err(Problem::invalid_key(detail))
 }
 
-/// A String of RFC 9651, as the IETF's draft wants it, or the bare text that most clients send.
-fn parse(value: &str) -> Option<String> {
-    let text = value.trim_matches([' ', '\t']);
-    let Some(quoted) = text.strip_prefix('"') else {
-        return (!text.contains([',', '"'])).then(|| text.to_owned());
-    };
-    let mut key = String::with_capacity(quoted.len());
-    let mut rest = quoted.chars();
-    loop {
-        match rest.next()? {
-            '"' => break,
-            '\\' => key.push(rest.next().filter(|escaped| matches!(escaped, '"' | '\\'))?),
-            char => key.push(char),
-        }
+fn parse(value: &[u8]) -> Option<String> {
+    if value.starts_with(b"\"") {
+        return Some(Parser::new(value).parse_item::<Cow<'_, StringRef>>().ok()?.as_str().to_owned());
     }
-    // Parameters may follow. None is defined.
-    let rest = rest.as_str();
-    (rest.is_empty() || rest.starts_with(';')).then_some(key)
+    let is_allowed = |byte| matches!(byte, b'\t' | b' '..=b'~') && !matches!(byte, b',' | b'"');
+    value.iter().map(|&byte| is_allowed(byte).then_some(char::from(byte))).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderValue;
-
     use super::*;
 
     fn read_all(values: &[&str]) -> Option<String> {
-        let name = HeaderName::from_static("idempotency-key");
-        let mut headers = HeaderMap::new();
-        for value in values {
-            headers.append(name.clone(), HeaderValue::from_bytes(value.as_bytes()).expect("a header value"));
-        }
-        read(&headers, &name, 1)
+        parse_key(values).unwrap_or_else(|_| Some(String::new()))
     }
 
     #[test]

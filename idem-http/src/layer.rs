@@ -2,48 +2,46 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::future::ready;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderName, Method, Request, StatusCode};
-use idem_core::{Attempt, Call, Engine, IdempotencyKey, Policy};
+use http::{HeaderName, Method, Response, StatusCode};
+use http_body::Body as HttpBody;
+use idem_core::{Call, Engine, Fingerprint, IdempotencyKey, Key, Policy};
+use serde::Serialize;
 use tower_layer::Layer;
 
-use crate::body::{self, Body, Unread};
+use crate::body::{Body, BoxError};
+use crate::config::{Config, Scope, Scoped, Storage};
+use crate::fingerprint::{Comparison, Content};
 use crate::problem::Problem;
 use crate::service::Idempotency;
 use crate::verdict::Verdict;
-use crate::{key, request};
 
-/// Runs a handler once per `Idempotency-Key`, and gives its response to every repeat.
+/// Runs a handler once per `Idempotency-Key`, and replays its response to duplicates.
 ///
-/// A clone shares the engine, so one layer can serve many routes. See [the crate](crate) for an example and the rules.
+/// Clones share the engine, so one layer can serve many routes. See the [crate documentation](crate) for an example.
+///
+/// # Authorization
+///
+/// **A replay skips the handler, including its extractors and permission checks.** Authorize requests outside this layer or in
+/// [`with_async_scope`](Self::with_async_scope), and choose a scope whose members may all see each other's responses.
 #[derive(Clone)]
 pub struct IdempotencyLayer(Arc<Config>);
 
-type Scope = dyn Fn(&Parts, Call) -> Call + Send + Sync;
-
-#[derive(Clone)]
-pub(crate) struct Config {
-    pub(crate) engine: Engine,
-    scope: Arc<Scope>,
-    name: Option<Cow<'static, str>>,
-    header: HeaderName,
-    methods: Arc<[Method]>,
-    is_required: bool,
-    shortest_key: usize,
-    max_request: usize,
-    pub(crate) policy: Policy,
-    pub(crate) verdict: fn(StatusCode) -> Verdict,
+fn scoped(call: Call, scope: &impl IdempotencyKey) -> Scoped {
+    (call.scope(scope), Key::of(scope).ok())
 }
 
 impl IdempotencyLayer {
-    /// `scope` says whose request it is: the tenant or the account that the authentication found and left in the request's
-    /// extensions. A client can't get the response to another one's request, even if it knows the key.
+    /// Creates a layer whose keys are scoped to a client, so that no client can get another's response.
     ///
-    /// If `scope` finds nothing, a request with a key is refused. The authentication has to stand outside of this layer.
+    /// `scope` returns the account or tenant, usually from an extension that authentication middleware has inserted. If it returns
+    /// `None`, a request with a key fails with 400.
     ///
-    /// Without a scope this does not compile:
+    /// The scope can't be omitted:
     ///
     /// ```compile_fail,E0061
     /// idem_http::IdempotencyLayer::new(&idem_core::Engine::in_memory());
@@ -52,26 +50,41 @@ impl IdempotencyLayer {
         engine: &Engine,
         scope: impl Fn(&Parts) -> Option<K> + Send + Sync + 'static,
     ) -> Self {
-        let scope = move |parts: &Parts, call: Call| {
-            let scope = scope(parts);
-            if scope.is_none() {
-                tracing::warn!(
-                    "a request with an Idempotency-Key has no scope: authenticate it outside of the idempotency layer"
-                );
-            }
-            call.scope(&scope)
-        };
-        Self::of(engine, Arc::new(scope), 1)
+        Self::of(engine, Some(Arc::new(move |parts, call| Box::pin(ready(Ok(scoped(call, &scope(parts))))))))
     }
 
-    /// For a service whose clients are not told apart. Whoever knows a key gets its response, so keys must have at least 16
-    /// characters.
+    /// Creates a layer that finds the scope asynchronously, for example with an axum extractor.
+    ///
+    /// `scope` receives a copy of the request head before the body is read. It runs for every request with a key, including
+    /// duplicates. Its `Err` is sent to the client and is not stored. Requests without a key skip it, so the handler must still
+    /// authenticate unless the key is [required](Self::required).
+    pub fn with_async_scope<K, B, F>(engine: &Engine, scope: impl Fn(Parts) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<K, Response<B>>> + Send + 'static,
+        K: IdempotencyKey,
+        B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        let scope: Arc<Scope> = Arc::new(move |parts, call| {
+            let scope = scope(parts.clone());
+            Box::pin(async move {
+                match scope.await {
+                    Ok(scope) => Ok(scoped(call, &scope)),
+                    Err(response) => Err(response.map(Body::new)),
+                }
+            })
+        });
+        Self::of(engine, Some(scope))
+    }
+
+    /// Creates a layer for a service that doesn't distinguish clients.
+    ///
+    /// Anyone who knows a key can get its response, so keys must have at least 16 characters.
     #[must_use]
     pub fn shared(engine: &Engine) -> Self {
-        Self::of(engine, Arc::new(|_, call| call), 16)
+        Self::of(engine, None)
     }
 
-    fn of(engine: &Engine, scope: Arc<Scope>, shortest_key: usize) -> Self {
+    fn of(engine: &Engine, scope: Option<Arc<Scope>>) -> Self {
         Self(Arc::new(Config {
             engine: engine.clone(),
             scope,
@@ -79,10 +92,13 @@ impl IdempotencyLayer {
             header: HeaderName::from_static("idempotency-key"),
             methods: [Method::POST, Method::PATCH].into(),
             is_required: false,
-            shortest_key,
+            key_checks: Vec::new(),
             max_request: 2 << 20,
-            policy: engine.policy(),
-            verdict: Verdict::from,
+            storage: None,
+            comparison: None,
+            render: None,
+            cancels: false,
+            keeps_engine: false,
         }))
     }
 
@@ -91,84 +107,144 @@ impl IdempotencyLayer {
         self
     }
 
-    /// Refuses requests without a key. By default they run unprotected, and are counted with the outcome `without_key`.
+    fn with_storage(self, change: impl FnOnce(&mut Storage)) -> Self {
+        self.with(|config| change(Arc::make_mut(config.storage.get_or_insert_default())))
+    }
+
+    fn with_comparison(self, change: impl FnOnce(&mut Comparison)) -> Self {
+        self.with(|config| change(Arc::make_mut(config.comparison.get_or_insert_default())))
+    }
+
+    /// Responds with 400 to requests without a key, even under [`Policy::run_without_key`].
+    ///
+    /// By default they run unprotected, and are counted with the outcome `without_key`.
     #[must_use]
     pub fn required(self) -> Self {
         self.with(|config| config.is_required = true)
     }
 
-    /// The operation's name. Records are found by it, so keep it stable. Default: the method and axum's route, such as
-    /// `POST/orders/*/capture`; without the feature `axum`, `http`.
+    /// Sets the operation name. Records are stored under it, so keep it stable.
+    ///
+    /// With the `axum` feature, the default is the method and the route, such as `POST/orders/*/capture`. Without the feature or
+    /// without a route, it is `http`.
     #[must_use]
     pub fn name(self, name: impl Into<Cow<'static, str>>) -> Self {
         self.with(|config| config.name = Some(name.into()))
     }
 
-    /// The methods that the layer protects; others pass. Default: `POST` and `PATCH`, since the others are idempotent by
-    /// themselves.
+    /// Sets the methods to protect. The default is `POST` and `PATCH`. Other requests pass through.
     #[must_use]
     pub fn methods(self, methods: impl IntoIterator<Item = Method>) -> Self {
         self.with(|config| config.methods = methods.into_iter().collect())
     }
 
-    /// The header that has the key. Default: `Idempotency-Key`.
+    /// Sets the header that carries the key. The default is `Idempotency-Key`.
     #[must_use]
     pub fn header(self, header: HeaderName) -> Self {
         self.with(|config| config.header = header)
     }
 
-    /// The largest body of a request with a key, in bytes. It is held in memory while the handler runs. A larger one is refused with
-    /// 413. Default: 2 MiB.
+    /// Responds with 400 to keys for which `accepts` returns `false`, such as the `undefined` of a faulty JavaScript client.
+    #[must_use]
+    pub fn validate_key(self, accepts: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        self.with(|config| config.key_checks.push(Arc::new(accepts)))
+    }
+
+    /// Sets the size limit, in bytes, for the body of a request with a key. The default is 2 MiB.
+    ///
+    /// The body is buffered in memory. A larger one fails with 413.
     #[must_use]
     pub fn max_request(self, bytes: usize) -> Self {
         self.with(|config| config.max_request = bytes)
     }
 
-    /// The policy of these requests: lease, retention, the largest response to keep, and what to do about conflicts and crashes.
-    /// Default: the engine's.
+    /// Sets the lease, the retention, the response size limit and the handling of conflicts and crashes. The default is the
+    /// engine's policy.
     #[must_use]
     pub fn policy(self, policy: Policy) -> Self {
-        self.with(|config| config.policy = policy)
+        self.with_storage(|storage| storage.policy = Some(policy))
     }
 
-    /// What a status says of the effect, if the handler doesn't say it itself. Default: the table of [`Verdict`].
+    /// Classifies responses that carry no [`Verdict`] of their own. A gRPC status is passed as its HTTP equivalent.
     ///
     /// ```
     /// # use idem_http::{IdempotencyLayer, Verdict};
     /// # let layer = IdempotencyLayer::shared(&idem_core::Engine::in_memory());
-    /// // Server errors are final, too.
+    /// // Store server errors too.
     /// let layer = layer.verdict(|status| if status.is_server_error() { Verdict::Keep } else { status.into() });
     /// ```
     #[must_use]
     pub fn verdict(self, verdict: fn(StatusCode) -> Verdict) -> Self {
-        self.with(|config| config.verdict = verdict)
-    }
-}
-
-impl Config {
-    /// Whether `request` is one to protect. A layer further out may do that already.
-    pub(crate) fn covers<B>(&self, request: &Request<B>) -> bool {
-        let is_protected = request.extensions().get().is_some_and(Attempt::is_protected);
-        self.methods.contains(request.method()) && !is_protected
+        self.with_storage(|storage| storage.verdict = Some(verdict))
     }
 
-    /// The call that a request makes, and its body again. With a key the body is read whole, since it is compared.
-    pub(crate) async fn call(&self, parts: &Parts, body: Body) -> Result<(Call, Body), Problem> {
-        let key = key::read(&parts.headers, &self.header, self.shortest_key);
-        let operation = || {
-            let name = self.name.clone().unwrap_or_else(|| request::operation(&parts.method, &parts.extensions));
-            let policy = if self.is_required { self.policy } else { self.policy.run_without_key() };
-            self.engine.operation(name).policy(policy)
-        };
-        if key.as_ref().is_none_or(String::is_empty) {
-            return Ok((operation().key(&key), body));
-        }
-        let body = body::read(body, self.max_request).await.map_err(|unread| match unread {
-            Unread::TooLong(_) => Problem::TOO_LARGE,
-            Unread::Broken => Problem::UNREADABLE,
-        })?;
-        let call = (self.scope)(parts, operation().key(&key)).fingerprint(&request::Compared::new(parts, &body.data));
-        Ok((call, body.into()))
+    /// Omits the response headers and trailers for which `omits` returns `true` from records and replays.
+    ///
+    /// Credentials and hop-by-hop headers are always omitted. `omits` is not called for the fields that are needed to read the body:
+    /// `Content-Type`, `Content-Encoding`, `grpc-encoding` and `grpc-status`.
+    #[must_use]
+    pub fn omit_headers(self, omits: impl Fn(&HeaderName) -> bool + Send + Sync + 'static) -> Self {
+        self.with_storage(|storage| storage.omitted.push(Arc::new(omits)))
+    }
+
+    /// Also compares these request headers, byte for byte. `Host` ignores letter case and matches HTTP/2's `:authority`.
+    #[must_use]
+    pub fn compare_headers(self, names: impl IntoIterator<Item = HeaderName>) -> Self {
+        self.with_comparison(|Comparison { headers, .. }| {
+            headers.extend(names);
+            headers.sort_by(|a, b| a.as_str().cmp(b.as_str()));
+            headers.dedup();
+        })
+    }
+
+    /// Compares the value that `select` derives from the request head and body, instead of the query, content headers and body.
+    ///
+    /// The method and the path still have to match. Values are compared by their [`Fingerprint`]. If `select` returns `None`, for
+    /// example for a malformed body, the default comparison applies. This replaces [`compare_nothing`](Self::compare_nothing).
+    #[must_use]
+    pub fn compare_with<T: Serialize>(
+        self,
+        select: impl Fn(&Parts, &[u8]) -> Option<T> + Send + Sync + 'static,
+    ) -> Self {
+        let content = Content::Selected(Arc::new(move |parts, body| select(parts, body).as_ref().map(Fingerprint::of)));
+        self.with_comparison(|comparison| comparison.content = content)
+    }
+
+    /// Treats all requests with the same operation name, scope and key as duplicates, even if their paths differ.
+    ///
+    /// Only [`compare_headers`](Self::compare_headers) still applies. This replaces [`compare_with`](Self::compare_with).
+    #[must_use]
+    pub fn compare_nothing(self) -> Self {
+        self.with_comparison(|comparison| comparison.content = Content::Nothing)
+    }
+
+    /// Renders the layer's own errors in your service's format.
+    ///
+    /// The layer adds `Retry-After` and `Cache-Control` if they are missing. gRPC clients need a `grpc-status` header, so they get
+    /// the default rendering if the response has none. Responses from the handler are not passed to `render`.
+    #[must_use]
+    pub fn render_errors<B>(self, render: impl Fn(Problem, &Parts) -> Response<B> + Send + Sync + 'static) -> Self
+    where
+        B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        self.with(|config| config.render = Some(Arc::new(move |problem, parts| render(problem, parts).map(Body::new))))
+    }
+
+    /// Cancels the handler when the client disconnects or an outer timeout expires, as happens without the layer.
+    ///
+    /// This counts as a crash: duplicates get 409 until the lease expires, and then [`Policy::on_crash`] applies. By default the
+    /// handler finishes in a background task and its response is stored.
+    #[must_use]
+    pub fn cancel_on_disconnect(self) -> Self {
+        self.with(|config| config.cancels = true)
+    }
+
+    /// Lets annotated functions that the handler calls use the engine they would use without the layer.
+    ///
+    /// By default they use the layer's engine. If other callers use a different one, a function can then run once on each.
+    #[must_use]
+    pub fn keep_current_engine(self) -> Self {
+        self.with(|config| config.keeps_engine = true)
     }
 }
 
@@ -183,14 +259,5 @@ impl<S> Layer<S> for IdempotencyLayer {
 impl fmt::Debug for IdempotencyLayer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
-    }
-}
-
-impl fmt::Debug for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("IdempotencyLayer")
-            .field("name", &self.name)
-            .field("policy", &self.policy)
-            .finish_non_exhaustive()
     }
 }

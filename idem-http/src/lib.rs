@@ -1,6 +1,7 @@
-//! Requests with an `Idempotency-Key`: the handler runs once per key, and each repeat gets its response.
+//! A tower layer that runs a handler once per `Idempotency-Key` and replays its response to duplicates.
 //!
-//! Applications use this crate as `idem::http`, by the features `http`, `axum` and `tonic` of [`idem-rs`](https://docs.rs/idem-rs).
+//! Applications use this crate as `idem::http`, through the `http`, `axum` and `tonic` features of `idem-rs`. The HTTP page of that
+//! crate's manual (`docs/http.md`) covers request comparison, streams, middleware order and gRPC.
 //!
 //! ```
 //! # #[cfg(feature = "axum")] mod axum_only {
@@ -24,63 +25,38 @@
 //! # }
 //! ```
 //!
-//! | A request whose key is … | gets … |
+//! | If the key is | The client gets |
 //! |---|---|
-//! | new | the handler's response. Its [`Verdict`] says what that means for repeats |
-//! | finished | the kept response, marked with `Idempotent-Replayed: true` |
-//! | still running, used for another request, or missing where it is [required](IdempotencyLayer::required) | a [`Problem`] |
+//! | new | the handler's response, whose [`Verdict`] determines whether it is stored |
+//! | finished | the stored response, with `Idempotent-Replayed: true` |
+//! | in flight, used for a different request, or missing but [required](IdempotencyLayer::required) | a [`Problem`] |
 //!
-//! # What makes two requests the same
-//!
-//! The operation ([`IdempotencyLayer::name`]), the scope and the key find the record. The method, the path, the query, the media type
-//! and the payload have to be equal, or the request is refused. JSON of up to 64 KiB is compared by value, so spaces and the order of
-//! fields don't count. Two keys are two requests, even if everything else is equal.
-//!
-//! # What is kept
-//!
-//! Status, headers, body and trailers, for as long as the policy's retention. These are never kept: headers of the connection,
-//! `Set-Cookie`, authentication challenges, and each value that is marked as
-//! [sensitive](http::HeaderValue::set_sensitive). Only the first caller gets them.
-//!
-//! A response that is larger than [`max_result`](idem_core::Policy::max_result), and an event stream, is passed on and not kept. A repeat
-//! then gets the problem `result_not_kept`, and nothing runs again.
-//!
-//! # Handlers
-//!
-//! - A handler runs to its end, even if its client hangs up. After the server has stopped,
-//!   [`Engine::shutdown`](idem_core::Engine::shutdown) waits for such handlers.
-//! - It finds its [`Attempt`](idem_core::Attempt) in the request's extensions. If the request may run again, give
-//!   [`Attempt::downstream_key`](idem_core::Attempt::downstream_key) to the services that it calls, or as the key to an annotated
-//!   function.
-//!
-//! # The order of layers
-//!
-//! - **Outside** of this one: authentication, rate limits, compression, time limits for clients, and CORS. Allow the header `Idempotency-Key`
-//!   there, and expose `Idempotent-Replayed` and `Retry-After`.
-//! - **Inside**: limits on concurrency. Outside, they would forget a handler whose client has hung up.
-//! - Put it on routes, and not on a whole `Router`, where it also protects what isn't found.
+//! **A replay skips the handler and its permission checks.** See [`IdempotencyLayer`](IdempotencyLayer#authorization).
 //!
 //! # Clients
 //!
-//! A client makes the key once, and sends it with each try. It repeats after a broken connection, after 408, 429 and 5xx, and after 409
-//! only with `Retry-After`. It never repeats a request whose [`Problem`] says `"retryable": false`. With reqwest:
+//! A client generates the key once and sends it with every retry. It follows the `retryable` member of a [`Problem`]. Otherwise it
+//! retries after a connection error, 408, 429 or 5xx, and after 409 only with `Retry-After`. With reqwest:
 //!
 //! ```no_run
 #![doc = include_str!("../recipes/client.rs")]
 //! ```
-//!
-//! # gRPC
-//!
-//! Unary calls of tonic work in the same way: the key is in the metadata, and `grpc-status` gives the verdict. Set a
-//! [name](IdempotencyLayer::name) for each service. Streams are held back until they end, so leave them out.
 
+mod admission;
 #[cfg(feature = "axum")]
 mod axum;
 mod body;
+mod config;
+mod detach;
+mod fingerprint;
 mod grpc;
 mod key;
 mod layer;
+mod media;
 mod problem;
+mod recording;
+mod relay;
+mod replay;
 mod request;
 mod response;
 mod service;
@@ -89,6 +65,7 @@ mod verdict;
 #[cfg(feature = "axum")]
 pub use self::axum::{KeyHeader, Replayed};
 pub use self::body::Body;
+pub use self::key::parse_key;
 pub use self::layer::IdempotencyLayer;
 pub use self::problem::Problem;
 pub use self::response::KeptResponse;

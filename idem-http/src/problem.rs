@@ -1,22 +1,26 @@
-//! What a client is told if there is no response for it: [`Problem`].
+//! The errors that clients see: [`Problem`].
 
+use std::error::Error as StdError;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
+use std::{io, iter};
 
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
+use http_body_util::LengthLimitError;
 use idem_core::{Error, ErrorKind};
 use serde_json::json;
+use tokio::time::error::Elapsed;
 
-use crate::body::Body;
-use crate::grpc;
-use crate::response::KeptResponse;
+use crate::body::BoxError;
+use crate::verdict::Verdict;
 
-/// Why a request has no response of its own, as its client is told: `application/problem+json`
-/// ([RFC 9457](https://www.rfc-editor.org/rfc/rfc9457)).
+/// An error response in the `application/problem+json` format of [RFC 9457](https://www.rfc-editor.org/rfc/rfc9457).
 ///
-/// The layer responds with these. A handler that calls annotated functions can do the same, since each [`idem_core::Error`] becomes
-/// a problem. None of them shows a key, an argument or an operation's name.
+/// The layer responds with a problem when it can neither run the handler nor replay a response. Handlers can return one too,
+/// because every [`idem_core::Error`] converts into it. A problem never shows a key, an argument or an operation name.
 ///
 /// ```
 /// # #[cfg(feature = "axum")] mod axum_only {
@@ -27,71 +31,174 @@ use crate::response::KeptResponse;
 /// # }
 /// ```
 ///
-/// `type` ends with one of these words. `retryable` says whether the same request, with the same key, may succeed later;
-/// `Retry-After` says when. `may_have_run` says whether it may have had its effect: then it must not be sent with a new key.
+/// The `type` member ends with one of the codes below. The extension members are [`retryable`](Self::is_retryable) and
+/// [`may_have_run`](Self::may_have_run).
 ///
-/// | word | status | retryable | may have run | |
-/// |---|---|---|---|---|
-/// | <a id="conflict"></a>`conflict` | 409 | yes | no | the request is still being processed |
-/// | <a id="mismatch"></a>`mismatch` | 422 | no | no | the key was used for another request |
-/// | <a id="invalid_key"></a>`invalid_key` | 400 | no | no | the key is missing or not valid |
-/// | <a id="too_large"></a>`too_large` | 413 | no | no | the request is too large to be compared |
-/// | <a id="unreadable"></a>`unreadable` | 400 | no | no | the request's body broke off |
-/// | <a id="unknown_outcome"></a>`unknown_outcome` | 409 | no | yes | nobody knows yet whether the request was carried out |
-/// | <a id="exhausted"></a>`exhausted` | 409 | no | yes | there were too many attempts |
-/// | <a id="lease_lost"></a>`lease_lost` | 409 | yes | yes | another request with this key has taken over |
-/// | <a id="store_error"></a><a id="shut_down"></a>`store_error`, `shut_down` | 503 | yes | no | the service isn't available |
-/// | <a id="result_not_kept"></a>`result_not_kept` | 500 | no | yes | the request was carried out, and its response was not kept |
-/// | <a id="unrecorded"></a><a id="undecodable"></a><a id="corrupt"></a>`unrecorded`, `undecodable`, `corrupt` | 500 | no | yes | the response isn't available |
-/// | <a id="no_engine"></a><a id="config"></a>`no_engine`, `config` | 500 | no | no | the service isn't set up correctly |
+/// | Code | Status | Retryable | Meaning |
+/// |---|---|---|---|
+/// | <a id="conflict"></a>`conflict` | 409 | yes | The original request is still in flight |
+/// | <a id="mismatch"></a>`mismatch` | 422 | no | The key was used for a different request |
+/// | <a id="invalid_key"></a>`invalid_key` | 400 | no | The key or the scope is missing or invalid |
+/// | <a id="too_large"></a>`too_large` | 413 | no | The request body exceeds a limit |
+/// | <a id="unreadable"></a>`unreadable` | 400, or 408 after an I/O timeout | yes | The upload failed |
+/// | <a id="unknown_outcome"></a>`unknown_outcome` | 409 | no | The outcome of the original request is unknown |
+/// | <a id="exhausted"></a>`exhausted` | 409 | no | The maximum number of attempts was reached |
+/// | <a id="lease_lost"></a>`lease_lost` | 409 | yes | A duplicate took over |
+/// | <a id="store_error"></a><a id="shut_down"></a>`store_error`, `shut_down` | 503 | yes | The service is unavailable |
+/// | <a id="result_not_kept"></a>`result_not_kept` | 500 | no | The handler ran, but its response was not stored |
+/// | <a id="unrecorded"></a><a id="undecodable"></a><a id="corrupt"></a>`unrecorded`, `undecodable`, `corrupt` | 500 | no | The response is unavailable |
+/// | <a id="no_engine"></a><a id="config"></a>`no_engine`, `config` | 500 | no | The service is misconfigured |
 #[derive(Debug, Clone)]
 pub struct Problem {
-    word: &'static str,
-    pub(crate) status: u16,
-    pub(crate) title: &'static str,
+    documentation: &'static str,
+    code: &'static str,
+    status: StatusCode,
+    title: &'static str,
     detail: &'static str,
-    pub(crate) is_retryable: bool,
+    is_retryable: bool,
     may_have_run: bool,
-    pub(crate) retry_after: Option<Duration>,
+    retry_after: Option<Duration>,
+    cause: Option<Arc<AssertUnwindSafe<BoxError>>>,
 }
 
-const TYPES: &str = "https://docs.rs/idem-http/latest/idem_http/struct.Problem.html#";
+const DOCUMENTATION: &str = "https://docs.rs/idem-http/latest/idem_http/struct.Problem.html";
+const RETRY: &str = "An earlier attempt may have been processed. Retry with the same idempotency key.";
+const NO_NEW_KEY: &str = "The request may have been processed. Do not retry it with a new idempotency key.";
 
 impl Problem {
-    pub(crate) const TOO_LARGE: Self =
-        Self::refused("too_large", 413, "The request is too large for an Idempotency-Key");
-    pub(crate) const UNREADABLE: Self = Self::refused("unreadable", 400, "The request's body could not be read");
-
-    const fn refused(word: &'static str, status: u16, title: &'static str) -> Self {
-        let detail = "Nothing was done.";
-        Self { word, status, title, detail, is_retryable: false, may_have_run: false, retry_after: None }
+    /// No attempt can have run under a key that the layer doesn't accept.
+    pub(crate) fn invalid_key(detail: &'static str) -> Self {
+        Self { detail, may_have_run: false, ..ErrorKind::InvalidKey.into() }
     }
 
-    /// The response, for servers other than axum and tonic.
+    pub(crate) fn no_scope() -> Self {
+        Self {
+            title: "The client could not be identified",
+            detail: "Idempotency keys are scoped to a client. Authenticate the request, and keep its key.",
+            ..ErrorKind::InvalidKey.into()
+        }
+    }
+
+    pub(crate) fn too_large() -> Self {
+        Self {
+            code: "too_large",
+            status: StatusCode::PAYLOAD_TOO_LARGE,
+            title: "The request body is too large",
+            detail: "The body exceeds the size limit for requests with an idempotency key.",
+            ..ErrorKind::InvalidKey.into()
+        }
+    }
+
+    /// Classifies an error of the request body.
+    pub(crate) fn unreadable(error: BoxError) -> Self {
+        let causes = || iter::successors(Some(&*error as &(dyn StdError + 'static)), |&error| error.source());
+        if causes().any(<dyn StdError>::is::<LengthLimitError>) {
+            return Self::too_large().caused_by(error);
+        }
+        let timed_out = causes().any(|cause| {
+            cause.is::<Elapsed>() || cause.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::TimedOut)
+        });
+        let problem = Self {
+            code: "unreadable",
+            status: if timed_out { StatusCode::REQUEST_TIMEOUT } else { StatusCode::BAD_REQUEST },
+            title: "The request body could not be read",
+            detail: RETRY,
+            is_retryable: true,
+            ..ErrorKind::InvalidKey.into()
+        };
+        problem.caused_by(error)
+    }
+
+    pub(crate) fn caused_by(self, cause: BoxError) -> Self {
+        Self { cause: Some(Arc::new(AssertUnwindSafe(cause))), ..self }
+    }
+
+    /// Returns the machine-readable code, such as `conflict`.
+    #[must_use]
+    pub fn code(&self) -> &'static str {
+        self.code
+    }
+
+    /// Returns the HTTP status.
+    #[must_use]
+    pub fn status(&self) -> StatusCode {
+        self.status
+    }
+
+    /// Returns a short description of what went wrong.
+    #[must_use]
+    pub fn title(&self) -> &str {
+        self.title
+    }
+
+    /// Returns advice for the client.
+    #[must_use]
+    pub fn detail(&self) -> &str {
+        self.detail
+    }
+
+    /// Returns whether the same request with the same key may succeed later.
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        self.is_retryable
+    }
+
+    /// Returns whether any attempt with this key may have had its side effect, so that retrying with a new key could repeat it.
+    ///
+    /// Unlike [`Error::may_have_run`], this covers earlier attempts that this call knows nothing about. It is `false` only if the
+    /// layer or [`parse_key`](crate::parse_key) found the key itself missing or invalid.
+    #[must_use]
+    pub fn may_have_run(&self) -> bool {
+        self.may_have_run
+    }
+
+    /// Returns how long the client should wait before it retries.
+    #[must_use]
+    pub fn retry_after(&self) -> Option<Duration> {
+        self.retry_after
+    }
+
+    /// Returns the underlying [`Error`] or body error, for logging. It is not sent to the client.
+    #[must_use]
+    pub fn cause(&self) -> Option<&(dyn StdError + 'static)> {
+        Some(&*self.cause.as_ref()?.0)
+    }
+
+    /// Points the `type` member to your own documentation: it becomes `{url}#{code}`.
+    #[must_use]
+    pub fn documented_at(self, url: &'static str) -> Self {
+        Self { documentation: url, ..self }
+    }
+
+    /// Renders the problem, for servers other than axum and tonic.
+    ///
+    /// The response carries a [`Verdict`] that prevents the layer from storing it.
     #[must_use]
     pub fn response(&self) -> Response<Bytes> {
         let body = json!({
-            "type": format!("{TYPES}{}", self.word),
+            "type": format!("{}#{}", self.documentation, self.code),
             "title": self.title,
-            "status": self.status,
+            "status": self.status.as_u16(),
             "detail": self.detail,
             "retryable": self.is_retryable,
             "may_have_run": self.may_have_run,
         });
         let mut response = Response::new(body.to_string().into());
-        *response.status_mut() = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
-        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        if let Some(after) = self.retry_after {
-            // HTTP has whole seconds only.
-            headers.insert(RETRY_AFTER, (after.as_secs() + u64::from(after.subsec_nanos() > 0)).into());
-        }
-        response
+        *response.status_mut() = self.status;
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+        self.annotate(response)
     }
 
-    pub(crate) fn respond(&self, is_grpc: bool) -> Response<Body> {
-        if is_grpc { grpc::response(self) } else { KeptResponse::from(self.response()).into() }
+    /// Adds what every rendering of this problem needs.
+    pub(crate) fn annotate<B>(&self, mut response: Response<B>) -> Response<B> {
+        response.extensions_mut().insert(Verdict::from(self.status));
+        let headers = response.headers_mut();
+        headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        if let Some(after) = self.retry_after {
+            // HTTP has whole seconds only.
+            headers.entry(RETRY_AFTER).or_insert((after.as_secs() + u64::from(after.subsec_nanos() > 0)).into());
+        }
+        response
     }
 }
 
@@ -99,59 +206,47 @@ impl From<ErrorKind> for Problem {
     fn from(kind: ErrorKind) -> Self {
         let (title, detail) = match kind {
             ErrorKind::InFlight => {
-                ("The request is still being processed", "Repeat it later with the same Idempotency-Key.")
+                ("The request is still being processed", "Retry later with the same idempotency key.")
             }
             ErrorKind::Mismatch => (
                 "The Idempotency-Key was used for another request",
-                "A repeat has to be the same request. Another request needs a new key.",
+                "The original request may have been processed. To retry it, send it unchanged. Use a new key only for a \
+                 separate operation.",
             ),
             ErrorKind::InvalidKey => (
                 "The Idempotency-Key is missing or not valid",
-                "Send a new UUID with each operation, and the same one with each repeat.",
+                "Authenticate the request, and send a key that is unique to the operation and the same for every retry.",
             ),
-            ErrorKind::UnknownOutcome => {
-                ("Nobody knows yet whether the request was carried out", "Do not send it with another Idempotency-Key.")
-            }
-            ErrorKind::Exhausted => (
-                "There were too many attempts",
-                "The request may have been carried out. Do not send it with another Idempotency-Key.",
-            ),
-            ErrorKind::LeaseLost => (
-                "Another request with this Idempotency-Key has taken over",
-                "Repeat the request with the same key to get its response.",
-            ),
-            ErrorKind::Store(_) | ErrorKind::ShutDown => {
-                ("The service is not available", "Nothing was done. Repeat the request with the same Idempotency-Key.")
-            }
-            ErrorKind::ResultNotKept => {
-                ("The request was carried out, but its response was not kept", "Do not send it again.")
-            }
-            ErrorKind::NoEngine | ErrorKind::Config => ("The service is not set up correctly", "Nothing was done."),
-            _ => (
-                "The response is not available",
-                "The request may have been carried out. Do not send it with another Idempotency-Key.",
-            ),
+            ErrorKind::UnknownOutcome => ("The outcome of the original request is unknown", NO_NEW_KEY),
+            ErrorKind::Exhausted => ("The maximum number of attempts was reached", NO_NEW_KEY),
+            ErrorKind::LeaseLost => ("Another request with this Idempotency-Key has taken over", RETRY),
+            ErrorKind::Store(_) | ErrorKind::ShutDown => ("The service is unavailable", RETRY),
+            ErrorKind::ResultNotKept => ("The response to the original request was not stored", NO_NEW_KEY),
+            ErrorKind::NoEngine | ErrorKind::Config => ("The service is misconfigured", NO_NEW_KEY),
+            _ => ("The response is unavailable", NO_NEW_KEY),
         };
         Self {
-            word: kind.as_str(),
-            status: kind.status(),
+            documentation: DOCUMENTATION,
+            code: kind.as_str(),
+            status: StatusCode::from_u16(kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
             title,
             detail,
             is_retryable: kind.is_retryable(),
-            may_have_run: kind.may_have_run(),
+            may_have_run: true,
             retry_after: None,
+            cause: None,
         }
     }
 }
 
 impl From<&Error> for Problem {
     fn from(error: &Error) -> Self {
-        Self { retry_after: error.retry_after(), ..error.kind().into() }
+        error.clone().into()
     }
 }
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        Self::from(&error)
+        Self { retry_after: error.retry_after(), ..error.kind().into() }.caused_by(error.into())
     }
 }

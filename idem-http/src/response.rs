@@ -1,16 +1,15 @@
-//! Responses as they are kept: [`KeptResponse`].
+//! The stored form of a response: [`KeptResponse`].
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use idem_core::record::Kept;
-use idem_core::{Codec, DecodeError, DecodeReason, EncodeError, ErrorKind, Keepable};
+use idem_core::{Codec, DecodeError, DecodeReason, EncodeError, Keepable};
 
-use crate::body::{self, Body, Unread, Whole};
-use crate::problem::Problem;
+use crate::body::{Body, Whole};
 
-/// A response that idem can keep: with status, headers, body and trailers.
+/// A response that idem can store, with its status, headers, body and trailers.
 ///
-/// It is for people who resolve an unknown outcome:
+/// Use it to resolve the unknown outcome of a request:
 ///
 /// ```
 /// # use idem_core::{Engine, Error, Fence, Identity};
@@ -35,53 +34,70 @@ impl From<KeptResponse> for Response<Body> {
     }
 }
 
-/// Headers that no repeat gets: those of the connection, those that each response makes anew, and the caller's credentials.
-static NEVER_KEPT: [HeaderName; 15] = [
-    header::CONNECTION,
-    header::PROXY_AUTHENTICATE,
-    header::TE,
-    header::TRAILER,
-    header::TRANSFER_ENCODING,
-    header::UPGRADE,
-    header::CONTENT_LENGTH,
-    header::DATE,
-    header::AGE,
-    header::SET_COOKIE,
-    header::WWW_AUTHENTICATE,
-    HeaderName::from_static("keep-alive"),
-    HeaderName::from_static("server-timing"),
-    HeaderName::from_static("authentication-info"),
-    HeaderName::from_static("clear-site-data"),
-];
+/// Returns the elements of a comma-separated header.
+pub(crate) fn list(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).map(str::trim)
+}
 
-/// As in HTTP/1.1, with the body's length in the first line: `201 12`, a line for each header, an empty line, the body, and a line
-/// for each trailer.
+const HOP_BY_HOP: &[&str] = &["connection", "keep-alive", "proxy-connection", "te", "transfer-encoding", "upgrade"];
+const PER_RESPONSE: &[&str] = &["age", "content-length", "date", "server-timing", "trailer"];
+const CREDENTIALS: &[&str] = &[
+    "authentication-info",
+    "authorization",
+    "clear-site-data",
+    "cookie",
+    "proxy-authenticate",
+    "proxy-authentication-info",
+    "proxy-authorization",
+    "set-cookie",
+    "set-cookie2",
+    "www-authenticate",
+];
+/// Clients can't read the body without these.
+const ESSENTIAL: &[&str] = &["content-encoding", "content-type", "grpc-encoding", "grpc-status"];
+
+pub(crate) fn is_stored(name: &HeaderName, omits: impl Fn(&HeaderName) -> bool) -> bool {
+    let is_in = |names: &[&str]| names.contains(&name.as_str());
+    is_in(ESSENTIAL) || !(is_in(HOP_BY_HOP) || is_in(PER_RESPONSE) || is_in(CREDENTIALS) || omits(name))
+}
+
+/// Writes the status and body length (`201 12`), a line per header, an empty line, the body, and a line per trailer.
+pub(crate) fn encode(
+    status: StatusCode,
+    headers: &HeaderMap,
+    Whole { data, trailers }: &Whole,
+    max: usize,
+    omits: impl Fn(&HeaderName) -> bool,
+) -> Result<Kept, EncodeError> {
+    let omits = |name: &HeaderName| list(headers, header::CONNECTION).any(|listed| name == listed) || omits(name);
+    let write_lines = |payload: &mut Vec<u8>, fields: &HeaderMap| {
+        for (name, value) in fields.iter().filter(|(name, value)| !value.is_sensitive() && is_stored(name, omits)) {
+            for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\n"] {
+                payload.extend_from_slice(part);
+            }
+        }
+    };
+    let mut payload = Vec::with_capacity(data.len() + 512);
+    payload.extend_from_slice(format!("{} {}\n", status.as_u16(), data.len()).as_bytes());
+    write_lines(&mut payload, headers);
+    payload.push(b'\n');
+    payload.extend_from_slice(data);
+    if let Some(trailers) = trailers {
+        write_lines(&mut payload, trailers);
+    }
+    if payload.len() > max { Err(EncodeError::TooLarge { max }) } else { Ok(Kept::new(Codec::Bytes, payload)) }
+}
+
 impl Keepable for KeptResponse {
     fn encode(&self, _: Codec, max: usize) -> Result<Kept, EncodeError> {
-        let Whole { data, trailers } = self.0.body();
-        let mut payload = Vec::with_capacity(data.len() + 512);
-        payload.extend_from_slice(format!("{} {}\n", self.0.status().as_u16(), data.len()).as_bytes());
-        write_lines(&mut payload, self.0.headers());
-        payload.push(b'\n');
-        payload.extend_from_slice(data);
-        if let Some(trailers) = trailers {
-            write_lines(&mut payload, trailers);
-        }
-        if payload.len() > max { Err(EncodeError::TooLarge { max }) } else { Ok(Kept::new(Codec::Bytes, payload)) }
+        encode(self.0.status(), self.0.headers(), self.0.body(), max, |_| false)
     }
 
     fn decode(codec: Codec, payload: &[u8]) -> Result<Self, DecodeError> {
         let reason = if codec == Codec::Bytes { DecodeReason::Malformed } else { DecodeReason::OtherType };
         let response = Some(payload).filter(|_| codec == Codec::Bytes).and_then(read);
         response.ok_or_else(|| DecodeError::new::<Self>(reason, None))
-    }
-}
-
-fn write_lines(payload: &mut Vec<u8>, headers: &HeaderMap) {
-    for (name, value) in headers.iter().filter(|(name, value)| !value.is_sensitive() && !NEVER_KEPT.contains(name)) {
-        for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\n"] {
-            payload.extend_from_slice(part);
-        }
     }
 }
 
@@ -115,54 +131,4 @@ fn read_lines(mut payload: &[u8]) -> Option<(HeaderMap, &[u8])> {
 fn line(payload: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = payload.iter().position(|&byte| byte == b'\n')?;
     Some((&payload[..end], &payload[end + 1..]))
-}
-
-/// A handler's response that says that the request is done.
-pub(crate) enum Done {
-    Whole(KeptResponse),
-    /// Passed on as it comes, and what is kept of it: nothing.
-    Unread(Response<Body>, Result<Kept, EncodeError>),
-}
-
-impl Done {
-    /// Reads the response, unless it is a stream or longer than `max` bytes.
-    pub(crate) async fn read(response: Response<Body>, max: usize) -> Self {
-        let (parts, body) = response.into_parts();
-        let content_type = parts.headers.get(header::CONTENT_TYPE);
-        if content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream")) {
-            return Self::Unread(Response::from_parts(parts, body), Ok(Kept::nothing()));
-        }
-        match body::read(body, max).await {
-            Ok(body) => Self::Whole(KeptResponse(Response::from_parts(parts, body))),
-            Err(Unread::TooLong(body)) => {
-                Self::Unread(Response::from_parts(parts, body), Err(EncodeError::TooLarge { max }))
-            }
-            Err(Unread::Broken) => {
-                let problem = Problem::from(ErrorKind::ResultNotKept).respond(false);
-                Self::Unread(problem, Ok(Kept::nothing()))
-            }
-        }
-    }
-}
-
-impl From<Done> for Response<Body> {
-    fn from(done: Done) -> Self {
-        match done {
-            Done::Whole(response) => response.into(),
-            Done::Unread(response, _) => response,
-        }
-    }
-}
-
-impl Keepable for Done {
-    fn encode(&self, codec: Codec, max: usize) -> Result<Kept, EncodeError> {
-        match self {
-            Self::Whole(response) => response.encode(codec, max),
-            Self::Unread(_, kept) => kept.clone(),
-        }
-    }
-
-    fn decode(codec: Codec, payload: &[u8]) -> Result<Self, DecodeError> {
-        KeptResponse::decode(codec, payload).map(Self::Whole)
-    }
 }

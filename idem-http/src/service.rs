@@ -1,4 +1,4 @@
-//! One request through the layer: [`Idempotency`].
+//! The path of one request through the layer: [`Idempotency`].
 
 use std::mem;
 use std::pin::pin;
@@ -6,52 +6,54 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, TryFutureExt as _};
+use futures_util::future::{BoxFuture, Either, TryFutureExt as _, select};
 use http::request::Parts;
-use http::{HeaderName, HeaderValue, Request, Response};
-use http_body::Body as HttpBody;
-use idem_core::macros::{Site, detached, returns};
-use idem_core::record::Kept;
-use idem_core::{Attempt, Error, Errors, Outcome, with_engine};
+use http::{Request, Response, header};
+use http_body::{Body as HttpBody, Frame};
+use idem_core::macros::{carried, returns};
+use idem_core::{Attempt, Call, Error, ErrorKind, Errors, with_engine};
 use tower_service::Service;
 
+use crate::admission::{self, Admission, Protection};
 use crate::body::{Body, BoxError};
-use crate::grpc;
-use crate::layer::Config;
+use crate::config::{Config, Render};
+use crate::detach::Detachable;
+use crate::grpc::{self, Protocol};
 use crate::problem::Problem;
-use crate::response::{Done, KeptResponse};
+use crate::recording::{Recorded, record};
+use crate::relay::Relay;
+use crate::replay::{Accepted, replay};
 use crate::verdict::Verdict;
 
-/// A service behind an [`IdempotencyLayer`](crate::IdempotencyLayer).
+/// A service wrapped by an [`IdempotencyLayer`](crate::IdempotencyLayer).
 #[derive(Debug, Clone)]
 pub struct Idempotency<S> {
     pub(crate) inner: S,
     pub(crate) config: Arc<Config>,
 }
 
-type Responding<E> = BoxFuture<'static, Result<Response<Body>, E>>;
+type Reply<E> = Result<Response<Body>, E>;
+/// The inner service, boxed so that the rest of this module is compiled once per error type.
+type Handler<E> = Box<dyn FnMut(Request<Body>) -> BoxFuture<'static, Reply<E>> + Send>;
 
-/// Marks the response to a repeat.
-pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
-
-/// The end of a handler that has no response to keep.
-enum Undone<E> {
-    Response(Verdict, Response<Body>),
-    /// The service's own error. It may have done something.
+/// The end of a call that stores nothing.
+enum Unstored<E> {
+    Response(Verdict, Box<Recorded>),
+    /// An error of the inner service, which may have had its side effect.
     Service(E),
     Idem(Error),
 }
 
-impl<E> From<Error> for Undone<E> {
+impl<E> From<Error> for Unstored<E> {
     fn from(error: Error) -> Self {
         Self::Idem(error)
     }
 }
 
-impl<E> Undone<E> {
+impl<E> Unstored<E> {
     const ERRORS: Errors<Self> = Errors::new()
-        .reject(|undone| matches!(undone, Self::Response(Verdict::Reject, _)))
-        .unknown(|undone| matches!(undone, Self::Response(Verdict::Unknown, _)));
+        .reject(|end| matches!(end, Self::Response(Verdict::Reject, _)))
+        .unknown(|end| matches!(end, Self::Response(Verdict::Unknown, _)));
 }
 
 impl<S, B, R> Service<Request<B>> for Idempotency<S>
@@ -66,95 +68,173 @@ where
 {
     type Response = Response<Body>;
     type Error = S::Error;
-    type Future = Responding<S::Error>;
+    type Future = BoxFuture<'static, Reply<S::Error>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(cx)
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        // The service that was polled is ready. Its clone need not be.
-        let clone = self.inner.clone();
-        let mut inner = mem::replace(&mut self.inner, clone);
-        let is_covered = self.config.covers(&request);
-        let request = request.map(Body::new);
-        let mut handle = move |request| -> Responding<S::Error> {
+        let call = |inner: &mut S, request| -> Self::Future {
             Box::pin(inner.call(request).map_ok(|response| response.map(Body::new)))
         };
-        if !is_covered {
-            return handle(request);
+        let request = request.map(Body::new);
+        let needs_key = self.config.is_required || request.headers().contains_key(&self.config.header);
+        let is_protected = request.extensions().get::<Arc<Protection>>().is_some();
+        if !self.config.methods.contains(request.method()) || (is_protected && !needs_key) {
+            return call(&mut self.inner, request);
         }
-        let (parts, body) = request.into_parts();
-        Box::pin(respond(Arc::clone(&self.config), handle, Box::new(parts), body))
+        // Take the service that was polled, because its clone may not be ready.
+        let clone = self.inner.clone();
+        let mut inner = mem::replace(&mut self.inner, clone);
+        let (config, handler) = (Arc::clone(&self.config), Box::new(move |request| call(&mut inner, request)));
+        if needs_key {
+            Box::pin(with_key(config, handler, request))
+        } else {
+            Box::pin(without_key(config, handler, request))
+        }
     }
 }
 
-/// The response to a request: that of `handle`, of an earlier request with its key, or a [`Problem`].
-async fn respond<E: Send + 'static>(
-    config: Arc<Config>,
-    handle: impl FnOnce(Request<Body>) -> Responding<E> + Send + 'static,
-    parts: Box<Parts>,
-    body: Body,
-) -> Result<Response<Body>, E> {
-    static SITE: Site = Site::new("http");
-    let is_grpc = grpc::is_grpc(&parts.headers);
-    let (call, body) = match config.call(&parts, body).await {
-        Ok(call) => call,
-        Err(problem) => return Ok(problem.respond(is_grpc)),
-    };
-    let run = async move {
-        let handled = pin!(async move {
-            let attempt = Attempt::current();
-            let is_protected = attempt.is_protected();
-            let handling = {
-                let mut request = Request::from_parts(*parts, body);
-                request.extensions_mut().insert(attempt);
-                handle(request)
-            };
-            // Annotated functions that the handler calls use the layer's engine.
-            let response = with_engine(config.engine.clone(), handling).await.map_err(Undone::Service)?;
-            if is_protected {
-                judge(&config, response).await
-            } else {
-                Ok(Done::Unread(response, Ok(Kept::nothing())).into())
-            }
+/// Calls the handler, with the current attempt in the request's extensions.
+async fn handle<E>(config: &Config, mut handler: Handler<E>, mut request: Request<Body>) -> Reply<E> {
+    if let Some(attempt) = Attempt::try_current() {
+        request.extensions_mut().insert(attempt);
+    }
+    let reply = handler(request);
+    if config.keeps_engine { reply.await } else { with_engine(config.engine.clone(), reply).await }
+}
+
+/// Runs the handler in place. The engine only counts the request and provides an unprotected [`Attempt`].
+async fn without_key<E>(config: Arc<Config>, handler: Handler<E>, request: Request<Body>) -> Reply<E> {
+    let (parts, body) = request.into_parts();
+    let call = admission::operation(&config, &parts).policy(config.policy().run_without_key()).key(&None::<String>);
+    let mut handling = pin!(handle(&config, handler, Request::from_parts(parts, body)));
+    let mut reply = None;
+    {
+        let counted = pin!(async {
+            reply = Some(handling.as_mut().await);
+            Ok::<_, Error>(())
         });
-        let mut returns = returns();
-        returns.errors = Undone::ERRORS;
-        call.run_pinned(&returns, handled).await
-    };
-    // Servers drop a handler if its client hangs up. This one runs to its end, and the client's next try gets the response.
-    // Boxed, because it is large and would be moved several times.
-    let ended: Result<Outcome<Done>, Undone<E>> = detached(&SITE, returns(), Box::pin(run)).await;
-    match ended {
-        Ok(outcome) => {
-            let is_replayed = outcome.is_replayed();
-            let mut response = Response::from(outcome.into_inner());
-            if is_replayed {
-                response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
-            }
-            Ok(response)
-        }
-        Err(Undone::Response(_, response)) => Ok(response),
-        Err(Undone::Service(error)) => Err(error),
-        Err(Undone::Idem(error)) => Ok(Problem::from(error).respond(is_grpc)),
+        let _ = call.run_pinned(&returns(), counted).await;
+    }
+    match reply {
+        Some(reply) => reply,
+        // The engine is shut down or misconfigured, which doesn't concern this request.
+        None => handling.await,
     }
 }
 
-/// What a handler's response says of the effect. Only one that is to be kept is read here.
-async fn judge<E>(config: &Config, response: Response<Body>) -> Result<Outcome<Done>, Undone<E>> {
-    let said = response.extensions().get().copied();
-    let is_grpc = said.is_none() && grpc::is_grpc(response.headers());
-    let verdict = said.unwrap_or_else(|| (config.verdict)(response.status()));
-    if verdict != Verdict::Keep {
-        return Err(Undone::Response(verdict, response));
+async fn with_key<E: Send + 'static>(config: Arc<Config>, mut handler: Handler<E>, request: Request<Body>) -> Reply<E> {
+    let (mut parts, body) = request.into_parts();
+    let client = Client::new(&config, &parts);
+    let (call, protection, body) = match admission::admit(config, &parts, body).await {
+        Ok(Admission::Protect(call, protection, body)) => (call, protection, body),
+        Ok(Admission::Forward(body)) => return handler(Request::from_parts(parts, body)).await,
+        Ok(Admission::Deny(response)) => return Ok(response),
+        Err(problem) => return Ok(client.problem(&problem)),
+    };
+    parts.extensions.insert(Arc::clone(&protection));
+    let (request, cancels) = (Request::from_parts(parts, body), protection.config.cancels);
+    let (mut relay, head) = Relay::new();
+    let running = Box::pin(async move {
+        let ended = run(call, &protection, handler, request, &mut relay).await;
+        client.deliver(&protection.config, ended, relay)
+    });
+    let mut running = Detachable::new(Box::pin(carried(running)), cancels);
+    let head = match select(&mut running, head).await {
+        Either::Left((Some(reply), _)) => return reply,
+        Either::Left((None, head)) => head.await,
+        Either::Right((head, _)) => head,
+    };
+    // The response is streaming, and its recording must not depend on the client reading it.
+    running.detach();
+    Ok(head.expect("a call without a reply has opened the relay"))
+}
+
+/// Claims the key, runs the handler and stores its response.
+async fn run<E>(
+    call: Box<Call>,
+    protection: &Protection,
+    handler: Handler<E>,
+    request: Request<Body>,
+    relay: &mut Relay,
+) -> Result<Recorded, Unstored<E>> {
+    let attempt = pin!(async {
+        let response = handle(&protection.config, handler, request).await.map_err(Unstored::Service)?;
+        let (verdict, recorded) = if protection.is_delegated() {
+            (Verdict::Reject, Recorded::unread(response))
+        } else if Attempt::current().is_protected() {
+            record(&protection.config, response, relay).await
+        } else {
+            (Verdict::Keep, Recorded::unread(response))
+        };
+        if verdict == Verdict::Keep { Ok(recorded) } else { Err(Unstored::Response(verdict, recorded.into())) }
+    });
+    let mut returns = returns();
+    returns.errors = Unstored::ERRORS;
+    call.run_pinned(&returns, attempt).await
+}
+
+/// What the layer needs in order to respond once the handler has consumed the request.
+struct Client {
+    grpc: Option<Protocol>,
+    accepted: Accepted,
+    render: Option<(Arc<Render>, Box<Parts>)>,
+}
+
+impl Client {
+    fn new(config: &Config, parts: &Parts) -> Self {
+        let outer = || parts.extensions.get::<Arc<Protection>>()?.config.render.clone();
+        let render = config.render.clone().or_else(outer).map(|render| (render, parts.clone().into()));
+        Self { grpc: Protocol::of(&parts.headers), accepted: Accepted::of(&parts.headers), render }
     }
-    let done = Done::read(response, config.policy.largest_result()).await;
-    match &done {
-        Done::Whole(KeptResponse(response)) if is_grpc => match grpc::verdict(response) {
-            Verdict::Keep => Ok(done.into()),
-            verdict => Err(Undone::Response(verdict, done.into())),
-        },
-        _ => Ok(done.into()),
+
+    fn problem(&self, problem: &Problem) -> Response<Body> {
+        let custom = self.render.as_ref().map(|(render, parts)| render(problem.clone(), parts));
+        match (custom, self.grpc) {
+            (Some(response), Some(_)) if response.headers().contains_key(grpc::STATUS) => response,
+            (_, Some(protocol)) => protocol.response(problem),
+            (Some(response), None) => problem.annotate(response),
+            (None, None) => problem.response().map(Body::full),
+        }
+    }
+
+    /// Returns the reply, or sends what is left of it through `relay` if the head has gone that way.
+    fn deliver<E>(&self, config: &Config, ended: Result<Recorded, Unstored<E>>, relay: Relay) -> Option<Reply<E>> {
+        let recorded = match ended {
+            Ok(recorded) => recorded,
+            Err(Unstored::Response(_, recorded)) => *recorded,
+            Err(Unstored::Service(error)) => return Some(Err(error)),
+            Err(Unstored::Idem(error)) => return self.fail(Problem::from(&error), error.into(), relay).map(Ok),
+        };
+        let response = match recorded {
+            Recorded::Replayed(stored) => replay(stored, self.accepted, |name| config.omits(name)),
+            Recorded::Fresh { unsent: Ok(response), .. } => response,
+            Recorded::Fresh { unsent: Err(error), .. } => {
+                tracing::warn!("a response body ended early and was not stored");
+                return self.fail(ErrorKind::ResultNotKept.into(), error, relay).map(Ok);
+            }
+        };
+        if relay.is_open() {
+            relay.finish(response.into_body());
+            return None;
+        }
+        Some(Ok(response))
+    }
+
+    fn fail(&self, problem: Problem, cause: BoxError, relay: Relay) -> Option<Response<Body>> {
+        if !relay.is_open() {
+            return Some(self.problem(&problem.caused_by(cause)));
+        }
+        let last = if self.grpc == Some(Protocol::Native) {
+            let mut trailers = self.problem(&problem.caused_by(cause)).into_parts().0.headers;
+            trailers.remove(header::CONTENT_TYPE);
+            Ok(Frame::trailers(trailers))
+        } else {
+            Err(cause)
+        };
+        relay.finish(Body::chunked(Some(last)));
+        None
     }
 }

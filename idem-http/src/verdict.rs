@@ -1,18 +1,18 @@
-//! What a response says of the effect: [`Verdict`].
+//! Classifies responses: [`Verdict`].
 
 use http::StatusCode;
 
-/// What a response says of the effect, and so what a repeat gets.
+/// Describes whether a request had its side effect, and therefore what a duplicate gets.
 ///
 /// By default the status decides:
 ///
-/// | status | verdict |
+/// | Status | Verdict |
 /// |---|---|
-/// | 1xx, 2xx, 3xx | [`Keep`](Self::Keep) |
-/// | 4xx, except for 408 and 409 | [`Reject`](Self::Reject) |
+/// | 1xx, 2xx, and 3xx except 307 and 308 | [`Keep`](Self::Keep) |
+/// | 307, 308, and 4xx except 408 and 409 | [`Reject`](Self::Reject) |
 /// | 408, 409, 5xx | [`Release`](Self::Release) |
 ///
-/// A handler can decide itself, by a response extension. With axum:
+/// A handler can override this with a response extension. With axum:
 ///
 /// ```
 /// # #[cfg(feature = "axum")] mod axum_only {
@@ -27,13 +27,14 @@ use http::StatusCode;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is done. Each repeat gets this response.
+    /// The request is complete. The response is stored and replayed to duplicates.
     Keep,
-    /// It may have happened. A repeat runs again, and only with the same payload.
+    /// The side effect may have happened. A duplicate runs again, but a different request with this key fails with 422.
     Release,
-    /// Nothing happened. The next request with the key runs, also with another payload.
+    /// This attempt had no side effect. A corrected request may reuse the key, unless an earlier attempt may have had one.
     Reject,
-    /// Nobody knows. Nothing runs until that is resolved, by [`Engine::resolve`](idem_core::Engine::resolve).
+    /// The outcome is unknown. The key is blocked until its record expires or an operator calls
+    /// [`Engine::resolve`](idem_core::Engine::resolve).
     Unknown,
 }
 
@@ -42,6 +43,8 @@ impl From<StatusCode> for Verdict {
         match status {
             // A time limit may have cut off the handler. A conflict may be with what an earlier attempt has done.
             StatusCode::REQUEST_TIMEOUT | StatusCode::CONFLICT => Self::Release,
+            // These ask the client to send the same request, with its key, to another URI.
+            StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => Self::Reject,
             _ if status.is_client_error() => Self::Reject,
             _ if status.is_server_error() => Self::Release,
             _ => Self::Keep,

@@ -43,7 +43,7 @@ fn check(example: &str, fresh: &[&str], known: &[&str]) {
 #[cfg(feature = "axum")]
 #[test]
 fn the_axum_service_answers_repeats_conflicts_and_mismatches_by_status() {
-    let unknown = "409 Nobody knows yet whether the request was carried out";
+    let unknown = "409 The outcome of the original request is unknown";
     let answers = |is_known: bool, one: &str, other: &str| {
         let mut lines = Vec::new();
         for (path, status) in [("/orders", 201), ("/charges", 200)] {

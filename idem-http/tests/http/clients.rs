@@ -17,7 +17,9 @@ pub(crate) async fn send_until_done(request: RequestBuilder) -> (StatusCode, Byt
 }
 
 /// What a service says, one try after the other. The last one is the client's response.
-const CASES: [&[(u16, Option<&str>, &str)]; 9] = [
+const CASES: [&[(u16, Option<&str>, &str)]; 11] = [
+    &[(409, Some("Sun, 06 Nov 1994 08:49:37 GMT"), ""), (201, None, "")],
+    &[(400, None, r#"{"retryable":true}"#), (201, None, "")],
     &[(201, None, "")],
     &[(503, Some("0"), ""), (201, None, "")],
     &[(408, None, ""), (429, Some("0"), ""), (500, None, "no JSON"), (200, None, "")],

@@ -1,12 +1,22 @@
 //! Real servers and clients around the layer, on the store in memory and on private Redis servers.
 
 mod clients;
+mod comparison;
 mod crashes;
+mod direct;
 mod grpc;
+mod grpc_status;
 mod layers;
+mod nesting;
+mod options;
+mod problems;
+mod properties;
+mod recipes;
 mod requests;
 mod responses;
 mod scenarios;
 mod secrets;
 mod stores;
+mod streams;
 mod support;
+mod transparency;

@@ -1,0 +1,77 @@
+//! The canonical form of a request: a sequence of atoms. Each has a tag and a length, so different sequences have different bytes.
+
+use std::ops::Range;
+
+use crate::media::MediaType;
+
+/// Longer content is replaced by its hash. This avoids copying uploads, and keeps the sorting of nested objects linear.
+const MAX_INLINE: u8 = 254;
+/// Takes the place of the length before a hash.
+const HASHED: u8 = 255;
+
+#[derive(Default)]
+pub(super) struct Canonical(Vec<u8>);
+
+impl Canonical {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn digest(&self) -> blake3::Hash {
+        blake3::hash(&self.0)
+    }
+
+    pub(super) fn atom(&mut self, tag: u8, content: &[u8]) {
+        if let Ok(length @ ..=MAX_INLINE) = u8::try_from(content.len()) {
+            self.0.extend_from_slice(&[tag, length]);
+            self.0.extend_from_slice(content);
+        } else {
+            self.0.extend_from_slice(&[tag, HASHED]);
+            self.0.extend_from_slice(blake3::hash(content).as_bytes());
+        }
+    }
+
+    /// Writes content that is compared byte for byte.
+    pub(super) fn opaque(&mut self, content: &[u8]) {
+        self.atom(b'#', content);
+    }
+
+    pub(super) fn media_type(&mut self, media_type: &MediaType, without: Option<&str>) {
+        self.atom(b'T', media_type.essence.as_bytes());
+        for (name, value) in media_type.parameters.iter().filter(|(name, _)| Some(name.as_str()) != without) {
+            self.atom(b';', name.as_bytes());
+            self.atom(b'=', value.as_bytes());
+        }
+    }
+
+    /// Runs `write`, and discards its output if it fails. Returns whether it succeeded.
+    pub(super) fn attempt(&mut self, write: impl FnOnce(&mut Self) -> Option<()>) -> bool {
+        let start = self.len();
+        let is_written = write(self).is_some();
+        if !is_written {
+            self.0.truncate(start);
+        }
+        is_written
+    }
+
+    /// Replaces `fields`, which were written last, with one atom. They are sorted by their first atom, the name. Fields with equal
+    /// names keep their order.
+    pub(super) fn sort(&mut self, mut fields: Vec<Range<usize>>) {
+        let start = fields.first().map_or(self.len(), |field| field.start);
+        fields.sort_unstable_by_key(|field| (self.atom_at(field.start), field.start));
+        let mut sorted = Vec::with_capacity(self.len() - start);
+        for field in fields {
+            sorted.extend_from_slice(&self.0[field]);
+        }
+        self.0.truncate(start);
+        self.atom(b'{', &sorted);
+    }
+
+    fn atom_at(&self, start: usize) -> &[u8] {
+        let length = match self.0[start + 1] {
+            HASHED => blake3::OUT_LEN,
+            length => length.into(),
+        };
+        &self.0[start..start + 2 + length]
+    }
+}

@@ -1,0 +1,185 @@
+//! Reads a handler's response in order to store it, without delaying a stream.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::{Either, poll_immediate, select};
+use http::{HeaderMap, Response, StatusCode, header};
+use http_body::{Body as _, Frame};
+use http_body_util::BodyExt as _;
+use idem_core::record::Kept;
+use idem_core::{Codec, DecodeError, EncodeError, Keepable};
+
+use crate::body::{Body, BoxError, Whole};
+use crate::config::Config;
+use crate::grpc::StatusReader;
+use crate::media;
+use crate::relay::Relay;
+use crate::response::{self, KeptResponse};
+use crate::verdict::Verdict;
+
+/// How long a stream is read after its client has disconnected. Without a limit, an endless one would hold its claim forever.
+const DRAIN_LIMIT: Duration = Duration::from_secs(300);
+
+/// The result of the layer's call.
+pub(crate) enum Recorded {
+    Fresh {
+        /// The response without the data that the relay has sent, or the error of its body.
+        unsent: Result<Response<Body>, BoxError>,
+        kept: Result<Kept, EncodeError>,
+    },
+    Replayed(KeptResponse),
+}
+
+impl Recorded {
+    pub(crate) fn unread(response: Response<Body>) -> Self {
+        Self::Fresh { unsent: Ok(response), kept: Ok(Kept::nothing()) }
+    }
+}
+
+impl Keepable for Recorded {
+    fn encode(&self, codec: Codec, max: usize) -> Result<Kept, EncodeError> {
+        match self {
+            Self::Fresh { kept, .. } => kept.clone(),
+            Self::Replayed(response) => response.encode(codec, max),
+        }
+    }
+
+    fn decode(codec: Codec, payload: &[u8]) -> Result<Self, DecodeError> {
+        KeptResponse::decode(codec, payload).map(Self::Replayed)
+    }
+}
+
+/// Classifies a response, and reads it if it may be stored. Opens `relay` as soon as the body has to be waited for.
+pub(crate) async fn record(config: &Config, response: Response<Body>, relay: &mut Relay) -> (Verdict, Recorded) {
+    let explicit = response.extensions().get::<Verdict>().copied();
+    let status =
+        StatusReader::new(response.headers()).filter(|_| explicit.is_none() && response.status() == StatusCode::OK);
+    if status.is_none() {
+        let verdict = explicit.unwrap_or_else(|| config.verdict()(response.status()));
+        if verdict != Verdict::Keep || media::starts_with(response.headers(), "text/event-stream") {
+            return (verdict, Recorded::unread(response));
+        }
+    }
+    let (parts, body) = response.into_parts();
+    let (exact, max) = (body.size_hint().exact(), config.policy().largest_result());
+    let length = exact.or_else(|| parts.headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok());
+    let mut reader = Reader { body, length, max, status, ..Reader::default() };
+    let mut end = reader.read_ready().await;
+    if end.is_none() {
+        relay.open(&parts, exact);
+        let abandoned = pin!(async {
+            relay.closed().await;
+            tokio::time::sleep(if config.cancels { Duration::ZERO } else { DRAIN_LIMIT }).await;
+        });
+        if let Either::Right((ended, _)) = select(abandoned, pin!(reader.stream(relay))).await {
+            end = Some(ended);
+        }
+    }
+
+    let is_too_large = reader.is_too_large();
+    let Reader { body, data, sent, excess, status, .. } = reader;
+    let data = data.freeze();
+    let (rest, kept) = match end {
+        Some(End::Complete(trailers)) => {
+            let whole = Whole { data: data.clone(), trailers };
+            let kept = if is_too_large {
+                Err(EncodeError::TooLarge { max })
+            } else {
+                response::encode(parts.status, &parts.headers, &whole, max, |name| config.omits(name))
+            };
+            let trailers = whole.trailers.map(|trailers| Ok(Frame::trailers(*trailers)));
+            (Ok(if exact.is_some() && trailers.is_none() { Body::default() } else { Body::chunked(trailers) }), kept)
+        }
+        Some(End::TooLarge) => (Ok(body), Err(EncodeError::TooLarge { max })),
+        Some(End::Failed(error)) => (Err(error), Ok(Kept::nothing())),
+        None => (Err("the client disconnected".into()), Ok(Kept::nothing())),
+    };
+    let unsent = rest.map(|rest| Response::from_parts(parts, rest.after(excess).after(data.slice(sent..))));
+    (status.map_or(Verdict::Keep, |status| status.verdict(config.verdict())), Recorded::Fresh { unsent, kept })
+}
+
+enum End {
+    Complete(Option<Box<HeaderMap>>),
+    /// The response can't be stored, and the rest of it can't change the verdict.
+    TooLarge,
+    Failed(BoxError),
+}
+
+#[derive(Default)]
+struct Reader {
+    body: Body,
+    /// The length that the response declares.
+    length: Option<u64>,
+    read: u64,
+    max: usize,
+    /// The frames that fit within `max`, of which `sent` bytes have been relayed.
+    data: BytesMut,
+    sent: usize,
+    /// The latest frame beyond `max`, until it is relayed.
+    excess: Bytes,
+    status: Option<StatusReader>,
+}
+
+impl Reader {
+    fn is_too_large(&self) -> bool {
+        self.read.max(self.length.unwrap_or_default()) > self.max as u64
+    }
+
+    /// Reads the frames that are available without waiting.
+    async fn read_ready(&mut self) -> Option<End> {
+        while self.excess.is_empty() || self.status.is_none() {
+            if let Some(end) = poll_immediate(self.step()).await? {
+                return Some(end);
+            }
+        }
+        None
+    }
+
+    async fn stream(&mut self, relay: &Relay) -> End {
+        loop {
+            // A client that has the whole response must find it stored, so the last frame of a known length is held back.
+            if self.length != Some(self.read) || self.is_too_large() {
+                relay.send(Bytes::copy_from_slice(&self.data[self.sent..]));
+                self.sent = self.data.len();
+            }
+            if !self.excess.is_empty() && self.status.is_some() {
+                relay.send(std::mem::take(&mut self.excess));
+                relay.flush().await;
+            }
+            if let Some(end) = self.step().await {
+                return end;
+            }
+        }
+    }
+
+    /// Reads one frame, and returns `None` if more follow. This is cancel safe.
+    async fn step(&mut self) -> Option<End> {
+        if self.is_too_large() && self.status.is_none() {
+            return Some(End::TooLarge);
+        }
+        let data = match self.body.frame().await.map(|frame| frame.map(Frame::into_data)) {
+            Some(Ok(Ok(data))) => data,
+            Some(Ok(Err(frame))) => {
+                let trailers = frame.into_trailers().unwrap_or_default();
+                if let Some(status) = &mut self.status {
+                    status.trailers(&trailers);
+                }
+                return Some(End::Complete(Some(trailers.into())));
+            }
+            Some(Err(error)) => return Some(End::Failed(error)),
+            None => return Some(End::Complete(None)),
+        };
+        if let Some(status) = &mut self.status {
+            status.data(&data);
+        }
+        self.read += data.len() as u64;
+        if self.is_too_large() {
+            self.excess = data;
+        } else {
+            self.data.extend_from_slice(&data);
+        }
+        None
+    }
+}

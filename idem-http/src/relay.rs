@@ -1,0 +1,110 @@
+//! Carries a streaming response from the task that records it to the client.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::Response;
+use http::response::Parts;
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::body::{Body, BoxError};
+
+enum Piece {
+    Data(Bytes),
+    /// Signals that the client has taken all earlier pieces.
+    Flush(oneshot::Sender<()>),
+    Rest(Body),
+}
+
+/// The sending side. It stays unopened for a response that is ready at once.
+pub(crate) struct Relay {
+    head: Option<oneshot::Sender<Response<Body>>>,
+    pieces: Option<mpsc::UnboundedSender<Piece>>,
+}
+
+impl Relay {
+    pub(crate) fn new() -> (Self, oneshot::Receiver<Response<Body>>) {
+        let (head, receiver) = oneshot::channel();
+        (Self { head: Some(head), pieces: None }, receiver)
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.pieces.is_some()
+    }
+
+    /// Sends the head of the response, unless it has been sent.
+    pub(crate) fn open(&mut self, parts: &Parts, length: Option<u64>) {
+        if let Some(head) = self.head.take() {
+            let (sender, pieces) = mpsc::unbounded_channel();
+            self.pieces = Some(sender);
+            let _ = head.send(Response::from_parts(parts.clone(), Body::new(Relayed { pieces, rest: None, length })));
+        }
+    }
+
+    /// Queues data without waiting, so that a stalled client can't delay storing the response.
+    pub(crate) fn send(&self, data: Bytes) {
+        if !data.is_empty() {
+            self.push(Piece::Data(data));
+        }
+    }
+
+    /// Waits until the client has taken the queued data or has disconnected.
+    pub(crate) async fn flush(&self) {
+        let (sender, taken) = oneshot::channel();
+        self.push(Piece::Flush(sender));
+        let _ = taken.await;
+    }
+
+    /// Waits until the client of an open relay has disconnected.
+    pub(crate) async fn closed(&self) {
+        if let Some(pieces) = &self.pieces {
+            pieces.closed().await;
+        }
+    }
+
+    pub(crate) fn finish(self, rest: Body) {
+        self.push(Piece::Rest(rest));
+    }
+
+    fn push(&self, piece: Piece) {
+        if let Some(pieces) = &self.pieces {
+            // The response is still recorded if the client has disconnected.
+            let _ = pieces.send(piece);
+        }
+    }
+}
+
+struct Relayed {
+    pieces: mpsc::UnboundedReceiver<Piece>,
+    rest: Option<Body>,
+    /// The number of bytes left, if the handler's body knew its length.
+    length: Option<u64>,
+}
+
+impl HttpBody for Relayed {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        loop {
+            if let Some(rest) = &mut self.rest {
+                return Pin::new(rest).poll_frame(cx);
+            }
+            match ready!(self.pieces.poll_recv(cx)) {
+                Some(Piece::Data(data)) => {
+                    self.length = self.length.map(|length| length.saturating_sub(data.len() as u64));
+                    return Poll::Ready(Some(Ok(Frame::data(data))));
+                }
+                Some(Piece::Flush(taken)) => drop(taken),
+                Some(Piece::Rest(rest)) => self.rest = Some(rest),
+                None => return Poll::Ready(Some(Err("the response body panicked or was cancelled".into()))),
+            }
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.rest.as_ref().map_or_else(|| self.length.map(SizeHint::with_exact).unwrap_or_default(), Body::size_hint)
+    }
+}

@@ -1,0 +1,98 @@
+//! Layers inside layers, and annotated functions inside handlers.
+
+use std::time::Duration;
+
+use axum::Router;
+use http::{Request, StatusCode};
+use idem::http::{IdempotencyLayer, Problem, Verdict};
+use idem::{Engine, ErrorKind, OnConflict, Policy, idempotent, with_engine};
+
+use crate::direct::{app, call, counter, matches, post, shared};
+use crate::support::{LONG, on_both};
+
+fn per(header: &'static str, engine: &Engine) -> IdempotencyLayer {
+    IdempotencyLayer::new(engine, move |request| Some(request.headers.get(header)?.to_str().ok()?.to_owned()))
+}
+
+#[tokio::test]
+async fn the_scopes_of_nested_layers_both_apply() {
+    on_both(async |engine| {
+        let app = counter().layer(per("user", &engine)).layer(per("tenant", &engine));
+        for is_replay in [false, true] {
+            for (tenant, user, run) in [("acme", "ann", "1"), ("acme", "bob", "2"), ("globex", "ann", "3")] {
+                let answer = call(&app, post("/").header("tenant", tenant).header("user", user), "").await;
+                assert_eq!((answer.text(), answer.is_replay()), (run, is_replay));
+            }
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_user_with_the_id_of_the_tenant_shares_no_response() {
+    let engine = Engine::in_memory();
+    let app = counter().layer(per("user", &engine)).layer(per("tenant", &engine));
+    for user in ["1", "2"] {
+        assert_eq!(call(&app, post("/").header("tenant", "1").header("user", user), "").await.text(), user);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_options_of_an_inner_layer_apply() {
+    let outer = shared();
+    let inner = outer.clone().verdict(|_| Verdict::Keep).policy(Policy::new().retention(LONG)).max_request(3);
+    let app = app(|run| (StatusCode::BAD_GATEWAY, run.to_string())).layer(inner).layer(outer);
+    assert_eq!((call(&app, post("/"), "").await.text(), call(&app, post("/"), "").await.text()), ("1", "1"));
+    call(&app, post("/"), "long").await.assert_problem(413, "too_large");
+    tokio::time::sleep(2 * LONG).await;
+    assert_eq!(call(&app, post("/"), "").await.text(), "2");
+}
+
+#[tokio::test]
+async fn an_option_that_the_outer_layer_defeats_is_an_error() {
+    let app = counter().layer(shared().policy(Policy::new().on_conflict(OnConflict::Wait(LONG)))).layer(shared());
+    call(&app, post("/"), "").await.assert_problem(500, "config");
+}
+
+#[tokio::test]
+async fn a_required_key_overrides_the_policy() {
+    let app = counter().layer(shared().policy(Policy::new().run_without_key()).required());
+    call(&app, Request::post("/"), "").await.assert_problem(400, "invalid_key");
+}
+
+#[tokio::test]
+async fn the_prefix_of_a_nested_router_is_compared() {
+    let nested = |uri: &str| (post("/refund").extension(axum::extract::OriginalUri(uri.parse().expect("a URI"))), "");
+    assert!(!matches(shared(), ["/orders/1/refund", "/orders/2/refund"].map(nested)).await);
+}
+
+#[idempotent(name = "step", key = order)]
+async fn step(order: u32) -> Result<String, idem::Error> {
+    detached_step(order).await
+}
+
+#[idempotent(name = "detached_step", key = order, detach)]
+async fn detached_step(order: u32) -> Result<String, idem::Error> {
+    Ok(order.to_string())
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_lets_a_handler_finish_its_steps() {
+    let engine = Engine::in_memory();
+    let handler = async || {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        step(7).await.map_err(Problem::from)
+    };
+    let app = Router::new().fallback(handler).layer(IdempotencyLayer::shared(&engine));
+    let shutdown = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(engine.shutdown(Duration::ZERO).await, 1);
+        // A running call of another engine doesn't get in.
+        let other =
+            Engine::in_memory().operation("other").key("k").run(async |_| with_engine(engine.clone(), step(8)).await);
+        assert_eq!(other.await.map_err(|error| error.kind()), Err(ErrorKind::ShutDown));
+        engine.shutdown(LONG).await
+    };
+    let (answer, left) = tokio::join!(call(&app, post("/"), ""), shutdown);
+    assert_eq!((answer.text(), left), ("7", 0));
+}

@@ -1,0 +1,104 @@
+//! The recipes and examples that the manual links to.
+
+#[path = "../../examples/actix_service.rs"]
+#[expect(dead_code, reason = "the tests replace `main`")]
+mod actix_service;
+#[path = "../../recipes/comparison.rs"]
+mod comparison;
+#[path = "../../examples/retrying_client.rs"]
+#[expect(dead_code, reason = "the tests replace `main`")]
+mod retrying_client;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use actix_web::test::{TestRequest, call_service, init_service, read_body};
+use axum::middleware::map_response;
+use axum::response::{IntoResponse as _, Response};
+use http::{Request, StatusCode};
+use idem::{Engine, with_engine};
+use tower_http::decompression::RequestDecompressionLayer;
+
+use crate::direct::{JSON, KEY, call, counter, matches, post, shared, typed};
+use crate::grpc_status::{METHOD, Order, connect, order, shop};
+use crate::support::{routes, serve};
+
+#[tokio::test]
+async fn a_webhook_may_have_a_new_timestamp() {
+    let delivery = |(time, wei): (u8, u8)| {
+        (
+            Request::post("/").header("webhook-id", KEY),
+            format!(r#"{{"sent_at":{time},"wei":2000000000000000000{wei}}}"#),
+        )
+    };
+    assert!(matches(comparison::webhooks(shared()), [(1, 1), (2, 1)].map(delivery)).await);
+    assert!(!matches(comparison::webhooks(shared()), [(1, 1), (1, 2)].map(delivery)).await);
+}
+
+#[tokio::test]
+async fn a_json_rpc_call_may_have_a_new_id() {
+    let request = |(id, cents): (u8, u8)| (typed(JSON), format!(r#"{{"id":{id},"method":"pay","params":[{cents}]}}"#));
+    assert!(matches(comparison::json_rpc(shared()), [(1, 5), (2, 5)].map(request)).await);
+    assert!(!matches(comparison::json_rpc(shared()), [(1, 5), (1, 6)].map(request)).await);
+    assert!(!matches(comparison::json_rpc(shared()), ["[1]", "[2]"].map(|batch| (typed(JSON), batch))).await);
+}
+
+#[tokio::test]
+async fn a_grpc_map_may_have_any_order() {
+    let channel = connect(shop(|run| Ok(run.to_string())), comparison::grpc::<Order>(shared(), METHOD)).await;
+    for _ in 0..100 {
+        assert_eq!(order(&channel, 3).await.expect("a reply"), "1");
+    }
+    assert_eq!(order(&channel, 4).await.expect_err("a mismatch").code(), tonic::Code::InvalidArgument);
+}
+
+#[tokio::test]
+async fn decompression_outside_hides_the_gzip_timestamp() {
+    let app = counter().layer(shared()).layer(RequestDecompressionLayer::new());
+    for time in [1, 2] {
+        let mut body = Vec::new();
+        let mut gzip = flate2::GzBuilder::new().mtime(time).read(&b"payload"[..], flate2::Compression::fast());
+        std::io::copy(&mut gzip, &mut body).expect("compressed");
+        assert_eq!(call(&app, post("/").header("content-encoding", "gzip"), body).await.text(), "1");
+    }
+}
+
+#[test]
+fn the_actix_example_replays_and_reports_problems() {
+    actix_web::rt::System::new().block_on(with_engine(Engine::in_memory(), async {
+        let app = init_service(actix_web::App::new().configure(actix_service::routes)).await;
+        let charge = async |account: &str, key: &str, cents: u64| {
+            let request = TestRequest::post().uri("/charges").insert_header(("idempotency-key", key)).set_json(cents);
+            let request = request.insert_header(("authorization", format!("Bearer token-of-{account}")));
+            call_service(&app, request.to_request()).await
+        };
+        let receipt = read_body(charge("acme", "k", 5).await).await;
+        let replay = charge("acme", "\"k\"", 5).await;
+        assert!(replay.status() == 201 && replay.headers().contains_key("idempotent-replayed"));
+        assert_eq!(read_body(replay).await, receipt);
+        assert_ne!(read_body(charge("globex", "k", 5).await).await, receipt);
+        for (key, status) in [("k", 422), ("a,b", 400)] {
+            let response = charge("acme", key, 6).await;
+            assert_eq!(response.status(), status);
+            assert_eq!(response.headers().get("content-type").expect("a type"), "application/problem+json");
+        }
+    }));
+}
+
+#[tokio::test]
+async fn the_middleware_client_uses_one_key_per_request() {
+    let responses = Arc::new(AtomicUsize::new(0));
+    let unreliable = map_response(move |response: Response| {
+        std::future::ready(match responses.fetch_add(1, SeqCst) {
+            0 => StatusCode::BAD_GATEWAY.into_response(),
+            1 => (StatusCode::CONFLICT, [("retry-after", "0")]).into_response(),
+            _ => response,
+        })
+    });
+    let service = serve(routes().layer(shared().required()).layer(unreliable)).await;
+    let client = retrying_client::client();
+    for (status, run) in [(201, "1"), (201, "2"), (409, "3")] {
+        let response = client.post(format!("{}/status/{status}", service.url)).send().await.expect("a response");
+        assert_eq!(response.text().await.expect("a body"), run);
+    }
+}

@@ -1,0 +1,98 @@
+//! Streaming responses reach the client as they are produced, and are stored when they end.
+
+use std::io;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use futures_util::StreamExt as _;
+use futures_util::stream::iter;
+use http_body_util::BodyExt as _;
+use idem::Policy;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::direct::{app, call, post, shared, start};
+use crate::support::LONG;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Yields an item every second.
+fn slowly(items: impl Iterator<Item = io::Result<String>> + Send + 'static) -> Body {
+    Body::from_stream(iter(items).then(async |item| {
+        sleep(SECOND).await;
+        item
+    }))
+}
+
+fn digits(header: (&'static str, &'static str), count: usize) -> Router {
+    app(move |_| ([header], slowly((0..count).map(|digit| Ok((digit % 10).to_string())))))
+}
+
+const NDJSON: (&str, &str) = ("content-type", "application/x-ndjson");
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_of_any_type_is_not_delayed() {
+    for content_type in [NDJSON.1, "Text/Event-Stream", "text/plain", "application/grpc"] {
+        let (app, started) = (digits(("content-type", content_type), 3).layer(shared()), Instant::now());
+        let mut body = start(&app, post("/"), "").await.into_body();
+        for seconds in 0..=3 {
+            assert_eq!(started.elapsed().as_secs(), seconds, "{content_type}");
+            assert_eq!(body.frame().await.is_some(), seconds < 3);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_is_stored_even_if_its_client_stalls_or_disconnects() {
+    for stalls in [false, true] {
+        let app = digits(NDJSON, 3).layer(shared());
+        let _unread = stalls.then_some(start(&app, post("/"), "").await);
+        call(&app, post("/"), "").await.assert_problem(409, "conflict");
+        sleep(LONG).await;
+        let replay = call(&app, post("/"), "").await;
+        assert_eq!((replay.text(), replay.is_replay()), ("012", true));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_is_stored_before_its_last_byte_is_sent() {
+    let body = || slowly(["a", "b", ""].into_iter().map(|text| Ok(text.to_owned())));
+    let app = app(move |_| ([("content-length", "2")], body())).layer(shared());
+    assert_eq!(start(&app, post("/"), "").await.into_body().into_data_stream().take(2).count().await, 2);
+    assert!(call(&app, post("/"), "").await.is_replay());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abandoned_stream_is_not_reported_as_done() {
+    for header in [("content-type", "text/event-stream"), NDJSON] {
+        let app = digits(header, 10_000).layer(shared());
+        drop(timeout(LONG, start(&app, post("/"), "")).await.expect("the head"));
+        sleep(301 * SECOND).await;
+        let retry = call(&app, post("/"), "").await;
+        retry.assert_problem(500, "result_not_kept");
+        assert!(retry.text().contains("may have been processed"), "{retry:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_oversized_stream_arrives_whole() {
+    for header in [NDJSON, ("content-type", "application/grpc"), ("content-length", "200")] {
+        let app = digits(header, 200).layer(shared().policy(Policy::new().max_result(95)));
+        assert_eq!(call(&app, post("/"), "").await.text(), "0123456789".repeat(20));
+        call(&app, post("/"), "").await.assert_problem(500, "result_not_kept");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_fails_does_not_end_cleanly() {
+    for panics in [false, true] {
+        let item = move |at| match at {
+            0 => Ok("a".to_owned()),
+            _ if panics => panic!("in the stream"),
+            _ => Err(io::Error::other("disk")),
+        };
+        let app = app(move |_| slowly((0..2).map(item))).layer(shared());
+        let error = start(&app, post("/"), "").await.into_body().collect().await.expect_err("it fails");
+        assert!(error.to_string().contains(if panics { "panicked" } else { "disk" }), "{error}");
+    }
+}
