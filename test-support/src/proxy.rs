@@ -100,6 +100,17 @@ impl Proxy {
         self.shared.change(|state| state.way(direction).delay = delay);
     }
 
+    /// Limits the bandwidth that all connections share. Bytes wait in one unbounded queue, even after their connection closes.
+    pub fn throttle(&self, direction: Direction, bits_per_second: u64) {
+        self.shared.change(|state| state.way(direction).bits_per_second = Some(bits_per_second));
+    }
+
+    /// Returns how many bytes have been sent to the proxy in `direction`.
+    #[must_use]
+    pub fn received(&self, direction: Direction) -> u64 {
+        self.shared.change(|state| state.way(direction).received)
+    }
+
     /// Reads bytes and throws them away, or stops doing so. With `ToClient` alone it is the reply that gets lost.
     pub fn black_hole(&self, direction: Direction, on: bool) {
         self.shared.change(|state| state.way(direction).black_hole = on);

@@ -190,6 +190,15 @@ impl RedisServer {
         self.command(&["INFO", section]).ok().and_then(|info| info.text()).unwrap_or_default()
     }
 
+    /// Returns the command that stores a result on this server: `SET` if it supports `IFEQ`, and otherwise `EVALSHA`.
+    #[must_use]
+    pub fn completion_command(&self) -> &'static str {
+        // A cluster node only accepts keys of its own slots.
+        let mut replies = (0..1000).map(|number| self.command(&["SET", &format!("absent-{number}"), "", "IFEQ", ""]));
+        let reply = replies.find(|reply| !matches!(reply, Ok(Reply::Error(text)) if text.starts_with("MOVED")));
+        if matches!(reply, Some(Ok(Reply::Bulk(None)))) { "SET" } else { "EVALSHA" }
+    }
+
     /// Whether this is a replica that has all data of its primary.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {

@@ -32,6 +32,10 @@ pub(super) struct Way {
     pub(super) delay: Duration,
     pub(super) hold: bool,
     pub(super) black_hole: bool,
+    pub(super) bits_per_second: Option<u64>,
+    /// When the throttled link finishes transmitting what it has accepted.
+    busy_until: Option<Instant>,
+    pub(super) received: u64,
     swallowed: u64,
 }
 
@@ -135,8 +139,9 @@ impl Shared {
     /// Puts what was read behind what was read before.
     pub(super) fn arrive(&self, id: u64, direction: Direction, piece: Piece) {
         self.change(|state| {
+            let at = state.way(direction).transmit(piece.size());
             if let Some(link) = state.open.get_mut(&id) {
-                link.queues[direction as usize].push_back(Arrival { at: Instant::now(), piece });
+                link.queues[direction as usize].push_back(Arrival { at, piece });
             }
         });
     }
@@ -208,7 +213,7 @@ impl State {
         let Some(first) = queue.front() else {
             return Some(Passage::Wait(None));
         };
-        let delay = way.delay.saturating_sub(first.at.elapsed());
+        let delay = (first.at + way.delay).saturating_duration_since(Instant::now());
         if !delay.is_zero() {
             return Some(Passage::Wait(Some(delay)));
         }
@@ -222,6 +227,17 @@ impl State {
             return Some(Passage::Swallowed);
         }
         Some(Passage::Pass(first.piece))
+    }
+}
+
+impl Way {
+    /// Counts `bytes` and returns when they will have crossed the link.
+    fn transmit(&mut self, bytes: u64) -> Instant {
+        self.received += bytes;
+        let now = Instant::now();
+        let Some(rate) = self.bits_per_second else { return now };
+        let start = self.busy_until.map_or(now, |busy| busy.max(now));
+        *self.busy_until.insert(start + Duration::from_micros(bytes * 8_000_000 / rate))
     }
 }
 
