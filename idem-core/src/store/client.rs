@@ -20,6 +20,10 @@ const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// However long a lease is, no caller waits longer for its result to be recorded.
 const LONGEST_RETRY: Duration = Duration::from_secs(30);
+/// A result is tried this often even after its lease has expired, because the first tries may use a stale connection.
+const MIN_COMPLETE_TRIES: u32 = 3;
+/// The timeout of a completion doubles whenever it expires, up to this multiple.
+const MAX_TIMEOUT_GROWTH: u32 = 16;
 
 impl Client {
     pub(crate) fn new(mut store: Box<dyn AnyStore>, timeout: Duration) -> Self {
@@ -51,15 +55,16 @@ impl Client {
         instruments: &Instruments,
     ) -> Result<ClaimReply, StoreError> {
         let until = sent + self.timeout_for(max_result);
-        let (mut pause, mut missing) = (FIRST_PAUSE, None);
+        let (mut pause, mut missing, mut has_timed_out) = (FIRST_PAUSE, None, false);
         let error = loop {
-            // Half of what is left, so that there is time to ask again, on another connection.
-            let limit = until.saturating_duration_since(sent) / 2;
+            // Leave time for one retry after a timeout. Further, shorter tries would only add load to a slow link.
+            let limit = until.saturating_duration_since(sent) / if has_timed_out { 1 } else { 2 };
             let error = match Self::send("claim", sent, limit, instruments.store(), self.store.claim(claim)).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) if missing.is_none() && error.kind() == StoreErrorKind::Unavailable => break error,
                 Err(error) => error,
             };
+            has_timed_out |= sent.elapsed() >= limit;
             // Once an answer is missing, only a reply tells what became of that request.
             let first = missing.take().unwrap_or(error);
             if !pause_before(&mut pause, until).await {
@@ -72,8 +77,8 @@ impl Client {
         Err(error)
     }
 
-    /// Sends a completion, and again until `until` while there is no clear answer. Then once more: the lease may be over, but
-    /// nobody need have taken over.
+    /// Sends a completion and retries it until `until`, and at least once after that: an expired lease may not have been
+    /// taken over.
     pub(crate) async fn complete(
         &self,
         request: &mut Complete,
@@ -83,20 +88,27 @@ impl Client {
         let until = until.min(Instant::now() + LONGEST_RETRY);
         // As long as the first try of a claim. With a shorter one among them, tokio would have to wake a thread for each claim.
         let timeout = self.timeout / 2 + on_its_way(request.kept.payload.len());
-        let (mut pause, mut is_last) = (FIRST_PAUSE, false);
+        let (mut pause, mut is_late, mut growth, mut tries) = (FIRST_PAUSE, false, 1, 0);
         loop {
             let sent = Instant::now();
             let left = until.saturating_duration_since(sent);
             // A lost record may be written again only while the lease lasts, so such a request must not arrive after it.
-            request.restore = !is_last && !left.is_zero();
-            let limit = if request.restore { left.min(timeout) } else { timeout };
+            request.restore = !is_late && !left.is_zero();
+            let limit = if request.restore {
+                // A long try must leave time for another one, in case its connection is dead.
+                (left / 2).clamp(timeout, timeout * growth).min(left)
+            } else {
+                timeout * growth.min(2)
+            };
             let answer = Self::send("complete", sent, limit, instruments.store(), self.store.complete(request)).await;
-            match answer {
-                Err(_) if request.restore => is_last = !pause_before(&mut pause, until).await,
-                answer => {
-                    return answer.inspect_err(|error| instruments.store_error("complete", error.kind().as_str()));
-                }
+            tries += 1;
+            if answer.is_ok() || (!request.restore && tries >= MIN_COMPLETE_TRIES) {
+                return answer.inspect_err(|error| instruments.store_error("complete", error.kind().as_str()));
             }
+            if sent.elapsed() >= limit {
+                growth = (growth * 2).min(MAX_TIMEOUT_GROWTH);
+            }
+            is_late = !pause_before(&mut pause, until).await;
         }
     }
 
@@ -108,10 +120,15 @@ impl Client {
         instruments: &Instruments,
     ) -> Result<ReleaseReply, StoreError> {
         let until = until.min(Instant::now() + LONGEST_RETRY);
-        let mut pause = FIRST_PAUSE;
+        let (mut pause, mut is_first) = (FIRST_PAUSE, true);
         loop {
-            let release = self.store.release(request);
-            let answer = Self::send("release", Instant::now(), self.timeout, instruments.store(), release).await;
+            let (sent, release) = (Instant::now(), self.store.release(request));
+            let answer = Self::send("release", sent, self.timeout, instruments.store(), release).await;
+            // A connection that was closed while idle fails at once, and is worth a retry even after `until`.
+            let was_closed = matches!(answer, Err(StoreError::Ambiguous(_))) && sent.elapsed() < self.timeout;
+            if std::mem::take(&mut is_first) && was_closed {
+                continue;
+            }
             if answer.is_ok() || !pause_before(&mut pause, until).await {
                 return answer.inspect_err(|error| instruments.store_error("release", error.kind().as_str()));
             }
@@ -160,12 +177,13 @@ fn on_its_way(bytes: usize) -> Duration {
     (Duration::from_secs(1) * large / 10_000_000).min(Duration::from_secs(10))
 }
 
-/// Waits before the next try, longer each time. `false`, at once, if there is no time for another try.
+/// Waits with exponential backoff and jitter. Returns `false` immediately if there is no time for another try.
 async fn pause_before(pause: &mut Duration, until: Instant) -> bool {
     if Instant::now() + *pause >= until {
         return false;
     }
-    tokio::time::sleep(*pause).await;
+    let jittered = rand::random_range(*pause / 2..=*pause);
+    tokio::time::sleep(jittered).await;
     *pause = (*pause * 2).min(LONGEST_PAUSE);
     true
 }
