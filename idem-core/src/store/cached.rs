@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use quick_cache::Weighter;
@@ -43,6 +43,8 @@ pub struct CachedStore<S> {
     records: Cache<Identity, Cached, Weight>,
     max_age: Duration,
     asking: Mutex<Asking>,
+    /// Counts resolutions. A reply that was in flight during one may be outdated, so it is not cached.
+    epoch: RwLock<u64>,
 }
 
 /// What claims are asking the store about now. Each receiver is told when its claim has an answer, or has given up.
@@ -75,7 +77,27 @@ impl<S: Store> CachedStore<S> {
     #[must_use]
     pub fn new(store: S, max_bytes: u64, max_age: Duration) -> Self {
         let many = usize::try_from(max_bytes).unwrap_or(usize::MAX) / ENTRY_BYTES;
-        Self { store, records: Cache::with_weighter(many, max_bytes, Weight), max_age, asking: Mutex::default() }
+        Self {
+            store,
+            records: Cache::with_weighter(many, max_bytes, Weight),
+            max_age,
+            asking: Mutex::default(),
+            epoch: RwLock::default(),
+        }
+    }
+
+    fn epoch(&self) -> u64 {
+        *self.epoch.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Caches the reply to a request that was sent in `epoch`.
+    fn insert(&self, identity: &Identity, known: Cached, epoch: u64) {
+        let current = self.epoch.read().unwrap_or_else(PoisonError::into_inner);
+        if *current == epoch {
+            self.records.insert(identity.clone(), known);
+        } else {
+            self.records.remove(identity);
+        }
     }
 
     /// The reply to `request`, if the cache has it.
@@ -111,6 +133,16 @@ struct Turn<'a> {
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         lock(self.asking).remove(self.identity);
+    }
+}
+
+/// Evicts a record when dropped, because even a cancelled resolution may have reached the store.
+struct Invalidate<'a, S>(&'a CachedStore<S>, &'a Identity);
+
+impl<S> Drop for Invalidate<'_, S> {
+    fn drop(&mut self) {
+        *self.0.epoch.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        self.0.records.remove(self.1);
     }
 }
 
@@ -163,13 +195,13 @@ impl<S: Store> Store for CachedStore<S> {
         if let Some(reply) = self.known(request) {
             return Ok(reply);
         }
-        let sent = Instant::now();
+        let (sent, epoch) = (Instant::now(), self.epoch());
         let reply = self.store.claim(request).await?;
         if let Some(known) = Cached::after(&reply, request, sent) {
             // A claim that recognised itself has no new lease.
             let before = self.records.get(&request.identity);
             if before.is_none_or(|before| before.record != known.record) {
-                self.records.insert(request.identity.clone(), known);
+                self.insert(&request.identity, known, epoch);
             }
         }
         Ok(reply)
@@ -181,11 +213,11 @@ impl<S: Store> Store for CachedStore<S> {
     }
 
     async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
-        let sent = Instant::now();
+        let (sent, epoch) = (Instant::now(), self.epoch());
         let reply = self.store.complete(request).await;
         if matches!(reply, Ok(CompleteReply::Completed | CompleteReply::Already | CompleteReply::Restored)) {
             let known = Cached { record: request.finished(), since: sent, life: Some(request.retention) };
-            self.records.insert(request.identity.clone(), known);
+            self.insert(&request.identity, known, epoch);
         }
         reply
     }
@@ -199,9 +231,8 @@ impl<S: Store> Store for CachedStore<S> {
     }
 
     async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
-        let reply = self.store.resolve(request).await;
-        self.records.remove(&request.identity);
-        reply
+        let _invalidate = Invalidate(self, &request.identity);
+        self.store.resolve(request).await
     }
 
     async fn inspect(&self, identity: &Identity) -> Result<InspectReply, StoreError> {
