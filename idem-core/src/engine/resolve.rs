@@ -3,12 +3,14 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use futures_util::stream::{self, BoxStream, TryStreamExt as _};
+
 use super::Engine;
 use crate::error::{Error, Failure};
 use crate::identity::Identity;
 use crate::outcome::Keepable;
 use crate::policy::{Policy, millis};
-use crate::protocol::{InspectReply, Inspection, List, Resolution, Resolve, ResolveReply};
+use crate::protocol::{Cursor, InspectReply, Inspection, List, Page, Resolution, Resolve, ResolveReply};
 use crate::record::{Ending, Fence};
 use crate::store::{Answer, AnyStore};
 
@@ -63,9 +65,10 @@ impl Engine {
         self.resolve(identity, fence).send(Resolution::ForgetRunning).await
     }
 
-    /// Finds the attempts of the operation `name` whose outcome is unknown, and that began more than `older_than` ago. It goes
-    /// through the whole store (on Redis: the database), a small part at a time, so that it holds up nobody. What changes
-    /// meanwhile may be missing, or come twice.
+    /// Lists the attempts of the operation `name` that have an unknown outcome and started more than `older_than` ago.
+    ///
+    /// This scans the whole store in small pages. It returns every record that is unresolved throughout the scan, or an
+    /// error. Records that change meanwhile may be missing, and a record may appear twice.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -84,27 +87,51 @@ impl Engine {
         name: impl Into<Cow<'static, str>>,
         older_than: Duration,
     ) -> Result<Vec<(Identity, Inspection)>, Error> {
-        let operation = name.into();
-        let mut request = List::first(Some(operation.clone()));
-        let mut unresolved = Vec::new();
-        let instruments = self.instrumentation().of(operation.clone());
-        loop {
-            // A server that was started again would go on from somewhere else, so only the first page is asked for twice.
-            let tries = if request.from.is_none() { 2 } else { 1 };
-            let store = self.store();
-            let page = store.ask("list", tries, store.timeout(), &instruments, |store| store.list(&request)).await;
-            let page = page.map_err(|error| Error::new(operation.clone(), None, Failure::NoAnswer(error)))?;
-            unresolved.extend(page.found.into_iter().filter_map(|found| match found.reply {
+        self.unresolved_stream(name, older_than).try_collect().await
+    }
+
+    /// Streams the same records as [`unresolved`](Self::unresolved), holding one page in memory at a time.
+    ///
+    /// ```
+    /// use futures_util::TryStreamExt as _;
+    /// # async fn nightly(engine: &idem_core::Engine) -> Result<(), idem_core::Error> {
+    /// let mut unresolved = engine.unresolved_stream("payments.charge", std::time::Duration::from_secs(300));
+    /// while let Some((identity, known)) = unresolved.try_next().await? {
+    ///     println!("{} has fencing token {}", identity.text(), known.fence);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Yields [`Store`](crate::ErrorKind::Store) as its last item if the listing is incomplete.
+    pub fn unresolved_stream(
+        &self,
+        name: impl Into<Cow<'static, str>>,
+        older_than: Duration,
+    ) -> BoxStream<'static, Result<(Identity, Inspection), Error>> {
+        let first = Some((self.clone(), name.into(), None));
+        let pages = stream::try_unfold(first, move |next| async move {
+            let Some((engine, name, from)) = next else { return Ok::<_, Error>(None) };
+            let page = engine.page(name.clone(), from).await?;
+            let unresolved = page.found.into_iter().filter_map(move |found| match found.reply {
                 InspectReply::Known(known) if known.is_unresolved() && known.age() >= older_than => {
-                    Some((found.identity, known))
+                    Some(Ok((found.identity, known)))
                 }
                 _ => None,
-            }));
-            match page.next {
-                Some(next) => request.from = Some(next),
-                None => return Ok(unresolved),
-            }
-        }
+            });
+            Ok(Some((stream::iter(unresolved), page.next.map(|next| (engine, name, Some(next))))))
+        });
+        Box::pin(pages.try_flatten())
+    }
+
+    async fn page(&self, name: Cow<'static, str>, from: Option<Cursor>) -> Result<Page, Error> {
+        // A restart may invalidate a store's cursor, so only the first page is retried.
+        let tries = if from.is_none() { 2 } else { 1 };
+        let request = List { name: Some(name.clone()), from };
+        let (store, instruments) = (self.store(), self.instrumentation().of(name.clone()));
+        let page = store.ask("list", tries, store.timeout(), &instruments, |store| store.list(&request)).await;
+        page.map_err(|error| Error::new(name, None, Failure::NoAnswer(error)))
     }
 
     /// Sends a request about `identity`, and once more if its answer is missing: the second one finds what the first one did.
