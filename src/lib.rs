@@ -39,6 +39,8 @@ pub mod postgres {
 /// The Redis store's settings and errors.
 #[cfg(feature = "redis")]
 pub mod redis {
+    #[cfg(feature = "redis-credentials")]
+    pub use idem_redis::{BasicAuth, RedisResult, StreamingCredentialsProvider};
     pub use idem_redis::{BuildError, RedisCause, RedisStoreBuilder};
 }
 

@@ -34,6 +34,7 @@ page!(http, "http.md", features: ["axum"]);
 page!(postgres, "postgres.md", features: ["postgres"]);
 
 // Operations
+page!(operating_redis, "operating-redis.md", features: ["redis-credentials"]);
 page!(deploying, "deploying.md");
 page!(observability, "observability.md");
 

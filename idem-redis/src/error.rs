@@ -9,50 +9,80 @@ use std::time::Duration;
 use idem_core::store::StoreError;
 use redis::{ErrorKind, RedisError, ServerErrorKind};
 
-/// Why a store could not be built.
+/// An invalid [`RedisStore`](crate::RedisStore) configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
-    /// The prefix is empty, or holds a brace, white space or a control character.
-    #[error("the prefix is empty or holds a brace, white space or a control character")]
+    /// The prefix is empty, or contains a brace, whitespace or a control character.
+    #[error("the prefix is empty or contains a brace, whitespace or a control character")]
     Prefix,
-    /// The URL is not a Redis URL. It is not shown: it may hold a password.
-    #[error("the URL is not a Redis URL; write it as in redis://host:6379")]
+    /// A URL is missing or invalid. The error omits it, because it may contain a password.
+    #[error("the URL is not a Redis URL; expected the form redis://host:6379")]
     Url,
-    /// A `rediss://` URL needs one of the features for TLS.
+    /// A `rediss://` URL requires a TLS feature.
     #[error("rediss:// needs one of idem's features tls-native-tls and tls-rustls")]
     Tls,
+    /// The seed URLs differ in more than their host and port.
+    #[error("seed URLs must use TCP and may differ only in host and port")]
+    Seeds,
+    /// A connection setting was combined with a pool.
+    #[error("a pool has its own connection settings; configure the pool, or use RedisStoreBuilder::from_url")]
+    Pool,
+    /// A TLS setting was given, but no URL uses TLS.
+    #[error("certificates and tls_server_name require a rediss:// URL")]
+    Plaintext,
+    /// A certificate or private key could not be parsed.
+    #[error("a certificate or private key is not valid PEM")]
+    Certificate,
+    /// The TLS server name is not a DNS name.
+    #[error("tls_server_name must be a DNS name, without a scheme, port or wildcard")]
+    ServerName,
+    /// The keepalive time is out of range, or the URL names a Unix socket.
+    #[error("tcp_keepalive requires a TCP address and a time between 1 second and 9 hours")]
+    Keepalive,
+    /// Both the URL and a provider supply credentials.
+    #[error("the URL must not contain a user or password when a credentials provider is set")]
+    Credentials,
 }
 
-/// The cause of a store's error. Of the server's text only a known word is kept, because the rest may quote a key.
+/// The cause of a Redis store error. It includes the server's error code but not its message, which may quote a key.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum RedisCause {
-    /// The server refused, with this word (`OOM`, `READONLY`, `NOAUTH`, …).
+    /// The server replied with this error code, such as `OOM`, `READONLY` or `NOAUTH`.
     Refused(&'static str),
     /// The connection failed.
     Connection(io::ErrorKind),
-    /// The server closed a new connection before it answered.
+    /// The server closed a new connection before it replied.
     Closed,
-    /// The client library failed, for this reason.
+    /// The client library failed for the given reason.
     Client(String),
-    /// The server sent a reply that idem does not expect.
+    /// The server sent an unexpected reply.
     UndeclaredReply,
-    /// No sentinel named the primary, or no node of a cluster its masters.
+    /// No sentinel or cluster node named a usable primary.
     NoPrimary,
+    /// The deployment does not match the store's configuration. The message names the problem.
+    Setup(String),
+    /// A listing could have missed records because of a restart, failover or slot migration. Start it again.
+    TopologyChanged,
 }
 
 impl fmt::Display for RedisCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused(word) => write!(f, "the server refused: {word}{}", advice(word)),
-            Self::Closed => f.write_str("the server closed the new connection; if its port has TLS, write rediss://"),
+            Self::Closed => f.write_str(
+                "the server closed the new connection; if its port uses TLS, write rediss:// and check the client \
+                 certificate, otherwise check for a connection limit or an unsupported proxy",
+            ),
             Self::Connection(kind) => write!(f, "the connection failed: {kind}"),
             Self::Client(reason) => write!(f, "the client failed: {reason}"),
             Self::UndeclaredReply => f.write_str("the server sent an unexpected reply"),
-            Self::NoPrimary => {
-                f.write_str("no sentinel or cluster node named a primary; the user may lack the right to ask")
-            }
+            Self::NoPrimary => f.write_str("no sentinel or cluster node named a usable primary"),
+            Self::Setup(problem) => f.write_str(problem),
+            Self::TopologyChanged => f.write_str(
+                "the listing could be incomplete because of a restart, failover or slot migration; retry it",
+            ),
         }
     }
 }
@@ -85,8 +115,10 @@ const WORDS: [&str; 18] = [
 fn advice(word: &str) -> &'static str {
     match word {
         "NOAUTH" | "WRONGPASS" => "; check the user and the password",
-        "NOPERM" => "; the user needs the rights in docs/operating-redis.md",
-        "READONLY" => "; this is a replica: connect to its primary",
+        "NOPERM" => "; the user needs the ACL permissions in docs/operating-redis.md",
+        "OOM" => "; the server has reached maxmemory",
+        "NOREPLICAS" => "; fewer replicas are in sync than min-replicas-to-write requires",
+        "READONLY" | "MASTERDOWN" => "; this is a replica: connect to its primary",
         "MOVED" => "; this is one node of a cluster: use RedisStore::from_url instead of a pool",
         _ => "",
     }
@@ -127,7 +159,7 @@ pub(crate) enum RequestError {
 /// Where a node sends whoever asks for a key that it doesn't have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Redirect {
-    /// Empty for the host that was asked.
+    /// Empty for the host that was queried, and `?` if the node has no known endpoint.
     pub(crate) host: String,
     pub(crate) port: u16,
     /// Whether the slot is still moving there. Then only this one command goes there, behind `ASKING`.
@@ -138,7 +170,6 @@ impl Redirect {
     fn of(error: &RedisError) -> Option<Self> {
         let (address, _slot) = error.redirect_node()?;
         let (host, port) = address.rsplit_once(':')?;
-        let host = if host == "?" { "" } else { host };
         let is_moving = error.kind() == ErrorKind::Server(ServerErrorKind::Ask);
         Some(Self { host: host.to_owned(), port: port.parse().ok()?, is_moving })
     }
@@ -150,6 +181,29 @@ impl RequestError {
         Self::Unconnected(RedisCause::Connection(io::ErrorKind::TimedOut))
     }
 
+    /// A misconfiguration, found before anything was written.
+    pub(crate) fn setup(problem: impl Into<String>) -> Self {
+        Self::Unconnected(RedisCause::Setup(problem.into()))
+    }
+
+    pub(crate) fn topology_changed() -> Self {
+        Self::Unconnected(RedisCause::TopologyChanged)
+    }
+
+    /// Whether the command is unknown, disabled or not permitted.
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(self, Self::Word("ERR" | "NOPERM") | Self::Syntax)
+    }
+
+    /// Adds the name of the command to an error that denies it.
+    pub(crate) fn of_command(self, name: &str) -> Self {
+        match self {
+            Self::Word("NOPERM") => Self::setup(format!("{name} failed: {}", RedisCause::from(self))),
+            _ if self.is_denied() => Self::setup(format!("{name} failed: the command is disabled or not supported")),
+            _ => self,
+        }
+    }
+
     /// A reply that idem does not expect.
     pub(crate) fn undeclared() -> Self {
         Self::Unanswered(RedisCause::UndeclaredReply)
@@ -158,6 +212,19 @@ impl RequestError {
     /// An error while connecting. Its text says more than its kind: the host is unknown, or its certificate isn't trusted. Nothing
     /// of a call can be in it yet.
     pub(crate) fn connecting(error: &RedisError) -> Self {
+        if error.to_string().contains("refused to switch database") {
+            return match error.detail().unwrap_or_default() {
+                detail if detail.contains("cluster mode") => {
+                    Self::setup("this cluster only has database 0; remove the database number from the URL")
+                }
+                detail if detail.contains("out of range") => {
+                    Self::setup("the database number in the URL is out of range")
+                }
+                detail if detail.contains("Authentication") => Self::Word("NOAUTH"),
+                detail if detail.contains("permissions") => Self::Word("NOPERM").of_command("SELECT"),
+                _ => Self::setup("the server refused to select the database in the URL"),
+            };
+        }
         match (Self::sending(error).before_any_call(), error.source()) {
             (Self::Unconnected(RedisCause::Connection(io::ErrorKind::Other)), Some(reason)) => {
                 Self::Unconnected(RedisCause::Client(reason.to_string()))
@@ -209,7 +276,7 @@ impl RequestError {
     /// the same server, so young connections that only refuse are kept.
     pub(crate) fn spoils_connections_older_than(&self) -> Option<Duration> {
         match self {
-            Self::Word("READONLY" | "LOADING" | "MASTERDOWN") => Some(Duration::from_millis(50)),
+            Self::Word("READONLY" | "LOADING" | "MASTERDOWN" | "NOAUTH") => Some(Duration::from_millis(50)),
             // A primary that was cut off and replaced does not know it yet; or only its replicas are down.
             Self::Word("NOREPLICAS" | "MOVED") => Some(Duration::from_secs(1)),
             Self::Word(_) | Self::Syntax | Self::Redirected(_) => None,
@@ -219,7 +286,13 @@ impl RequestError {
 
     /// Whether another server may have taken over.
     pub(crate) fn may_be_a_failover(&self) -> bool {
-        matches!(self, Self::Unanswered(_) | Self::Word("CLUSTERDOWN" | "READONLY" | "MASTERDOWN"))
+        match self {
+            Self::Word(word) => {
+                ["CLUSTERDOWN", "READONLY", "MASTERDOWN", "LOADING", "BUSY", "TRYAGAIN", "NOREPLICAS"].contains(word)
+            }
+            Self::Syntax => false,
+            Self::Redirected(_) | Self::Unconnected(_) | Self::Unanswered(_) => true,
+        }
     }
 }
 

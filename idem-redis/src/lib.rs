@@ -2,20 +2,20 @@
 //!
 //! Each identity has one string, at `<prefix>:{<identity>}`. The scripts in `lua/` follow the rules of [`idem_core::protocol`].
 
-mod connect;
+mod address;
 mod connection;
-mod endpoint;
 mod error;
-mod gather;
+mod fast;
+mod incidents;
 mod info;
 mod keyspace;
 mod list;
-mod map;
 mod ready;
 mod scripts;
-mod sentinels;
-mod servers;
 mod store;
+mod topology;
 
 pub use error::{BuildError, RedisCause};
+#[cfg(feature = "credentials")]
+pub use redis::{BasicAuth, RedisResult, StreamingCredentialsProvider};
 pub use store::{RedisStore, RedisStoreBuilder};

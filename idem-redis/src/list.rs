@@ -1,59 +1,134 @@
-//! Lists a part of the store: first some keys, then their records.
+//! Lists records by scanning one primary after another.
+//!
+//! A listing either includes every record that exists throughout, or fails. A `SCAN` cursor is only valid in the process that
+//! issued it, which is checked on every page. Keys must not move between primaries, which is checked on the last page.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
+use std::time::Duration;
 
 use idem_core::protocol::{Cursor, Found, InspectReply, List, Page};
-use redis::Value;
 
-use crate::error::RequestError;
+use crate::connection::{Connection, Node, Purpose};
+use crate::error::{RedisCause, RequestError};
 use crate::keyspace::Keyspace;
 use crate::scripts;
-use crate::servers::{Purpose, Route, Servers};
+use crate::topology::{Topology, layout};
 
-/// About how many keys one request looks at. That takes the server well under a millisecond, in which it does nothing else.
-const KEYS_A_PAGE: usize = 500;
+/// The `COUNT` of each `SCAN`, which blocks the server for well under a millisecond.
+const KEYS_PER_PAGE: usize = 500;
 
-/// The low half of a cursor is the server's own. The high half says which server it is.
-const SERVERS_HALF: u32 = 64;
+/// The pauses before retries of the first page. Nodes disagree briefly after every change.
+const SETTLING: [Duration; 3] = [Duration::from_millis(25), Duration::from_millis(100), Duration::from_millis(250)];
 
-pub(crate) async fn page(servers: &Servers, keyspace: &Keyspace, request: &List) -> Result<Page, RequestError> {
-    let Cursor(from) = request.from.unwrap_or(Cursor(0));
-    #[expect(clippy::cast_possible_truncation, reason = "each half is a number of its own")]
-    let (nth, at) = ((from >> SERVERS_HALF) as usize, from as u64);
-    let all = servers.all(request.from.is_none()).await?;
-    // If there are fewer servers than before, the others have the rest of the keys.
-    let Some(server) = all.get(nth) else { return Ok(Page { found: Vec::new(), next: None }) };
-    let mut route = servers.route_to(Arc::clone(server), Purpose::Calls).await?;
-    if at == 0 {
-        // This is a good moment to notice lost records.
-        server.look_for_incidents(&route.connection).await?;
+/// Digests are truncated to 24 bits to fit into a [`Cursor`].
+const DIGEST_MASK: u64 = (1 << 24) - 1;
+
+/// The contents of a [`Cursor`].
+#[derive(Clone, Copy)]
+struct Position {
+    /// The index of the primary.
+    node: u16,
+    /// The digest of the [`layout`] at the start of the listing.
+    layout: u64,
+    /// The digest of what gives `node` and `scan` their meaning.
+    context: u64,
+    /// The server's cursor.
+    scan: u64,
+}
+
+impl From<Position> for Cursor {
+    fn from(at: Position) -> Self {
+        let high = u64::from(at.node) << 48 | at.layout << 24 | at.context;
+        Self(u128::from(high) << 64 | u128::from(at.scan))
     }
-    let (next, keys) = walk(&mut route, &keyspace.pattern(request.name.as_deref()), at).await?;
-    let next = match next {
-        0 => Some(nth + 1).filter(|next| *next < all.len()).map(|next| (next, 0)),
-        next => Some((nth, next)),
+}
+
+impl From<Cursor> for Position {
+    #[expect(clippy::cast_possible_truncation, reason = "each part is a separate number")]
+    fn from(Cursor(bits): Cursor) -> Self {
+        let high = (bits >> 64) as u64;
+        Self {
+            node: (high >> 48) as u16,
+            layout: (high >> 24) & DIGEST_MASK,
+            context: high & DIGEST_MASK,
+            scan: bits as u64,
+        }
+    }
+}
+
+pub(crate) async fn page(topology: &Topology, keyspace: &Keyspace, request: &List) -> Result<Page, RequestError> {
+    for pause in SETTLING {
+        match try_page(topology, keyspace, request).await {
+            Err(RequestError::Unconnected(RedisCause::TopologyChanged)) if request.from.is_none() => {
+                tokio::time::sleep(pause).await;
+            }
+            // The connection may have been closed since the previous page.
+            Err(RequestError::Unanswered(_)) => break,
+            page => return page,
+        }
+    }
+    try_page(topology, keyspace, request).await
+}
+
+async fn try_page(topology: &Topology, keyspace: &Keyspace, request: &List) -> Result<Page, RequestError> {
+    let (primaries, mut at) = if let Some(cursor) = request.from {
+        (topology.known_primaries(), Position::from(cursor))
+    } else {
+        let (primaries, digest) = layout(topology).await?;
+        (primaries, Position { node: 0, layout: digest & DIGEST_MASK, context: 0, scan: 0 })
     };
-    let next = next.map(|(nth, at)| Cursor((nth as u128) << SERVERS_HALF | u128::from(at)));
-    let keys: Vec<_> = keys.into_iter().filter(|key| keyspace.identity(key).is_some()).collect();
-    let replies = if keys.is_empty() { Vec::new() } else { scripts::inspect_all(&mut route, &keys).await? };
+    let node = primaries.get(usize::from(at.node)).ok_or_else(RequestError::topology_changed)?;
+    let connection = node.connection(Purpose::Calls).await?;
+    if request.from.is_some() && at.context != context(&primaries, &connection, at.scan) {
+        return Err(RequestError::topology_changed());
+    }
+    if at.scan == 0 {
+        node.look_for_incidents(&connection).await;
+    }
+    let (next, found) = scan(&connection, keyspace, request.name.as_deref(), at.scan).await?;
+    at = Position {
+        node: at.node + u16::from(next == 0),
+        context: context(&primaries, &connection, next),
+        scan: next,
+        ..at
+    };
+    if usize::from(at.node) < primaries.len() {
+        return Ok(Page { found, next: Some(at.into()) });
+    }
+    if layout(topology).await?.1 & DIGEST_MASK != at.layout {
+        return Err(RequestError::topology_changed());
+    }
+    Ok(Page { found, next: None })
+}
+
+/// Digests the order of the primaries and, in the middle of a scan, the server process.
+fn context(primaries: &[Arc<Node>], connection: &Connection, scan: u64) -> u64 {
+    let mut digest = DefaultHasher::new();
+    for node in primaries {
+        node.address().hash(&mut digest);
+    }
+    (scan != 0).then(|| connection.process_id()).hash(&mut digest);
+    digest.finish() & DIGEST_MASK
+}
+
+/// Returns the server's next cursor, which is 0 at the end, and the records of one `SCAN`.
+async fn scan(
+    connection: &Connection,
+    keyspace: &Keyspace,
+    name: Option<&str>,
+    from: u64,
+) -> Result<(u64, Vec<Found>), RequestError> {
+    let scan =
+        redis::cmd("SCAN").arg(from).arg("MATCH").arg(keyspace.pattern(name)).arg("COUNT").arg(KEYS_PER_PAGE).take();
+    let (next, mut keys): (u64, Vec<Vec<u8>>) =
+        redis::from_redis_value(connection.send(scan).await?).map_err(|_| RequestError::undeclared())?;
+    keys.retain(|key| keyspace.identity(key).is_some());
+    let replies = if keys.is_empty() { Vec::new() } else { scripts::inspect_all(connection, &keys).await? };
     let found = keys.iter().zip(replies).filter_map(|(key, reply)| {
-        // It may have expired since the walk.
+        // The record may have expired since the scan.
         let identity = keyspace.identity(key).filter(|_| reply != InspectReply::Absent)?;
         Some(Found { identity, reply })
     });
-    Ok(Page { found: found.collect(), next })
-}
-
-/// Some keys, and where to go on; 0 at the end.
-async fn walk(route: &mut Route<'_>, pattern: &str, from: u64) -> Result<(u64, Vec<Vec<u8>>), RequestError> {
-    let scan = || redis::cmd("SCAN").arg(from).arg("MATCH").arg(pattern).arg("COUNT").arg(KEYS_A_PAGE).take();
-    let Value::Array(reply) = route.send(scan).await? else { return Err(RequestError::undeclared()) };
-    let [Value::BulkString(next), Value::Array(keys)] = &reply[..] else { return Err(RequestError::undeclared()) };
-    let next =
-        std::str::from_utf8(next).ok().and_then(|next| next.parse().ok()).ok_or_else(RequestError::undeclared)?;
-    let keys = keys.iter().map(|key| match key {
-        Value::BulkString(key) => Ok(key.clone()),
-        _ => Err(RequestError::undeclared()),
-    });
-    Ok((next, keys.collect::<Result<_, _>>()?))
+    Ok((next, found.collect()))
 }

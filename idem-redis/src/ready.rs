@@ -1,39 +1,83 @@
-//! Finds out before the first call what would make calls fail.
+//! Checks that every primary accepts every command that calls need.
 
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
+use redis::Script;
 
-use crate::error::RequestError;
-use crate::info::field;
-use crate::servers::{Purpose, Route, Servers};
+use crate::connection::{Connection, Node, Purpose};
+use crate::error::{RedisCause, RequestError};
+use crate::info::{Info, text};
+use crate::keyspace::Keyspace;
+use crate::topology::Topology;
 
-/// Needs the rights that every call needs, and changes nothing.
-const TRIAL: &str = "return redis.call('GET', KEYS[1])";
+const SCRIPT: &str = "return redis.call('GET', KEYS[1])";
 
-/// Connects to all servers, however long that takes, and runs a script about `key`.
-pub(crate) async fn check(servers: &Servers, key: &str) -> Result<(), RequestError> {
-    let all = servers.connect_all().await?;
-    try_join_all(all.into_iter().map(look)).await?;
-    let mut route = servers.route(key, Purpose::Calls).await?;
-    route.send(|| redis::cmd("EVAL").arg(TRIAL).arg(1).arg(key).take()).await?;
+/// The TTL of the scratch key in milliseconds, in case the check ends before it deletes the key.
+const SCRATCH_TTL: &str = "10000";
+
+/// Enough candidates to find a key for a primary that owns a single slot.
+const CANDIDATES: u32 = 1 << 18;
+
+pub(crate) async fn check(topology: &Topology, keyspace: &Keyspace) -> Result<(), RequestError> {
+    match check_all(topology, keyspace).await {
+        // Existing connections may have been closed while they were idle.
+        Err(RequestError::Unanswered(_)) => check_all(topology, keyspace).await,
+        checked => checked,
+    }
+}
+
+async fn check_all(topology: &Topology, keyspace: &Keyspace) -> Result<(), RequestError> {
+    let primaries = topology.primaries().await?;
+    join_all(primaries.iter().map(|node| check_node(topology, keyspace, node))).await.into_iter().collect()
+}
+
+async fn check_node(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Result<(), RequestError> {
+    let connection = match node.connection(Purpose::Calls).await {
+        Ok(connection) => connection,
+        Err(error) => return Err(node.explain(error).await),
+    };
+    if connection.info().mode() == Some("cluster") && !topology.is_cluster() {
+        return Err(RequestError::Word("MOVED"));
+    }
+    // No identity has such a key. Concurrent checks can share it, because its value is ignored.
+    let mut keys = (0..CANDIDATES).map(|number| keyspace.key_of(&format!("ready-{number}")));
+    let key = &keys.find(|key| topology.owns(node, key)).ok_or(RequestError::Unconnected(RedisCause::NoPrimary))?;
+    let script = Script::new(SCRIPT);
+    let commands: [&[&str]; 7] = [
+        &["SET", key, "", "PX", SCRATCH_TTL],
+        &["GET", key],
+        &["PTTL", key],
+        &["PEXPIRE", key, SCRATCH_TTL],
+        &["EVAL", SCRIPT, "1", key],
+        &["EVALSHA", script.get_hash(), "1", key],
+        &["DEL", key],
+    ];
+    let mut route = topology.route(key, Purpose::Calls).await?;
+    for words in commands {
+        match route.send(|| redis::cmd(words[0]).arg(&words[1..]).take()).await {
+            Ok(_) | Err(RequestError::Word("NOSCRIPT")) => {}
+            Err(error) => return Err(error.of_command(words[0])),
+        }
+    }
+    if topology.is_cluster() {
+        check_asking(&route.connection, key).await;
+    }
+    check_eviction(&route.connection).await;
     Ok(())
 }
 
-/// Refuses a replica, and warns of a server that may drop records. Nothing is known of a server that doesn't answer `INFO`.
-async fn look(route: Route<'_>) -> Result<(), RequestError> {
-    // Redis 6.2 takes only one section at a time.
-    let sections = ["replication", "memory"].map(|section| redis::cmd("INFO").arg(section).take());
-    let answers = route.connection.send_all(sections).await;
-    let texts = answers.into_iter().filter_map(|answer| redis::from_redis_value::<String>(answer.ok()?).ok());
-    let info = texts.collect::<String>();
-    if field(&info, "role") == Some("slave") {
-        return Err(RequestError::Word("READONLY"));
+async fn check_asking(connection: &Connection, key: &str) {
+    let replies = connection.send_adjacent([redis::cmd("ASKING"), redis::cmd("PTTL").arg(key).take()]).await;
+    if matches!(replies.first(), Some(Err(RequestError::Word("NOPERM")))) {
+        tracing::warn!("calls will fail while their slot is migrating: grant the Redis user +asking");
     }
-    if let Some(policy) = field(&info, "maxmemory_policy").filter(|policy| *policy != "noeviction") {
+}
+
+async fn check_eviction(connection: &Connection) {
+    let memory = Info(connection.send(redis::cmd("INFO").arg("memory").take()).await.map(text).unwrap_or_default());
+    if let Some(policy) = memory.field("maxmemory_policy").filter(|policy| *policy != "noeviction") {
         tracing::warn!(
             policy,
-            "the store's server may delete records to save memory, and their operations would run again: \
-             set maxmemory-policy to noeviction"
+            "the Redis server may evict records, which lets duplicates run again: set maxmemory-policy to noeviction"
         );
     }
-    Ok(())
 }

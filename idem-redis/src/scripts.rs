@@ -12,7 +12,7 @@ use idem_core::record::Corrupt;
 use redis::{Cmd, Value};
 
 use crate::error::RequestError;
-use crate::servers::Route;
+use crate::topology::Route;
 
 pub(crate) use claim::claim;
 pub(crate) use complete::complete;
@@ -47,7 +47,7 @@ impl Script {
         route: &mut Route<'_>,
         key: &str,
         room: usize,
-        arguments: impl Fn(&mut Cmd),
+        arguments: impl Fn(&mut Cmd) + Sync,
     ) -> Result<WordReply, RequestError> {
         let command = |name: &str, script: &str| {
             let mut command = Cmd::with_capacity(12, script.len() + key.len() + room + 192);

@@ -1,31 +1,35 @@
 //! The Redis store. Each verb is one command or script.
 
+mod builder;
+
 use std::fmt;
 use std::time::Duration;
 
-use bytes::Bytes;
 use deadpool_redis::Pool;
 use idem_core::Identity;
 use idem_core::protocol::{
-    self, Claim, ClaimReply, Complete, CompleteReply, InspectReply, List, Page, Release, ReleaseReply, Renew,
-    RenewReply, Resolve, ResolveReply, Stored,
+    Claim, ClaimReply, Complete, CompleteReply, InspectReply, List, Page, Release, ReleaseReply, Renew, RenewReply,
+    Resolve, ResolveReply,
 };
-use idem_core::record::{Corrupt, Record, State};
+use idem_core::record::{Corrupt, Record};
 use idem_core::store::{Cause, Store, StoreError};
-use redis::{Cmd, Value};
+use redis::Value;
 
-use crate::connect::Connections;
-use crate::endpoint::Endpoint;
+use crate::connection::{Endpoint, Purpose};
 use crate::error::{BuildError, RedisCause, RequestError};
+use crate::fast::{self, Fast};
 use crate::keyspace::Keyspace;
-use crate::servers::{Purpose, Route, Servers};
+use crate::topology::Topology;
 use crate::{list, ready, scripts};
 
-/// Keeps records on a Redis (6.2 or later) or Valkey server, or on a cluster of them.
+pub use builder::RedisStoreBuilder;
+
+/// Stores records in Redis 6.2 or later, or in Valkey. Supports standalone servers, Redis Cluster and Redis Sentinel.
 ///
-/// It opens its own connections when the first call needs them: on each tokio runtime one for all calls, and one for renewals. With a
-/// pool it uses the pool's address, credentials and TLS, but none of its connections. Each new connection asks the server by `INFO`
-/// whether it may have lost records ([`STORE_INCIDENTS`](idem_core::metrics::STORE_INCIDENTS)).
+/// The store connects on first use. Each tokio runtime has one connection per primary for calls and one for lease renewals.
+/// Every new connection verifies the server's role and checks whether it may have lost records
+/// ([`STORE_INCIDENTS`](idem_core::metrics::STORE_INCIDENTS)). Use [`RedisStoreBuilder`] to configure a key prefix,
+/// certificates or rotating credentials.
 ///
 /// ```no_run
 /// # fn main() -> Result<(), idem_redis::BuildError> {
@@ -33,35 +37,36 @@ use crate::{list, ready, scripts};
 /// # Ok(()) }
 /// ```
 pub struct RedisStore {
-    servers: Servers,
+    topology: Topology,
     keyspace: Keyspace,
-    fast_claim: bool,
+    scripts_only: bool,
 }
 
 impl RedisStore {
-    /// A store on the server of `pool`, which must not be in a cluster. Its keys begin with `idem`.
+    /// Creates a store on the standalone server of `pool`, with the key prefix `idem`.
+    ///
+    /// The store uses the pool's address, credentials and TLS settings, but opens its own connections.
     #[must_use]
     pub fn new(pool: Pool) -> Self {
-        Self {
-            servers: Servers::new(Connections::new(Endpoint::Pool(pool))),
-            keyspace: Keyspace::default(),
-            fast_claim: true,
-        }
+        let topology = Topology::new(vec![Endpoint::Pool(pool)], Vec::new());
+        Self { topology, keyspace: Keyspace::default(), scripts_only: false }
     }
 
-    /// A store on the server at `url`, as in `redis://user:password@host:6379/0`. If that is a node of a cluster, the store finds the
-    /// others by itself. To set a prefix as well, use [`RedisStoreBuilder::from_url`].
+    /// Creates a store on the server at `url`, such as `redis://user:password@host:6379/0`.
+    ///
+    /// If the server is a cluster node, the store discovers the other nodes.
     ///
     /// # Errors
     ///
-    /// [`BuildError::Url`], if this is not a Redis URL; [`BuildError::Tls`], if it asks for TLS and this build has none.
+    /// Returns [`BuildError::Url`] if `url` is invalid, and [`BuildError::Tls`] if it requires TLS and no TLS feature is enabled.
     pub fn from_url(url: &str) -> Result<Self, BuildError> {
         RedisStoreBuilder::from_url(url)?.build()
     }
 
-    /// A store on the server that sentinels name. `sentinels` are their URLs. In place of a host, `url` has the name that they know the
-    /// server by. Credentials and `rediss` in it are those of the servers. To set a prefix as well, use
-    /// [`RedisStoreBuilder::from_sentinels`].
+    /// Creates a store on the primary that a majority of `sentinels` name.
+    ///
+    /// The host of `url` is the name under which the sentinels monitor the primary. Its scheme and credentials apply to the
+    /// data nodes, and each sentinel's URL has its own.
     ///
     /// ```no_run
     /// # fn main() -> Result<(), idem_redis::BuildError> {
@@ -72,103 +77,52 @@ impl RedisStore {
     ///
     /// # Errors
     ///
-    /// [`BuildError::Url`] and [`BuildError::Tls`], as for [`from_url`](Self::from_url).
+    /// Returns the same errors as [`from_url`](Self::from_url).
     pub fn from_sentinels(sentinels: impl IntoIterator<Item = impl AsRef<str>>, url: &str) -> Result<Self, BuildError> {
         RedisStoreBuilder::from_sentinels(sentinels, url)?.build()
     }
 
-    /// Configures a store on the server of `pool`. Without a pool, use [`RedisStoreBuilder::from_url`].
+    /// Returns a builder for a store on the server of `pool`. Without a pool, use [`RedisStoreBuilder::from_url`].
     pub fn builder(pool: Pool) -> RedisStoreBuilder {
-        RedisStoreBuilder::new(Endpoint::Pool(pool))
+        RedisStoreBuilder::from_pool(pool)
     }
 
-    /// Claims by one command instead of a script. That decides most claims.
-    async fn fast_claim(
-        &self,
-        route: &mut Route<'_>,
-        key: &str,
-        request: &Claim,
-        first: &Bytes,
-    ) -> Result<Fast, RequestError> {
-        let command = || {
-            let mut command = Cmd::with_capacity(7, key.len() + first.len() + 96);
-            command.arg("SET").arg(key).arg(&first[..]).arg("NX").arg("GET").arg("PX").arg(request.ttl);
-            command
-        };
-        match route.send(command).await {
-            Ok(Value::Nil) => Ok(Fast::Decided(protocol::claim(None, request).reply)),
-            Ok(Value::BulkString(raw)) => Ok(match Record::from_bytes(&raw.into()) {
-                Ok(record) => match protocol::recognise(&record, request) {
-                    Some(reply) => Fast::Decided(reply),
-                    None if matches!(record.state, State::InFlight(_)) => Fast::InFlight(record),
-                    None => Fast::Undecided,
-                },
-                Err(corrupt) => Fast::Decided(ClaimReply::Corrupt(corrupt)),
-            }),
-            Ok(_) => Err(RequestError::undeclared()),
-            Err(RequestError::Word("WRONGTYPE")) => Ok(Fast::Decided(ClaimReply::Corrupt(Corrupt::ForeignType))),
-            // The server can't write now. But a repeat needs no write, and the script reads first.
-            Err(RequestError::Word("OOM" | "NOREPLICAS" | "MISCONF")) => Ok(Fast::Undecided),
-            Err(RequestError::Syntax) => {
-                route.connection.remember_no_fast_claim();
-                Ok(Fast::Undecided)
-            }
-            Err(error) => Err(error),
+    /// Reads the record of `identity`, including its stored result. Returns `None` if there is no record.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Corrupt`] if the key holds anything else, and another [`StoreError`] if the request fails.
+    pub async fn record(&self, identity: &Identity) -> Result<Option<Record>, StoreError> {
+        let key = self.keyspace.key(identity);
+        let mut route = self.topology.route(&key, Purpose::Calls).await?;
+        match route.send(|| redis::cmd("GET").arg(&key).take()).await {
+            Ok(Value::Nil) => Ok(None),
+            Ok(Value::BulkString(raw)) => Ok(Some(Record::from_bytes(&raw.into())?)),
+            Ok(_) => Err(RequestError::undeclared().into()),
+            Err(RequestError::Word("WRONGTYPE")) => Err(Corrupt::ForeignType.into()),
+            Err(error) => Err(error.into()),
         }
     }
 }
 
-/// The result of a fast claim.
-enum Fast {
-    Decided(ClaimReply),
-    /// It met this record of another claim, whose lease may be over.
-    InFlight(Record),
-    /// `claim.lua` decides.
-    Undecided,
-}
-
-/// The answer to a claim that met `record` in flight, if its lease isn't over. Otherwise `claim.lua` decides.
-///
-/// Another call may have taken over since then. So the record is read again after its remaining life. No two claims write the same
-/// bytes: if it is unchanged, the life belongs to it.
-async fn conflict(
-    route: &mut Route<'_>,
-    key: &str,
-    request: &Claim,
-    record: &Record,
-) -> Result<Option<ClaimReply>, RequestError> {
-    let look = ["PTTL", "GET"].map(|name| redis::cmd(name).arg(key).take());
-    let answers = route.connection.send_all(look).await;
-    let [Ok(Value::Int(left)), Ok(Value::BulkString(now))] = &answers[..] else { return Ok(None) };
-    if record.to_bytes() != now[..] {
-        return Ok(None);
-    }
-    // Below zero it would never expire.
-    let stored = u64::try_from(*left).ok().map(|left| Stored { record, left: Some(left) });
-    let reply = stored.map(|stored| protocol::claim(Some(stored), request).reply);
-    Ok(reply.filter(|reply| matches!(reply, ClaimReply::InFlight { .. })))
-}
-
 impl Store for RedisStore {
     fn set_timeout(&mut self, timeout: Duration) {
-        self.servers.set_timeout(timeout);
+        self.topology.set_timeout(timeout);
     }
 
     async fn ready(&self) -> Result<(), Cause> {
-        // It is no identity's, and allowed to whoever may use the prefix.
-        let key = self.keyspace.key_of("ready");
-        ready::check(&self.servers, &key).await.map_err(|error| RedisCause::from(error).into())
+        ready::check(&self.topology, &self.keyspace).await.map_err(|error| RedisCause::from(error).into())
     }
 
     async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
         let first = request.first_record().to_bytes();
-        let mut route = self.servers.route(&key, Purpose::Calls).await?;
-        if self.fast_claim && route.connection.has_fast_claim() {
-            let decided = match self.fast_claim(&mut route, &key, request, &first).await? {
+        let mut route = self.topology.route(&key, Purpose::Calls).await?;
+        if !self.scripts_only && route.connection.has_fast_claim() {
+            let decided = match fast::claim(&mut route, &key, request, &first).await? {
                 Fast::Decided(reply) => Some(reply),
                 // In a box of its own: most claims don't need it.
-                Fast::InFlight(record) => Box::pin(conflict(&mut route, &key, request, &record)).await?,
+                Fast::InFlight(record) => Box::pin(fast::conflict(&mut route, &key, request, &record)).await?,
                 Fast::Undecided => None,
             };
             if let Some(reply) = decided {
@@ -180,119 +134,49 @@ impl Store for RedisStore {
 
     async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
-        let mut route = self.servers.route(&key, Purpose::Renewals).await?;
+        let mut route = self.topology.route(&key, Purpose::Renewals).await?;
         Ok(scripts::renew(&mut route, &key, request).await?)
     }
 
     async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
-        let mut route = self.servers.route(&key, Purpose::Calls).await?;
-        Ok(scripts::complete(&mut route, &key, request).await?)
+        let mut route = self.topology.route(&key, Purpose::Calls).await?;
+        let (claimed, finished) = (request.record.to_bytes(), request.finished().to_bytes());
+        if !self.scripts_only
+            && route.connection.has_ifeq()
+            && fast::complete(&mut route, &key, &claimed, &finished, request.retention).await?
+        {
+            return Ok(CompleteReply::Completed);
+        }
+        Ok(scripts::complete(&mut route, &key, request, &claimed, &finished).await?)
     }
 
     async fn release(&self, request: &Release) -> Result<ReleaseReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
-        let mut route = self.servers.route(&key, Purpose::Calls).await?;
+        let mut route = self.topology.route(&key, Purpose::Calls).await?;
         Ok(scripts::release(&mut route, &key, request).await?)
     }
 
     async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
-        let mut route = self.servers.route(&key, Purpose::Calls).await?;
+        let mut route = self.topology.route(&key, Purpose::Calls).await?;
         Ok(scripts::resolve(&mut route, &key, request).await?)
     }
 
     async fn inspect(&self, identity: &Identity) -> Result<InspectReply, StoreError> {
         let key = self.keyspace.key(identity);
-        let mut route = self.servers.route(&key, Purpose::Calls).await?;
+        let mut route = self.topology.route(&key, Purpose::Calls).await?;
         Ok(scripts::inspect(&mut route, &key).await?)
     }
 
     async fn list(&self, request: &List) -> Result<Page, StoreError> {
-        Ok(list::page(&self.servers, &self.keyspace, request).await?)
+        Ok(list::page(&self.topology, &self.keyspace, request).await?)
     }
 }
 
 impl fmt::Debug for RedisStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RedisStore").field("keyspace", &self.keyspace).finish_non_exhaustive()
-    }
-}
-
-/// Configures a [`RedisStore`].
-#[must_use = "a builder does nothing until it builds"]
-pub struct RedisStoreBuilder {
-    endpoint: Endpoint,
-    /// They name the server at `endpoint`, if there are any.
-    sentinels: Vec<Endpoint>,
-    prefix: Option<String>,
-    fast_claim: bool,
-}
-
-impl RedisStoreBuilder {
-    fn new(endpoint: Endpoint) -> Self {
-        Self { endpoint, sentinels: Vec::new(), prefix: None, fast_claim: true }
-    }
-
-    /// Configures a store on the server at `url`, as in `redis://user:password@host:6379/0`.
-    ///
-    /// ```no_run
-    /// # fn main() -> Result<(), idem_redis::BuildError> {
-    /// let store = idem_redis::RedisStoreBuilder::from_url("redis://127.0.0.1:6379")?.prefix("staging").build()?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// [`BuildError::Url`], if this is not a Redis URL; [`BuildError::Tls`], if it asks for TLS and this build has none.
-    pub fn from_url(url: &str) -> Result<Self, BuildError> {
-        Endpoint::from_url(url).map(Self::new)
-    }
-
-    /// Configures a store on the server that sentinels name: see [`RedisStore::from_sentinels`].
-    ///
-    /// # Errors
-    ///
-    /// [`BuildError::Url`] and [`BuildError::Tls`], as for [`from_url`](Self::from_url).
-    pub fn from_sentinels(sentinels: impl IntoIterator<Item = impl AsRef<str>>, url: &str) -> Result<Self, BuildError> {
-        let sentinels: Vec<_> =
-            sentinels.into_iter().map(|url| Endpoint::from_url(url.as_ref())).collect::<Result<_, _>>()?;
-        let builder = Self::from_url(url)?;
-        if sentinels.is_empty() || builder.endpoint.address().is_none() {
-            return Err(BuildError::Url);
-        }
-        Ok(Self { sentinels, ..builder })
-    }
-
-    /// The beginning of all keys. Default: `idem`. Different environments on one server need different prefixes.
-    pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
-        self.prefix = Some(prefix.into());
-        self
-    }
-
-    /// Always claims with a script, never with `SET … NX GET`. Use it for a proxy that gets that command wrong. Redis before 7.0
-    /// doesn't know the command either, but idem notices that by itself.
-    pub fn scripts_only(mut self) -> Self {
-        self.fast_claim = false;
-        self
-    }
-
-    /// The store.
-    ///
-    /// # Errors
-    ///
-    /// [`BuildError::Prefix`], if the prefix is empty or holds a brace, white space or a control character.
-    pub fn build(self) -> Result<RedisStore, BuildError> {
-        let keyspace = self.prefix.map_or_else(|| Ok(Keyspace::default()), Keyspace::new)?;
-        let servers = Servers::new(Connections::new(self.endpoint));
-        let servers = if self.sentinels.is_empty() { servers } else { servers.named_by(self.sentinels) };
-        Ok(RedisStore { servers, keyspace, fast_claim: self.fast_claim })
-    }
-}
-
-impl fmt::Debug for RedisStoreBuilder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RedisStoreBuilder").field("prefix", &self.prefix).finish_non_exhaustive()
     }
 }
 

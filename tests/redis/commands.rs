@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use idem::{CachedStore, Engine, Error, ErrorKind, OnConflict, Policy, RedisStore};
+use idem::{Error, ErrorKind};
 use test_support::Monitor;
 
-use crate::support::{Runs, engine, kind, server};
+use crate::support::{engine, kind, server};
 
 /// The commands that a call sent, by name.
 fn names(monitor: &Monitor) -> Vec<String> {
@@ -17,6 +16,7 @@ fn names(monitor: &Monitor) -> Vec<String> {
 #[tokio::test]
 async fn a_call_sends_what_it_needs_and_no_more() {
     let server = server();
+    let complete = server.completion_command();
     let engine = engine(&server);
     let operation = |key| engine.operation("count").key(key).fingerprint(&());
     let run = async |key| operation(key).run(async |_| Ok::<_, Error>(1)).await;
@@ -26,7 +26,7 @@ async fn a_call_sends_what_it_needs_and_no_more() {
 
     let monitor = Monitor::start(&server).expect("a monitor");
     run("a").await.unwrap();
-    assert_eq!(names(&monitor), ["SET", "EVALSHA"], "first call");
+    assert_eq!(names(&monitor), ["SET", complete], "first call");
 
     run("a").await.unwrap();
     assert_eq!(names(&monitor), ["SET"], "replay");
@@ -34,7 +34,7 @@ async fn a_call_sends_what_it_needs_and_no_more() {
     operation("b").run(async |_| Err::<(), _>(Failed(None))).await.unwrap_err();
     assert_eq!(names(&monitor), ["SET", "EVALSHA"], "released");
     run("b").await.unwrap();
-    assert_eq!(names(&monitor), ["SET", "EVALSHA", "EVALSHA"], "retry after a release");
+    assert_eq!(names(&monitor), ["SET", "EVALSHA", complete], "retry after a release");
 
     let (started, running) = tokio::sync::oneshot::channel();
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
@@ -58,9 +58,16 @@ async fn a_call_sends_what_it_needs_and_no_more() {
     first.unwrap();
 }
 
+#[cfg(feature = "cache")]
 #[tokio::test]
 async fn five_hundred_duplicates_in_one_process_send_two_commands_and_later_ones_none() {
+    use futures_util::future::join_all;
+    use idem::{CachedStore, Engine, OnConflict, Policy, RedisStore};
+
+    use crate::support::Runs;
+
     let server = server();
+    let complete = server.completion_command();
     let store = RedisStore::from_url(&server.url()).expect("a URL");
     let store = CachedStore::new(store, 1 << 20, Duration::from_secs(60));
     let policy = Policy::new().on_conflict(OnConflict::Wait(Duration::from_secs(60)));
@@ -80,7 +87,7 @@ async fn five_hundred_duplicates_in_one_process_send_two_commands_and_later_ones
     for told in join_all((0..500).map(|_| run("a", 1))).await {
         assert_eq!(told.unwrap(), 2);
     }
-    assert_eq!(names(&monitor), ["SET", "EVALSHA"]);
+    assert_eq!(names(&monitor), ["SET", complete]);
     assert_eq!(run("a", 1).await.unwrap(), 2);
     assert_eq!(names(&monitor), [""; 0], "replayed from memory");
     assert_eq!(kind(run("a", 2).await), ErrorKind::Mismatch);

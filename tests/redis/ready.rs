@@ -7,7 +7,7 @@ use test_support::RedisServer;
 
 use crate::outages::Panics;
 use crate::secrets::Log;
-use crate::support::{child, keys, pool, server};
+use crate::support::{pool, server};
 use crate::trouble::{cluster_without_slots, give_all_slots};
 
 async fn says(store: RedisStore) -> String {
@@ -41,7 +41,7 @@ async fn each_wrong_setting_is_told_in_one_line() {
     server.accepts(&user.split(' ').collect::<Vec<_>>()).expect("ACL");
     let with = |user: &str| url.replace("redis://", &format!("redis://{user}@"));
     assert!(says_of(&with("app:wrong")).await.contains("WRONGPASS; check the user and the password"));
-    assert!(says_of(&with("app:password")).await.contains("NOPERM; the user needs the rights in"));
+    assert!(says_of(&with("app:password")).await.contains("NOPERM; the user needs the ACL permissions in"));
 
     let replica = self::server();
     replica.accepts(&["REPLICAOF", "127.0.0.1", &server.port().to_string()]).expect("REPLICAOF");
@@ -103,8 +103,11 @@ async fn child_that_calls_over_tls() {
     }
 }
 
+#[cfg(any(feature = "tls-rustls", feature = "tls-native-tls"))]
 #[tokio::test]
 async fn calls_run_over_tls() {
+    use crate::support::{child, keys};
+
     let (server, port) = server_with_tls();
     let url = format!("rediss://127.0.0.1:{port}");
     let said = says_of(&url).await;

@@ -109,14 +109,15 @@ pub(crate) async fn fails_after(engine: &Engine, key: &str, meanwhile: impl Asyn
     assert_eq!(failed.await.expect_err("failed").to_string(), "its own error");
 }
 
-/// How often a script wrote a settled record of `key`.
+/// Counts the writes of a finished record of `key`, for tests in which its claim is never taken over.
 pub(crate) fn times_settled(monitor: &Monitor, key: &str) -> usize {
     let record = record_of(key);
     let settles = |command: &&Command| {
-        let is_written = command.is_from_script() && command.name() == "SET";
-        is_written && command.word(1).as_ref() == Some(&record) && command.words()[2].starts_with(b"1C")
+        command.name() == "SET" && command.word(1).as_ref() == Some(&record) && command.words()[2].starts_with(b"1C")
     };
-    monitor.all_commands().expect("the monitor").iter().filter(settles).count()
+    // `MONITOR` also shows a `SET … IFEQ` that wrote nothing, and only the first one can find the claim.
+    let wrote = |(nth, command): &(usize, &Command)| *nth == 0 || command.word(3).as_deref() != Some("IFEQ");
+    monitor.all_commands().expect("the monitor").iter().filter(settles).enumerate().filter(wrote).count()
 }
 
 /// Whether the lease of the claim on `key` is over, as the server sees it.

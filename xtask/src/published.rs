@@ -19,7 +19,7 @@ const APART: [&str; 4] = [
     "",
     "http",
     "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,axum,tls-native-tls",
-    "opentelemetry,testing,tokio-postgres,tonic,tls-rustls-webpki-roots",
+    "opentelemetry,testing,tokio-postgres,tonic,redis-credentials,tls-rustls-webpki-roots",
 ];
 
 /// Left out where the platform's library is missing.

@@ -28,6 +28,11 @@ pub(crate) fn prometheus() -> Result<PathBuf, Error> {
     find_or_install("prometheus", "prometheus", prometheus::find)
 }
 
+/// Finds or installs twemproxy.
+pub(crate) fn twemproxy() -> Result<PathBuf, Error> {
+    find_or_install("nutcracker", "nutcracker", || find_program("nutcracker"))
+}
+
 /// Finds or installs pgbouncer.
 pub(crate) fn pgbouncer() -> Result<PathBuf, Error> {
     find_or_install("pgbouncer", "pgbouncer", || find_program("pgbouncer"))

@@ -10,7 +10,7 @@ use redis::Value;
 
 use super::{Script, corrupt, script, unknown_ttl};
 use crate::error::RequestError;
-use crate::servers::Route;
+use crate::topology::Route;
 
 static CLAIM: LazyLock<Script> = script!("claim");
 

@@ -6,7 +6,7 @@ use idem_core::protocol::{Complete, CompleteReply};
 
 use super::{Script, corrupt, script};
 use crate::error::RequestError;
-use crate::servers::Route;
+use crate::topology::Route;
 
 static COMPLETE: LazyLock<Script> = script!("complete");
 
@@ -14,10 +14,11 @@ pub(crate) async fn complete(
     route: &mut Route<'_>,
     key: &str,
     request: &Complete,
+    claimed: &[u8],
+    finished: &[u8],
 ) -> Result<CompleteReply, RequestError> {
-    let (claimed, finished) = (request.record.to_bytes(), request.finished().to_bytes());
     let reply = COMPLETE.call(route, key, claimed.len() + finished.len(), |command| {
-        command.arg(&claimed[..]).arg(&finished[..]).arg(request.retention).arg(u8::from(request.restore));
+        command.arg(claimed).arg(finished).arg(request.retention).arg(u8::from(request.restore));
     });
     Ok(match reply.await?.parts() {
         ("completed", None) => CompleteReply::Completed,

@@ -8,8 +8,9 @@ use idem_core::record::Record;
 use redis::{Cmd, Value};
 
 use super::{Script, WordReply, corrupt};
+use crate::connection::Connection;
 use crate::error::RequestError;
-use crate::servers::Route;
+use crate::topology::Route;
 
 /// Alone: it judges no record.
 static INSPECT: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("../../lua/inspect.lua")));
@@ -19,7 +20,7 @@ pub(crate) async fn inspect(route: &mut Route<'_>, key: &str) -> Result<InspectR
 }
 
 /// The replies for all `keys`, in one round trip.
-pub(crate) async fn inspect_all(route: &mut Route<'_>, keys: &[Vec<u8>]) -> Result<Vec<InspectReply>, RequestError> {
+pub(crate) async fn inspect_all(connection: &Connection, keys: &[Vec<u8>]) -> Result<Vec<InspectReply>, RequestError> {
     let looks = keys.iter().enumerate().map(|(at, key)| {
         // The text comes first, so that the server knows the script by its digest from there on.
         let (name, script) = if at == 0 { ("EVAL", &INSPECT.text[..]) } else { ("EVALSHA", &INSPECT.digest[..]) };
@@ -28,11 +29,11 @@ pub(crate) async fn inspect_all(route: &mut Route<'_>, keys: &[Vec<u8>]) -> Resu
         command
     });
     let reply = |answer| match answer {
-        // It moved to another server since it was found.
-        Err(RequestError::Redirected(_)) => Ok(InspectReply::Absent),
+        // The key has moved, possibly to a node that was already scanned.
+        Err(RequestError::Redirected(_)) => Err(RequestError::topology_changed()),
         answer => told(&WordReply::read(answer)?),
     };
-    route.connection.send_all(looks).await.into_iter().map(reply).collect()
+    connection.send_all(looks).await.into_iter().map(reply).collect()
 }
 
 fn told(reply: &WordReply) -> Result<InspectReply, RequestError> {

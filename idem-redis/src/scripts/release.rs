@@ -6,7 +6,7 @@ use idem_core::protocol::{GivenUp, Release, ReleaseReply};
 
 use super::{Script, corrupt, script, unknown_ttl};
 use crate::error::RequestError;
-use crate::servers::Route;
+use crate::topology::Route;
 
 static RELEASE: LazyLock<Script> = script!("release");
 

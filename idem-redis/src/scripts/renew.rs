@@ -6,7 +6,7 @@ use idem_core::protocol::{Renew, RenewReply};
 
 use super::{Script, corrupt, script};
 use crate::error::RequestError;
-use crate::servers::Route;
+use crate::topology::Route;
 
 static RENEW: LazyLock<Script> = script!("renew");
 

@@ -9,7 +9,7 @@ use idem_core::record::{Record, State};
 
 use super::{Script, corrupt, script};
 use crate::error::RequestError;
-use crate::servers::Route;
+use crate::topology::Route;
 
 static RESOLVE: LazyLock<Script> = script!("resolve");
 

@@ -22,7 +22,7 @@ fn cluster(masters: usize, replicas: usize) -> Cluster {
 }
 
 /// The first key of `name` whose record is on this master.
-fn key_on(cluster: &Cluster, master: usize, name: &str) -> String {
+pub(crate) fn key_on(cluster: &Cluster, master: usize, name: &str) -> String {
     let is_there = |key: &String| cluster.master_of(&record_of(key)).expect("its slot") == master;
     (0..1000).map(|number| format!("{name}-{number}")).find(is_there).expect("one of many")
 }
@@ -47,6 +47,7 @@ async fn open_all_connections(cluster: &Cluster, engine: &Engine) {
 async fn a_first_call_is_two_commands_once_the_map_is_known() {
     let cluster = cluster(3, 0);
     let engine = engine_at(&cluster.masters[0].url());
+    let complete = cluster.masters[0].completion_command();
     let monitors: Vec<_> = cluster.masters.iter().map(|master| Monitor::start(master).expect("a monitor")).collect();
     let seen = || {
         let each = monitors.iter().flat_map(|monitor| monitor.take().expect("the monitor"));
@@ -69,7 +70,7 @@ async fn a_first_call_is_two_commands_once_the_map_is_known() {
     seen();
     for key in &keys {
         assert!(call(&engine, key).await.expect("executed"));
-        assert_eq!(seen(), ["SET", "EVALSHA"]);
+        assert_eq!(seen(), ["SET", complete]);
     }
     for key in &keys {
         assert!(!call(&engine, key).await.expect("replayed"));

@@ -1,7 +1,7 @@
 //! The suite of `idem-core`, on a real server.
 
 use idem_core::conformance;
-use idem_redis::RedisStore;
+use idem_redis::{RedisStore, RedisStoreBuilder};
 use test_support::{Cluster, RedisServer};
 
 #[tokio::test]
@@ -14,4 +14,11 @@ async fn a_redis_store_keeps_every_promise_of_a_store() {
 async fn a_store_on_three_masters_keeps_every_promise_of_a_store() {
     let cluster = Cluster::start(3, 0).expect("a private cluster");
     conformance::all(&RedisStore::from_url(&cluster.masters[0].url()).expect("a URL")).await;
+}
+
+#[tokio::test]
+async fn a_store_that_only_uses_scripts_conforms() {
+    let server = RedisServer::start().expect("a private redis-server");
+    let builder = RedisStoreBuilder::from_url(&server.url()).expect("a URL");
+    conformance::all(&builder.scripts_only().build().expect("a store")).await;
 }

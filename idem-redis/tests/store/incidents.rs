@@ -11,6 +11,8 @@ use idem_redis::RedisStore;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 use test_support::{Cluster, Command, Monitor, RedisServer, expect_within};
 
+use crate::servers::{Monitors, promote};
+
 /// A store, and what it counted. The recorder is this thread's, and so are the tasks of a test.
 struct Watcher {
     store: RedisStore,
@@ -20,8 +22,11 @@ struct Watcher {
 
 impl Watcher {
     async fn of(server: &RedisServer) -> Self {
+        Self::new(RedisStore::from_url(&server.url()).expect("a URL")).await
+    }
+
+    async fn new(store: RedisStore) -> Self {
         let recorder: &'static DebuggingRecorder = Box::leak(Box::default());
-        let store = RedisStore::from_url(&server.url()).expect("a URL");
         let watcher =
             Self { store, counted: recorder.snapshotter(), _recorder: metrics::set_default_local_recorder(recorder) };
         watcher.uses_all_connections().await;
@@ -163,4 +168,32 @@ async fn a_server_that_does_not_tell_is_asked_no_more_and_serves_all_the_same() 
     let names: Vec<_> = monitor.client_commands().expect("the monitor").iter().map(Command::name).collect();
     assert_eq!(names, ["SCAN", "EVALSHA"]);
     assert_eq!(watcher.counts(), []);
+}
+
+#[tokio::test]
+async fn every_primary_that_sentinels_switch_to_is_one_failover() {
+    let (first, late_replica, empty) = (server(), server(), server());
+    let sentinels = Monitors::of(&first);
+    let watcher = Watcher::new(sentinels.store()).await;
+    follow(&late_replica, &first);
+    for next in [&late_replica, &empty, &first] {
+        sentinels.switch_to(next);
+        next.accepts(&["REPLICAOF", "NO", "ONE"]).expect("REPLICAOF");
+        watcher.watches().await;
+        watcher.uses_all_connections().await;
+        assert_eq!(watcher.counts(), once("failover"));
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_failover_is_counted_without_info() {
+    let cluster = Cluster::start(1, 1).expect("a private cluster");
+    for node in cluster.nodes() {
+        node.accepts(&["ACL", "SETUSER", "default", "-info"]).expect("ACL");
+    }
+    let watcher = Watcher::of(&cluster.masters[0]).await;
+    cluster.masters[0].kill().expect("a kill");
+    promote(&cluster.replicas[0]);
+    watcher.watches().await;
+    assert_eq!(watcher.counts(), once("failover"));
 }

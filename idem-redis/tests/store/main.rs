@@ -2,9 +2,21 @@
 
 mod access;
 mod by_hand;
+mod cache;
 mod callers;
 mod cluster;
+mod completion;
 mod conformance;
+#[cfg(feature = "credentials")]
+mod credentials;
+mod discovery;
 mod full;
 mod incidents;
+mod listing;
+mod ready;
+mod retries;
 mod sentinels;
+mod servers;
+mod settings;
+#[cfg(any(feature = "tls-rustls", feature = "tls-native-tls"))]
+mod tls;

@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use idem_core::Engine;
 use idem_redis::RedisStore;
-use test_support::{MASTER_NAME, Sentinels, expect_within};
+use test_support::{MASTER_NAME, RedisServer, Sentinels, expect_within};
 
 use crate::callers::{AMPLE, Callers, call, until_it_succeeds};
+use crate::servers::{patient, reply, run, server};
 
 fn start(replicas: usize) -> (Sentinels, Engine) {
     let sentinels = Sentinels::start(replicas).expect("private sentinels");
@@ -52,4 +53,50 @@ async fn a_primary_that_is_gone_is_replaced_though_a_sentinel_is_silent() {
     sentinels.primary.kill().expect("a kill");
     until_it_succeeds(&engine, "after").await;
     assert!(!call(&engine, "before").await.expect("replayed"));
+}
+
+/// Runs `procedure` under load, and checks that every result survives on the new primary.
+async fn assert_lossless(procedure: impl FnOnce(&Sentinels)) {
+    let (sentinels, engine) = start(2);
+    for sentinel in &sentinels.sentinels {
+        // Prevents an unplanned failover on a busy machine.
+        run(sentinel, "SENTINEL SET mymaster down-after-milliseconds 10000");
+    }
+    let callers = Callers::start(&engine, 4);
+    expect_within(AMPLE, || sentinels.replicas.iter().all(|replica| replica.info("keyspace").contains("keys=")));
+    procedure(&sentinels);
+    let primary_of = |sentinel| reply(sentinel, "INFO sentinel");
+    let old = format!(":{},", sentinels.primary.port());
+    expect_within(AMPLE, || sentinels.sentinels.iter().all(|sentinel| !primary_of(sentinel).contains(&old)));
+    until_it_succeeds(&engine, "after").await;
+    let stored: Vec<_> = callers.stop().await.into_iter().flatten().filter(|called| called.result.is_ok()).collect();
+    assert!(!stored.is_empty());
+    let fresh = patient(RedisStore::from_sentinels(sentinels.urls(), &format!("redis://{MASTER_NAME}")).expect("URLs"));
+    for called in stored {
+        assert!(!call(&fresh, &called.key).await.expect("replayed"), "{} was lost", called.key);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failover_after_pausing_writes_loses_no_result() {
+    assert_lossless(|all| {
+        run(&all.primary, "CLIENT PAUSE 15000 WRITE");
+        let offset = |server: &RedisServer| {
+            server.info("replication").lines().find(|line| line.starts_with("master_repl_offset")).map(str::to_owned)
+        };
+        expect_within(AMPLE, || all.replicas.iter().all(|replica| offset(replica) == offset(&all.primary)));
+        run(&all.sentinels[0], "SENTINEL FAILOVER mymaster");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_coordinated_failover_loses_no_result() {
+    let info = server().info("server");
+    let major = info.lines().find_map(|line| line.strip_prefix("valkey_version:")?.split('.').next()?.parse().ok());
+    if major < Some(9_u32) {
+        eprintln!("SKIPPED: coordinated failovers need Valkey 9");
+        return;
+    }
+    assert_lossless(|all| run(&all.sentinels[0], "SENTINEL FAILOVER mymaster COORDINATED")).await;
 }

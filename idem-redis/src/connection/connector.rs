@@ -1,0 +1,109 @@
+//! Opens connections, and verifies the server before any call uses them.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt as _;
+use redis::aio::MultiplexedConnection;
+use redis::{Cmd, Pipeline, Value};
+
+use super::endpoint::Endpoint;
+use crate::error::RequestError;
+use crate::incidents::Incidents;
+use crate::info::{Expected, Info, text};
+
+/// How long connecting may take. A pool's own timeout, 1 s by default, may end it sooner.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A backstop for requests without a timeout. The engine applies its own.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The state that a group of servers shares: a store's data nodes, or its sentinels.
+pub(crate) struct Deployment {
+    expected: Expected,
+    is_cluster: AtomicBool,
+    pub(crate) incidents: Incidents,
+}
+
+impl Deployment {
+    pub(crate) fn new(expected: Expected) -> Arc<Self> {
+        let is_cluster = AtomicBool::new(expected == Expected::ClusterNode);
+        Arc::new(Self { expected, is_cluster, incidents: Incidents::default() })
+    }
+
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.is_cluster.load(Ordering::Relaxed)
+    }
+
+    /// Records that the configured server is a cluster node. From now on, all servers must be.
+    pub(crate) fn found_cluster(&self) {
+        self.is_cluster.store(true, Ordering::Relaxed);
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Connector {
+    pub(super) endpoint: Endpoint,
+    pub(super) deployment: Arc<Deployment>,
+}
+
+impl Connector {
+    /// Opens a connection and passes it to `wrap`, with the server's description and the round-trip time.
+    pub(super) async fn open<T>(
+        &self,
+        wrap: impl FnOnce(MultiplexedConnection, Info, Duration) -> T,
+    ) -> Result<T, RequestError> {
+        let opening = async {
+            let mut client = self.endpoint.connect().await.map_err(|error| RequestError::connecting(&error))?;
+            client.set_response_timeout(RESPONSE_TIMEOUT);
+            let sent = Instant::now();
+            let info = describe(&mut client).await?;
+            self.accept(&info)?;
+            Ok(wrap(client, info, sent.elapsed()))
+        };
+        // Don't mistake a panic in the client library for an unreachable server.
+        match tokio::time::timeout(CONNECT_TIMEOUT, AssertUnwindSafe(Box::pin(opening)).catch_unwind()).await {
+            Ok(Ok(opened)) => opened,
+            Ok(Err(panic)) => Err(RequestError::panicked(&*panic)),
+            Err(_) => Err(RequestError::unconnected_in_time()),
+        }
+    }
+
+    fn accept(&self, info: &Info) -> Result<(), RequestError> {
+        let deployment = &self.deployment;
+        info.verify(if deployment.is_cluster() { Expected::ClusterNode } else { deployment.expected })?;
+        let address = self.endpoint.address();
+        if info.mode() == Some("cluster") && address.is_some() {
+            deployment.found_cluster();
+        }
+        deployment.incidents.observe(address, info);
+        Ok(())
+    }
+}
+
+/// One command per section, because Redis 6.2 accepts only one at a time.
+pub(super) fn info_commands() -> [Cmd; 3] {
+    ["server", "replication", "stats"].map(|section| redis::cmd("INFO").arg(section).take())
+}
+
+async fn describe(client: &mut MultiplexedConnection) -> Result<Info, RequestError> {
+    let mut sections = Pipeline::new();
+    for command in info_commands() {
+        sections.add_command(command);
+    }
+    let replies = client.send_packed_commands(&sections, 0, sections.len()).await;
+    let info = replies.and_then(|all| all.into_iter().map(|reply| reply.extract_error().map(text)).collect());
+    match info.map_err(|error| RequestError::connecting(&error)) {
+        Err(error) if error.is_denied() => {}
+        info => return info.map(Info),
+    }
+    tracing::debug!("the server rejects INFO, so restarts and evictions will not be detected");
+    // `HELLO` needs no ACL permission, and changes nothing without arguments.
+    let hello = client.send_packed_command(&redis::cmd("HELLO")).await.and_then(Value::extract_error);
+    match hello.map_err(|error| RequestError::connecting(&error)) {
+        Err(error) if error.is_denied() => Ok(Info::default()),
+        hello => hello.map(Info::from_hello),
+    }
+}

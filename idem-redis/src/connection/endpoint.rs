@@ -1,0 +1,117 @@
+//! Opens a socket to a server, with TLS and authentication.
+
+use std::net::{IpAddr, SocketAddr};
+
+use deadpool::managed::Manager as _;
+use deadpool_redis::Pool;
+use redis::aio::MultiplexedConnection;
+use redis::io::AsyncDNSResolver;
+use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisFuture, RedisResult};
+
+use crate::address::Address;
+
+/// A server, with the credentials and TLS settings that it needs.
+#[derive(Clone)]
+pub(crate) enum Endpoint {
+    /// The server of an application's pool. A pool hides its settings, so they can't be used for another server.
+    Pool(Pool),
+    Direct(Box<Direct>),
+}
+
+#[derive(Clone)]
+pub(crate) struct Direct {
+    pub(super) info: ConnectionInfo,
+    pub(super) config: AsyncConnectionConfig,
+    pub(super) tls_server_name: Option<String>,
+    /// The hostname that the cluster announces for this node. Only set with TLS.
+    pub(super) hostname: Option<String>,
+}
+
+impl Endpoint {
+    /// Returns another server with the same settings, or `None` for a pool or a Unix socket.
+    pub(crate) fn at(&self, address: &Address, hostname: Option<&str>) -> Option<Self> {
+        let Self::Direct(direct) = self else { return None };
+        self.address()?;
+        let hostname = hostname.filter(|_| self.is_tls()).map(str::to_owned);
+        let info = direct.info_at(&address.host, address.port);
+        Some(Self::Direct(Direct { info, hostname, ..Direct::clone(direct) }.into()))
+    }
+
+    /// Returns `None` for a pool or a Unix socket.
+    pub(crate) fn address(&self) -> Option<Address> {
+        let Self::Direct(direct) = self else { return None };
+        match direct.info.addr() {
+            ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
+                Some(Address { host: host.clone(), port: *port })
+            }
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_tls(&self) -> bool {
+        matches!(self, Self::Direct(direct) if matches!(direct.info.addr(), ConnectionAddr::TcpTls { .. }))
+    }
+
+    /// Whether an announced `hostname` would change how the server's certificate is verified.
+    pub(crate) fn lacks_hostname(&self, hostname: Option<&str>) -> bool {
+        self.is_tls() && matches!(self, Self::Direct(direct) if direct.hostname.as_deref() != hostname)
+    }
+
+    /// Connects without a timeout, unless a pool has its own.
+    pub(super) async fn connect(&self) -> RedisResult<MultiplexedConnection> {
+        match self {
+            Self::Pool(pool) => pool.manager().create().await,
+            Self::Direct(direct) => direct.connect().await,
+        }
+    }
+}
+
+impl Direct {
+    fn info_at(&self, new_host: &str, new_port: u16) -> ConnectionInfo {
+        let mut addr = self.info.addr().clone();
+        if let ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } = &mut addr {
+            (*host, *port) = (new_host.to_owned(), new_port);
+        }
+        self.info.clone().set_addr(addr)
+    }
+
+    /// The certificate of a server at an IP address may be valid for that address or for a name: the configured one,
+    /// or else the announced one.
+    async fn connect(&self) -> RedisResult<MultiplexedConnection> {
+        let config = self.config.clone().set_connection_timeout(None).set_response_timeout(None);
+        let ConnectionAddr::TcpTls { host, port, .. } = self.info.addr() else {
+            return open(self.info.clone(), &config).await;
+        };
+        let Ok(ip) = host.parse() else { return open(self.info.clone(), &config).await };
+        let config = config.set_dns_resolver(Fixed(ip));
+        let (first, fallback) = match &self.tls_server_name {
+            Some(name) => (name, Some(host)),
+            None => (host, self.hostname.as_ref()),
+        };
+        let opened = open(self.info_at(first, *port), &config).await;
+        match (opened, fallback) {
+            (Err(error), Some(name)) if error.to_string().contains("certificate") => {
+                open(self.info_at(name, *port), &config).await
+            }
+            (opened, _) => opened,
+        }
+    }
+}
+
+async fn open(info: ConnectionInfo, config: &AsyncConnectionConfig) -> RedisResult<MultiplexedConnection> {
+    Client::open(info)?.get_multiplexed_async_connection_with_config(config).await
+}
+
+/// Resolves every name to one address, so that the name is only used for TLS.
+struct Fixed(IpAddr);
+
+impl AsyncDNSResolver for Fixed {
+    fn resolve<'a, 'b: 'a>(
+        &'a self,
+        _host: &'b str,
+        port: u16,
+    ) -> RedisFuture<'a, Box<dyn Iterator<Item = SocketAddr> + Send + 'a>> {
+        let addresses: Box<dyn Iterator<Item = _> + Send> = Box::new(std::iter::once(SocketAddr::new(self.0, port)));
+        Box::pin(std::future::ready(Ok(addresses)))
+    }
+}

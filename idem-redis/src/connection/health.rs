@@ -1,0 +1,97 @@
+//! Decides when a connection is retired. A slow connection still delivers replies, and a dead one does not.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::time::{Duration, Instant};
+
+use crate::error::RequestError;
+
+/// A connection is retired once cancelled requests have waited this long since its last reply.
+pub(super) const PATIENCE: Duration = Duration::from_millis(250);
+
+const MAX_PATIENCE: Duration = Duration::from_secs(4);
+
+/// Each byte in flight adds a microsecond of patience, up to this limit.
+const MAX_TRANSFER: Duration = Duration::from_secs(1);
+
+/// Groups a runtime's connections to one server. When one breaks, the others are probably stale too, so all are retired together.
+#[derive(Clone, Default)]
+pub(super) struct Generation(Arc<AtomicU64>);
+
+pub(super) struct Health {
+    generation: Generation,
+    born_in: u64,
+    created: Instant,
+    initial_patience: Duration,
+    /// How long cancelled requests have waited since the last reply, in microseconds. Overlapping waits count once.
+    silence: AtomicU64,
+    /// The time of the last reply or cancellation, in microseconds since `created`.
+    counted_until: AtomicU64,
+    bytes_in_flight: AtomicUsize,
+    is_silent: AtomicBool,
+}
+
+impl Health {
+    pub(super) fn new(generation: Generation, initial_patience: Duration) -> Self {
+        Self {
+            born_in: generation.0.load(Relaxed),
+            generation,
+            created: Instant::now(),
+            initial_patience,
+            silence: AtomicU64::new(0),
+            counted_until: AtomicU64::new(0),
+            bytes_in_flight: AtomicUsize::new(0),
+            is_silent: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn works(&self) -> bool {
+        self.generation.0.load(Relaxed) == self.born_in && !self.is_silent.load(Relaxed)
+    }
+
+    /// The patience of this connection's replacement. It doubles while reconnecting doesn't help, as on a paused server.
+    pub(super) fn next_patience(&self) -> Duration {
+        if self.is_silent.load(Relaxed) { (self.patience() * 2).min(MAX_PATIENCE) } else { PATIENCE }
+    }
+
+    fn patience(&self) -> Duration {
+        if self.created.elapsed() < self.initial_patience * 4 { self.initial_patience } else { PATIENCE }
+    }
+
+    /// Counts a pipeline as in flight until the matching call of [`on_acknowledged`](Self::on_acknowledged).
+    pub(super) fn on_sent(&self, bytes: usize) {
+        self.bytes_in_flight.fetch_add(bytes, Relaxed);
+    }
+
+    pub(super) fn on_acknowledged(&self, bytes: usize) {
+        self.bytes_in_flight.fetch_sub(bytes, Relaxed);
+    }
+
+    pub(super) fn on_reply(&self) {
+        self.counted_until.store(micros(self.created.elapsed()), Relaxed);
+        self.silence.store(0, Relaxed);
+    }
+
+    pub(super) fn on_error(&self, error: &RequestError) {
+        if error.spoils_connections_older_than().is_some_and(|age| self.created.elapsed() >= age) {
+            // An error on an old connection must not retire its replacements.
+            let _ = self.generation.0.compare_exchange(self.born_in, self.born_in + 1, Relaxed, Relaxed);
+        }
+    }
+
+    /// Records that a request was cancelled after waiting since `since`.
+    pub(super) fn on_cancelled(&self, since: Instant) {
+        let now = micros(self.created.elapsed());
+        let from = self.counted_until.fetch_max(now, Relaxed).max(micros(since.duration_since(self.created)));
+        let more = now.saturating_sub(from);
+        let transfer = Duration::from_micros(self.bytes_in_flight.load(Relaxed) as u64).min(MAX_TRANSFER);
+        if self.silence.fetch_add(more, Relaxed).saturating_add(more) >= micros(self.patience() + transfer) {
+            self.is_silent.store(true, Relaxed);
+        }
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,204 @@
+//! One connection that many calls share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use idem_core::metrics::CONNECTIONS;
+use metrics::{Gauge, gauge};
+use redis::aio::MultiplexedConnection;
+use redis::{Arg, Cmd, Pipeline, Value};
+
+use super::health::Health;
+use super::pipeline::Queue;
+use crate::error::RequestError;
+use crate::info::Info;
+
+/// With fewer requests in flight, queueing would only add latency.
+const BUSY: usize = 8;
+
+/// Commands of at least this size are always queued, so that they are paced.
+const LARGE_BYTES: usize = 32 << 10;
+
+/// A handle to a connection. A retired connection closes as soon as it has been replaced and its last caller has left.
+#[derive(Clone)]
+pub(crate) struct Connection(Arc<State>);
+
+struct State {
+    client: MultiplexedConnection,
+    queue: Queue,
+    health: Arc<Health>,
+    info: Info,
+    round_trip: Duration,
+    /// Stands in for the server's `run_id` if that is unknown.
+    random_id: String,
+    /// The number of requests in flight.
+    waiting: AtomicUsize,
+    has_fast_claim: AtomicBool,
+    has_ifeq: AtomicBool,
+    open: Gauge,
+}
+
+/// A request in flight. Dropping it without a reply counts against the connection's health.
+struct Waiting<'a> {
+    state: &'a State,
+    since: Instant,
+    is_busy: bool,
+    is_answered: bool,
+}
+
+impl Connection {
+    pub(super) fn new(client: MultiplexedConnection, health: Health, info: Info, round_trip: Duration) -> Self {
+        let open = gauge!(CONNECTIONS);
+        open.increment(1.0);
+        let health = Arc::new(health);
+        Self(Arc::new(State {
+            queue: Queue::new(client.clone(), Arc::clone(&health), round_trip),
+            client,
+            health,
+            round_trip,
+            random_id: rand::random::<u64>().to_string(),
+            waiting: AtomicUsize::new(0),
+            has_fast_claim: AtomicBool::new(true),
+            has_ifeq: AtomicBool::new(info.has_ifeq()),
+            info,
+            open,
+        }))
+    }
+
+    pub(super) fn health(&self) -> &Health {
+        &self.0.health
+    }
+
+    /// The latency of the first request.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.0.round_trip
+    }
+
+    /// What the server reported when the connection was opened.
+    pub(crate) fn info(&self) -> &Info {
+        &self.0.info
+    }
+
+    /// Two connections with the same value lead to the same server process.
+    pub(crate) fn process_id(&self) -> &str {
+        self.0.info.field("run_id").unwrap_or(&self.0.random_id)
+    }
+
+    /// Retires the connection because its address now leads to another server, unless it is new. Returns whether it is retired.
+    pub(crate) fn give_up(&self) -> bool {
+        self.0.health.on_error(&RequestError::Word("MOVED"));
+        !self.0.health.works()
+    }
+
+    /// Sends one command and waits for its reply.
+    pub(crate) async fn send(&self, command: Cmd) -> Result<Value, RequestError> {
+        let waiting = self.0.wait();
+        let bytes = command.args_iter().map(|arg| if let Arg::Simple(arg) = arg { arg.len() } else { 0 }).sum();
+        let reply = if waiting.is_busy || bytes >= LARGE_BYTES {
+            self.0.queue.send(command, bytes).await
+        } else {
+            // Boxed because the future is large, and a busy connection doesn't need it.
+            let mut client = self.0.client.clone();
+            let reply = Box::pin(client.send_packed_command(&command)).await;
+            self.0.health.on_reply();
+            reply.map_err(|error| RequestError::sending(&error))
+        };
+        waiting.end();
+        self.0.check(reply)
+    }
+
+    /// Sends a command for a key whose slot is migrating to this server.
+    pub(crate) async fn send_asking(&self, command: Cmd) -> Result<Value, RequestError> {
+        let mut replies = self.send_adjacent([redis::cmd("ASKING"), command]).await;
+        replies.pop().unwrap_or_else(|| Err(RequestError::undeclared()))
+    }
+
+    /// Sends two commands with no other caller's command in between.
+    pub(crate) async fn send_adjacent(&self, commands: [Cmd; 2]) -> Vec<Result<Value, RequestError>> {
+        let waiting = self.0.wait();
+        let replies = self.0.send_pipeline(commands).await;
+        waiting.end();
+        replies.into_iter().map(|reply| self.0.check(reply)).collect()
+    }
+
+    /// Sends several small commands in order, and waits for all replies.
+    pub(crate) async fn send_all(&self, commands: impl IntoIterator<Item = Cmd>) -> Vec<Result<Value, RequestError>> {
+        let waiting = self.0.wait();
+        let replies = if waiting.is_busy {
+            join_all(commands.into_iter().map(|command| self.0.queue.send(command, 0))).await
+        } else {
+            self.0.send_pipeline(commands).await
+        };
+        waiting.end();
+        replies.into_iter().map(|reply| self.0.check(reply)).collect()
+    }
+
+    /// Whether to try `SET … NX GET`, which needs Redis 7.0 or Valkey.
+    pub(crate) fn has_fast_claim(&self) -> bool {
+        self.0.has_fast_claim.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn remember_no_fast_claim(&self) {
+        self.0.has_fast_claim.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether to try `SET … IFEQ`.
+    pub(crate) fn has_ifeq(&self) -> bool {
+        self.0.has_ifeq.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn remember_no_ifeq(&self) {
+        self.0.has_ifeq.store(false, Ordering::Relaxed);
+    }
+}
+
+impl State {
+    fn wait(&self) -> Waiting<'_> {
+        let is_busy = self.waiting.fetch_add(1, Ordering::Relaxed) >= BUSY;
+        Waiting { state: self, since: Instant::now(), is_busy, is_answered: false }
+    }
+
+    /// Sends `commands` with nothing in between, bypassing the queue.
+    async fn send_pipeline(&self, commands: impl IntoIterator<Item = Cmd>) -> Vec<Result<Value, RequestError>> {
+        let mut pipeline = Pipeline::new();
+        for command in commands {
+            pipeline.add_command(command);
+        }
+        let mut client = self.client.clone();
+        let replies = Box::pin(client.send_packed_commands(&pipeline, 0, pipeline.len())).await;
+        self.health.on_reply();
+        match replies {
+            Ok(replies) => replies.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(RequestError::sending(&error)); pipeline.len()],
+        }
+    }
+
+    /// Converts an error reply to an error, and retires the connection if the error calls for it.
+    fn check(&self, reply: Result<Value, RequestError>) -> Result<Value, RequestError> {
+        let reply = reply.and_then(|reply| reply.extract_error().map_err(|error| RequestError::sending(&error)));
+        reply.inspect_err(|error| self.health.on_error(error))
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        self.open.decrement(1.0);
+    }
+}
+
+impl Waiting<'_> {
+    fn end(mut self) {
+        self.is_answered = true;
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.state.waiting.fetch_sub(1, Ordering::Relaxed);
+        if !self.is_answered {
+            self.state.health.on_cancelled(self.since);
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! The store's connections to one server, opened on demand and replaced when they are retired.
+//!
+//! With a pool they use its manager but not its connections: another user's `MULTI` or `BLPOP` would capture idem's commands, and
+//! an exhausted pool would block calls. A connection is driven by the runtime that opened it, so each runtime has its own.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
+use redis::{Cmd, Value};
+use tokio::runtime::{Handle, Id};
+use tokio::task::AbortHandle;
+use tokio::time::timeout;
+
+use super::connector::{CONNECT_TIMEOUT, Connector, Deployment, info_commands};
+use super::diagnose::why_closed;
+use super::endpoint::Endpoint;
+use super::health::{Generation, Health, PATIENCE};
+use super::multiplexed::Connection;
+use crate::address::Address;
+use crate::error::{RedisCause, RequestError};
+use crate::info::{Info, text};
+
+/// After a failure to connect, calls fail immediately for 1% of the outage so far, within these bounds and with jitter.
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+
+/// One server.
+pub(crate) struct Node {
+    connector: Connector,
+    by_runtime: Arc<Mutex<HashMap<Id, Arc<OfRuntime>>>>,
+}
+
+/// What a connection is used for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Calls,
+    /// Renewals have their own connection, so that a large result can't delay them.
+    Renewals,
+}
+
+/// The connections of one runtime.
+#[derive(Default)]
+struct OfRuntime {
+    generation: Generation,
+    /// Indexed by [`Purpose`].
+    slots: [Slot; 2],
+    canary: OnceLock<AbortHandle>,
+}
+
+/// Holds the current connection for one purpose.
+#[derive(Default)]
+struct Slot(Arc<Mutex<Content>>);
+
+#[derive(Default)]
+enum Content {
+    #[default]
+    None,
+    /// An attempt to connect, shared by all waiting callers.
+    Attempt(Attempt),
+    Open(Connection),
+    Failed {
+        error: RequestError,
+        since: Instant,
+        retry_at: Instant,
+    },
+}
+
+type Attempt = Shared<BoxFuture<'static, Result<Connection, RequestError>>>;
+
+impl Node {
+    pub(crate) fn new(endpoint: Endpoint, deployment: &Arc<Deployment>) -> Arc<Self> {
+        let connector = Connector { endpoint, deployment: Arc::clone(deployment) };
+        Arc::new(Self { connector, by_runtime: Arc::default() })
+    }
+
+    pub(crate) fn endpoint(&self) -> &Endpoint {
+        &self.connector.endpoint
+    }
+
+    /// Returns `None` for a pool or a Unix socket.
+    pub(crate) fn address(&self) -> Option<Address> {
+        self.endpoint().address()
+    }
+
+    /// Returns this runtime's connection if it is open and not retired.
+    pub(crate) fn open_connection(&self, purpose: Purpose) -> Option<Connection> {
+        match &*lock(&self.of_this_runtime().slots[purpose as usize].0) {
+            Content::Open(connection) if connection.health().works() => Some(connection.clone()),
+            _ => None,
+        }
+    }
+
+    /// Returns this runtime's connection, and opens it if necessary.
+    pub(crate) async fn connection(&self, purpose: Purpose) -> Result<Connection, RequestError> {
+        let here = self.of_this_runtime();
+        here.slots[purpose as usize].get(&self.connector, &here.generation).await
+    }
+
+    /// Sends read-only commands. If an existing connection is broken, or is silent for `patience` longer than usual, they are
+    /// sent again on a new one.
+    pub(crate) async fn query<const N: usize>(
+        &self,
+        commands: [Cmd; N],
+        patience: Duration,
+    ) -> Result<[Result<Value, RequestError>; N], RequestError> {
+        let timed_out = RequestError::unconnected_in_time();
+        if let Some(connection) = self.open_connection(Purpose::Calls) {
+            match timeout(patience + connection.round_trip(), connection.send_all(commands.clone())).await {
+                Ok(replies) if replies.iter().any(|reply| matches!(reply, Err(RequestError::Unanswered(_)))) => {}
+                Ok(replies) => return replies.try_into().map_err(|_| RequestError::undeclared()),
+                Err(_) => connection.health().on_error(&timed_out),
+            }
+        }
+        let connection = self.connection(Purpose::Calls).await?;
+        let replies = timeout(CONNECT_TIMEOUT, connection.send_all(commands)).await.map_err(|_| timed_out)?;
+        replies.try_into().map_err(|_| RequestError::undeclared())
+    }
+
+    /// Checks whether the server may have lost records since it was last observed.
+    pub(crate) async fn look_for_incidents(&self, connection: &Connection) {
+        if connection.info().field("run_id").is_none() {
+            return;
+        }
+        let sections = connection.send_all(info_commands()).await;
+        if let Ok(info) = sections.into_iter().map(|section| section.map(text)).collect() {
+            self.connector.deployment.incidents.observe(self.address(), &Info(info));
+        }
+    }
+
+    /// Replaces [`RedisCause::Closed`] with the reason, if another connection reveals it.
+    pub(crate) async fn explain(&self, error: RequestError) -> RequestError {
+        match (&error, self.address()) {
+            (RequestError::Unconnected(RedisCause::Closed), Some(address)) if !self.endpoint().is_tls() => {
+                why_closed(&address).await.map_or(error, RequestError::setup)
+            }
+            _ => error,
+        }
+    }
+
+    fn of_this_runtime(&self) -> Arc<OfRuntime> {
+        let runtime = Handle::current();
+        let (here, is_new) = match lock(&self.by_runtime).entry(runtime.id()) {
+            Entry::Occupied(here) => (Arc::clone(here.get()), false),
+            Entry::Vacant(place) => (Arc::clone(place.insert(Arc::default())), true),
+        };
+        // Spawned outside of the lock: on a runtime that is shutting down the canary ends at once, and takes the lock.
+        if is_new {
+            let _ = here.canary.set(self.canary(&runtime));
+        }
+        here
+    }
+
+    /// A task that only ends with its runtime, and then removes the connections of that runtime.
+    fn canary(&self, runtime: &Handle) -> AbortHandle {
+        let end = Canary { by_runtime: Arc::downgrade(&self.by_runtime), runtime: runtime.id() };
+        let waits = async move {
+            let _end = end;
+            std::future::pending::<()>().await;
+        };
+        runtime.spawn(waits).abort_handle()
+    }
+}
+
+struct Canary {
+    by_runtime: Weak<Mutex<HashMap<Id, Arc<OfRuntime>>>>,
+    runtime: Id,
+}
+
+impl Drop for Canary {
+    fn drop(&mut self) {
+        if let Some(by_runtime) = self.by_runtime.upgrade() {
+            let gone = lock(&by_runtime).remove(&self.runtime);
+            drop(gone);
+        }
+    }
+}
+
+impl Drop for OfRuntime {
+    fn drop(&mut self) {
+        if let Some(canary) = self.canary.get() {
+            canary.abort();
+        }
+    }
+}
+
+impl Slot {
+    async fn get(&self, connector: &Connector, generation: &Generation) -> Result<Connection, RequestError> {
+        let attempt = match &mut *lock(&self.0) {
+            Content::Open(connection) if connection.health().works() => return Ok(connection.clone()),
+            Content::Failed { error, retry_at, .. } if Instant::now() < *retry_at => return Err(error.clone()),
+            Content::Attempt(attempt) if attempt.peek().is_none() => attempt.clone(),
+            content => {
+                let attempt = self.attempt(connector.clone(), generation.clone(), content);
+                *content = Content::Attempt(attempt.clone());
+                attempt
+            }
+        };
+        attempt.await
+    }
+
+    /// Connects in a separate task, so that later calls find a connection even if the waiting ones time out.
+    fn attempt(&self, connector: Connector, generation: Generation, previous: &Content) -> Attempt {
+        let (patience, failing_since) = match previous {
+            Content::Open(connection) => (connection.health().next_patience(), None),
+            Content::Failed { since, .. } => (PATIENCE, Some(*since)),
+            Content::None | Content::Attempt(_) => (PATIENCE, None),
+        };
+        let slot = Arc::clone(&self.0);
+        let connecting = tokio::spawn(async move {
+            let health = Health::new(generation, patience);
+            let opened =
+                connector.open(|client, info, round_trip| Connection::new(client, health, info, round_trip)).await;
+            *lock(&slot) = match &opened {
+                Ok(connection) => Content::Open(connection.clone()),
+                Err(error) => {
+                    let since = failing_since.unwrap_or_else(Instant::now);
+                    let backoff = (since.elapsed() / 100).clamp(MIN_BACKOFF, MAX_BACKOFF);
+                    let retry_at = Instant::now() + rand::random_range(backoff / 2..=backoff);
+                    Content::Failed { error: error.clone(), since, retry_at }
+                }
+            };
+            opened
+        });
+        // The task is only cancelled when its runtime shuts down.
+        connecting.map(|opened| opened.unwrap_or_else(|_| Err(RequestError::unconnected_in_time()))).boxed().shared()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

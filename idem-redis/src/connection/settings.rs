@@ -1,0 +1,108 @@
+//! Validates connection settings and applies them to a URL.
+
+use std::time::Duration;
+
+use redis::io::tcp::TcpSettings;
+use redis::io::tcp::socket2::TcpKeepalive;
+use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, IntoConnectionInfo as _};
+
+use super::endpoint::{Direct, Endpoint};
+use crate::error::BuildError;
+
+/// Shorter than the idle timeouts of common NAT gateways and load balancers.
+const DEFAULT_KEEPALIVE: Duration = Duration::from_secs(30);
+
+/// Linux accepts at most 32,767 seconds.
+const MAX_KEEPALIVE: Duration = Duration::from_secs(9 * 3600);
+
+/// The settings that a URL cannot express.
+#[derive(Clone, Default)]
+pub(crate) struct Settings {
+    pub(crate) root_certificates: Option<Vec<u8>>,
+    /// The certificate chain and the private key.
+    pub(crate) client_certificate: Option<(Vec<u8>, Vec<u8>)>,
+    pub(crate) tls_server_name: Option<String>,
+    pub(crate) keepalive: Option<Duration>,
+    /// A client configuration that holds a credentials provider.
+    pub(crate) credentials: Option<AsyncConnectionConfig>,
+}
+
+pub(crate) fn parse_url(url: &str) -> Result<ConnectionInfo, BuildError> {
+    let lacks_tls = !cfg!(any(feature = "tls-native-tls", feature = "tls-rustls")) && url.starts_with("rediss:");
+    url.into_connection_info().map_err(|_| if lacks_tls { BuildError::Tls } else { BuildError::Url })
+}
+
+impl Settings {
+    pub(crate) fn is_default(&self) -> bool {
+        !self.needs_tls() && self.keepalive.is_none() && self.credentials.is_none()
+    }
+
+    pub(crate) fn needs_tls(&self) -> bool {
+        self.has_certificates() || self.tls_server_name.is_some()
+    }
+
+    fn has_certificates(&self) -> bool {
+        self.root_certificates.is_some() || self.client_certificate.is_some()
+    }
+
+    pub(crate) fn endpoint(&self, info: ConnectionInfo) -> Result<Endpoint, BuildError> {
+        let idle = self.keepalive.unwrap_or(DEFAULT_KEEPALIVE);
+        let is_unix = matches!(info.addr(), ConnectionAddr::Unix(_));
+        if !(Duration::from_secs(1)..=MAX_KEEPALIVE).contains(&idle) || (is_unix && self.keepalive.is_some()) {
+            return Err(BuildError::Keepalive);
+        }
+        let login = info.redis_settings();
+        if self.credentials.is_some() && login.username().or(login.password()).is_some() {
+            return Err(BuildError::Credentials);
+        }
+        let is_label =
+            |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+        if self.tls_server_name.as_ref().is_some_and(|name| !name.split('.').all(is_label)) {
+            return Err(BuildError::ServerName);
+        }
+        // Calls share a connection, so Nagle's algorithm would make them wait for each other's replies.
+        let tcp = TcpSettings::default().set_nodelay(true).set_keepalive(TcpKeepalive::new().with_time(idle));
+        let mut info = info.set_tcp_settings(tcp);
+        if self.has_certificates() && matches!(info.addr(), ConnectionAddr::TcpTls { .. }) {
+            info = with_certificates(info, self)?;
+        }
+        let config = self.credentials.clone().unwrap_or_default();
+        let direct = Direct { info, config, tls_server_name: self.tls_server_name.clone(), hostname: None };
+        Ok(Endpoint::Direct(direct.into()))
+    }
+}
+
+#[cfg(any(feature = "tls-native-tls", feature = "tls-rustls"))]
+fn with_certificates(info: ConnectionInfo, settings: &Settings) -> Result<ConnectionInfo, BuildError> {
+    let Settings { root_certificates: root_cert, client_certificate, .. } = settings.clone();
+    // rustls would read any other text as an empty list.
+    let mut chains = root_cert.iter().chain(client_certificate.iter().map(|(chain, _)| chain));
+    if !chains.all(|pem| String::from_utf8_lossy(pem).contains("-----BEGIN CERTIFICATE-----")) {
+        return Err(BuildError::Certificate);
+    }
+    let client_tls =
+        client_certificate.map(|(client_cert, client_key)| redis::ClientTlsConfig { client_cert, client_key });
+    let client = redis::Client::build_with_tls(info, redis::TlsCertificates { client_tls, root_cert });
+    Ok(client.map_err(|_| BuildError::Certificate)?.get_connection_info().clone())
+}
+
+#[cfg(not(any(feature = "tls-native-tls", feature = "tls-rustls")))]
+fn with_certificates(_: ConnectionInfo, _: &Settings) -> Result<ConnectionInfo, BuildError> {
+    Err(BuildError::Tls)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::address::Address;
+
+    #[test]
+    fn discovered_nodes_inherit_keepalive() {
+        for (keepalive, expected) in [(None, "30s"), (Some(Duration::from_secs(7)), "7s")] {
+            let seed = Settings { keepalive, ..Settings::default() }.endpoint(parse_url("redis://seed").unwrap());
+            let other = seed.unwrap().at(&Address { host: "other".to_owned(), port: 1 }, None);
+            let Some(Endpoint::Direct(other)) = other else { panic!("expected a TCP endpoint") };
+            assert!(format!("{:?}", other.info.tcp_settings().keepalive()).contains(expected));
+        }
+    }
+}

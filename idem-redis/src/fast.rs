@@ -1,0 +1,101 @@
+//! Handles the common cases with plain commands, which cost the server less than scripts. The scripts decide all other cases.
+
+use bytes::Bytes;
+use idem_core::protocol::{self, Claim, ClaimReply, Stored};
+use idem_core::record::{Corrupt, Record, State};
+use redis::{Cmd, Value};
+
+use crate::error::RequestError;
+use crate::topology::Route;
+
+/// Claims by one command instead of a script. That decides most claims.
+pub(crate) async fn claim(
+    route: &mut Route<'_>,
+    key: &str,
+    request: &Claim,
+    first: &Bytes,
+) -> Result<Fast, RequestError> {
+    let command = || {
+        let mut command = Cmd::with_capacity(7, key.len() + first.len() + 96);
+        command.arg("SET").arg(key).arg(&first[..]).arg("NX").arg("GET").arg("PX").arg(request.ttl);
+        command
+    };
+    match route.send(command).await {
+        Ok(Value::Nil) => Ok(Fast::Decided(protocol::claim(None, request).reply)),
+        Ok(Value::BulkString(raw)) => Ok(match Record::from_bytes(&raw.into()) {
+            Ok(record) => match protocol::recognise(&record, request) {
+                Some(reply) => Fast::Decided(reply),
+                None if matches!(record.state, State::InFlight(_)) => Fast::InFlight(record),
+                None => Fast::Undecided,
+            },
+            Err(corrupt) => Fast::Decided(ClaimReply::Corrupt(corrupt)),
+        }),
+        Ok(_) => Err(RequestError::undeclared()),
+        Err(RequestError::Word("WRONGTYPE")) => Ok(Fast::Decided(ClaimReply::Corrupt(Corrupt::ForeignType))),
+        // The server can't write now. But a repeat needs no write, and the script reads first.
+        Err(RequestError::Word("OOM" | "NOREPLICAS" | "MISCONF")) => Ok(Fast::Undecided),
+        Err(RequestError::Syntax) => {
+            route.connection.remember_no_fast_claim();
+            Ok(Fast::Undecided)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// The result of a fast claim.
+pub(crate) enum Fast {
+    Decided(ClaimReply),
+    /// It met this record of another claim, whose lease may be over.
+    InFlight(Record),
+    /// `claim.lua` decides.
+    Undecided,
+}
+
+/// The answer to a claim that met `record` in flight, if its lease isn't over. Otherwise `claim.lua` decides.
+///
+/// Another call may have taken over since then. So the record is read again after its remaining life. No two claims write the same
+/// bytes: if it is unchanged, the life belongs to it.
+pub(crate) async fn conflict(
+    route: &mut Route<'_>,
+    key: &str,
+    request: &Claim,
+    record: &Record,
+) -> Result<Option<ClaimReply>, RequestError> {
+    let look = ["PTTL", "GET"].map(|name| redis::cmd(name).arg(key).take());
+    let answers = route.connection.send_all(look).await;
+    let [Ok(Value::Int(left)), Ok(Value::BulkString(now))] = &answers[..] else { return Ok(None) };
+    if record.to_bytes() != now[..] {
+        return Ok(None);
+    }
+    // Below zero it would never expire.
+    let stored = u64::try_from(*left).ok().map(|left| Stored { record, left: Some(left) });
+    let reply = stored.map(|stored| protocol::claim(Some(stored), request).reply);
+    Ok(reply.filter(|reply| matches!(reply, ClaimReply::InFlight { .. })))
+}
+
+/// Stores `finished` if the record is still exactly `claimed`. Returns `false` if `complete.lua` has to decide.
+pub(crate) async fn complete(
+    route: &mut Route<'_>,
+    key: &str,
+    claimed: &[u8],
+    finished: &[u8],
+    retention: u64,
+) -> Result<bool, RequestError> {
+    let command = || {
+        let mut command = Cmd::with_capacity(7, key.len() + claimed.len() + finished.len() + 32);
+        command.arg("SET").arg(key).arg(finished).arg("IFEQ").arg(claimed).arg("PX").arg(retention);
+        command
+    };
+    match route.send(command).await {
+        Ok(Value::Okay) => Ok(true),
+        // The script reads first, so it recognizes a stored result or a takeover even while the server rejects writes.
+        Ok(Value::Nil) | Err(RequestError::Word("WRONGTYPE" | "OOM" | "NOREPLICAS" | "MISCONF")) => Ok(false),
+        Ok(_) => Err(RequestError::undeclared()),
+        // A proxy or a redirect led to an older server.
+        Err(RequestError::Syntax | RequestError::Word("ERR")) => {
+            route.connection.remember_no_ifeq();
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
+}

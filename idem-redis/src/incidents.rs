@@ -1,0 +1,190 @@
+//! Counts the events in which a server may have lost records: restarts, failovers and evictions.
+//!
+//! A lost record causes no error, because the next duplicate simply runs. New connections, topology discovery and the sampler
+//! therefore report what they observe here.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use idem_core::metrics::STORE_INCIDENTS;
+use metrics::counter;
+
+use crate::address::Address;
+use crate::info::{Info, field};
+
+const REASONS: [&str; 3] = ["restart", "failover", "eviction"];
+
+/// For this long after a failover, a report of the old primary is assumed to be stale rather than a second failover.
+const PROPAGATION: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Incidents(Mutex<History>);
+
+#[derive(Default)]
+struct History {
+    /// The last observation of each primary.
+    last: HashMap<Option<Address>, Look>,
+    /// Each promoted primary's predecessor, and when the failover was counted.
+    predecessors: HashMap<Address, (Address, Instant)>,
+}
+
+/// The server at one moment.
+#[derive(Debug, Clone)]
+struct Look {
+    at: Instant,
+    run_id: String,
+    uptime: Duration,
+    replid: String,
+    /// The replication id of the server whose data it continues.
+    succeeds: Option<String>,
+    evicted: u64,
+}
+
+impl Incidents {
+    /// Compares `info` with the previous observation of the server at `address`.
+    pub(crate) fn observe(&self, address: Option<Address>, info: &Info) {
+        register();
+        let Some(Told::Primary(now)) = Told::parse(&info.0) else { return };
+        let reason = self.history().observe(address, now);
+        if let Some(reason) = reason {
+            count(reason);
+        }
+    }
+
+    /// Records that discovery found `new` in place of the primary `old`.
+    pub(crate) fn primary_changed(&self, old: &Address, new: &Address) {
+        if self.history().replace(old, new) {
+            count("failover");
+        }
+    }
+
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl History {
+    fn observe(&mut self, address: Option<Address>, now: Look) -> Option<&'static str> {
+        let reason = if let Some(before) = self.last.get(&address) {
+            now.reason_since(before)
+        } else {
+            // A redirect can lead to a promoted replica before the slot map shows it.
+            let old = self.last.iter().find(|(_, other)| now.succeeds.as_ref() == Some(&other.replid));
+            let change = old.and_then(|(old, _)| old.clone()).zip(address.as_ref());
+            change.is_some_and(|(old, new)| self.replace(&old, new)).then_some("failover")
+        };
+        self.last.insert(address, now);
+        reason
+    }
+
+    /// Returns whether this failover has not been counted yet.
+    fn replace(&mut self, old: &Address, new: &Address) -> bool {
+        let counted = |old, new| self.predecessors.get(new).filter(|(known, _)| known == old).map(|(_, at)| at);
+        if counted(old, new).is_some() || counted(new, old).is_some_and(|at| at.elapsed() < PROPAGATION) {
+            return false;
+        }
+        self.predecessors.remove(old);
+        self.predecessors.insert(new.clone(), (old.clone(), Instant::now()));
+        self.last.retain(|address, _| ![Some(old), Some(new)].contains(&address.as_ref()));
+        true
+    }
+}
+
+fn count(reason: &'static str) {
+    counter!(STORE_INCIDENTS, "reason" => reason).increment(1);
+    tracing::warn!(reason, "the Redis server may have lost records, so duplicates of completed calls may run again");
+}
+
+/// So that they count from 0: Prometheus ignores a counter's first value.
+fn register() {
+    for reason in REASONS {
+        counter!(STORE_INCIDENTS, "reason" => reason).increment(0);
+    }
+}
+
+enum Told {
+    Primary(Look),
+    /// A replica or a sentinel.
+    Other,
+}
+
+impl Told {
+    /// `None` where the texts are not those of a Redis or Valkey server.
+    fn parse(info: &str) -> Option<Self> {
+        let field = |name| field(info, name);
+        if info.contains("_mode:sentinel") || field("role")? != "master" {
+            return Some(Self::Other);
+        }
+        Some(Self::Primary(Look {
+            at: Instant::now(),
+            run_id: field("run_id")?.to_owned(),
+            uptime: Duration::from_secs(field("uptime_in_seconds")?.parse().ok()?),
+            replid: field("master_replid")?.to_owned(),
+            succeeds: Some(field("master_replid2")?)
+                .filter(|id| id.bytes().any(|digit| digit != b'0'))
+                .map(str::to_owned),
+            evicted: field("evicted_keys")?.parse().ok()?,
+        }))
+    }
+}
+
+impl Look {
+    /// The reason why records may have been lost since the look `before`.
+    fn reason_since(&self, before: &Self) -> Option<&'static str> {
+        if self.run_id != before.run_id {
+            // One that was there all the time, elsewhere, took over; else it is ours, started again. Both have a new
+            // replication id, so only the age tells. Its seconds are rounded.
+            let is_younger = self.uptime <= self.at.duration_since(before.at) + Duration::from_secs(1);
+            return Some(if is_younger { "restart" } else { "failover" });
+        }
+        // A primary takes another replication id for its first replica as well, and when it had none for an hour; only
+        // then it succeeds nobody.
+        if self.replid != before.replid && self.succeeds.is_some() {
+            return Some("failover");
+        }
+        (self.evicted > before.evicted).then_some("eviction")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told(role: &str, run_id: &str, replids: (&str, &str), evicted: u64) -> Option<Told> {
+        Told::parse(&format!(
+            "# Server\r\nredis_version:7.0.15\r\nrun_id:{run_id}\r\nuptime_in_seconds:100\r\n# Replication\r\nrole:{role}\r\n\
+             master_replid:{}\r\nmaster_replid2:{}\r\n# Stats\r\nevicted_keys:{evicted}\r\n",
+            replids.0, replids.1,
+        ))
+    }
+
+    fn look(run_id: &str, replids: (&str, &str), evicted: u64) -> Look {
+        match told("master", run_id, replids, evicted) {
+            Some(Told::Primary(look)) => look,
+            _ => panic!("a primary's"),
+        }
+    }
+
+    #[test]
+    fn what_may_have_cost_records_is_told_from_what_did_not() {
+        let before = look("a", ("x", "000"), 7);
+        let since = |now: Look| now.reason_since(&before);
+        assert_eq!(since(look("a", ("x", "000"), 7)), None);
+        assert_eq!(since(look("a", ("x", "000"), 8)), Some("eviction"));
+        assert_eq!(since(look("a", ("x", "000"), 0)), None, "its statistics were reset");
+        assert_eq!(since(look("a", ("y", "x"), 7)), Some("failover"), "it was a replica in between");
+        assert_eq!(since(look("a", ("y", "000"), 7)), None, "it has its first replica");
+        assert_eq!(since(look("b", ("y", "x"), 7)), Some("failover"), "it is older than our last look");
+        let restarted = Look { uptime: Duration::from_secs(1), ..look("b", ("y", "000"), 0) };
+        assert_eq!(since(restarted), Some("restart"));
+    }
+
+    #[test]
+    fn a_replica_and_what_is_no_server_are_told_apart() {
+        assert!(matches!(told("slave", "a", ("x", "y"), 0), Some(Told::Other)));
+        for text in ["", "role:master\r\n", "# Proxy\r\nversion:1\r\n"] {
+            assert!(Told::parse(text).is_none(), "{text:?}");
+        }
+    }
+}

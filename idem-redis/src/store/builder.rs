@@ -1,0 +1,187 @@
+//! Configures a Redis store.
+
+use std::fmt;
+use std::time::Duration;
+
+use deadpool_redis::Pool;
+use redis::{ConnectionAddr, ConnectionInfo};
+
+use super::RedisStore;
+use crate::connection::{Endpoint, Settings, parse_url};
+use crate::error::BuildError;
+use crate::keyspace::Keyspace;
+use crate::topology::Topology;
+
+/// Configures a [`RedisStore`].
+///
+/// Connection settings also apply to the nodes that the store discovers. TLS settings apply to every `rediss://` URL,
+/// including those of sentinels.
+#[must_use = "a builder does nothing until `build` is called"]
+pub struct RedisStoreBuilder {
+    target: Target,
+    settings: Settings,
+    prefix: Option<String>,
+    pub(crate) scripts_only: bool,
+}
+
+enum Target {
+    Pool(Pool),
+    Urls { seeds: Vec<ConnectionInfo>, sentinels: Vec<ConnectionInfo> },
+}
+
+impl RedisStoreBuilder {
+    fn new(target: Target) -> Self {
+        Self { target, settings: Settings::default(), prefix: None, scripts_only: false }
+    }
+
+    pub(super) fn from_pool(pool: Pool) -> Self {
+        Self::new(Target::Pool(pool))
+    }
+
+    /// Creates a builder for the standalone server or cluster node at `url`, such as `redis://user:password@host:6379/0`.
+    ///
+    /// ```no_run
+    /// # fn main() -> Result<(), idem_redis::BuildError> {
+    /// let store = idem_redis::RedisStoreBuilder::from_url("redis://127.0.0.1:6379")?.prefix("staging").build()?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`BuildError::Url`] if `url` is invalid, and [`BuildError::Tls`] if it requires TLS and no TLS feature is enabled.
+    pub fn from_url(url: &str) -> Result<Self, BuildError> {
+        Self::from_seeds([url])
+    }
+
+    /// Creates a builder for a cluster. The store can start as long as one of the nodes at `urls` is reachable.
+    ///
+    /// With a single URL, this is the same as [`from_url`](Self::from_url).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`BuildError::Seeds`] if the URLs differ in more than their host and port, and otherwise the same errors as
+    /// [`from_url`](Self::from_url).
+    pub fn from_seeds(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self, BuildError> {
+        let seeds = parse_urls(urls)?;
+        if !seeds.windows(2).all(|pair| have_same_settings(&pair[0], &pair[1])) {
+            return Err(BuildError::Seeds);
+        }
+        Ok(Self::new(Target::Urls { seeds, sentinels: Vec::new() }))
+    }
+
+    /// Creates a builder for the primary that sentinels name. See [`RedisStore::from_sentinels`].
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`from_url`](Self::from_url).
+    pub fn from_sentinels(sentinels: impl IntoIterator<Item = impl AsRef<str>>, url: &str) -> Result<Self, BuildError> {
+        let (sentinels, primary) = (parse_urls(sentinels)?, parse_url(url)?);
+        if matches!(primary.addr(), ConnectionAddr::Unix(_)) {
+            return Err(BuildError::Url);
+        }
+        Ok(Self::new(Target::Urls { seeds: vec![primary], sentinels }))
+    }
+
+    /// Sets the prefix of all keys. The default is `idem`. Environments that share a server need different prefixes.
+    pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.prefix = Some(prefix.into());
+        self
+    }
+
+    /// Always uses Lua scripts instead of `SET … NX GET` and `SET … IFEQ`.
+    ///
+    /// Use this with a proxy that mishandles those commands. Older servers that lack them are detected automatically.
+    pub fn scripts_only(mut self) -> Self {
+        self.scripts_only = true;
+        self
+    }
+
+    /// Trusts the PEM-encoded CA certificates in `pem` instead of the default root certificates.
+    pub fn root_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
+        self.settings.root_certificates = Some(pem.into());
+        self
+    }
+
+    /// Sets the PEM-encoded certificate chain and private key for mutual TLS. `tls-native-tls` requires a PKCS #8 key.
+    pub fn client_certificate(mut self, chain: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
+        self.settings.client_certificate = Some((chain.into(), key.into()));
+        self
+    }
+
+    /// Accepts a certificate for `name` from servers that are reached by IP address.
+    ///
+    /// Clusters and sentinels usually announce IP addresses, which certificates rarely include. Without this setting, such a
+    /// server needs a certificate for its address or its `cluster-announce-hostname`. Servers that are reached by hostname
+    /// are always verified against that hostname.
+    pub fn tls_server_name(mut self, name: impl Into<String>) -> Self {
+        self.settings.tls_server_name = Some(name.into());
+        self
+    }
+
+    /// Sets how long a connection is idle before TCP keepalive probes start, from 1 second to 9 hours. The default is 30 seconds.
+    pub fn tcp_keepalive(mut self, idle: Duration) -> Self {
+        self.settings.keepalive = Some(idle);
+        self
+    }
+
+    /// Authenticates to data nodes with rotating credentials, such as IAM or Entra ID tokens.
+    ///
+    /// Each subscription must yield the current credentials immediately, and then every update. Open connections
+    /// re-authenticate on each update. Sentinels use the credentials in their own URLs.
+    ///
+    /// Requires the `redis-credentials` feature of `idem-rs`.
+    #[cfg(feature = "credentials")]
+    pub fn credentials_provider(mut self, provider: impl redis::StreamingCredentialsProvider + 'static) -> Self {
+        self.settings.credentials = Some(redis::AsyncConnectionConfig::new().set_credentials_provider(provider));
+        self
+    }
+
+    /// Builds the store without connecting.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`BuildError`] if a setting is invalid or cannot be applied.
+    pub fn build(self) -> Result<RedisStore, BuildError> {
+        let keyspace = self.prefix.map_or_else(|| Ok(Keyspace::default()), Keyspace::new)?;
+        let topology = match self.target {
+            Target::Pool(_) if !self.settings.is_default() => return Err(BuildError::Pool),
+            Target::Pool(pool) => Topology::new(vec![Endpoint::Pool(pool)], Vec::new()),
+            Target::Urls { seeds, sentinels } => {
+                let seeds = endpoints(seeds, &self.settings)?;
+                let settings = Settings { credentials: None, ..self.settings };
+                let sentinels = endpoints(sentinels, &settings)?;
+                if settings.needs_tls() && !seeds.iter().chain(&sentinels).any(Endpoint::is_tls) {
+                    return Err(BuildError::Plaintext);
+                }
+                Topology::new(seeds, sentinels)
+            }
+        };
+        Ok(RedisStore { topology, keyspace, scripts_only: self.scripts_only })
+    }
+}
+
+fn parse_urls(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<ConnectionInfo>, BuildError> {
+    let parsed: Vec<_> = urls.into_iter().map(|url| parse_url(url.as_ref())).collect::<Result<_, _>>()?;
+    if parsed.is_empty() { Err(BuildError::Url) } else { Ok(parsed) }
+}
+
+fn endpoints(urls: Vec<ConnectionInfo>, settings: &Settings) -> Result<Vec<Endpoint>, BuildError> {
+    urls.into_iter().map(|url| settings.endpoint(url)).collect()
+}
+
+fn have_same_settings(a: &ConnectionInfo, b: &ConnectionInfo) -> bool {
+    let same_transport = match (a.addr(), b.addr()) {
+        (ConnectionAddr::Tcp(..), ConnectionAddr::Tcp(..)) => true,
+        (ConnectionAddr::TcpTls { insecure: a, .. }, ConnectionAddr::TcpTls { insecure: b, .. }) => a == b,
+        _ => false,
+    };
+    let [a, b] =
+        [a, b].map(ConnectionInfo::redis_settings).map(|of| (of.username(), of.password(), of.db(), of.protocol()));
+    same_transport && a == b
+}
+
+impl fmt::Debug for RedisStoreBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RedisStoreBuilder").field("prefix", &self.prefix).finish_non_exhaustive()
+    }
+}

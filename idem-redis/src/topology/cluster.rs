@@ -1,0 +1,153 @@
+//! Fetches a cluster's slot map, and decides which node to fetch it from.
+//!
+//! A node that is cut off from the cluster keeps serving an outdated map. Nodes are therefore queried in rotation for as long
+//! as refreshes are needed, and a node that has just failed a request comes last.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::timeout;
+
+use super::slots::Slots;
+use crate::address::Address;
+use crate::connection::Node;
+use crate::error::{RedisCause, RequestError};
+
+/// How long a failure counts against a node, and how long without a refresh restarts the rotation.
+const MEMORY: Duration = Duration::from_secs(5);
+
+/// How long `CLUSTER SLOTS` may wait behind calls before their connection is replaced.
+pub(super) const QUERY_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Why a node is known, in order of preference. Primaries come first because they usually have a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Primary,
+    Replica,
+    Seed,
+}
+
+#[derive(Default)]
+pub(super) struct Rotation(Mutex<HashMap<Option<Address>, History>>);
+
+#[derive(Clone, Copy, Default)]
+struct History {
+    failed: Option<Instant>,
+    queried: Option<Instant>,
+}
+
+/// The node with the lowest rank is queried first.
+fn rank(source: Source, history: History, now: Instant) -> (bool, Option<Instant>, Source) {
+    (is_recent(history.failed, now), history.queried, source)
+}
+
+fn is_recent(event: Option<Instant>, now: Instant) -> bool {
+    event.is_some_and(|at| now.duration_since(at) < MEMORY)
+}
+
+impl Rotation {
+    /// Records that `node` failed a request. Returns whether it was considered healthy until now.
+    pub(super) fn suspect(&self, node: &Node) -> bool {
+        let now = Instant::now();
+        !is_recent(self.histories().entry(node.address()).or_default().failed.replace(now), now)
+    }
+
+    /// Returns the first usable map. The next node is queried whenever one fails or `patience` passes.
+    pub(super) async fn fetch(
+        &self,
+        mut nodes: Vec<(Source, Arc<Node>)>,
+        current: &Slots,
+        patience: Duration,
+    ) -> Result<Slots, RequestError> {
+        self.sort(&mut nodes);
+        let (mut nodes, mut pending) = (nodes.iter(), FuturesUnordered::new());
+        let mut failure = None;
+        loop {
+            if let Some((source, node)) = nodes.next() {
+                self.histories().entry(node.address()).or_default().queried = Some(Instant::now());
+                pending.push(fetch_from(node, *source, current));
+            }
+            match timeout(patience, pending.next()).await {
+                Ok(Some(Ok(slots))) => return Ok(slots),
+                // What a reachable node says is more useful than that another one is down.
+                Ok(Some(Err(RequestError::Unconnected(RedisCause::Connection(_))))) if failure.is_some() => {}
+                Ok(Some(Err(error))) => failure = Some(error.before_any_call()),
+                Ok(None) => return Err(failure.unwrap_or(RequestError::Unconnected(RedisCause::NoPrimary))),
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn sort(&self, nodes: &mut [(Source, Arc<Node>)]) {
+        let (mut histories, now) = (self.histories(), Instant::now());
+        if !histories.values().any(|history| is_recent(history.queried, now)) {
+            histories.retain(|_, history| is_recent(history.failed, now));
+        }
+        nodes.sort_by_cached_key(|(source, node)| {
+            rank(*source, histories.get(&node.address()).copied().unwrap_or_default(), now)
+        });
+    }
+
+    fn histories(&self) -> MutexGuard<'_, HashMap<Option<Address>, History>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn fetch_from(node: &Node, source: Source, current: &Slots) -> Result<Slots, RequestError> {
+    let slots = slots_of(node).await.map_err(|error| error.of_command("CLUSTER SLOTS"))?;
+    if slots.0.is_empty() {
+        return Err(RequestError::setup("the cluster has no slots assigned"));
+    }
+    // Another cluster may have reused the address. Only the seeds define which cluster is meant.
+    if source != Source::Seed && !current.0.is_empty() && !current.shares_a_node_with(&slots) {
+        return Err(RequestError::setup("a node's address now belongs to another cluster"));
+    }
+    Ok(slots)
+}
+
+/// Returns the map as `node` sees it. `CLUSTER SHARDS` is missing from Redis 6.2 and some managed services.
+pub(super) async fn slots_of(node: &Node) -> Result<Slots, RequestError> {
+    let [reply] = node.query([redis::cmd("CLUSTER").arg("SLOTS").take()], QUERY_PATIENCE).await?;
+    Ok(Slots::parse(&reply?, node.address().as_ref()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use proptest::{collection, option, sample};
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+        /// So one healthy node with the current map is enough, whatever the others report.
+        #[test]
+        fn successive_refreshes_reach_every_healthy_node_and_no_failing_one(
+            nodes in collection::vec(
+                (sample::select(vec![Source::Primary, Source::Replica, Source::Seed]), any::<bool>(), option::of(0..100_u64)),
+                1..12,
+            ),
+        ) {
+            let mut now = Instant::now();
+            let history = |&(_, fails, queried): &(Source, bool, Option<u64>)| History {
+                failed: fails.then_some(now),
+                queried: queried.map(|millis| now + Duration::from_millis(millis)),
+            };
+            let mut histories: Vec<_> = nodes.iter().map(history).collect();
+            let mut healthy: BTreeSet<_> = (0..nodes.len()).filter(|at| !nodes[*at].1).collect();
+            while !healthy.is_empty() {
+                now += Duration::from_millis(100);
+                let first = (0..nodes.len()).min_by_key(|at| rank(nodes[*at].0, histories[*at], now)).unwrap();
+                prop_assert!(healthy.remove(&first));
+                histories[first].queried = Some(now);
+            }
+        }
+    }
+}

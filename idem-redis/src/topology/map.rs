@@ -1,0 +1,251 @@
+//! The current owner of each slot, and the refreshes that keep it up to date. With Sentinel, one primary owns every slot.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
+use tokio::runtime::{Handle, Id};
+use tokio::task::AbortHandle;
+
+use super::cluster::{Rotation, Source};
+use super::sentinels::Sentinels;
+use super::slots::{Slots, slot};
+use crate::address::Address;
+use crate::connection::{Deployment, Endpoint, Node};
+use crate::error::{RedisCause, RequestError};
+use crate::info::Expected;
+
+/// How often sentinels are polled while there are calls. Nothing else reveals a replaced primary that still accepts writes.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// If the sentinels last confirmed the primary this long ago, a call waits for a refresh.
+const MAX_AGE: Duration = Duration::from_secs(1);
+
+/// The shortest time between two refreshes on a runtime, unless another node starts to fail.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A refresh that has been running for this long no longer prevents a new one.
+const OVERDUE: Duration = Duration::from_millis(500);
+
+pub(super) struct Map {
+    /// The configured servers, of which there is at least one. With Sentinel, it only provides the settings.
+    seeds: Vec<Arc<Node>>,
+    deployment: Arc<Deployment>,
+    sentinels: Option<Sentinels>,
+    rotation: Rotation,
+    table: RwLock<Table>,
+    /// Each runtime waits only for its own refreshes, because another runtime may not be running.
+    refreshes: Mutex<HashMap<Id, Refresh>>,
+}
+
+#[derive(Default)]
+struct Table {
+    slots: Arc<Slots>,
+    /// The last slot and the owner of each range.
+    owners: Vec<(u16, Arc<Node>)>,
+    /// Primaries, replicas and the targets of redirects.
+    nodes: BTreeMap<Address, Arc<Node>>,
+    /// When the last successful refresh started.
+    confirmed: Option<Instant>,
+    /// When a call last went ahead because the sentinels were silent.
+    bypassed: Option<Instant>,
+}
+
+struct Refresh {
+    started: Instant,
+    task: AbortHandle,
+    done: Refreshed,
+}
+
+/// The result of a refresh, which continues if this is dropped.
+type Refreshed = Shared<BoxFuture<'static, Result<(), RequestError>>>;
+
+impl Map {
+    pub(super) fn new(seeds: Vec<Endpoint>, sentinels: Vec<Endpoint>) -> Self {
+        let name = seeds[0].address().filter(|_| !sentinels.is_empty());
+        let sentinels = name.map(|name| Sentinels::new(sentinels, name.host));
+        let deployment = Deployment::new(match (&sentinels, seeds.len()) {
+            (Some(_), _) => Expected::Primary,
+            (None, 1) => Expected::Any,
+            (None, _) => Expected::ClusterNode,
+        });
+        let seeds = seeds.into_iter().map(|seed| Node::new(seed, &deployment)).collect();
+        let (rotation, table, refreshes) = Default::default();
+        Self { seeds, deployment, sentinels, rotation, table, refreshes }
+    }
+
+    /// Returns the only server, unless the store uses Sentinel or has found a cluster.
+    pub(super) fn standalone(&self) -> Option<&Arc<Node>> {
+        (self.sentinels.is_none() && !self.is_cluster()).then(|| &self.seeds[0])
+    }
+
+    pub(super) fn is_cluster(&self) -> bool {
+        self.deployment.is_cluster()
+    }
+
+    /// Switches to cluster routing. Returns `false` if the configuration doesn't allow that.
+    pub(super) fn found_cluster(&self) -> bool {
+        if self.standalone().is_some_and(|seed| seed.address().is_some()) {
+            self.deployment.found_cluster();
+        }
+        self.is_cluster()
+    }
+
+    /// Returns the last known owner of `key`, however old that information is.
+    pub(super) fn last_owner(&self, key: &str) -> Option<Arc<Node>> {
+        let slot = slot(key);
+        let table = self.read();
+        let range = table.owners.get(table.owners.partition_point(|(last, _)| *last < slot));
+        // Any cluster node can redirect the request.
+        let seed = (self.sentinels.is_none() && self.seeds.len() == 1).then(|| &self.seeds[0]);
+        range.or(table.owners.last()).map(|(_, owner)| owner).or(seed).cloned()
+    }
+
+    /// Returns the owner of `key`, or `None` if the caller has to wait for a refresh.
+    pub(super) fn fresh_owner(self: &Arc<Self>, key: &str, patience: Duration) -> Option<Arc<Node>> {
+        if let Some(node) = self.standalone() {
+            return Some(Arc::clone(node));
+        }
+        if self.sentinels.is_some() {
+            let age = self.read().confirmed?.elapsed();
+            if age > MAX_AGE {
+                return None;
+            }
+            if age > POLL_INTERVAL {
+                drop(self.refresh(patience));
+            }
+        }
+        self.last_owner(key)
+    }
+
+    /// Returns the owner of `key`, after a refresh if necessary. While no sentinel replies, that is the last known primary.
+    pub(super) async fn owner(self: &Arc<Self>, key: &str, patience: Duration) -> Result<Arc<Node>, RequestError> {
+        if let Some(owner) = self.fresh_owner(key, patience) {
+            return Ok(owner);
+        }
+        let refresh = self.refresh(patience);
+        if self.last_owner(key).is_none() {
+            refresh.await?;
+        } else {
+            // Steady traffic keeps a refresh in flight, so waiting again would only slow down every request.
+            let are_silent = self.read().bypassed.is_some_and(|at| at.elapsed() < POLL_INTERVAL);
+            if are_silent || tokio::time::timeout(patience * 3 / 2, refresh).await.is_err() {
+                self.write().bypassed = Some(Instant::now());
+            }
+        }
+        self.last_owner(key).ok_or(RequestError::Unconnected(RedisCause::NoPrimary))
+    }
+
+    /// Returns the last known primaries, ordered by address.
+    pub(super) fn primaries(&self) -> Vec<Arc<Node>> {
+        if let Some(node) = self.standalone() {
+            return vec![Arc::clone(node)];
+        }
+        let table = self.read();
+        table.slots.primaries().into_iter().filter_map(|address| table.nodes.get(address).cloned()).collect()
+    }
+
+    /// Returns the target of a redirect, or `None` if this store can't follow redirects.
+    pub(super) fn node(&self, address: &Address) -> Option<Arc<Node>> {
+        if !self.found_cluster() {
+            return None;
+        }
+        if let Some(node) = self.read().nodes.get(address) {
+            return Some(Arc::clone(node));
+        }
+        let node = self.seed_at(address).cloned().or_else(|| self.new_node(address, None))?;
+        Some(Arc::clone(self.write().nodes.entry(address.clone()).or_insert(node)))
+    }
+
+    /// Starts a refresh, or joins a recent one.
+    pub(super) fn refresh(self: &Arc<Self>, patience: Duration) -> Refreshed {
+        self.start_refresh(false, patience)
+    }
+
+    /// Refreshes because `node` failed a request. A recent refresh won't do if it may have trusted that node.
+    pub(super) fn refresh_without(self: &Arc<Self>, node: &Node, patience: Duration) -> Refreshed {
+        self.start_refresh(self.is_cluster() && self.rotation.suspect(node), patience)
+    }
+
+    fn start_refresh(self: &Arc<Self>, force: bool, patience: Duration) -> Refreshed {
+        let runtime = Handle::current();
+        let mut refreshes = self.refreshes.lock().unwrap_or_else(PoisonError::into_inner);
+        refreshes.retain(|_, it| it.started.elapsed() < if it.task.is_finished() { MIN_INTERVAL } else { OVERDUE });
+        if let Some(recent) = refreshes.get(&runtime.id()).filter(|_| !force) {
+            return recent.done.clone();
+        }
+        let map = Arc::clone(self);
+        let running = runtime.spawn(async move { map.discover(patience).await });
+        let task = running.abort_handle();
+        let done =
+            running.map(|done| done.unwrap_or_else(|_| Err(RequestError::unconnected_in_time()))).boxed().shared();
+        refreshes.insert(runtime.id(), Refresh { started: Instant::now(), task, done: done.clone() });
+        done
+    }
+
+    /// Queries the sentinels or the cluster now. A failure leaves the map as old as it was.
+    pub(super) async fn discover(&self, patience: Duration) -> Result<(), RequestError> {
+        let started = Instant::now();
+        let slots = if let Some(sentinels) = &self.sentinels {
+            Slots::single(sentinels.primary(patience).await?)
+        } else {
+            let current = Arc::clone(&self.read().slots);
+            self.rotation.fetch(self.sources(), &current, patience).await?
+        };
+        self.install(slots, started);
+        Ok(())
+    }
+
+    fn sources(&self) -> Vec<(Source, Arc<Node>)> {
+        let table = self.read();
+        let primaries = table.slots.primaries();
+        let source = |address| if primaries.contains(address) { Source::Primary } else { Source::Replica };
+        let members = table.nodes.iter().map(|(address, node)| (source(address), Arc::clone(node)));
+        members.chain(self.seeds.iter().map(|seed| (Source::Seed, Arc::clone(seed)))).collect()
+    }
+
+    /// Replaces the table. Connections to nodes that have left close when their last request ends.
+    fn install(&self, slots: Slots, started: Instant) {
+        let mut table = self.write();
+        if table.confirmed > Some(started) {
+            return;
+        }
+        let replaced = table.slots.replaced_in(&slots);
+        for (old, new) in &replaced {
+            self.deployment.incidents.primary_changed(old, new);
+        }
+        let mut nodes = BTreeMap::new();
+        for member in slots.members() {
+            let (address, hostname) = (&member.address, member.hostname.as_deref());
+            // A promoted node gets new connections, which verify and observe it in its new role.
+            let is_promoted = replaced.iter().any(|(_, new)| new == address);
+            let known = table.nodes.get(address).or_else(|| self.seed_at(address));
+            let known = known.filter(|node| !is_promoted && !node.endpoint().lacks_hostname(hostname));
+            if let Some(node) = nodes.get(address).or(known).cloned().or_else(|| self.new_node(address, hostname)) {
+                nodes.insert(address.clone(), node);
+            }
+        }
+        let ranges = slots.0.iter();
+        let owners = ranges.filter_map(|range| Some((*range.slots.end(), nodes.get(&range.primary.address).cloned()?)));
+        let owners = owners.collect();
+        *table = Table { slots: Arc::new(slots), owners, nodes, confirmed: Some(started), bypassed: None };
+    }
+
+    fn seed_at(&self, address: &Address) -> Option<&Arc<Node>> {
+        self.seeds.iter().find(|seed| seed.address().as_ref() == Some(address))
+    }
+
+    fn new_node(&self, address: &Address, hostname: Option<&str>) -> Option<Arc<Node>> {
+        Some(Node::new(self.seeds[0].endpoint().at(address, hostname)?, &self.deployment))
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Table> {
+        self.table.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Table> {
+        self.table.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,208 @@
+//! Routes requests to the owner of their key, following redirects and failovers.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::{Cmd, Value};
+use tokio::time::{Instant, timeout_at};
+
+use super::cluster::slots_of;
+use super::map::Map;
+use crate::address::Address;
+use crate::connection::{Connection, Endpoint, Node, Purpose};
+use crate::error::{Redirect, RequestError};
+
+/// The engine's default `store_timeout`, for a store that is used without an engine.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// More than two redirects only occur while nodes disagree.
+const MAX_REDIRECTS: usize = 5;
+
+/// The servers of one store.
+pub(crate) struct Topology {
+    map: Arc<Map>,
+    /// How long discovery waits for one server before it relies on others. A request waits twice as long for its connection.
+    patience: Duration,
+}
+
+/// A connection to the presumed owner of a key.
+pub(crate) struct Route<'a> {
+    topology: &'a Topology,
+    key: &'a str,
+    purpose: Purpose,
+    pub(crate) node: Arc<Node>,
+    pub(crate) connection: Connection,
+}
+
+impl Topology {
+    /// `seeds` must not be empty. With `sentinels`, the host of the only seed is the name of the primary.
+    pub(crate) fn new(seeds: Vec<Endpoint>, sentinels: Vec<Endpoint>) -> Self {
+        Self { map: Arc::new(Map::new(seeds, sentinels)), patience: DEFAULT_TIMEOUT / 5 }
+    }
+
+    /// The engine gives its first try half of `timeout`. Giving up on a connection before that lets the store report that
+    /// nothing was sent.
+    pub(crate) fn set_timeout(&mut self, timeout: Duration) {
+        self.patience = timeout / 5;
+    }
+
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.map.is_cluster()
+    }
+
+    /// Returns a route to the owner of `key`.
+    pub(crate) async fn route<'a>(&'a self, key: &'a str, purpose: Purpose) -> Result<Route<'a>, RequestError> {
+        if let Some(node) = self.map.fresh_owner(key, self.patience)
+            && let Some(connection) = node.open_connection(purpose)
+        {
+            return Ok(Route { topology: self, key, purpose, node, connection });
+        }
+        // Boxed to keep the future of the common case small.
+        Box::pin(async move {
+            let deadline = self.deadline();
+            let node = before(deadline, self.map.owner(key, self.patience)).await?;
+            let route = self.connect(node, key, purpose, deadline).await?;
+            if self.is_cluster() && self.map.primaries().is_empty() {
+                drop(self.map.refresh(self.patience));
+            }
+            Ok(route)
+        })
+        .await
+    }
+
+    /// Discovers the current primaries and returns them ordered by address. Not limited by the store's timeout.
+    pub(crate) async fn primaries(&self) -> Result<Vec<Arc<Node>>, RequestError> {
+        if let Some(node) = self.map.standalone() {
+            // Connecting normally reveals a cluster node.
+            let connection = match node.connection(Purpose::Calls).await {
+                Ok(connection) => connection,
+                Err(error) => return Err(node.explain(error).await),
+            };
+            if connection.info().mode().is_none() && slots_of(node).await.is_ok() && !self.map.found_cluster() {
+                return Err(RequestError::Word("MOVED"));
+            }
+        }
+        if self.map.standalone().is_none() {
+            self.map.discover(self.patience).await?;
+        }
+        Ok(self.map.primaries())
+    }
+
+    /// Returns the last known primaries, ordered by address.
+    pub(crate) fn known_primaries(&self) -> Vec<Arc<Node>> {
+        self.map.primaries()
+    }
+
+    /// Whether `node` is the last known owner of `key`.
+    pub(crate) fn owns(&self, node: &Node, key: &str) -> bool {
+        self.map.last_owner(key).is_some_and(|owner| owner.address() == node.address())
+    }
+
+    fn deadline(&self) -> Instant {
+        Instant::now() + self.patience * 2
+    }
+
+    /// Connects to `node`, or to its successor if that fails.
+    async fn connect<'a>(
+        &'a self,
+        mut node: Arc<Node>,
+        key: &'a str,
+        purpose: Purpose,
+        deadline: Instant,
+    ) -> Result<Route<'a>, RequestError> {
+        let connection = match before(deadline, node.connection(purpose)).await {
+            Ok(connection) => connection,
+            Err(error) => {
+                node = self.successor(&node, key, deadline).await.ok_or(error)?;
+                before(deadline, node.connection(purpose)).await?
+            }
+        };
+        Ok(Route { topology: self, key, purpose, node, connection })
+    }
+
+    /// Refreshes the map, and returns the owner of `key` if that is no longer `failed`.
+    async fn successor(&self, failed: &Arc<Node>, key: &str, deadline: Instant) -> Option<Arc<Node>> {
+        if self.map.standalone().is_some() {
+            return None;
+        }
+        before(deadline, self.map.refresh_without(failed, self.patience)).await.ok()?;
+        self.map.last_owner(key).filter(|owner| !Arc::ptr_eq(owner, failed))
+    }
+}
+
+async fn before<T>(deadline: Instant, step: impl Future<Output = Result<T, RequestError>>) -> Result<T, RequestError> {
+    timeout_at(deadline, step).await.unwrap_or_else(|_| Err(RequestError::unconnected_in_time()))
+}
+
+impl Route<'_> {
+    /// Sends one command to the owner of the key and waits for its reply.
+    pub(crate) async fn send(&mut self, command: impl Fn() -> Cmd + Sync) -> Result<Value, RequestError> {
+        let error = match self.connection.send(command()).await {
+            Err(error) if error.may_be_a_failover() => error,
+            reply => return reply,
+        };
+        let resend = |to: &Route<'_>, asking| {
+            let (connection, command) = (to.connection.clone(), command());
+            async move { if asking { connection.send_asking(command).await } else { connection.send(command).await } }
+        };
+        Box::pin(self.follow(error, resend)).await
+    }
+
+    /// Handles the `error` of a request on this route. Calls `resend` for each redirect, and once if a refresh finds a new
+    /// owner. Its second argument says whether `ASKING` is required.
+    ///
+    /// Only requests that the server did not execute are resent. The engine decides about those without a reply.
+    pub(crate) async fn follow<T, F: Future<Output = Result<T, RequestError>>>(
+        &mut self,
+        mut error: RequestError,
+        resend: impl Fn(&Route<'_>, bool) -> F,
+    ) -> Result<T, RequestError> {
+        let topology = self.topology;
+        let mut has_refreshed = false;
+        // An `ASK` redirect applies to one request, so it doesn't change this route.
+        let mut detour = None;
+        for _ in 0..MAX_REDIRECTS {
+            let (from, deadline) = (detour.as_ref().unwrap_or(&*self), topology.deadline());
+            let next = match &error {
+                RequestError::Redirected(to) if to.host != "?" => from.target(to).map(|node| (node, to.is_moving)),
+                RequestError::Unanswered(_) => {
+                    if topology.map.standalone().is_none() {
+                        drop(topology.map.refresh_without(&from.node, topology.patience));
+                    }
+                    None
+                }
+                _ if error.may_be_a_failover() && !mem::replace(&mut has_refreshed, true) => {
+                    topology.successor(&from.node, self.key, deadline).await.map(|node| (node, false))
+                }
+                _ => None,
+            };
+            let Some((node, asking)) = next else { break };
+            let next = topology.connect(node, self.key, self.purpose, deadline).await?;
+            if !asking && topology.is_cluster() {
+                drop(topology.map.refresh(topology.patience));
+            }
+            let reply = resend(&next, asking).await;
+            if asking {
+                detour = Some(next);
+            } else {
+                (*self, detour) = (next, None);
+            }
+            match reply {
+                Ok(reply) => return Ok(reply),
+                Err(next) => error = next,
+            }
+        }
+        Err(error)
+    }
+
+    fn target(&self, to: &Redirect) -> Option<Arc<Node>> {
+        let other = self.node.address().and_then(|own| {
+            let host = if to.host.is_empty() { &own.host } else { &to.host };
+            let address = Address { host: host.clone(), port: to.port };
+            self.topology.map.node(&address).filter(|_| address != own)
+        });
+        // If a node redirects to its own address, that address now leads to another server.
+        other.or_else(|| self.connection.give_up().then(|| Arc::clone(&self.node)))
+    }
+}

@@ -1,0 +1,162 @@
+//! Queries the sentinels, and decides which primary to follow.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use redis::Value;
+use tokio::time::{Instant, timeout_at};
+
+use crate::address::Address;
+use crate::connection::{Deployment, Endpoint, Node};
+use crate::error::{RedisCause, RequestError};
+use crate::info::Expected;
+
+/// The longest wait for a majority after the first vote. Sentinels that are down cost this much in every round.
+const MAX_GRACE: Duration = Duration::from_millis(400);
+
+/// How long a decision outranks a minority with an older epoch. It expires because epochs can be reset.
+const MEMORY: Duration = Duration::from_secs(10);
+
+pub(super) struct Sentinels {
+    nodes: Vec<Arc<Node>>,
+    /// The name under which they monitor the primary.
+    name: String,
+    /// The epoch and time of the last decision.
+    last: Mutex<Option<(u64, Instant)>>,
+}
+
+/// One sentinel's view.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Vote {
+    epoch: u64,
+    primary: Address,
+}
+
+impl Sentinels {
+    pub(super) fn new(endpoints: Vec<Endpoint>, name: String) -> Self {
+        let deployment = Deployment::new(Expected::Sentinel);
+        let nodes = endpoints.into_iter().map(|endpoint| Node::new(endpoint, &deployment)).collect();
+        Self { nodes, name, last: Mutex::default() }
+    }
+
+    /// Queries all sentinels concurrently, until a majority agrees or `patience` has passed since the first vote.
+    pub(super) async fn primary(&self, patience: Duration) -> Result<Address, RequestError> {
+        // Half of the time is left for a retry on a new connection.
+        let mut pending: FuturesUnordered<_> = self.nodes.iter().map(|node| self.vote(node, patience / 2)).collect();
+        let (mut votes, mut errors, mut deadline) = (Vec::new(), Vec::new(), None);
+        while majority(&votes, self.nodes.len()).is_none() {
+            let next = match deadline {
+                Some(deadline) => timeout_at(deadline, pending.next()).await.unwrap_or_default(),
+                None => pending.next().await,
+            };
+            match next {
+                Some(Ok(vote)) => {
+                    votes.push(vote);
+                    deadline.get_or_insert_with(|| Instant::now() + patience.min(MAX_GRACE));
+                }
+                Some(Err(error)) => errors.push(RedisCause::from(error).to_string()),
+                None => break,
+            }
+        }
+        if votes.is_empty() {
+            errors.sort();
+            errors.dedup();
+            return Err(RequestError::setup(format!("no sentinel named a primary: {}", errors.join(", and "))));
+        }
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent_epoch = last.filter(|(_, at)| at.elapsed() < MEMORY).map(|(epoch, _)| epoch);
+        let winner =
+            decide(&votes, self.nodes.len(), recent_epoch).ok_or(RequestError::Unconnected(RedisCause::NoPrimary))?;
+        *last = Some((winner.epoch, Instant::now()));
+        Ok(winner.primary.clone())
+    }
+
+    async fn vote(&self, sentinel: &Node, patience: Duration) -> Result<Vote, RequestError> {
+        // Only the first reply has the epoch, and only the second names the new primary while a failover is in progress.
+        let commands = ["MASTER", "GET-MASTER-ADDR-BY-NAME"];
+        let commands = commands.map(|command| redis::cmd("SENTINEL").arg(command).arg(&self.name).take());
+        let [state, address] = sentinel.query(commands, patience).await?;
+        let address = address.map_err(|error| error.of_command("SENTINEL GET-MASTER-ADDR-BY-NAME"))?;
+        if address == Value::Nil {
+            return Err(RequestError::setup("unknown primary name; the URL's host must match `sentinel monitor`"));
+        }
+        let state = state.map_err(|error| error.of_command("SENTINEL MASTER"))?;
+        Vote::parse(state, address).ok_or_else(RequestError::undeclared)
+    }
+}
+
+impl Vote {
+    fn parse(state: Value, address: Value) -> Option<Self> {
+        let state: HashMap<String, String> = redis::from_redis_value(state).ok()?;
+        let (host, port) = redis::from_redis_value(address).ok()?;
+        Some(Self { epoch: state.get("config-epoch")?.parse().ok()?, primary: Address { host, port } })
+    }
+}
+
+/// Chooses the primary that a majority of the `configured` sentinels name, regardless of epochs.
+///
+/// Without a majority, the highest epoch wins, unless it is older than a recent decision. A brief loss of the majority
+/// therefore can't lead back to a replaced primary.
+fn decide(votes: &[Vote], configured: usize, recent_epoch: Option<u64>) -> Option<&Vote> {
+    majority(votes, configured).or_else(|| {
+        let current = votes.iter().filter(|vote| Some(vote.epoch) >= recent_epoch);
+        current.max_by_key(|vote| (vote.epoch, support(votes, vote), &vote.primary))
+    })
+}
+
+fn majority(votes: &[Vote], configured: usize) -> Option<&Vote> {
+    votes.iter().filter(|vote| support(votes, vote) > configured / 2).max()
+}
+
+fn support(votes: &[Vote], vote: &Vote) -> usize {
+    votes.iter().filter(|other| other.primary == vote.primary).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::option;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    fn vote(epoch: u64, port: u16) -> Vote {
+        Vote { epoch, primary: Address { host: "host".to_owned(), port } }
+    }
+
+    fn votes() -> impl Strategy<Value = Vec<Vote>> {
+        vec((0..4_u64, 0..3_u16).prop_map(|(epoch, port)| vote(epoch, port)), 1..5)
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_majority_wins_regardless_of_epochs_and_history(
+            mut votes in votes(),
+            epochs in vec(0..4_u64, 5),
+            recent in option::of(0..9_u64),
+        ) {
+            let dissenters = votes.len();
+            votes.extend(epochs[..=dissenters].iter().map(|epoch| vote(*epoch, 7)));
+            prop_assert_eq!(decide(&votes, votes.len(), recent).unwrap().primary.port, 7);
+        }
+
+        #[test]
+        fn the_order_of_replies_does_not_matter(
+            (votes, shuffled) in votes().prop_flat_map(|votes| (Just(votes.clone()), Just(votes).prop_shuffle())),
+        ) {
+            prop_assert_eq!(decide(&votes, 5, None).unwrap(), decide(&shuffled, 5, None).unwrap());
+        }
+
+        #[test]
+        fn history_never_selects_another_primary_than_a_new_process(votes in votes(), recent in 0..5_u64) {
+            let fresh = decide(&votes, 9, None).unwrap();
+            prop_assert_eq!(decide(&votes, 9, Some(recent)), (fresh.epoch >= recent).then_some(fresh));
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! A listing is complete or fails.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use deadpool_redis::{Config, Runtime};
+use futures_util::StreamExt as _;
+use futures_util::future::try_join_all;
+use idem_core::Store;
+use idem_core::conformance::Intent;
+use idem_core::protocol::List;
+use idem_redis::RedisStore;
+use test_support::{Cluster, RedisServer, expect_within};
+
+use crate::callers::AMPLE;
+use crate::servers::{Monitors, patient, promote, run, server};
+
+/// Enough for several pages on one server.
+const MANY: usize = 1200;
+
+fn store_at(server: &RedisServer) -> RedisStore {
+    RedisStore::from_url(&server.url()).unwrap()
+}
+
+async fn fill(server: &RedisServer, count: usize) {
+    let store = store_at(server);
+    store.ready().await.unwrap();
+    let claim = async |number: usize| {
+        let mut claim = Intent::of(&number.to_string()).claim();
+        claim.ttl = 600_000;
+        store.claim(&claim).await
+    };
+    try_join_all((0..count).map(claim)).await.unwrap();
+}
+
+/// Counts the distinct records, and runs `meanwhile` after the first page.
+async fn count(store: &RedisStore, meanwhile: impl FnOnce()) -> Result<usize, String> {
+    let (mut request, mut found, mut meanwhile) = (List::first(None), BTreeSet::new(), Some(meanwhile));
+    loop {
+        let page = store.list(&request).await.map_err(|error| format!("{error:?}"))?;
+        found.extend(page.found.iter().map(|found| found.identity.text().to_owned()));
+        request.from = page.next;
+        if page.next.is_none() {
+            return Ok(found.len());
+        }
+        if let Some(meanwhile) = meanwhile.take() {
+            meanwhile();
+        }
+    }
+}
+
+#[track_caller]
+fn assert_fails(listed: Result<usize, String>, cause: &str) {
+    let error = listed.unwrap_err();
+    assert!(error.contains(cause), "{error}");
+}
+
+#[tokio::test]
+async fn restricted_users_and_pools_never_list_a_part_of_a_cluster() {
+    let cluster = Cluster::start(3, 0).unwrap();
+    let seed = &cluster.masters[0];
+    fill(seed, 30).await;
+    let restrict = |rule| cluster.nodes().for_each(|node| run(node, &format!("ACL SETUSER default {rule} +acl")));
+    restrict("-@dangerous +cluster|slots +cluster|nodes");
+    assert_eq!(count(&store_at(seed), || ()).await, Ok(30));
+    let pool = Config::from_url(seed.url()).create_pool(Some(Runtime::Tokio1)).unwrap();
+    assert_fails(count(&RedisStore::new(pool), || ()).await, "MOVED");
+    restrict("+info -cluster +cluster|slots");
+    assert_eq!(count(&store_at(seed), || ()).await, Ok(30));
+    assert_fails(count(&store_at(seed), || restrict("-cluster")).await, "CLUSTER SLOTS");
+}
+
+#[tokio::test]
+async fn a_cluster_failover_fails_the_listing() {
+    let cluster = Cluster::start(1, 1).unwrap();
+    let (old, new) = (&cluster.masters[0], &cluster.replicas[0]);
+    fill(old, MANY).await;
+    expect_within(AMPLE, || new.info("keyspace").contains(&format!("keys={MANY},")));
+    let store = store_at(old);
+    let fail_over = || {
+        promote(new);
+        expect_within(AMPLE, || old.is_in_sync());
+    };
+    assert_fails(count(&store, fail_over).await, "TopologyChanged");
+    assert_eq!(count(&store, || ()).await, Ok(MANY));
+}
+
+#[tokio::test]
+async fn a_slot_migration_fails_the_listing() {
+    let cluster = Cluster::start(2, 0).unwrap();
+    fill(&cluster.masters[0], 30).await;
+    let store = store_at(&cluster.masters[0]);
+    // The slot moves to the primary that is scanned first.
+    let to = usize::from(cluster.masters[1].port() < cluster.masters[0].port());
+    let mut keys = (0..30).map(|number| format!("idem:{{conformance::{number}}}"));
+    let slot = [cluster.slot_of(&keys.find(|key| cluster.master_of(key).unwrap() != to).unwrap()).unwrap()];
+    let migrate = || {
+        cluster.begin_move(slot, 1 - to, to).unwrap();
+        cluster.end_move(slot, 1 - to, to).unwrap();
+    };
+    assert_fails(count(&store, migrate).await, "TopologyChanged");
+    assert_eq!(count(&store, || ()).await, Ok(30));
+
+    cluster.begin_move(slot, to, 1 - to).unwrap();
+    assert_fails(count(&store, || ()).await, "TopologyChanged");
+    cluster.nodes().for_each(|node| run(node, "ACL SETUSER default -cluster +cluster|slots"));
+    assert_fails(count(&store, || ()).await, "CLUSTER NODES");
+}
+
+#[tokio::test]
+async fn a_listing_survives_a_reconnect_but_not_a_restart() {
+    let server = server();
+    fill(&server, MANY).await;
+    let store = store_at(&server);
+    assert_eq!(count(&store, || run(&server, "CLIENT KILL TYPE normal")).await, Ok(MANY));
+    assert_fails(count(&store, || server.restart().unwrap()).await, "TopologyChanged");
+    assert_eq!(count(&store, || ()).await, Ok(MANY));
+}
+
+#[tokio::test]
+async fn a_sentinel_failover_fails_the_listing() {
+    let (old, new) = (server(), server());
+    fill(&old, MANY).await;
+    let sentinels = Monitors::of(&old);
+    assert_fails(count(&sentinels.store(), || sentinels.switch_to(&new)).await, "TopologyChanged");
+}
+
+#[tokio::test]
+async fn the_stream_fetches_pages_on_demand_and_ends_after_an_error() {
+    let server = server();
+    fill(&server, MANY).await;
+    let expire_leases = "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('PEXPIRE', key, 300000) end";
+    server.accepts(&["EVAL", expire_leases, "0"]).unwrap();
+    let engine = patient(store_at(&server));
+    assert_eq!(engine.unresolved("conformance", Duration::ZERO).await.unwrap().len(), MANY);
+
+    let mut stream = engine.unresolved_stream("conformance", Duration::ZERO);
+    stream.next().await.unwrap().unwrap();
+    run(&server, "ACL SETUSER default -getrange");
+    let mut rest: Vec<_> = stream.collect().await;
+    rest.pop().unwrap().unwrap_err();
+    assert!(rest.len() < MANY / 2 && rest.iter().all(Result::is_ok));
+}

@@ -1,0 +1,105 @@
+//! `ready` names each misconfiguration.
+
+use std::net::TcpStream;
+use std::process::{Child, Command};
+
+use idem_core::Store;
+use idem_redis::RedisStore;
+use test_support::{Cluster, RedisServer, expect_within, find_program};
+
+use crate::callers::AMPLE;
+use crate::servers::{Monitors, PRIMARY, free_port, run, server};
+
+async fn assert_reports(store: RedisStore, expected: &str) {
+    let error = store.ready().await.expect_err(expected).to_string();
+    assert!(error.contains(expected) && !error.contains("hunter2"), "expected {expected:?} in {error:?}");
+}
+
+fn at(url: &str) -> RedisStore {
+    RedisStore::from_url(url).unwrap()
+}
+
+#[tokio::test]
+async fn every_command_is_tried_on_every_primary() {
+    let cluster = Cluster::start(2, 0).unwrap();
+    let url = cluster.masters[0].url();
+    for node in &cluster.masters {
+        for command in ["SET", "GET", "PTTL", "PEXPIRE", "EVAL", "EVALSHA", "DEL"] {
+            run(node, &format!("ACL SETUSER default -{command}"));
+            assert_reports(at(&url), &format!("{command} failed: the server refused: NOPERM")).await;
+            run(node, "ACL SETUSER default +@all");
+        }
+    }
+    at(&url).ready().await.unwrap();
+    assert!(cluster.nodes().all(|node| node.command(&["DBSIZE"]).unwrap().int() == Some(0)));
+    assert_reports(at(&format!("{url}/1")), "database number").await;
+}
+
+#[tokio::test]
+async fn sentinel_misconfigurations_are_named() {
+    let primary = server();
+    let sentinels = Monitors::of(&primary);
+    let url = sentinels.0[0].url();
+    let via = |sentinel: &str, primary| RedisStore::from_sentinels([sentinel], primary).unwrap();
+    via(&format!("{url}?protocol=resp3"), "redis://main?protocol=resp3").ready().await.unwrap();
+    assert_reports(via(&url, "redis://other"), "unknown primary name").await;
+    assert_reports(via(&primary.url(), PRIMARY), "not a sentinel").await;
+    assert_reports(at(&url), "the server is a sentinel").await;
+    run(&sentinels.0[0], "ACL SETUSER default >secret");
+    assert_reports(via(&url, PRIMARY), "no sentinel named a primary: the server refused: NOAUTH").await;
+    assert_reports(via(&url.replace("//", "//:hunter2@"), PRIMARY), "primary: the server refused: WRONGPASS").await;
+    sentinels.0[0].kill().unwrap();
+    assert_reports(via(&url, PRIMARY), "primary: the connection failed: connection refused").await;
+}
+
+#[tokio::test]
+async fn server_misconfigurations_are_named() {
+    let without_eval = RedisServer::builder().config_file("rename-command EVAL \"\"\n").start().unwrap();
+    assert_reports(at(&without_eval.url()), "EVAL failed: the command is disabled").await;
+
+    let server = server();
+    assert_reports(at(&format!("{}/99", server.url())), "database number in the URL is out of range").await;
+    let mut admin = server.client().unwrap();
+    for setting in ["min-replicas-to-write", "maxmemory", "maxclients"] {
+        admin.call(&["CONFIG", "SET", setting, "1"]).unwrap();
+        assert_reports(at(&server.url()), setting).await;
+    }
+}
+
+#[tokio::test]
+async fn a_closed_idle_connection_is_no_misconfiguration() {
+    let server = server();
+    let store = at(&server.url());
+    store.ready().await.unwrap();
+    run(&server, "CLIENT KILL TYPE normal");
+    store.ready().await.unwrap();
+}
+
+struct Twemproxy(Child);
+
+impl Drop for Twemproxy {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[tokio::test]
+async fn twemproxy_is_named_as_unsupported() {
+    let Some(program) = std::env::var_os("IDEM_TWEMPROXY").map(Into::into).or_else(|| find_program("nutcracker"))
+    else {
+        eprintln!("SKIPPED: twemproxy is not installed; `cargo xtask test` installs it");
+        return;
+    };
+    let (server, port) = (server(), free_port());
+    let path = server.dir().join("twemproxy.yml");
+    let config =
+        format!("pool:\n  listen: 127.0.0.1:{port}\n  redis: true\n  servers:\n    - 127.0.0.1:{}:1\n", server.port());
+    std::fs::write(&path, config).unwrap();
+    let mut command = Command::new(program);
+    command.args(["-a", "127.0.0.1", "-s", &free_port().to_string(), "-c"]).arg(path);
+    command.arg("-o").arg(server.dir().join("twemproxy.log"));
+    let _proxy = Twemproxy(command.spawn().unwrap());
+    expect_within(AMPLE, || TcpStream::connect(("127.0.0.1", port)).is_ok());
+    assert_reports(at(&format!("redis://127.0.0.1:{port}")), "twemproxy and similar proxies are not supported").await;
+}

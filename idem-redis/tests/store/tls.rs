@@ -1,0 +1,128 @@
+//! Mutual TLS with a private CA, on servers that announce IP addresses.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use idem_redis::{BuildError, RedisStoreBuilder};
+use test_support::{Cluster, RedisServer, expect_within};
+
+use crate::callers::{AMPLE, call};
+use crate::servers::{free_port, patient, reply, run, server};
+
+/// The only name in the certificate. It includes no IP address.
+const NAME: &str = "localhost";
+
+/// A directory with a CA and one certificate, which both servers and clients use.
+struct Certificates<'a>(&'a Path);
+
+impl<'a> Certificates<'a> {
+    fn create(dir: &'a Path) -> Self {
+        let leaf = format!(
+            "-subj /CN=node -keyout node.key -out node.pem -CA ca.pem -CAkey ca.key \
+             -addext subjectAltName=DNS:{NAME} -addext basicConstraints=CA:FALSE"
+        );
+        for arguments in ["-subj /CN=ca -keyout ca.key -out ca.pem", &leaf] {
+            let request = "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256".split(' ');
+            let output = Command::new("openssl").current_dir(dir).args(request).args(arguments.split(' ')).output();
+            let output = output.expect("openssl is installed");
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        }
+        Self(dir)
+    }
+
+    fn directives(&self) -> [String; 3] {
+        [("tls-ca-cert-file", "ca.pem"), ("tls-cert-file", "node.pem"), ("tls-key-file", "node.key")]
+            .map(|(name, file)| format!("{name} {}", self.0.join(file).display()))
+    }
+
+    /// Opens a TLS port that requires a client certificate.
+    fn listen(&self, server: &RedisServer) -> u16 {
+        for directive in self.directives() {
+            run(server, &format!("CONFIG SET {directive}"));
+        }
+        let opens = |port: &u16| reply(server, &format!("CONFIG SET tls-port {port}")) == "OK";
+        (0..20).map(|_| free_port()).find(opens).expect("a TLS port")
+    }
+
+    fn trust(&self, builder: RedisStoreBuilder) -> RedisStoreBuilder {
+        builder.root_certificates(fs::read(self.0.join("ca.pem")).unwrap())
+    }
+
+    fn mutual(&self, builder: RedisStoreBuilder) -> RedisStoreBuilder {
+        let [chain, key] = ["node.pem", "node.key"].map(|file| fs::read(self.0.join(file)).unwrap());
+        self.trust(builder).client_certificate(chain, key)
+    }
+}
+
+fn at(host: &str, port: u16) -> RedisStoreBuilder {
+    RedisStoreBuilder::from_url(&format!("rediss://{host}:{port}")).unwrap()
+}
+
+async fn assert_serves(builder: RedisStoreBuilder) {
+    let engine = patient(builder.build().unwrap());
+    for key in (0..8).map(|_| rand::random::<u64>().to_string()) {
+        assert!(call(&engine, &key).await.unwrap());
+        assert!(!call(&engine, &key).await.unwrap());
+    }
+    engine.ready().await.unwrap();
+}
+
+async fn assert_rejected(builder: RedisStoreBuilder) {
+    let error = patient(builder.build().unwrap()).ready().await.unwrap_err().to_string();
+    assert!(error.to_lowercase().contains("certificate"), "{error}");
+}
+
+#[tokio::test]
+async fn client_certificates_work_on_one_server() {
+    let server = server();
+    let certificates = Certificates::create(server.dir());
+    let port = certificates.listen(&server);
+    assert_serves(certificates.mutual(at(NAME, port))).await;
+    assert_rejected(at(NAME, port)).await;
+    assert_rejected(certificates.trust(at(NAME, port))).await;
+    assert_rejected(certificates.mutual(at("127.0.0.1", port)).tls_server_name("other.test")).await;
+    for builder in [at(NAME, port).root_certificates("ca.pem"), at(NAME, port).client_certificate("a", "b")] {
+        assert_eq!(builder.build().unwrap_err(), BuildError::Certificate);
+    }
+}
+
+#[tokio::test]
+async fn client_certificates_work_with_sentinels() {
+    let primary = server();
+    let certificates = Certificates::create(primary.dir());
+    let (primary_port, port) = (certificates.listen(&primary), free_port());
+    let files = certificates.directives().join("\n");
+    let config =
+        format!("{files}\ntls-port {port}\ntls-replication yes\nsentinel monitor main 127.0.0.1 {primary_port} 9\n");
+    let _sentinel = RedisServer::builder().config_file(config).args(["--sentinel"]).start().unwrap();
+    let builder = || RedisStoreBuilder::from_sentinels([format!("rediss://{NAME}:{port}")], "rediss://main").unwrap();
+    assert_rejected(certificates.mutual(builder())).await;
+    assert_serves(certificates.mutual(builder()).tls_server_name(NAME)).await;
+}
+
+#[tokio::test]
+async fn client_certificates_work_on_a_cluster() {
+    let cluster = Cluster::start(2, 0).unwrap();
+    let certificates = Certificates::create(cluster.masters[0].dir());
+    let all_announce = |text: &str, times| {
+        expect_within(AMPLE, || {
+            cluster.nodes().all(|node| reply(node, "CLUSTER NODES").matches(text).count() == times)
+        });
+    };
+    let mut port = 0;
+    for node in cluster.nodes() {
+        port = certificates.listen(node);
+        run(node, &format!("CONFIG SET cluster-announce-port {port}"));
+        all_announce(&format!(":{port}@"), 1);
+    }
+    assert_rejected(certificates.mutual(at(NAME, port))).await;
+    assert_serves(certificates.mutual(at(NAME, port)).tls_server_name(NAME)).await;
+
+    // Hostnames were added in Redis 7.0.
+    if !cluster.masters[0].info("server").contains("redis_version:6.") {
+        cluster.nodes().for_each(|node| run(node, &format!("CONFIG SET cluster-announce-hostname {NAME}")));
+        all_announce(NAME, 2);
+        assert_serves(certificates.mutual(at(NAME, port))).await;
+    }
+}
