@@ -81,6 +81,8 @@ pub(crate) enum Failure {
     Policy(#[source] ConfigError),
     #[error(transparent)]
     Name(NameError),
+    #[error("{0}")]
+    Setup(#[source] StoreError),
 }
 
 /// The kinds of [`Error`].
@@ -118,12 +120,21 @@ pub enum ErrorKind {
     Corrupt,
     /// No engine was found.
     NoEngine,
-    /// The operation's configuration is invalid, or another function has the same name.
+    /// The policy is invalid, another function has the operation's name, or the store or transaction is set up incorrectly.
+    /// The call had no effect.
     Config,
 }
 
 impl Error {
     pub(crate) fn new(operation: Cow<'static, str>, identity: Option<Identity>, failure: Failure) -> Self {
+        let failure = match failure {
+            Failure::Store(error) | Failure::CannotCommit(error) | Failure::NoAnswer(error)
+                if matches!(error, StoreError::Config(_)) =>
+            {
+                Failure::Setup(error)
+            }
+            failure => failure,
+        };
         Self(Arc::new(Inner { operation, identity, failure }))
     }
 
@@ -151,7 +162,7 @@ impl Error {
             Failure::Undecodable(_) => ErrorKind::Undecodable,
             Failure::Corrupt(_) => ErrorKind::Corrupt,
             Failure::NoEngine => ErrorKind::NoEngine,
-            Failure::Policy(_) | Failure::Name(_) => ErrorKind::Config,
+            Failure::Policy(_) | Failure::Name(_) | Failure::Setup(_) => ErrorKind::Config,
         }
     }
 

@@ -10,8 +10,10 @@ pub(crate) mod client;
 #[doc(hidden)]
 pub mod compat;
 pub(crate) mod memory;
-mod transaction;
+pub(crate) mod none;
+pub(crate) mod transaction;
 
+use std::any::TypeId;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -25,7 +27,7 @@ use crate::preflight::Preflight;
 use crate::protocol::{Confirm, ConfirmReply, List, Resolve, ResolveReply};
 use crate::record::Corrupt;
 
-pub use atomic::RecordStore;
+pub use atomic::{RecordStore, UpdateHint};
 #[doc(hidden)]
 pub use compat::*;
 pub use transaction::Transaction;
@@ -115,6 +117,10 @@ pub enum StoreError {
     /// A [`RecordStore`] could not parse the record, so the step was not applied.
     #[error(transparent)]
     Corrupt(#[from] Corrupt),
+    /// The request had no effect, and retrying cannot help until the setup is corrected. The cause says how. The call fails
+    /// with [`ErrorKind::Config`](crate::ErrorKind::Config), regardless of the outage policy.
+    #[error("{0}")]
+    Config(#[source] Cause),
 }
 
 /// The underlying cause of a [`StoreError`]. It must not contain keys or values.
@@ -135,7 +141,7 @@ impl StoreError {
     #[must_use]
     pub const fn kind(&self) -> StoreErrorKind {
         match self {
-            Self::Unavailable(_) | Self::Corrupt(_) => StoreErrorKind::Unavailable,
+            Self::Unavailable(_) | Self::Corrupt(_) | Self::Config(_) => StoreErrorKind::Unavailable,
             Self::Ambiguous(_) => StoreErrorKind::Ambiguous,
         }
     }
@@ -171,6 +177,7 @@ pub(crate) type Answer<'a, R> = Pin<Box<dyn Future<Output = Result<R, StoreError
 macro_rules! any_store {
     ($($verb:ident: $request:ty => $reply:ty),* $(,)?) => {
         pub(crate) trait AnyStore: fmt::Debug + Send + Sync {
+            fn type_of(&self) -> TypeId;
             fn set_timeout(&mut self, timeout: Duration);
             fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), Cause>> + Send + '_>>;
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>>;
@@ -178,6 +185,10 @@ macro_rules! any_store {
         }
 
         impl<S: Store> AnyStore for S {
+            fn type_of(&self) -> TypeId {
+                TypeId::of::<S>()
+            }
+
             fn set_timeout(&mut self, timeout: Duration) {
                 Store::set_timeout(self, timeout);
             }

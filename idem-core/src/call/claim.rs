@@ -28,7 +28,8 @@ use crate::metrics;
 use crate::policy::{ConfigError, OnConflict, OnOutage, Policy, millis};
 use crate::protocol::{Claim, ClaimReply, GivenUp, Grant, Release, Replay};
 use crate::record::{Origin, Token};
-use crate::store::{StoreErrorKind, Transaction};
+use crate::store::transaction::depth;
+use crate::store::{StoreError, StoreErrorKind, Transaction};
 
 /// Computes the fingerprint that an earlier release gave a call.
 pub(crate) type FormerFingerprint = Arc<dyn Fn() -> Option<Fingerprint> + Send + Sync>;
@@ -129,7 +130,7 @@ impl Claiming {
                 Err(failure) => return self.own(Err(failure)),
             }
         }
-        let won = match self.span.inside(pin!(tx.claim(&self.claim))).await {
+        let won = match self.span.inside(pin!(tx.enter_call(&self.claim, depth()))).await {
             Ok(ClaimReply::Acquired(mut grant)) => {
                 if is_takeover {
                     grant.origin = Origin::Takeover;
@@ -189,6 +190,7 @@ impl Claiming {
             instruments.record(metrics::WAIT_SECONDS, began.elapsed().as_secs_f64());
         }
         match won {
+            won @ Err(Failure::Store(StoreError::Config(_))) => won,
             Err(Failure::Store(_) | Failure::TooLate) if self.policy.on_outage == OnOutage::RunUnprotected => {
                 instruments.add_one(metrics::UNPROTECTED);
                 tracing::warn!(operation = self.claim.identity.name(), "no store: the body runs unprotected");

@@ -18,6 +18,7 @@ use crate::protocol::{CompleteReply, GivenUp, ReleaseReply};
 use crate::record::{Ending, Kept, Origin};
 use crate::returns::{Encoded, Returns, Verdict};
 use crate::store::Transaction;
+use crate::store::transaction::depth;
 use crate::telemetry::trace;
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -64,8 +65,8 @@ impl Run {
         }
     }
 
-    /// Records in `tx` the result of the body that ran there, so that both commit together. After an error of the body there is
-    /// nothing to record, since its caller rolls back.
+    /// Records in `tx` the result of the body that ran there, so that both commit together. After any error, the body's
+    /// writes are rolled back instead.
     pub(crate) async fn record_in<Via, X, R, E>(self: Box<Self>, returns: &Returns<R, E>, tx: &mut X, reply: R) -> R
     where
         X: Transaction<Via> + ?Sized,
@@ -76,11 +77,12 @@ impl Run {
         }
         let verdict = returns.verdict(&reply, self.engine.settings().codec, self.claim.policy.max_result);
         let Verdict::Finished(ending, encoded) = verdict else {
+            self.undo_in(tx).await;
             self.span.end("failed");
             return reply;
         };
         let request = self.claim.complete(ending, self.kept(encoded));
-        let failure = match self.span.inside(pin!(tx.complete(&request))).await {
+        let failure = match self.span.inside(pin!(tx.finish_call(&request, depth()))).await {
             Ok(CompleteReply::Completed) => {
                 self.span.end("executed");
                 return (returns.answered)(reply, self.answered(false, request.kept.codec.is_some()));
@@ -89,7 +91,19 @@ impl Run {
             Ok(_) => Failure::InFlight { retry_after: Duration::ZERO },
             Err(error) => Failure::CannotCommit(error),
         };
+        self.undo_in(tx).await;
         (returns.refuse)(self.span.refuse(failure))
+    }
+
+    async fn undo_in<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X) {
+        if let Err(error) = self.span.inside(pin!(tx.undo_call(depth()))).await {
+            tracing::warn!(
+                parent: self.span.span(),
+                operation = self.claim.claim.identity.name(),
+                error = &error as &dyn std::error::Error,
+                "failed to roll back the body; its transaction cannot commit"
+            );
+        }
     }
 
     /// Completes the claim with a result. Whether repeats get it; an error if another call took over, or if the policy wants

@@ -20,6 +20,7 @@ use crate::lease::Loss;
 use crate::protocol::Release;
 use crate::record::Origin;
 use crate::returns::Returns;
+use crate::store::transaction::nested;
 
 /// A call that owns its claim.
 ///
@@ -84,7 +85,7 @@ impl Run {
     pub(crate) async fn run_unleased<F: Future>(&mut self, mut body: Pin<&mut F>) -> F::Output {
         let attempt = self.begin();
         let _running = self.claim.instruments.running();
-        poll_fn(|cx| self.span.span().in_scope(|| attempt.enter(|| body.as_mut().poll(cx)))).await
+        poll_fn(|cx| self.span.span().in_scope(|| attempt.enter(|| nested(|| body.as_mut().poll(cx))))).await
     }
 
     /// Lets `recover` find out what became of the attempts before, if that is unknown. It returns a result, which is recorded

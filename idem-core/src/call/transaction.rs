@@ -1,27 +1,45 @@
-//! A call in a transaction of the caller's: its effect and its record commit together, or neither does.
+//! A call in the caller's transaction: its side effect and its record commit together, or neither does.
 
+use std::any::TypeId;
 use std::pin::pin;
+use std::sync::Once;
 
 use super::Call;
 use super::attempt::Attempt;
 use super::run::Run;
+use crate::engine::builder::EngineBuilder;
+use crate::engine::{Engine, current};
+use crate::policy::{OnConflict, Policy};
+use crate::protocol::OnCrash;
 use crate::returns::{Reply, Returns, returns};
 use crate::store::Transaction;
+use crate::store::memory::MemoryStore;
+use crate::store::none::NoStore;
+
+impl Engine {
+    /// Returns a builder for an engine without a store, for programs whose functions all use `tx`.
+    ///
+    /// A call without a transaction fails with [`Config`](crate::ErrorKind::Config) and does not run. So do administrative
+    /// methods such as [`inspect`](Self::inspect).
+    pub fn transactions_only() -> EngineBuilder {
+        Self::builder(NoStore)
+    }
+}
 
 impl Call {
-    /// Runs `body` in the open transaction `tx`, unless its result is known, and writes the result there as well. So the effect
-    /// and the result commit together when you commit `tx`, or neither does. There is no lease and no unknown outcome.
+    /// Runs `body` in the open transaction `tx` and stores its result there, unless a result is already stored.
     ///
-    /// Everything that has to happen once goes through `tx`. The engine's own store is not asked.
+    /// The side effect and the result commit together when you commit `tx`, so there is no lease and no unknown outcome.
+    /// Make every side effect through `tx`. The engine's store is not used, except by a fallback lookup.
     ///
     /// # Errors
     ///
-    /// The body's own error, unchanged, or an [`Error`](crate::Error) in the body's error type. Roll back after any of them:
-    /// then nothing has happened, and nothing is remembered.
+    /// Returns the body's error, or an [`Error`](crate::Error) converted to the body's error type. Nothing is stored. On
+    /// Postgres, a failed body is rolled back to a savepoint, so you can still commit your other work.
     ///
     /// # Cancellation
     ///
-    /// Safe: what was not committed did not happen.
+    /// Roll back after cancelling. On Postgres, committing an unfinished call fails and rolls back the whole transaction.
     pub async fn run_in<Via, X, R>(self, tx: &mut X, body: impl AsyncFnOnce(&mut X, Attempt) -> R) -> R
     where
         X: Transaction<Via> + ?Sized,
@@ -40,11 +58,34 @@ impl Call {
     }
 
     /// Checks the call, then claims its key in `tx`. `Err` is the call's answer.
-    pub(crate) async fn begin_in<Via, X, R, E>(self, returns: &Returns<R, E>, tx: &mut X) -> Result<Box<Run>, R>
+    pub(crate) async fn begin_in<Via, X, R, E>(mut self, returns: &Returns<R, E>, tx: &mut X) -> Result<Box<Run>, R>
     where
         X: Transaction<Via> + ?Sized,
     {
+        if let Some(engine) = self.operation.engine.take().or_else(current::current) {
+            warn_if_in_memory(&engine);
+            self.operation.policy.get_or_insert_with(|| inherited(engine.policy()));
+            self.operation.engine = Some(engine);
+        }
         let claiming = self.check(false).map_err(returns.refuse)?;
         claiming.claim_in(tx).await.map_err(|answer| answer.reply(returns))
+    }
+}
+
+/// Resets the engine-wide defaults that apply only to calls on the store. In an operation's own policy they are errors.
+fn inherited(policy: Policy) -> Policy {
+    let on_crash = if policy.on_crash == OnCrash::Recover { OnCrash::Refuse } else { policy.on_crash };
+    Policy { on_conflict: OnConflict::Refuse, max_attempts: None, on_crash, ..policy }
+}
+
+fn warn_if_in_memory(engine: &Engine) {
+    static WARNED: Once = Once::new();
+    if engine.store().store().type_of() == TypeId::of::<MemoryStore>() {
+        WARNED.call_once(|| {
+            tracing::warn!(
+                "the engine is in memory, so functions without `tx` are deduplicated only within this process; \
+                 in production, use a shared store or `Engine::transactions_only`"
+            );
+        });
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::time::Duration;
 
 use crate::durability::Durability;
 use crate::identity::Identity;
@@ -10,7 +11,7 @@ use crate::protocol::{
     self, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List, Page, Release,
     ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Step, Stored,
 };
-use crate::record::Corrupt;
+use crate::record::{Corrupt, Record};
 
 use super::{Cause, Store, StoreError};
 
@@ -90,26 +91,73 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
         let _ = level;
         async { Ok(Preflight::new()) }
     }
+
+    /// Connects and checks that the store can serve calls. Implements [`Store::ready`], and does nothing by default.
+    fn check_ready(&self) -> impl Future<Output = Result<(), Cause>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Receives the engine's store timeout. Implements [`Store::set_timeout`], and does nothing by default.
+    fn apply_timeout(&mut self, timeout: Duration) {
+        let _ = timeout;
+    }
+
+    /// [`update`](Self::update) on behalf of a call. Not public API.
+    #[doc(hidden)]
+    fn update_hinted<R: Send>(
+        &self,
+        identity: &Identity,
+        _hint: UpdateHint<'_, R>,
+        decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
+    ) -> impl Future<Output = Result<R, StoreError>> + Send {
+        self.update(identity, decide)
+    }
+}
+
+/// The request behind an update, from which a store can derive its priority and the likely record. Not public API.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum UpdateHint<'a, R> {
+    /// `locked` makes the reply for a key that an open transaction holds.
+    Claim {
+        locked: fn() -> R,
+    },
+    Renew(&'a Record),
+    Complete(&'a Record),
+    Release,
 }
 
 impl<S: RecordStore> Store for S {
+    fn set_timeout(&mut self, timeout: Duration) {
+        self.apply_timeout(timeout);
+    }
+
+    async fn ready(&self) -> Result<(), Cause> {
+        self.check_ready().await
+    }
+
     async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
-        let reply = self.update(&request.identity, |stored| protocol::claim(stored, request)).await;
+        let hint = UpdateHint::Claim { locked: || ClaimReply::InFlight { left: Duration::from_secs(1) } };
+        let reply = self.update_hinted(&request.identity, hint, |stored| protocol::claim(stored, request)).await;
         or_corrupt(reply, ClaimReply::Corrupt)
     }
 
     async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {
-        let reply = self.update(&request.identity, |stored| protocol::renew(stored, request)).await;
+        let hint = UpdateHint::Renew(&request.record);
+        let reply = self.update_hinted(&request.identity, hint, |stored| protocol::renew(stored, request)).await;
         or_newer(reply, RenewReply::Lost, RenewReply::Corrupt)
     }
 
     async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
-        let reply = self.update(&request.identity, |stored| protocol::complete(stored, request)).await;
+        let hint = UpdateHint::Complete(&request.record);
+        let reply = self.update_hinted(&request.identity, hint, |stored| protocol::complete(stored, request)).await;
         or_newer(reply, CompleteReply::Lost, CompleteReply::Corrupt)
     }
 
     async fn release(&self, request: &Release) -> Result<ReleaseReply, StoreError> {
-        let reply = self.update(&request.identity, |stored| protocol::release(stored, request)).await;
+        let hint = UpdateHint::Release;
+        let reply = self.update_hinted(&request.identity, hint, |stored| protocol::release(stored, request)).await;
         or_newer(reply, ReleaseReply::Unchanged, ReleaseReply::Corrupt)
     }
 

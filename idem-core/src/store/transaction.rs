@@ -1,4 +1,4 @@
-//! A transaction of the caller's, in which an operation's effect and its record commit together.
+//! The caller's transaction, in which a side effect and its record commit together.
 
 use std::future::Future;
 
@@ -6,29 +6,74 @@ use crate::protocol::{Claim, ClaimReply, Complete, CompleteReply};
 
 use super::StoreError;
 
-/// A transaction of the caller's, in which an operation's effect and its record commit together.
+/// A database transaction in which a side effect and its record commit together.
 ///
-/// `Via` is a type of the crate that has the `impl`: with it, that crate may implement the trait for a driver's type. The
-/// compiler finds it by itself.
+/// `Via` is a marker type of the implementing crate, which lets that crate implement the trait for a driver's type. The
+/// compiler infers it.
+///
+/// For a Postgres driver or ORM, implement `idem::postgres::Adapter` instead, which also prevents an unfinished call from
+/// committing. With a direct implementation, the caller must roll back after an error or a cancellation.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a transaction that idem knows",
-    label = "expected the transaction or the connection of a driver",
-    note = "switch on the feature of `idem-rs` for your driver: `postgres` for sqlx 0.8, `tokio-postgres` for tokio-postgres 0.7"
+    message = "`{Self}` is not a supported transaction type",
+    label = "expected a Postgres transaction",
+    note = "enable your driver's feature of `idem-rs` (`postgres` for sqlx 0.8, `sqlx-09`, `tokio-postgres` or `deadpool-postgres`), or implement `idem::postgres::Adapter`"
 )]
 pub trait Transaction<Via>: Send {
-    /// Tells what is known, or lets the caller run: then nobody else runs under this identity until the transaction ends.
-    /// Writes no record. Never waits for another transaction.
+    /// Decides a claim without writing a record or waiting for another transaction. An acquired claim holds until the
+    /// transaction ends.
     ///
     /// # Errors
     ///
-    /// [`StoreError`], if the transaction can't be used any more.
+    /// Returns a [`StoreError`] if the transaction is no longer usable.
     fn claim(&mut self, request: &Claim) -> impl Future<Output = Result<ClaimReply, StoreError>> + Send;
 
-    /// Writes the [finished](Complete::finished) record. [`CompleteReply::Lost`] if another transaction has committed one since
-    /// the claim; then this one can't commit.
+    /// Writes the [finished](Complete::finished) record. If another transaction has committed one since the claim, this returns
+    /// [`CompleteReply::Lost`] and the side effect must not be able to commit.
     ///
     /// # Errors
     ///
-    /// [`StoreError`], if the transaction can't commit for any other reason.
+    /// Returns a [`StoreError`] if the record cannot be written for another reason.
     fn complete(&mut self, request: &Complete) -> impl Future<Output = Result<CompleteReply, StoreError>> + Send;
+
+    /// Claims for a body that is nested in `depth` others. An acquired claim may block the commit until `finish_call` or
+    /// `undo_call` succeeds. Not public API.
+    #[doc(hidden)]
+    fn enter_call(
+        &mut self,
+        request: &Claim,
+        _depth: u32,
+    ) -> impl Future<Output = Result<ClaimReply, StoreError>> + Send {
+        self.claim(request)
+    }
+
+    /// Completes a claim from `enter_call`. Not public API.
+    #[doc(hidden)]
+    fn finish_call(
+        &mut self,
+        request: &Complete,
+        _depth: u32,
+    ) -> impl Future<Output = Result<CompleteReply, StoreError>> + Send {
+        self.complete(request)
+    }
+
+    /// Rolls back the writes since `enter_call`. Not public API.
+    #[doc(hidden)]
+    fn undo_call(&mut self, _depth: u32) -> impl Future<Output = Result<(), StoreError>> + Send {
+        async { Ok(()) }
+    }
+}
+
+tokio::task_local! {
+    static DEPTH: u32;
+}
+
+/// Returns how many transactional bodies enclose the running code. This distinguishes a nested call from one that follows a
+/// cancelled call.
+pub(crate) fn depth() -> u32 {
+    DEPTH.try_with(|depth| *depth).unwrap_or(0)
+}
+
+/// Polls a transactional body.
+pub(crate) fn nested<T>(poll: impl FnOnce() -> T) -> T {
+    DEPTH.sync_scope(depth() + 1, poll)
 }
