@@ -135,7 +135,7 @@ pub(crate) struct Tx(pub(crate) Ident);
 
 impl Tx {
     pub(crate) fn refuse(value: impl ToTokens) -> Error {
-        let sentence = "`tx` names the `&mut` argument that is the caller's open transaction, as in `tx = tx`";
+        let sentence = "`tx` names the `&mut` or `&` argument that is the caller's open transaction, as in `tx = tx`";
         Error::new_spanned(value, sentence)
     }
 }

@@ -62,7 +62,9 @@ pub(crate) fn expand(operation: &Operation) -> TokenStream {
     let recover = operation.options.recover.as_ref().map(recover);
     let body = body(operation);
     let run = if let Some(tx) = &operation.options.tx {
-        run_in(tx, &body)
+        let is_shared =
+            operation.arguments.iter().any(|Argument { binding, .. }| binding.is_shared && binding.ident == *tx);
+        run_in(tx, is_shared, &body)
     } else {
         quote_spanned!(here=> #body call.run_pinned(&returns, body).await)
     };
@@ -249,20 +251,25 @@ fn recover(recover: &Expr) -> TokenStream {
 }
 
 /// The call in the transaction `tx`, which the body borrows in between.
-fn run_in(tx: &Ident, body: &TokenStream) -> TokenStream {
+fn run_in(tx: &Ident, is_shared: bool, body: &TokenStream) -> TokenStream {
+    // For a `&T` argument, the reference itself implements `Transaction`.
+    let borrow = |span| if is_shared { quote_spanned!(span=> &mut { #tx }) } else { quote_spanned!(span=> &mut *#tx) };
+    let at_name = tx.span().resolved_at(Span::mixed_site());
+    let (claiming, recording) = (borrow(at_name), borrow(Span::mixed_site()));
+    let lent = if is_shared { tx.to_token_stream() } else { recording.clone() };
     // At its name, so that it is told there if idem does not know its type.
-    let claimed = quote_spanned!(tx.span().resolved_at(Span::mixed_site())=> call.claim_in(&returns, &mut *#tx).await);
+    let claimed = quote_spanned!(at_name=> call.claim_in(&returns, #claiming).await);
     quote_spanned! {Span::mixed_site()=>
         let mut call = match #claimed {
             ::core::result::Result::Ok(ready) => ready,
             ::core::result::Result::Err(answer) => return answer,
         };
         let reply = {
-            let lent = &mut *#tx;
+            let lent = #lent;
             #body
             call.run_unleased(body).await
         };
-        call.record_in(&returns, &mut *#tx, reply).await
+        call.record_in(&returns, #recording, reply).await
     }
 }
 

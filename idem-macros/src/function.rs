@@ -103,6 +103,7 @@ impl Function {
             for binding in &mut bindings[first..] {
                 binding.expects.clone_from(&expects);
                 binding.attrs = arg.attrs.iter().filter(|attr| concerns_binding(attr)).cloned().collect();
+                binding.is_shared = matches!(*arg.pat, Pat::Ident(_)) && is_shared(&arg.ty);
                 binding.exclusive = exclusive(&arg.ty).filter(|_| !matches!(*arg.pat, Pat::Reference(_))).cloned();
             }
         }
@@ -120,6 +121,8 @@ pub(crate) struct Binding {
     pub(crate) expects: Vec<Attribute>,
     /// The `T` of an `&mut T` argument.
     pub(crate) exclusive: Option<Type>,
+    /// Whether the argument is a `&T`.
+    pub(crate) is_shared: bool,
 }
 
 fn bind(pat: &mut Pat, bindings: &mut Vec<Binding>) {
@@ -134,6 +137,7 @@ fn bind(pat: &mut Pat, bindings: &mut Vec<Binding>) {
                     attrs: Vec::new(),
                     expects: Vec::new(),
                     exclusive: None,
+                    is_shared: false,
                 });
             }
             if pat.by_ref.is_none() {
@@ -166,6 +170,15 @@ fn bind_boxed(pat: &mut Pat, boxed: &mut Boxed, bindings: &mut Vec<Binding>) {
 
 fn concerns_binding(attr: &Attribute) -> bool {
     ["cfg", "allow", "warn", "deny", "forbid"].iter().any(|name| attr.path().is_ident(name))
+}
+
+fn is_shared(ty: &Type) -> bool {
+    match ty {
+        Type::Reference(reference) => reference.mutability.is_none(),
+        Type::Paren(paren) => is_shared(&paren.elem),
+        Type::Group(group) => is_shared(&group.elem),
+        _ => false,
+    }
 }
 
 /// The first type that `ty` borrows by `&mut`.

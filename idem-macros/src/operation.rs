@@ -309,7 +309,9 @@ fn intent(
         }
     }
     if let Some(tx) = tx
-        && !bindings.iter().any(|binding| is_same(&binding.ident, tx) && binding.exclusive.is_some())
+        && !bindings
+            .iter()
+            .any(|binding| is_same(&binding.ident, tx) && (binding.exclusive.is_some() || binding.is_shared))
     {
         return Err(Tx::refuse(tx));
     }

@@ -59,7 +59,7 @@ fn beside_a_transaction_other_arguments_have_no_meaning() {
         assert!(with(args).starts_with(&format!("`{keyword}` cannot be used with `tx`: ")));
     }
     for no_argument in [quote!(tx = id), quote!(tx = other), quote!(tx = pool.begin())] {
-        assert!(with(no_argument).starts_with("`tx` names the `&mut` argument"));
+        assert!(with(no_argument).starts_with("`tx` names the `&mut` or `&` argument"));
     }
 }
 
