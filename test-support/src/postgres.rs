@@ -6,6 +6,7 @@ use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Once;
 
 use rustix::process::{Signal, geteuid};
 use tempfile::TempDir;
@@ -40,20 +41,26 @@ pub struct Postgres {
     // Before the directory: the process must be gone when its files are removed.
     _process: Process,
     port: u16,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Postgres {
     /// Starts a server with these settings, such as `max_connections=60`, and waits until it is ready.
     pub fn start(settings: &[&str]) -> Result<Self, Error> {
+        Self::create("initdb", &["-A", "trust", "-E", "UTF8", "--locale=C"], settings)
+    }
+
+    /// Starts a streaming replica of this server. `SELECT pg_promote()` promotes it.
+    pub fn replica(&self) -> Result<Self, Error> {
+        Self::create("pg_basebackup", &["-d", &self.url(), "--write-recovery-conf", "--checkpoint=fast"], &[])
+    }
+
+    /// Fills a data directory with `tool`, and starts a server on it.
+    fn create(tool: &str, arguments: &[&str], settings: &[&str]) -> Result<Self, Error> {
         let program = find().ok_or(Error::Missing(PROGRAM))?;
-        let dir = TempDir::with_prefix("idem-postgres-")?;
-        if geteuid().is_root() {
-            chown(dir.path(), Some(NOBODY), Some(NOBODY))?;
-        }
-        let mut initdb = as_user(&program.with_file_name("initdb"), dir.path())?;
-        initdb.args(["-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync"]);
-        let status = initdb.status()?;
+        let dir = private_dir()?;
+        let mut tool = as_user(&sibling(tool)?, dir.path())?;
+        let status = tool.args(["-D", "data", "-U", "postgres", "--no-sync"]).args(arguments).status()?;
         if !status.success() {
             return Err(Error::Exited { status, log: fs::read_to_string(dir.path().join(LOG))? });
         }
@@ -69,7 +76,7 @@ impl Postgres {
         let is_ready = |_| fs::read_to_string(&state).is_ok_and(|text| text.trim_end().ends_with("\nready"));
         // Ended by SIGQUIT, it takes its shared memory with it.
         let (process, port) = Process::start(dir.path(), LOG, Signal::QUIT, command, is_ready)?;
-        Ok(Self { _process: process, port, _dir: dir })
+        Ok(Self { _process: process, port, dir })
     }
 
     /// The same for tests. Without Postgres on this machine there is none, and the caller skips its test; not under `cargo xtask
@@ -80,7 +87,8 @@ impl Postgres {
     #[must_use]
     pub fn start_or_skip(settings: &[&str]) -> Option<Self> {
         if find().is_none() {
-            let _ = writeln!(io::stderr(), "SKIPPED: there is no postgres on this machine");
+            static REPORTED: Once = Once::new();
+            REPORTED.call_once(|| report_missing(PROGRAM));
             return None;
         }
         Some(Self::start(settings).expect("a private postgres"))
@@ -97,6 +105,90 @@ impl Postgres {
     pub fn url(&self) -> String {
         format!("postgres://postgres@127.0.0.1:{}/postgres", self.port)
     }
+
+    /// Runs `sql` with psql, and returns one line per row.
+    pub fn psql(&self, sql: &str) -> Result<String, Error> {
+        let psql = sibling("psql")?;
+        let output = Command::new(psql).args(["-XAtq", "-d", &self.url(), "-c", sql]).output()?;
+        if !output.status.success() {
+            return Err(Error::Exited { status: output.status, log: String::from_utf8_lossy(&output.stderr).into() });
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
+    }
+
+    /// Returns the server's log.
+    pub fn log(&self) -> io::Result<String> {
+        fs::read_to_string(self.dir.path().join(LOG))
+    }
+}
+
+/// A private pgbouncer in transaction mode, with two server connections.
+#[derive(Debug)]
+pub struct PgBouncer {
+    _process: Process,
+    port: u16,
+    _dir: TempDir,
+}
+
+impl PgBouncer {
+    /// Starts the program named by `IDEM_PGBOUNCER`, or the installed pgbouncer, in front of `server`. Returns `None` if
+    /// there is neither, and the caller skips its test.
+    ///
+    /// # Panics
+    /// If pgbouncer fails to start.
+    #[must_use]
+    pub fn start_or_skip(server: &Postgres) -> Option<Self> {
+        let Some(program) = named_or_found("IDEM_PGBOUNCER", "pgbouncer") else {
+            static REPORTED: Once = Once::new();
+            REPORTED.call_once(|| report_missing("pgbouncer"));
+            return None;
+        };
+        Some(Self::start(&program, server.port).expect("a private pgbouncer"))
+    }
+
+    fn start(program: &Path, target: u16) -> Result<Self, Error> {
+        let dir = private_dir()?;
+        let command = |port: u16| {
+            let config = format!(
+                "[databases]\npostgres = host=127.0.0.1 port={target} user=postgres\n\
+                 [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n\
+                 pool_mode = transaction\ndefault_pool_size = 2\nserver_round_robin = 1\n\
+                 ignore_startup_parameters = extra_float_digits\n"
+            );
+            fs::write(dir.path().join("pgbouncer.ini"), config)?;
+            let mut command = as_user(program, dir.path())?;
+            command.arg("pgbouncer.ini");
+            Ok(command)
+        };
+        let is_ready = |_| fs::read_to_string(dir.path().join(LOG)).is_ok_and(|log| log.contains("process up"));
+        let (process, port) = Process::start(dir.path(), LOG, Signal::KILL, command, is_ready)?;
+        Ok(Self { _process: process, port, _dir: dir })
+    }
+
+    /// Returns the port that it listens on.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+}
+
+fn report_missing(program: &str) {
+    let _ = writeln!(io::stderr(), "SKIPPED the tests that need {program}; `cargo xtask test` installs it");
+}
+
+/// Returns the path of a tool from the server's installation. The `postgres` on `PATH` may be a symbolic link.
+fn sibling(tool: &str) -> Result<PathBuf, Error> {
+    let program = find().ok_or(Error::Missing(PROGRAM))?;
+    Ok(program.canonicalize().unwrap_or(program).with_file_name(tool))
+}
+
+/// Creates a directory that [`as_user`] commands can write to.
+fn private_dir() -> io::Result<TempDir> {
+    let dir = TempDir::with_prefix("idem-postgres-")?;
+    if geteuid().is_root() {
+        chown(dir.path(), Some(NOBODY), Some(NOBODY))?;
+    }
+    Ok(dir)
 }
 
 /// A command in `dir` that does not run as root, and writes to the log there.
