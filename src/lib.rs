@@ -29,11 +29,11 @@ pub mod call {
 }
 
 /// The Postgres store, and support for calls in a transaction (`tx = tx` or [`Call::run_in`](call::Call::run_in)).
-#[cfg(any(feature = "postgres", feature = "tokio-postgres"))]
+#[cfg(feature = "postgres-adapter")]
 pub mod postgres {
-    #[cfg(feature = "postgres")]
+    #[cfg(any(feature = "postgres", feature = "sqlx-09"))]
     pub use idem_postgres::PostgresStore;
-    pub use idem_postgres::SCHEMA;
+    pub use idem_postgres::{Adapter, PostgresError, SCHEMA, impl_transaction};
 }
 
 /// The Redis store's settings and errors.

@@ -1,22 +1,38 @@
-//! Postgres for [idem](https://docs.rs/idem-rs): calls whose result commits together with their effect. Applications use it
-//! through the facade, `idem-rs`.
+//! Postgres support for idem. Applications use this crate through `idem-rs`, as `idem::postgres`.
 //!
-//! A driver's transactions implement [`Transaction`](idem_core::store::Transaction): those of sqlx 0.8 with the feature
-//! `sqlx`, those of tokio-postgres 0.7 with the feature `tokio-postgres`. [`SCHEMA`] has to be in the database.
+//! Each driver feature implements [`Transaction`](idem_core::store::Transaction) for that driver's transactions, so that
+//! a result commits together with its side effect. [`Adapter`] does the same for other drivers. The sqlx features also
+//! provide `PostgresStore` for calls without a transaction. Both require [`SCHEMA`].
 
-#[cfg(any(feature = "sqlx", feature = "tokio-postgres"))]
+mod adapter;
+mod drivers;
+mod error;
 mod row;
-#[cfg(feature = "sqlx")]
+#[cfg(any(feature = "sqlx", feature = "sqlx-09"))]
 mod store;
-#[cfg(any(feature = "sqlx", feature = "tokio-postgres"))]
 mod transaction;
 
+pub use adapter::Adapter;
 #[cfg(feature = "sqlx")]
-pub use store::PostgresStore;
-#[cfg(feature = "sqlx")]
-pub use transaction::sqlx::Sqlx;
+pub use drivers::sqlx_08::Sqlx;
 #[cfg(feature = "tokio-postgres")]
-pub use transaction::tokio_postgres::TokioPostgres;
+pub use drivers::tokio_postgres::TokioPostgres;
+pub use error::PostgresError;
+#[cfg(any(feature = "sqlx", feature = "sqlx-09"))]
+pub use store::PostgresStore;
 
-/// The tables and functions that idem needs, as SQL: for your migrations, and for tests.
+/// The SQL script that installs or upgrades idem's tables and routines.
+///
+/// It is safe to run at every startup, from many processes at once and under load.
 pub const SCHEMA: &str = include_str!("../schema.sql");
+
+/// Used by [`impl_transaction!`]. Not public API.
+#[doc(hidden)]
+pub mod __private {
+    pub use idem_core::protocol::{Claim, ClaimReply, Complete, CompleteReply};
+    pub use idem_core::store::{StoreError, Transaction};
+
+    pub use crate::transaction::{claim, complete, enter_call, finish_call, undo_call};
+
+    pub type Result<T> = std::result::Result<T, StoreError>;
+}

@@ -1,82 +1,81 @@
-//! idem's ordinary store, in Postgres: for teams without Redis.
+//! [`PostgresStore`], for calls without a transaction.
+
+mod admission;
+mod connections;
+#[cfg(feature = "sqlx")]
+mod derived;
+mod list;
+mod swap;
+
+use std::time::Duration;
 
 use idem_core::Identity;
-use idem_core::protocol::{self, Cursor, Found, InspectReply, List, Page, Step, Stored, Write};
-use idem_core::record::{Corrupt, Record};
-use idem_core::store::{RecordStore, StoreError};
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions, PgRow};
-use sqlx::{Executor, PgPool, Row};
+use idem_core::protocol::{List, Page, Step, Stored};
+use idem_core::store::{Cause, RecordStore, StoreError, UpdateHint};
 
-use crate::row::{living, milliseconds};
+use self::admission::MIN_CONNECTIONS;
+use self::connections::Connections;
+use self::swap::Swapper;
+use crate::drivers::pool::SqlxPool;
+use crate::error::{PostgresError, warn_of_old_schema};
+use crate::row::Fields;
+use crate::transaction::CLAIM;
 
-/// Keeps idem's records in Postgres. Calls in a transaction use the same table, so each kind gets the results of the other.
+/// A store that keeps records in Postgres.
 ///
-/// It needs the tables of [`SCHEMA`](crate::SCHEMA), and somebody who calls `idem_sweep()` every hour or so.
+/// It shares its table with calls that use `tx`, so each kind of call sees the claims and results of the other. Apply
+/// [`SCHEMA`](crate::SCHEMA) first, and run `CALL idem_sweep()` about once an hour.
+///
+/// The store holds no connection while a body runs. Under overload it rejects new claims so that running calls can still
+/// renew their leases and store their results. It replaces connections that are silent, terminated or read-only.
 #[derive(Debug)]
 pub struct PostgresStore {
-    pool: PgPool,
+    connections: Connections,
+    swapper: Swapper,
 }
 
-/// Enough for thousands of calls a second: no connection is held while a body runs.
-const CONNECTIONS: u32 = 8;
-/// A page of a list reads so many blocks of the table, which hold some thousand records.
-const BLOCKS_A_PAGE: u128 = 64;
-
-const READ: &str = "
-    SELECT record, xmin::text AS version, (extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint AS life
-    FROM idem_records WHERE identity = $1";
-const INSERT: &str = "
-    INSERT INTO idem_records VALUES ($1, $2, clock_timestamp() + $3 * interval '1 millisecond') ON CONFLICT DO NOTHING";
-const REPLACE: &str = "
-    UPDATE idem_records SET record = $3, expires_at = clock_timestamp() + $4 * interval '1 millisecond'
-    WHERE identity = $1 AND xmin::text = $2";
-const EXTEND: &str = "
-    UPDATE idem_records SET expires_at = clock_timestamp() + $3 * interval '1 millisecond'
-    WHERE identity = $1 AND xmin::text = $2";
-const DELETE: &str = "DELETE FROM idem_records WHERE identity = $1 AND xmin::text = $2";
-
-const BLOCKS: &str = "SELECT pg_relation_size('idem_records') / current_setting('block_size')::bigint";
-/// Without the results, which can be long: a record's header has 76 bytes, and one more tells a damaged one.
-const LIST: &str = "
-    SELECT identity, substr(record, 1, 77) AS record,
-        (extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint AS life
-    FROM idem_records WHERE ctid >= $1::text::tid AND ctid < $2::text::tid AND starts_with(identity, $3)";
-
 impl PostgresStore {
-    /// A store in the database of `pool`. It uses the pool's address and credentials, but not its connections: bodies that
-    /// hold all of those must not keep their own leases from being renewed.
+    /// Creates a store with up to eight connections of its own, configured like those of the sqlx 0.8 `pool`.
+    ///
+    /// The store uses the pool's hooks and follows changes to its connect options. It never takes the pool's connections,
+    /// so bodies that exhaust the pool cannot block their own renewals.
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime.
+    /// Panics outside a tokio runtime.
+    #[cfg(feature = "sqlx")]
     #[must_use]
-    pub fn new(pool: &PgPool) -> Self {
-        let options = PgPoolOptions::new()
-            .max_connections(CONNECTIONS)
-            // One round trip less. The engine sends a request again that was lost with its connection.
-            .test_before_acquire(false)
-            // A plan that was made while the table was empty would read all of it.
-            .after_connect(|connection, _| {
-                Box::pin(async move { connection.execute("SET enable_seqscan = off").await.map(drop) })
-            });
-        Self { pool: options.connect_lazy_with(PgConnectOptions::clone(&pool.connect_options())) }
+    pub fn new(pool: &sqlx::PgPool) -> Self {
+        Self::on(derived::DerivedPool::new(pool))
     }
 
-    /// Whether the row was still as it had been read: of this version, or absent.
-    async fn write(&self, identity: &Identity, version: Option<&str>, write: Write) -> Result<bool, StoreError> {
-        let query = |statement| sqlx::query(statement).bind(identity.text());
-        let query = match (write, version) {
-            (Write::Nothing, _) | (Write::Extend { .. } | Write::Delete, None) => return Ok(true),
-            (Write::Put { record, life }, None) => {
-                query(INSERT).bind(record.to_bytes().to_vec()).bind(milliseconds(life))
-            }
-            (Write::Put { record, life }, Some(version)) => {
-                query(REPLACE).bind(version).bind(record.to_bytes().to_vec()).bind(milliseconds(life))
-            }
-            (Write::Extend { life }, Some(version)) => query(EXTEND).bind(version).bind(milliseconds(life)),
-            (Write::Delete, Some(version)) => query(DELETE).bind(version),
-        };
-        Ok(query.execute(&self.pool).await.map_err(no_answer)?.rows_affected() == 1)
+    /// Creates a store on a dedicated `PgPool` of sqlx 0.8 or 0.9. All of the pool's options apply.
+    ///
+    /// Do not run other queries on this pool, because they could take the connections reserved for renewals. Keep a clone
+    /// to rotate credentials or to close it. `test_before_acquire(false)` saves a round trip per request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the pool allows fewer than three connections.
+    pub fn with_pool(pool: impl SqlxPool) -> Result<Self, PostgresError> {
+        if pool.capacity() < MIN_CONNECTIONS {
+            return Err(PostgresError::new(
+                None,
+                format!("the store's pool needs `max_connections` of at least {MIN_CONNECTIONS}"),
+            ));
+        }
+        Ok(Self::on(pool))
+    }
+
+    fn on(pool: impl SqlxPool) -> Self {
+        Self { connections: Connections::new(pool), swapper: Swapper::default() }
+    }
+
+    async fn check_schema(&self) -> Result<(), StoreError> {
+        if !Fields::first(self.connections.read(CLAIM, &["", ""]).await?).flag()? {
+            warn_of_old_schema();
+        }
+        self.swapper.check(&self.connections).await
     }
 }
 
@@ -86,48 +85,31 @@ impl RecordStore for PostgresStore {
         identity: &Identity,
         decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
     ) -> Result<R, StoreError> {
-        loop {
-            let row = sqlx::query(READ).bind(identity.text()).fetch_optional(&self.pool).await.map_err(no_answer)?;
-            let known = row.as_ref().and_then(known).transpose()?;
-            let version = row.as_ref().map(|row| row.get("version"));
-            let Step { reply, write } =
-                decide(known.as_ref().map(|(record, left)| Stored { record, left: Some(*left) }));
-            if self.write(identity, version, write).await? {
-                return Ok(reply);
-            }
-        }
+        self.swapper.update(&self.connections, identity, None, decide).await
+    }
+
+    async fn update_hinted<R: Send>(
+        &self,
+        identity: &Identity,
+        hint: UpdateHint<'_, R>,
+        decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
+    ) -> Result<R, StoreError> {
+        self.swapper.update(&self.connections, identity, Some(hint), decide).await
     }
 
     async fn page(&self, request: &List) -> Result<Page, StoreError> {
-        let from = request.from.map_or(0, |Cursor(block)| block);
-        let next = from + BLOCKS_A_PAGE;
-        let blocks: i64 = sqlx::query_scalar(BLOCKS).fetch_one(&self.pool).await.map_err(no_answer)?;
-        let prefix = request.name.as_deref().map(Identity::prefix_of).unwrap_or_default();
-        let query = sqlx::query(LIST).bind(format!("({from},0)")).bind(format!("({next},0)")).bind(prefix);
-        let rows = query.fetch_all(&self.pool).await.map_err(no_answer)?;
-        let found = rows.iter().filter_map(|row| {
-            let reply = match known(row)? {
-                Ok((record, left)) => protocol::inspect(Some(Stored { record: &record, left: Some(left) })),
-                Err(corrupt) => InspectReply::Corrupt(corrupt),
-            };
-            Some(Found { identity: Identity::from_text(row.get("identity"))?, reply })
-        });
-        let is_last = u128::try_from(blocks).is_ok_and(|blocks| next >= blocks);
-        Ok(Page { found: found.collect(), next: (!is_last).then_some(Cursor(next)) })
+        list::page(&self.connections, request).await
     }
-}
 
-fn known(row: &PgRow) -> Option<Result<(Record, u64), Corrupt>> {
-    living(row.get("record"), row.get("life"))
-}
+    fn apply_timeout(&mut self, timeout: Duration) {
+        self.connections.timeout = timeout;
+    }
 
-/// A refusal is clear; after anything else the statement may have been carried out. Only the error's text is kept: its `Debug`
-/// can show values.
-#[expect(clippy::needless_pass_by_value, reason = "`map_err` hands it over")]
-fn no_answer(error: sqlx::Error) -> StoreError {
-    let text = error.to_string().into();
-    match error {
-        sqlx::Error::Database(_) | sqlx::Error::PoolTimedOut => StoreError::Unavailable(text),
-        _ => StoreError::Ambiguous(text),
+    async fn check_ready(&self) -> Result<(), Cause> {
+        self.connections.pool.probe().await.map_err(|error| format!("cannot connect to Postgres: {error}"))?;
+        self.check_schema().await.map_err(|error| match PostgresError::find(&error) {
+            Some(cause) => cause.clone().into(),
+            None => error.into(),
+        })
     }
 }

@@ -1,45 +1,160 @@
-//! Claims and completions in the caller's transaction: the statements, and what all drivers make of the answers.
-
-#[cfg(feature = "sqlx")]
-pub(crate) mod sqlx;
-#[cfg(feature = "tokio-postgres")]
-pub(crate) mod tokio_postgres;
+//! Calls in the caller's transaction, for every [`Adapter`].
+//!
+//! The body runs under a guard, which consists of a savepoint and a `WITH HOLD` cursor of the same name. Postgres evaluates
+//! such a cursor at `COMMIT`, and this one raises an error, so an unfinished call cannot commit. Finishing the call closes
+//! the cursor. Rolling back to the savepoint, or to an earlier one, discards it together with the body's writes.
 
 use std::time::Duration;
 
-use idem_core::protocol::{self, Claim, ClaimReply, Stored};
+use idem_core::protocol::{self, Claim, ClaimReply, Complete, CompleteReply, Stored};
+use idem_core::store::StoreError;
 
-use crate::row;
+use crate::adapter::Adapter;
+use crate::error::{PostgresError, warn_of_old_schema};
+use crate::row::{Fields, Row};
 
-/// What is known, and whether it is this transaction's turn.
-const CLAIM: &str = "SELECT record, life, turn FROM idem_claim($1)";
+/// The reply while another transaction holds the key. There is no lease to predict its end from.
+const LOCKED: ClaimReply = ClaimReply::InFlight { left: Duration::from_secs(1) };
 
-/// Removes the record that a claim follows: one that has expired, or that a call outside of any transaction left behind.
-const FOLLOW: &str = "DELETE FROM idem_records WHERE identity = $1 AND record = $2";
+/// Returns whether the schema is current, whether guard `$2` is open, whether the lock was acquired, and the row.
+pub(crate) const CLAIM: &str = "
+    SELECT boolsend(EXISTS (SELECT FROM pg_proc WHERE oid = 'idem_claim'::regproc AND prosrc LIKE '%idem schema %'))
+        || boolsend(EXISTS (SELECT FROM pg_cursors WHERE name = encode($2, 'escape')))
+        || boolsend(turn) || coalesce(int8send(life) || record, '')
+    FROM idem_claim(convert_from($1, 'UTF8'))";
 
-/// Plain on purpose: if there is a record by now, the transaction can't commit, whatever its owner does.
-const COMPLETE: &str = "INSERT INTO idem_records VALUES ($1, $2, clock_timestamp() + $3 * interval '1 millisecond')";
+/// Deletes the expired or unfinished record that a claim supersedes, unless another transaction has locked it.
+const SUPERSEDE: &str = "
+    DELETE FROM idem_records WHERE identity = (
+        SELECT identity FROM idem_records WHERE identity = convert_from($1, 'UTF8') AND record = $2 FOR UPDATE SKIP LOCKED)
+    RETURNING ''::bytea";
 
-/// The answer to [`CLAIM`].
-struct Known {
-    record: Option<Vec<u8>>,
-    /// What is left of the record's life, in milliseconds. It is not above zero once that is over.
-    life: Option<i64>,
-    turn: bool,
+/// Inserts the record if guard `$4` is open and guard `$5` is not. The primary key rejects a second result.
+const COMPLETE: &str = "
+    INSERT INTO idem_records (identity, record, expires_at)
+    SELECT convert_from($1, 'UTF8'), $2, clock_timestamp() + encode($3, 'escape')::bigint * interval '1 millisecond'
+    WHERE $4 = '' OR ARRAY[encode($4, 'escape')]
+        = ARRAY(SELECT name FROM pg_cursors WHERE name IN (encode($4, 'escape'), encode($5, 'escape')))
+    RETURNING ''::bytea";
+
+/// Fails when it is evaluated. The subquery keeps the planner from evaluating the cast early.
+const UNFINISHED: &str = "SELECT (SELECT 'idem: cannot commit an unfinished call; retry in a new transaction')::int";
+
+const UNIQUE_VIOLATION: &str = "23505";
+
+/// Names guards by nesting depth, which keeps the number of distinct statements in `pg_stat_statements` small.
+fn guard(depth: u32) -> String {
+    format!("idem_call_{depth}")
 }
 
-impl Known {
-    fn decide(&self, request: &Claim) -> ClaimReply {
-        let living = self.record.clone().zip(self.life).and_then(|(record, life)| row::living(record, life));
-        let living = match living.transpose() {
-            Ok(living) => living,
-            Err(corrupt) => return ClaimReply::Corrupt(corrupt),
-        };
-        let stored = living.as_ref().map(|(record, left)| Stored { record, left: Some(*left) });
-        match protocol::claim(stored, request).reply {
-            // Another transaction runs under this identity, and nobody can tell when it ends.
-            ClaimReply::Acquired(_) if !self.turn => ClaimReply::InFlight { left: Duration::from_secs(1) },
-            reply => reply,
+/// Claims a key, and opens the guard if the body may run.
+pub async fn enter_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim, depth: u32) -> Result<ClaimReply, StoreError> {
+    let guard = guard(depth);
+    let (reply, row) = decide(tx, request, &guard).await?;
+    if let ClaimReply::Acquired(_) = reply {
+        // Outside a transaction, the server rejects the savepoint.
+        execute(tx, &format!("SAVEPOINT {guard}; DECLARE {guard} CURSOR WITH HOLD FOR {UNFINISHED}")).await?;
+        let superseded = supersede(tx, request, row).await;
+        if !matches!(superseded, Ok(true)) {
+            let undone = undo_call(tx, depth).await;
+            return superseded.and(undone).map(|()| LOCKED);
         }
     }
+    Ok(reply)
+}
+
+/// Stores the result and closes the guard.
+pub async fn finish_call<V, A: Adapter<V>>(
+    tx: &mut A,
+    request: &Complete,
+    depth: u32,
+) -> Result<CompleteReply, StoreError> {
+    let own = guard(depth);
+    let reply = insert(tx, request, &own, &guard(depth + 1)).await?;
+    if reply == CompleteReply::Completed {
+        // This also releases savepoints that the body left open, which could separate the side effect from its record.
+        execute(tx, &format!("RELEASE {own}; CLOSE {own}")).await?;
+    }
+    Ok(reply)
+}
+
+/// Rolls back everything since the guard was opened.
+pub async fn undo_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<(), StoreError> {
+    let undo = format!("ROLLBACK TO {0}; RELEASE {0}", guard(depth));
+    // If the body abandoned a statement that then failed, sqlx reports that error instead of sending the next statement.
+    if execute(tx, &undo).await.is_ok() { Ok(()) } else { execute(tx, &undo).await }
+}
+
+/// Claims a key without a guard.
+pub async fn claim<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<ClaimReply, StoreError> {
+    let (reply, row) = decide(tx, request, "idem_unguarded").await?;
+    if let ClaimReply::Acquired(_) = reply {
+        execute(tx, "SAVEPOINT idem_unguarded; RELEASE idem_unguarded").await?;
+        if !supersede(tx, request, row).await? {
+            return Ok(LOCKED);
+        }
+    }
+    Ok(reply)
+}
+
+/// Stores the result of a claim without a guard.
+pub async fn complete<V, A: Adapter<V>>(tx: &mut A, request: &Complete) -> Result<CompleteReply, StoreError> {
+    insert(tx, request, "", "").await
+}
+
+async fn decide<V, A: Adapter<V>>(
+    tx: &mut A,
+    request: &Claim,
+    guard: &str,
+) -> Result<(ClaimReply, Option<Row>), StoreError> {
+    let rows = tx.query(CLAIM, &[request.identity.text().as_bytes(), guard.as_bytes()]).await;
+    let mut fields = Fields::first(rows.map_err(PostgresError::uncommitted)?);
+    let (is_current, is_guard_open, has_lock) = (fields.flag()?, fields.flag()?, fields.flag()?);
+    if !is_current {
+        warn_of_old_schema();
+    }
+    if is_guard_open {
+        // Rolling back to that guard would silently discard what the caller has written since.
+        return Err(StoreError::Unavailable(
+            "another call in this transaction was cancelled or is still running".into(),
+        ));
+    }
+    let row = fields.row()?;
+    let reply = match row.as_ref().and_then(Row::live).transpose() {
+        Ok(live) => {
+            protocol::claim(live.as_ref().map(|(record, ttl)| Stored { record, left: Some(*ttl) }), request).reply
+        }
+        Err(corrupt) => ClaimReply::Corrupt(corrupt),
+    };
+    Ok((if matches!(reply, ClaimReply::Acquired(_)) && !has_lock { LOCKED } else { reply }, row))
+}
+
+/// Deletes `row`. Returns `false` if its owner is still writing to it.
+async fn supersede<V, A: Adapter<V>>(tx: &mut A, request: &Claim, row: Option<Row>) -> Result<bool, StoreError> {
+    let Some(row) = row else { return Ok(true) };
+    let deleted = tx.query(SUPERSEDE, &[request.identity.text().as_bytes(), &row.bytes]).await;
+    // An expired row that was skipped is being deleted by the sweep.
+    Ok(!deleted.map_err(PostgresError::uncommitted)?.is_empty() || row.ttl == 0)
+}
+
+async fn insert<V, A: Adapter<V>>(
+    tx: &mut A,
+    request: &Complete,
+    own: &str,
+    nested: &str,
+) -> Result<CompleteReply, StoreError> {
+    let (record, ttl) = (request.finished().to_bytes(), request.retention.to_string());
+    let params = [request.identity.text().as_bytes(), &record, ttl.as_bytes(), own.as_bytes(), nested.as_bytes()];
+    match tx.query(COMPLETE, &params).await {
+        Ok(rows) if rows.is_empty() => {
+            Err(StoreError::Unavailable("the body rolled back the transaction or cancelled a nested call".into()))
+        }
+        Ok(_) => Ok(CompleteReply::Completed),
+        Err(error) if error.sqlstate() == Some(UNIQUE_VIOLATION) => Ok(CompleteReply::Lost),
+        Err(error) => Err(error.uncommitted()),
+    }
+}
+
+async fn execute<V, A: Adapter<V>>(tx: &mut A, sql: &str) -> Result<(), StoreError> {
+    tx.execute(sql).await.map_err(PostgresError::uncommitted)
 }

@@ -6,7 +6,7 @@ use idem::{Engine, Error};
 use sqlx::{Connection, PgConnection};
 use test_support::{Direction, Proxy};
 
-use crate::support::{Db, PayError, capture};
+use crate::support::{Db, LIMIT, PayError, capture, eventually};
 
 #[tokio::test]
 async fn the_key_of_a_killed_client_is_free_at_once() {
@@ -89,4 +89,20 @@ async fn is_lost(proxy: &Proxy, direction: Direction) {
     while proxy.swallowed(direction) == 0 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+}
+
+/// By default the server notices a lost client only when its statement ends.
+#[tokio::test]
+async fn connection_checks_free_the_key_of_a_client_killed_during_a_statement() {
+    let Some(db) = Db::start(&["client_connection_check_interval=100ms"]).await else { return };
+    let proxy = Proxy::start(db.server.port()).unwrap();
+    let mut killed = connect(&proxy).await;
+    let mut tx = killed.begin().await.unwrap();
+    capture(&mut tx, "order", 1).await.unwrap();
+    let sleeps = async || db.number("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'").await == 1;
+    tokio::select! {
+        reply = sqlx::query("SELECT pg_sleep(3600)").execute(&mut *tx) => panic!("{reply:?}"),
+        () = eventually("the statement runs", sleeps) => proxy.cut(),
+    }
+    assert!(!tokio::time::timeout(LIMIT, db.pay("order")).await.unwrap().is_replayed());
 }

@@ -1,12 +1,10 @@
 //! What a call costs beside the bare transaction.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use sqlx::postgres::PgPoolOptions;
-use sqlx::{Connection, PgConnection, PgPool};
-use test_support::{Direction, Proxy};
+use sqlx::{Connection, PgConnection};
 
-use crate::support::{Db, PayError, capture};
+use crate::support::{Db, capture, engine, eventually, ship, ship_in};
 
 /// A plan that was made while the table was empty would read all of it.
 #[tokio::test]
@@ -37,38 +35,48 @@ async fn no_claim_reads_the_whole_table() {
     assert_eq!(whole, 2, "to make its two indexes, and never again");
 }
 
-/// Two round trips more than the four of `BEGIN`, two statements and `COMMIT`. The network is slow enough here for nothing
-/// else to count.
 #[tokio::test]
-async fn a_call_takes_half_as_long_again_as_its_transaction() {
-    let Some(db) = Db::start(&[]).await else { return };
-    let proxy = Proxy::start(db.server.port()).unwrap();
-    proxy.delay(Direction::ToClient, Duration::from_millis(10));
-    let url = format!("postgres://postgres@127.0.0.1:{}/postgres", proxy.port());
-    let pool = PgPoolOptions::new().max_connections(1).test_before_acquire(false).connect(&url).await.unwrap();
-    let (mut bare, mut with_idem) = (Vec::new(), Vec::new());
+async fn no_store_request_reads_the_whole_table() {
+    let Some(db) = Db::start(&["autovacuum=off"]).await else { return };
+    db.run("ANALYZE idem_records").await;
+    let engine = engine(&db.pool);
     for order in 0..20 {
-        bare.push(time(&pool, None).await.unwrap());
-        with_idem.push(time(&pool, Some(order)).await.unwrap());
+        ship(&engine, &order.to_string()).await.unwrap();
     }
-    let [bare, with_idem] = [bare, with_idem].map(|mut times| {
-        times.sort_unstable();
-        times[times.len() / 2]
-    });
-    assert!(with_idem < bare.mul_f64(1.6), "{with_idem:?} beside {bare:?}");
+    // Sessions report their statistics when they end.
+    drop(engine);
+    let stat =
+        async |name| db.number(&format!("SELECT {name} FROM pg_stat_user_tables WHERE relname = 'idem_records'")).await;
+    eventually("the statistics arrive", async || stat("n_tup_upd").await == 20).await;
+    assert_eq!(stat("seq_tup_read").await, 0);
 }
 
-/// Two statements in a transaction, the second one as a call under idem if it has an order.
-async fn time(pool: &PgPool, order: Option<i32>) -> Result<Duration, PayError> {
-    const INSERT: &str = "INSERT INTO payments (order_id, cents) VALUES ('bare', 1)";
-    let begun = Instant::now();
-    let mut tx = pool.begin().await?;
-    sqlx::query(INSERT).execute(&mut *tx).await?;
-    if let Some(order) = order {
-        capture(&mut tx, &order.to_string(), 1).await?;
-    } else {
-        sqlx::query(INSERT).execute(&mut *tx).await?;
+#[tokio::test]
+async fn calls_send_a_fixed_number_of_requests_without_keys_in_their_text() {
+    let Some(db) = Db::start(&["log_statement=all", "log_parameter_max_length=0"]).await else { return };
+    let (engine, mut tx) = (engine(&db.pool), db.pool.begin().await.unwrap());
+    let requests = || {
+        let log = db.server.log().unwrap();
+        assert!(!log.contains("secret"));
+        log.matches("LOG:  statement:").count() + log.matches("LOG:  execute").count()
+    };
+    // A first call, then a replay.
+    for expected in [(2, 4), (1, 1)] {
+        let before = requests();
+        ship(&engine, "secret-1").await.unwrap();
+        let between = requests();
+        ship_in(&engine, &mut tx, "secret-2").await.unwrap();
+        assert_eq!((between - before, requests() - between), expected);
     }
-    tx.commit().await?;
-    Ok(begun.elapsed())
+}
+
+#[tokio::test]
+async fn a_thousand_calls_fit_in_one_transaction() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let mut tx = db.pool.begin().await.unwrap();
+    for order in 0..1000 {
+        capture(&mut tx, &order.to_string(), 1).await.unwrap();
+    }
+    tx.commit().await.unwrap();
+    assert_eq!(db.count("*").await, 1000);
 }

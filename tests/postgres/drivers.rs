@@ -1,9 +1,11 @@
-//! Drivers other than sqlx: the same records.
+//! The built-in drivers. `tests/orm` covers those that need a newer compiler.
 
 use idem::{ErrorKind, Outcome, idempotent};
+use sqlx::{Connection, PgConnection};
 use tokio_postgres::{Client, NoTls, Transaction};
 
-use crate::support::Db;
+use crate::driver_suite::atomicity_test;
+use crate::support::{BoxError, Db, insert};
 
 #[derive(Debug, thiserror::Error)]
 enum PayError {
@@ -22,7 +24,7 @@ async fn refund(tx: &mut Transaction<'_>, order: &str, cents: i64) -> Result<Out
 #[tokio::test]
 async fn a_call_runs_in_a_transaction_of_tokio_postgres() {
     let Some(db) = Db::start(&[]).await else { return };
-    let (mut first, mut second) = (connect(&db).await, connect(&db).await);
+    let (mut first, mut second) = (connect(&db.server.url()).await, connect(&db.server.url()).await);
     let mut running = first.transaction().await.unwrap();
     assert!(!refund(&mut running, "order", 5).await.unwrap().is_replayed());
 
@@ -40,8 +42,31 @@ async fn a_call_runs_in_a_transaction_of_tokio_postgres() {
     assert_eq!(db.count("*").await, 2);
 }
 
-async fn connect(db: &Db) -> Client {
-    let (client, connection) = tokio_postgres::connect(&db.server.url(), NoTls).await.expect("a connection");
+async fn connect(url: &str) -> Client {
+    let (client, connection) = tokio_postgres::connect(url, NoTls).await.expect("a connection");
     tokio::spawn(connection);
     client
 }
+
+async fn connect_sqlx(url: &str) -> PgConnection {
+    PgConnection::connect(url).await.expect("a connection")
+}
+
+#[idempotent(name = "book.sqlx", key = order, tx = tx, skip(fails))]
+async fn book_sqlx(tx: &mut sqlx::PgTransaction<'_>, order: &str, fails: bool) -> Result<(), BoxError> {
+    insert(tx, order).await?;
+    if fails { Err("declined".into()) } else { Ok(()) }
+}
+
+async fn book(tx: &Transaction<'_>, order: &str, fails: bool) -> Result<(), BoxError> {
+    tx.execute("INSERT INTO payments (order_id, cents) VALUES ($1, 1)", &[&order]).await?;
+    if fails { Err("declined".into()) } else { Ok(()) }
+}
+
+#[idempotent(name = "book.exclusive", key = order, tx = tx, skip(fails))]
+async fn book_exclusive(tx: &mut Transaction<'_>, order: &str, fails: bool) -> Result<(), BoxError> {
+    book(tx, order, fails).await
+}
+
+atomicity_test!(sqlx_pays_once_wherever_a_call_is_cancelled, connect_sqlx, begin, book_sqlx);
+atomicity_test!(tokio_postgres_pays_once_wherever_a_call_is_cancelled, connect, transaction, book_exclusive);

@@ -1,9 +1,16 @@
 //! What idem promises of calls in a Postgres transaction. Each test has a server of its own.
 
 mod accidents;
+mod atomicity;
+mod connections;
 mod cost;
+mod driver_suite;
 mod drivers;
+mod errors;
+mod overload;
+mod pgbouncer;
 mod races;
+mod schema;
 mod store;
 mod support;
 mod transactions;

@@ -1,18 +1,26 @@
 //! What the tests share: a database with a table of payments, and a function that books one.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use idem::{Engine, Outcome, idempotent};
+use idem::postgres::PostgresStore;
+use idem::{Engine, Error, Outcome, idempotent};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
 use test_support::Postgres;
+
+pub(crate) const FIRST_SCHEMA: &str = include_str!("schema-1.sql");
+
+/// A limit that only a hang exceeds.
+pub(crate) const LIMIT: Duration = Duration::from_secs(20);
+
+pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PayError {
     #[error(transparent)]
     Sql(#[from] sqlx::Error),
     #[error("{0}")]
-    Idem(#[from] idem::Error),
+    Idem(#[from] Error),
 }
 
 /// Books a payment, and gives its number.
@@ -46,6 +54,17 @@ impl Db {
         sqlx::raw_sql(statements).execute(&self.pool).await.expect("valid SQL");
     }
 
+    pub(crate) async fn number(&self, query: &str) -> i64 {
+        sqlx::query_scalar(query).fetch_one(&self.pool).await.expect("a number")
+    }
+
+    /// Replaces idem's schema with schema 1.
+    pub(crate) async fn use_first_schema(&self) {
+        self.run("DROP TABLE idem_records, idem_versions; DROP ROUTINE IF EXISTS idem_claim, idem_sweep, idem_swap")
+            .await;
+        self.run(FIRST_SCHEMA).await;
+    }
+
     pub(crate) async fn count(&self, what: &str) -> i64 {
         sqlx::query_scalar(&format!("SELECT count({what}) FROM payments"))
             .fetch_one(&self.pool)
@@ -72,4 +91,39 @@ impl Db {
 
 pub(crate) fn is_conflict(error: &PayError) -> bool {
     matches!(error, PayError::Idem(error) if error.kind() == idem::ErrorKind::InFlight)
+}
+
+pub(crate) fn url(port: u16) -> String {
+    format!("postgres://postgres@127.0.0.1:{port}/postgres")
+}
+
+pub(crate) fn pool(url: &str) -> PgPool {
+    PgPool::connect_lazy(url).expect("a valid URL")
+}
+
+/// Returns an engine on a `PostgresStore`, with a timeout that tolerates a busy machine.
+pub(crate) fn engine(pool: &PgPool) -> Engine {
+    Engine::builder(PostgresStore::new(pool)).store_timeout(LIMIT).build().expect("valid settings")
+}
+
+/// Makes a call without a transaction.
+pub(crate) async fn ship(engine: &Engine, order: &str) -> Result<Outcome<u32>, Error> {
+    engine.operation("orders.ship").key(order).run(async |_| Ok(7.into())).await
+}
+
+/// Makes the same call as [`ship`] in a transaction.
+pub(crate) async fn ship_in(engine: &Engine, tx: &mut PgConnection, order: &str) -> Result<Outcome<u32>, Error> {
+    engine.operation("orders.ship").key(order).run_in(tx, async |_, _| Ok(8.into())).await
+}
+
+pub(crate) async fn insert(tx: &mut PgConnection, order: &str) -> sqlx::Result<()> {
+    sqlx::query("INSERT INTO payments (order_id, cents) VALUES ($1, 1)").bind(order).execute(tx).await.map(drop)
+}
+
+pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let began = Instant::now();
+    while !condition().await {
+        assert!(began.elapsed() < LIMIT, "timed out waiting until {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
 }

@@ -56,7 +56,8 @@ async fn a_connection_without_a_transaction_is_refused() {
     let mut connection = PgConnection::connect(&db.server.url()).await.unwrap();
     let Err(PayError::Idem(error)) = capture(&mut connection, "order", 5).await else { panic!("it has none") };
     let cause = std::error::Error::source(&error).and_then(std::error::Error::source).expect("a cause");
-    assert_eq!(cause.to_string(), "the connection has no open transaction");
+    let expected = "the connection has no open transaction (SQLSTATE 25P01); call `begin()` and pass the transaction";
+    assert_eq!((error.kind(), cause.to_string().as_str()), (ErrorKind::Config, expected));
     assert_eq!(db.count("*").await, 0);
 }
 

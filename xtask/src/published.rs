@@ -17,16 +17,16 @@ use crate::setup;
 /// feature would build most dependencies anew. README's program has the default ones.
 const APART: [&str; 4] = [
     "",
-    "http",
+    "http,postgres-adapter",
     "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,axum,tls-native-tls",
-    "opentelemetry,testing,tokio-postgres,tonic,redis-credentials,tls-rustls-webpki-roots",
+    "opentelemetry,testing,deadpool-postgres,tonic,redis-credentials,tls-rustls-webpki-roots",
 ];
 
 /// Left out where the platform's library is missing.
 const NATIVE: &str = "tls-native-tls";
 
 /// Packages of this workspace that are never published.
-pub(crate) const PRIVATE: [&str; 6] = ["bench", "demo", "hygiene", "model", "test-support", "xtask"];
+pub(crate) const PRIVATE: [&str; 7] = ["bench", "demo", "hygiene", "model", "orm-tests", "test-support", "xtask"];
 
 const WORKSPACE: &str = "[workspace]\nresolver = \"3\"\nmembers = [\"*\"]\n\n[profile.dev]\ndebug = false\n";
 

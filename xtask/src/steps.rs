@@ -4,7 +4,7 @@ use clap::ValueEnum;
 
 use crate::cargo::{Outcome, cargo, check};
 use crate::error::Error;
-use crate::suite::{FEATURES, tests};
+use crate::suite::{FEATURES, tests, with_servers};
 use crate::{bench, chaos, lua, published, release, servers};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -26,6 +26,8 @@ pub(crate) enum Step {
     Ui,
     /// The Redis store on Redis 6.2, Redis 8.8 and Valkey 9.1
     Servers,
+    /// Tests and Clippy with sqlx 0.9 and an ORM adapter, which require Rust 1.94
+    Drivers,
     /// Results and fingerprints with the optional features of `serde_json`
     SerdeJson,
     /// Each alert fires on a real Prometheus
@@ -54,6 +56,7 @@ pub(crate) const CI: &[Step] = &[
     Step::Ui,
     Step::SerdeJson,
     Step::Servers,
+    Step::Drivers,
     Step::Alerts,
     Step::Chaos,
 ];
@@ -69,6 +72,8 @@ const SERDE_JSON: &str = "serde_json/arbitrary_precision,serde_json/preserve_ord
 const ALERTS: &str = "each_alert_fires_on_its_cause";
 /// A test that runs a build of its own.
 const UI: &str = "mistakes_are_told_once_and_where_they_are";
+
+const DRIVERS: [&str; 4] = ["--package", "orm-tests", "--features", "drivers"];
 
 const DENY_WARNINGS: [&str; 4] = ["--all-targets", "--", "-D", "warnings"];
 
@@ -99,6 +104,9 @@ impl Step {
             }
             Self::Ui => check(&mut tests(&["--test", "ui"])?),
             Self::Servers => servers::check(),
+            Self::Drivers => {
+                check(with_servers(&["test"])?.args(DRIVERS))?.and(cargo(&["clippy"]).args(DRIVERS).args(DENY_WARNINGS))
+            }
             Self::SerdeJson => check(&mut tests(&["--features", SERDE_JSON, "--test", "codec"])?),
             Self::Alerts => check(&mut tests(&["--test", "dashboards", ALERTS])?),
             Self::Chaos => check(&mut chaos::command(&chaos::CI)?),

@@ -1,0 +1,112 @@
+//! Transactions and pools of sqlx.
+
+use super::driver::pool::PoolConnection;
+use super::driver::{
+    ConnectOptions, Connection, Error, Executor, PgConnection, PgPool, PgTransaction, Postgres, query_scalar,
+};
+use super::{Sqlx, trusted};
+use crate::adapter::Adapter;
+use crate::drivers::pool::{Pending, Pooled, SqlxPool};
+use crate::error::PostgresError;
+
+impl Adapter<Sqlx> for PgConnection {
+    async fn execute(&mut self, sql: &str) -> Result<(), PostgresError> {
+        Executor::execute(self, trusted(sql)).await.map(drop).map_err(convert)
+    }
+
+    async fn query(&mut self, sql: &'static str, params: &[&[u8]]) -> Result<Vec<Vec<u8>>, PostgresError> {
+        // With its cache disabled, sqlx 0.8 still names statements, which leaks them and breaks behind pgbouncer. A
+        // connection does not expose that setting, so use the cache only once the application has.
+        let cached = self.cached_statements_size() > 0;
+        fetch(self, sql, params, cached).await
+    }
+}
+
+impl Adapter<Sqlx> for PgTransaction<'_> {
+    async fn execute(&mut self, sql: &str) -> Result<(), PostgresError> {
+        Adapter::execute(&mut **self, sql).await
+    }
+
+    async fn query(&mut self, sql: &'static str, params: &[&[u8]]) -> Result<Vec<Vec<u8>>, PostgresError> {
+        Adapter::query(&mut **self, sql, params).await
+    }
+}
+
+crate::impl_transaction!(Sqlx, PgConnection);
+crate::impl_transaction!(Sqlx, PgTransaction<'_>);
+
+impl SqlxPool for PgPool {
+    fn capacity(&self) -> usize {
+        self.options().get_max_connections() as usize
+    }
+
+    fn caches_statements(&self) -> bool {
+        // Only the URL exposes this setting, and building it panics on names that a URL cannot hold.
+        let options = (*self.connect_options()).clone().host("localhost").username("user");
+        !options.to_url_lossy().query_pairs().any(|(name, value)| name == "statement-cache-capacity" && value == "0")
+    }
+
+    fn has_idle(&self) -> bool {
+        self.num_idle() > 0
+    }
+
+    fn discard_idle(&self) {
+        for connection in std::iter::from_fn(|| self.try_acquire()).take(self.capacity()) {
+            drop(connection.detach());
+        }
+    }
+
+    fn probe(&self) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let options = self.connect_options();
+            options.connect().await.map_err(convert)?.close().await.map_err(convert)
+        })
+    }
+
+    fn checkout(&self) -> Pending<'_, Box<dyn Pooled>> {
+        Box::pin(async move { Ok(Box::new(self.acquire().await.map_err(convert)?) as Box<dyn Pooled>) })
+    }
+}
+
+impl Pooled for PoolConnection<Postgres> {
+    fn run<'a>(&'a mut self, sql: &'a str) -> Pending<'a, ()> {
+        Box::pin(Adapter::execute(&mut **self, sql))
+    }
+
+    fn rows<'a>(&'a mut self, sql: &'static str, params: &'a [&'a [u8]], cached: bool) -> Pending<'a, Vec<Vec<u8>>> {
+        Box::pin(fetch(self, sql, params, cached))
+    }
+
+    fn release(mut self: Box<Self>) -> Pending<'static, ()> {
+        // Dropping the connection would run the same future in a task without a timeout.
+        let returned = self.return_to_pool();
+        Box::pin(async move {
+            returned.await;
+            Ok(())
+        })
+    }
+
+    fn discard(self: Box<Self>) {
+        drop(self.detach());
+    }
+}
+
+async fn fetch(
+    connection: &mut PgConnection,
+    sql: &'static str,
+    params: &[&[u8]],
+    cached: bool,
+) -> Result<Vec<Vec<u8>>, PostgresError> {
+    let mut query = query_scalar(sql).persistent(cached);
+    for param in params {
+        query = query.bind(*param);
+    }
+    query.fetch_all(connection).await.map_err(convert)
+}
+
+fn convert(error: Error) -> PostgresError {
+    match error {
+        Error::Database(error) => PostgresError::new(error.code().as_deref(), error.message()),
+        error => PostgresError::new(None, error),
+    }
+}

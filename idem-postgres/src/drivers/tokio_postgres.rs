@@ -1,0 +1,45 @@
+//! Transactions of tokio-postgres and deadpool-postgres.
+
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Error, Transaction};
+
+use crate::adapter::Adapter;
+use crate::error::PostgresError;
+
+/// The marker type of tokio-postgres 0.7 in [`Transaction`](idem_core::store::Transaction) and [`Adapter`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct TokioPostgres;
+
+macro_rules! adapt {
+    ($($transaction:ty),*) => {$(
+        impl Adapter<TokioPostgres> for $transaction {
+            async fn execute(&mut self, sql: &str) -> Result<(), PostgresError> {
+                self.batch_execute(sql).await.map_err(convert)
+            }
+
+            async fn query(&mut self, sql: &'static str, params: &[&[u8]]) -> Result<Vec<Vec<u8>>, PostgresError> {
+                fetch(self, sql, params).await.map_err(convert)
+            }
+        }
+
+        crate::impl_transaction!(TokioPostgres, $transaction);
+    )*};
+}
+
+adapt!(Transaction<'_>, &Transaction<'_>);
+#[cfg(feature = "deadpool-postgres")]
+adapt!(deadpool_postgres::Transaction<'_>, &deadpool_postgres::Transaction<'_>);
+
+async fn fetch(tx: &Transaction<'_>, sql: &str, params: &[&[u8]]) -> Result<Vec<Vec<u8>>, Error> {
+    // Explicit types save the round trip that prepares the statement.
+    let params: Vec<_> = params.iter().map(|param| (param as &(dyn ToSql + Sync), Type::BYTEA)).collect();
+    tx.query_typed(sql, &params).await?.iter().map(|row| row.try_get(0)).collect()
+}
+
+fn convert(error: Error) -> PostgresError {
+    match error.as_db_error() {
+        Some(error) => PostgresError::new(Some(error.code().code()), error.message()),
+        None => PostgresError::new(None, error),
+    }
+}

@@ -1,0 +1,88 @@
+//! Errors from the server or the driver, and their classification.
+
+use std::error::Error as StdError;
+use std::fmt;
+
+use idem_core::store::StoreError;
+
+/// The cause of a failed Postgres request.
+///
+/// It holds the SQLSTATE and the primary message, but not the driver's error, whose details can contain keys and results.
+///
+/// ```
+/// use idem_postgres::PostgresError;
+///
+/// fn is_serialization_failure(error: &idem_core::Error) -> bool {
+///     PostgresError::find(error).and_then(PostgresError::sqlstate) == Some("40001")
+/// }
+/// ```
+#[derive(Debug, Clone)]
+pub struct PostgresError {
+    sqlstate: Option<Box<str>>,
+    message: String,
+}
+
+impl PostgresError {
+    /// Creates an error in an [`Adapter`](crate::Adapter). Pass the SQLSTATE if the server sent one.
+    #[must_use]
+    pub fn new(sqlstate: Option<&str>, message: impl fmt::Display) -> Self {
+        let message = match sqlstate {
+            Some("25P01") => "the connection has no open transaction".to_owned(),
+            // The server's message quotes part of the key.
+            Some("22P05") => "the database encoding cannot represent the key".to_owned(),
+            _ => message.to_string(),
+        };
+        Self { sqlstate: sqlstate.map(Into::into), message }
+    }
+
+    /// Finds a `PostgresError` in `error` or its chain of sources.
+    #[must_use]
+    pub fn find<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Self> {
+        std::iter::successors(Some(error), |&error| error.source()).find_map(|error| error.downcast_ref())
+    }
+
+    /// Returns the five-character SQLSTATE, or `None` if the error did not come from the server.
+    #[must_use]
+    pub fn sqlstate(&self) -> Option<&str> {
+        self.sqlstate.as_deref()
+    }
+
+    /// Returns the remedy for an error that a retry cannot fix.
+    fn advice(&self) -> Option<&'static str> {
+        Some(match self.sqlstate()? {
+            "42P01" | "42703" | "42883" => "apply schema.sql (`idem::postgres::SCHEMA`) and check the search_path",
+            "42501" => "grant SELECT, INSERT, UPDATE and DELETE on idem_records, and EXECUTE on idem's routines",
+            "25P01" => "call `begin()` and pass the transaction",
+            "22P05" => "use a database with the UTF8 encoding",
+            "42P05" | "26000" => {
+                "behind pgbouncer, set `max_prepared_statements` or sqlx's `statement_cache_capacity(0)`"
+            }
+            _ => return None,
+        })
+    }
+
+    /// Classifies the error of a statement that is known not to have committed.
+    pub(crate) fn uncommitted(self) -> StoreError {
+        if self.advice().is_some() { StoreError::Config(self.into()) } else { StoreError::Unavailable(self.into()) }
+    }
+}
+
+impl fmt::Display for PostgresError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)?;
+        if let Some(sqlstate) = self.sqlstate() {
+            write!(f, " (SQLSTATE {sqlstate})")?;
+        }
+        self.advice().map_or(Ok(()), |advice| write!(f, "; {advice}"))
+    }
+}
+
+impl StdError for PostgresError {}
+
+/// Logs, once per process, that the database has schema 1.
+pub(crate) fn warn_of_old_schema() {
+    static WARNED: std::sync::Once = std::sync::Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!("idem's Postgres schema is outdated; apply schema.sql (`idem::postgres::SCHEMA`) to upgrade it");
+    });
+}

@@ -1,0 +1,40 @@
+//! Shares the store's connections so that new claims cannot starve running calls.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// One connection for each [`Priority`].
+pub(super) const MIN_CONNECTIONS: usize = 3;
+
+/// Determines how many of the connections a request may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Priority {
+    /// A new claim may use three quarters, and leaves at least two.
+    Claim,
+    /// Completions, releases and administrative requests may use all but one.
+    Normal,
+    /// A renewal may use any connection.
+    Renewal,
+}
+
+/// One FIFO queue per priority. A request passes its own queue and all higher ones, so a backlog at one priority puts at
+/// most one pool's worth of requests ahead of the next.
+#[derive(Debug)]
+pub(super) struct Admission([Arc<Semaphore>; 3]);
+
+impl Admission {
+    pub(super) fn new(connections: usize) -> Self {
+        let claims = connections - (connections / 4).max(2);
+        Self([claims, connections - 1, connections].map(|permits| Arc::new(Semaphore::new(permits))))
+    }
+
+    /// Waits for the right to use one connection, which lasts until the permits are dropped.
+    pub(super) async fn admit(&self, priority: Priority) -> Vec<OwnedSemaphorePermit> {
+        let mut permits = Vec::with_capacity(self.0.len());
+        for queue in &self.0[priority as usize..] {
+            permits.push(Arc::clone(queue).acquire_owned().await.expect("the semaphore is never closed"));
+        }
+        permits
+    }
+}

@@ -1,0 +1,177 @@
+//! Runs the store's statements, and replaces connections that are silent, terminated or read-only.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use idem_core::store::StoreError;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::admission::{Admission, Priority};
+use crate::drivers::pool::{Pooled, SqlxPool};
+use crate::error::PostgresError;
+
+/// The settings of `idem_swap`, for statements outside it. The idle timeout frees the locks of a client that vanishes.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL enable_seqscan = off; SET LOCAL jit = off; \
+    SET LOCAL lock_timeout = '100ms'; SET LOCAL idle_in_transaction_session_timeout = '10s'";
+
+const READ_ONLY: &str = "25006";
+const LOCK_TIMEOUT: &str = "55P03";
+const LOCK_BACKOFF: Duration = Duration::from_millis(100);
+/// The second retry covers a stale connection that was being returned while the idle ones were discarded.
+const RECONNECTS: u32 = 2;
+
+type Reply = Result<Vec<Vec<u8>>, StoreError>;
+
+#[derive(Clone)]
+pub(super) struct Statement {
+    pub(super) sql: &'static str,
+    pub(super) params: Vec<Bytes>,
+    pub(super) priority: Priority,
+    /// Whether to wrap the statement in [`BEGIN`] and `COMMIT`.
+    pub(super) in_transaction: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Connections {
+    pub(super) pool: Arc<dyn SqlxPool>,
+    pub(super) caches_statements: bool,
+    /// The engine's store timeout.
+    pub(super) timeout: Duration,
+    admission: Arc<Admission>,
+}
+
+impl Connections {
+    pub(super) fn new(pool: impl SqlxPool) -> Self {
+        Self {
+            caches_statements: pool.caches_statements(),
+            timeout: Duration::from_secs(10),
+            admission: Arc::new(Admission::new(pool.capacity())),
+            pool: Arc::new(pool),
+        }
+    }
+
+    /// Runs a read-only statement.
+    pub(super) async fn read(&self, sql: &'static str, params: &[&str]) -> Reply {
+        self.read_at(Priority::Normal, sql, params).await
+    }
+
+    pub(super) async fn read_at(&self, priority: Priority, sql: &'static str, params: &[&str]) -> Reply {
+        let params = params.iter().map(|param| Bytes::copy_from_slice(param.as_bytes())).collect();
+        let statement = Statement { sql, params, priority, in_transaction: true };
+        match self.send(&statement).await {
+            Err(StoreError::Ambiguous(_)) => self.send(&statement).await,
+            reply => reply,
+        }
+    }
+
+    /// Runs a statement, retrying only where it certainly had no effect.
+    pub(super) async fn send(&self, statement: &Statement) -> Reply {
+        let (began, mut reconnects) = (Instant::now(), 0);
+        loop {
+            let reply = self.send_once(statement.clone()).await;
+            match reply.as_ref().err().and_then(sqlstate) {
+                Some(READ_ONLY) if reconnects < RECONNECTS => reconnects += 1,
+                // Wait without holding a connection.
+                Some(LOCK_TIMEOUT) if began.elapsed() < self.timeout => sleep(LOCK_BACKOFF).await,
+                _ => return reply,
+            }
+        }
+    }
+
+    async fn send_once(&self, statement: Statement) -> Reply {
+        let admitted = self.admission.admit(statement.priority);
+        let permits = if statement.priority == Priority::Claim {
+            // The engine abandons a claim after half the timeout, and must then release it. Shedding it earlier is free.
+            let shed = |_| StoreError::Unavailable("all Postgres connections for claims are busy".into());
+            timeout(self.timeout / 3, admitted).await.map_err(shed)?
+        } else {
+            admitted.await
+        };
+        let (caller, reply) = oneshot::channel();
+        let connections = self.clone();
+        // The task outlives a cancelled caller, which therefore does not cost a healthy connection.
+        tokio::spawn(async move {
+            connections.serve(&statement, caller).await;
+            drop(permits);
+        });
+        reply.await.unwrap_or_else(|closed| Err(StoreError::Ambiguous(closed.into())))
+    }
+
+    async fn serve(&self, statement: &Statement, mut caller: oneshot::Sender<Reply>) {
+        let mut connection = match self.watch(self.pool.checkout(), self.pool.has_idle(), &mut caller).await {
+            Some(Ok(connection)) => connection,
+            Some(Err(error)) => return drop(caller.send(Err(StoreError::Unavailable(error.into())))),
+            None => return,
+        };
+        // An abandoned request must not be sent late: its lease may have expired.
+        if !caller.is_closed() {
+            match self.watch(self.run(&mut *connection, statement), true, &mut caller).await {
+                Some(Err(error)) if is_disconnect(&error) || error.sqlstate() == Some(READ_ONLY) => {
+                    // The other connections lead to the same server.
+                    connection.discard();
+                    self.pool.discard_idle();
+                    let error =
+                        if is_disconnect(&error) { StoreError::Ambiguous(error.into()) } else { error.uncommitted() };
+                    return drop(caller.send(Err(error)));
+                }
+                Some(reply) => drop(caller.send(reply.map_err(PostgresError::uncommitted))),
+                None => return connection.discard(),
+            }
+        }
+        let _ = timeout(self.timeout, connection.release()).await;
+    }
+
+    /// Awaits `work`, or returns `None` once the timeout has elapsed and the caller has stopped waiting.
+    ///
+    /// If work on an established connection is slow, the idle connections may be silent too. They are discarded just before
+    /// the engine retries, so that the retry gets a new one.
+    async fn watch<F: Future>(
+        &self,
+        work: F,
+        established: bool,
+        caller: &mut oneshot::Sender<Reply>,
+    ) -> Option<F::Output> {
+        let abandoned = async {
+            sleep(self.timeout * 2 / 5).await;
+            if established {
+                self.pool.discard_idle();
+            }
+            sleep(self.timeout * 3 / 5).await;
+            caller.closed().await;
+        };
+        tokio::select! {
+            biased;
+            output = work => Some(output),
+            () = abandoned => None,
+        }
+    }
+
+    async fn run(&self, connection: &mut dyn Pooled, statement: &Statement) -> Result<Vec<Vec<u8>>, PostgresError> {
+        let params: Vec<&[u8]> = statement.params.iter().map(AsRef::as_ref).collect();
+        if !statement.in_transaction {
+            return connection.rows(statement.sql, &params, self.caches_statements).await;
+        }
+        let rows = match connection.run(BEGIN).await {
+            Ok(()) => connection.rows(statement.sql, &params, self.caches_statements).await,
+            Err(error) => Err(error),
+        };
+        match &rows {
+            Ok(_) => connection.run("COMMIT").await?,
+            Err(error) if is_disconnect(error) => {}
+            // Without a SQLSTATE, the error discards the connection, which may still be in the transaction.
+            Err(_) => connection.run("ROLLBACK").await.map_err(|error| PostgresError::new(None, error))?,
+        }
+        rows
+    }
+}
+
+pub(super) fn sqlstate(error: &StoreError) -> Option<&str> {
+    PostgresError::find(error)?.sqlstate()
+}
+
+/// Returns whether the session has ended. Its last statement may have committed first.
+fn is_disconnect(error: &PostgresError) -> bool {
+    error.sqlstate().is_none_or(|code| ["08", "57P", "25P03", "25P04"].iter().any(|class| code.starts_with(class)))
+}

@@ -1,0 +1,162 @@
+//! Updates a record by compare-and-swap.
+//!
+//! One statement attempts a write and returns the row that it found. A claim assumes that there is no row, and an owner
+//! assumes that its record is unchanged, so the common requests need no separate read.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use idem_core::Identity;
+use idem_core::protocol::{Step, Stored, Write};
+use idem_core::record::Record;
+use idem_core::store::{StoreError, UpdateHint};
+
+use super::admission::Priority;
+use super::connections::{Connections, Statement, sqlstate};
+use crate::error::warn_of_old_schema;
+use crate::row::{Fields, Row};
+
+const FUNCTION: &str = "SELECT idem_swap($1, $2, $3, $4, $5)";
+
+/// The body of `idem_swap`, which also runs on schema 1. Returns whether it wrote, whether the key was free of open
+/// transactions, and the previous row. A claim takes the advisory locks of both schema versions, in shared mode so that it
+/// conflicts only with `idem_claim`.
+const INLINE: &str = include_str!("swap.sql");
+
+const READ: &str = "
+    SELECT xidsend(xmin) || int8send((extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint) || record
+    FROM idem_records WHERE identity = convert_from($1, 'UTF8')";
+
+/// How long to use [`INLINE`] before checking whether the schema has been upgraded.
+const RECHECK: Duration = Duration::from_secs(60);
+
+/// The row that a decision is based on.
+#[derive(Default)]
+struct Expected {
+    /// Matches the row in SQL: its `xmin`, its assumed record, or empty for no row.
+    version: Bytes,
+    live: Option<(Record, u64)>,
+    is_assumed: bool,
+}
+
+impl Expected {
+    fn assumed(record: Option<&Record>) -> Self {
+        // An owner's decision about its own record does not depend on the TTL.
+        let live = record.map(|record| (record.clone(), 1));
+        Self { version: record.map(Record::to_bytes).unwrap_or_default(), live, is_assumed: true }
+    }
+
+    fn found(mut fields: Fields) -> Result<Self, StoreError> {
+        if fields.0.is_empty() {
+            return Ok(Self::default());
+        }
+        let version = fields.take(4)?;
+        Ok(Self { version, live: fields.row()?.as_ref().and_then(Row::live).transpose()?, is_assumed: false })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Swapper {
+    /// When `idem_swap` was last found to be unusable.
+    missing_at: Mutex<Option<Instant>>,
+}
+
+impl Swapper {
+    pub(super) async fn update<R>(
+        &self,
+        connections: &Connections,
+        identity: &Identity,
+        hint: Option<UpdateHint<'_, R>>,
+        decide: impl Fn(Option<Stored<'_>>) -> Step<R>,
+    ) -> Result<R, StoreError> {
+        let (mut expected, mut priority, locked) = match hint {
+            Some(UpdateHint::Claim { locked }) => (Expected::assumed(None), Priority::Claim, Some(locked)),
+            Some(UpdateHint::Renew(record)) => (Expected::assumed(Some(record)), Priority::Renewal, None),
+            Some(UpdateHint::Complete(record)) => (Expected::assumed(Some(record)), Priority::Normal, None),
+            Some(_) => (Expected::assumed(None), Priority::Normal, None),
+            // A plain read lets operators inspect records on a replica, or with only the SELECT privilege. It queues
+            // with the claims because a fallback lookup makes one before each claim.
+            None => {
+                let rows = connections.read_at(Priority::Claim, READ, &[identity.text()]).await?;
+                (Expected::found(Fields::first(rows))?, Priority::Normal, None)
+            }
+        };
+        loop {
+            let Step { reply, write } =
+                decide(expected.live.as_ref().map(|(record, ttl)| Stored { record, left: Some(*ttl) }));
+            let exists = !expected.version.is_empty();
+            let (action, record, ttl) = match write {
+                Write::Put { record, life } => {
+                    (if locked.is_some() { "claim" } else { "put" }, record.to_bytes(), life)
+                }
+                Write::Extend { life } if exists => ("put", Bytes::new(), life),
+                Write::Delete if exists => ("delete", Bytes::new(), 0),
+                _ if expected.is_assumed => ("read", Bytes::new(), 0),
+                _ => return Ok(reply),
+            };
+            let params = vec![
+                identity.text().to_owned().into(),
+                expected.version,
+                action.into(),
+                record,
+                ttl.to_string().into(),
+            ];
+            let mut fields = Fields::first(self.swap(connections, params, priority).await?);
+            let (is_written, is_free) = (fields.flag()?, fields.flag()?);
+            if is_written {
+                return Ok(reply);
+            }
+            if let Some(locked) = locked.filter(|_| !is_free) {
+                return Ok(locked());
+            }
+            expected = Expected::found(fields)?;
+            // A claim that has been admitted does not queue behind new ones again.
+            if priority == Priority::Claim {
+                priority = Priority::Normal;
+            }
+        }
+    }
+
+    /// Writes nothing, but fails wherever a write would be denied.
+    pub(super) async fn check(&self, connections: &Connections) -> Result<(), StoreError> {
+        self.swap(connections, ["", "", "read", "", "0"].map(Bytes::from).into(), Priority::Normal).await.map(drop)
+    }
+
+    async fn swap(
+        &self,
+        connections: &Connections,
+        params: Vec<Bytes>,
+        priority: Priority,
+    ) -> Result<Vec<Vec<u8>>, StoreError> {
+        let missing_at = || self.missing_at.lock().unwrap_or_else(PoisonError::into_inner);
+        // An uncached statement takes two round trips, and only a transaction keeps pgbouncer on one server connection.
+        let statement = Statement { sql: FUNCTION, params, priority, in_transaction: !connections.caches_statements };
+        let mut is_missing = false;
+        if missing_at().is_none_or(|at| at.elapsed() > RECHECK) {
+            let reply = connections.send(&statement).await;
+            match reply.as_ref().err().and_then(sqlstate) {
+                // The function does not exist, or this role has not been granted it yet.
+                Some("42883" | "42501") => is_missing = true,
+                // The default isolation level is stricter than the statement needs.
+                Some("40001") => {}
+                _ => return reply,
+            }
+        }
+        let rows = connections.send(&Statement { sql: INLINE, in_transaction: true, ..statement }).await?;
+        if is_missing {
+            *missing_at() = Some(Instant::now());
+            warn_of_old_schema();
+        }
+        Ok(rows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_inline_statement_is_the_body_of_the_function() {
+        let words = |sql: &str| sql.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words(crate::SCHEMA).contains(&words(super::INLINE)));
+    }
+}

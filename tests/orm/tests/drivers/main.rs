@@ -1,0 +1,73 @@
+//! Drivers outside the default build: `cargo test -p orm-tests --features drivers`.
+
+#[path = "../../../postgres/driver_suite.rs"]
+mod driver_suite;
+mod sea;
+
+use idem::postgres::{PostgresError, PostgresStore, SCHEMA};
+use idem::{Engine, Error, ErrorKind, Outcome, idempotent};
+use sea_orm::{
+    ConnectionTrait, Database, DatabaseConnection, DatabaseTransaction, DbBackend, Statement, TransactionTrait,
+};
+use sqlx::{Connection, PgConnection, PgPool};
+use test_support::postgres::{PgBouncer, Postgres};
+
+use driver_suite::atomicity_test;
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+const INSERT: &str = "INSERT INTO payments (order_id, cents) VALUES ($1, 1)";
+
+async fn connect_sqlx(url: &str) -> PgConnection {
+    PgConnection::connect(url).await.expect("a connection")
+}
+
+#[idempotent(name = "book.sqlx", key = order, tx = tx, skip(fails))]
+async fn book_sqlx(tx: &mut PgConnection, order: &str, fails: bool) -> Result<(), BoxError> {
+    sqlx::query(INSERT).bind(order).execute(tx).await?;
+    if fails { Err("declined".into()) } else { Ok(()) }
+}
+
+/// With one connection, a redelivery cannot overtake the end of the previous transaction.
+async fn connect_sea(url: &str) -> DatabaseConnection {
+    let mut options = sea_orm::ConnectOptions::new(url);
+    options.max_connections(1);
+    Database::connect(options).await.expect("a connection")
+}
+
+#[idempotent(name = "book.sea", key = order, tx = tx, skip(fails))]
+async fn book_sea(tx: &DatabaseTransaction, order: &str, fails: bool) -> Result<(), BoxError> {
+    tx.execute_raw(Statement::from_sql_and_values(DbBackend::Postgres, INSERT, [order.into()])).await?;
+    if fails { Err("declined".into()) } else { Ok(()) }
+}
+
+atomicity_test!(sqlx_09_pays_once_wherever_a_call_is_cancelled, connect_sqlx, begin, book_sqlx);
+atomicity_test!(sea_orm_pays_once_wherever_a_call_is_cancelled, connect_sea, begin, book_sea);
+
+#[tokio::test]
+async fn an_adapter_reports_the_sqlstate() {
+    let Some(server) = Postgres::start_or_skip(&[]) else { return };
+    let tx = connect_sea(&server.url()).await.begin().await.unwrap();
+    let call = Engine::in_memory().operation("n").key("k");
+    let error = call.run_in(&mut &tx, async |_, _| Ok::<_, Error>(())).await.unwrap_err();
+    assert_eq!((error.kind(), PostgresError::find(&error).unwrap().sqlstate()), (ErrorKind::Config, Some("42883")));
+}
+
+#[tokio::test]
+async fn the_store_runs_on_a_pool_of_sqlx_09() {
+    let Some(server) = Postgres::start_or_skip(&[]) else { return };
+    server.psql(SCHEMA).unwrap();
+    let bouncer = PgBouncer::start_or_skip(&server);
+    let bounced = bouncer
+        .iter()
+        .map(|bouncer| format!("postgres://postgres@127.0.0.1:{}/postgres?statement-cache-capacity=0", bouncer.port()));
+    for url in bounced.chain([server.url()]) {
+        let store = PostgresStore::with_pool(PgPool::connect_lazy(&url).unwrap()).unwrap();
+        let engine = Engine::builder(store).store_timeout(std::time::Duration::from_secs(20)).build().unwrap();
+        engine.ready().await.unwrap();
+        for replayed in [false, true] {
+            let outcome = engine.operation("n").key(&url).run(async |_| Ok::<Outcome<u8>, Error>(7.into())).await;
+            assert_eq!(outcome.unwrap().is_replayed(), replayed);
+        }
+    }
+}

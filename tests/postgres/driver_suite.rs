@@ -1,0 +1,73 @@
+//! The atomicity test that every driver must pass.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+
+/// Drops `future` after it has been suspended `points` times. Returns its output if it finishes first.
+pub(crate) async fn cancel_after<F: Future>(mut points: u32, future: F) -> Option<F::Output> {
+    let mut future = pin!(future);
+    poll_fn(|cx| match future.as_mut().poll(cx) {
+        Poll::Ready(output) => Poll::Ready(Some(output)),
+        Poll::Pending if points == 1 => Poll::Ready(None),
+        Poll::Pending => {
+            points -= 1;
+            Poll::Pending
+        }
+    })
+    .await
+}
+
+/// Defines a test. `$connect(url)` returns a client whose method `$begin` opens a transaction. `$book(tx, order, fails)`
+/// is an idempotent function that inserts a payment, and then returns an error if `fails` is set.
+macro_rules! atomicity_test {
+    ($name:ident, $connect:path, $begin:ident, $book:path) => {
+        #[tokio::test]
+        #[allow(unused_mut, clippy::unnecessary_mut_passed, reason = "some drivers take shared references")]
+        async fn $name() {
+            use test_support::{Direction, Postgres, Proxy};
+
+            let Some(server) = Postgres::start_or_skip(&[]) else { return };
+            let _ = idem::install(idem::Engine::in_memory());
+            server.psql(idem::postgres::SCHEMA).unwrap();
+            server.psql("CREATE TABLE payments (order_id text, cents bigint)").unwrap();
+            // The delay makes every round trip a suspension point.
+            let proxy = Proxy::start(server.port()).unwrap();
+            proxy.delay(Direction::ToClient, std::time::Duration::from_millis(1));
+            let url = format!("postgres://postgres@127.0.0.1:{}/postgres", proxy.port());
+
+            // Spawning also checks that the function's future is `Send`.
+            let orders = tokio::spawn(async move {
+                let (mut client, mut orders) = ($connect(&url).await, 0);
+                for (fails, then) in
+                    [false, true].map(|fails| ["commit", "rollback", "retry"].map(|then| (fails, then))).concat()
+                {
+                    for points in 1.. {
+                        let order = format!("{fails}-{then}-{points}");
+                        let mut tx = client.$begin().await.unwrap();
+                        let output = crate::driver_suite::cancel_after(points, $book(&mut tx, &order, fails)).await;
+                        let retried = then == "retry" && $book(&mut tx, &order, false).await.is_ok();
+                        let ended = if then == "rollback" { tx.rollback().await } else { tx.commit().await };
+                        assert!(ended.is_ok() || (output.is_none() && !retried), "{order}: {ended:?}");
+
+                        let mut tx = client.$begin().await.unwrap();
+                        $book(&mut tx, &order, false).await.unwrap();
+                        tx.commit().await.unwrap();
+                        orders += 1;
+                        if let Some(output) = output {
+                            assert_eq!((output.is_err(), retried), (fails, then == "retry"), "{order}");
+                            assert!(points > 2, "{order}: the call was hardly ever suspended");
+                            break;
+                        }
+                    }
+                }
+                orders
+            });
+            let orders = orders.await.unwrap();
+            assert_eq!(server.psql("SELECT order_id FROM payments GROUP BY 1 HAVING count(*) > 1").unwrap(), "");
+            assert_eq!(server.psql("SELECT count(*) FROM payments").unwrap(), orders.to_string());
+        }
+    };
+}
+
+pub(crate) use atomicity_test;

@@ -1,0 +1,75 @@
+//! Errors that say what is wrong, and readiness checks.
+
+use idem::postgres::SCHEMA;
+use idem::{Engine, Error, ErrorKind, OnOutage, Policy};
+use sqlx::Executor;
+use test_support::Proxy;
+
+use crate::support::{Db, engine, pool, ship, ship_in, url};
+
+#[track_caller]
+fn assert_config(error: &Error, advice: &str) {
+    assert_eq!((error.kind(), error.retry_after()), (ErrorKind::Config, None), "{error:?}");
+    assert!(error.to_string().contains(advice), "{error}");
+}
+
+#[tokio::test]
+async fn a_missing_schema_is_a_configuration_error() {
+    let Some(db) = Db::start(&[]).await else { return };
+    db.run("DROP SCHEMA public CASCADE; CREATE SCHEMA public").await;
+    let engine = engine(&db.pool);
+    assert_config(&ship(&engine, "order").await.unwrap_err(), "schema.sql");
+    assert_config(&ship_in(&engine, &mut db.pool.begin().await.unwrap(), "order").await.unwrap_err(), "schema.sql");
+    let lenient = engine.operation("n").policy(Policy::new().on_outage(OnOutage::RunUnprotected)).key("k");
+    assert_config(&lenient.run(async |_| Ok::<_, Error>(())).await.unwrap_err(), "schema.sql");
+    db.run(SCHEMA).await;
+    ship(&engine, "order").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_key_outside_the_database_encoding_is_not_retryable() {
+    let Some(db) = Db::start(&[]).await else { return };
+    db.run("CREATE DATABASE postgres_latin ENCODING LATIN1 TEMPLATE template0").await;
+    let pool = pool(&format!("{}_latin", db.server.url()));
+    pool.execute(SCHEMA).await.unwrap();
+    let (engine, mut tx) = (engine(&pool), pool.begin().await.unwrap());
+    ship(&engine, "é").await.unwrap();
+    assert!(ship_in(&engine, &mut tx, "é").await.unwrap().is_replayed());
+    assert_config(&ship(&engine, "€").await.unwrap_err(), "UTF8");
+    assert_config(&ship_in(&engine, &mut tx, "€").await.unwrap_err(), "UTF8");
+}
+
+#[tokio::test]
+async fn the_server_decides_whether_a_transaction_is_open() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let engine = Engine::in_memory();
+    let mut connection = db.pool.acquire().await.unwrap();
+    connection.execute("BEGIN").await.unwrap();
+    ship_in(&engine, &mut connection, "first").await.unwrap();
+    connection.execute("COMMIT").await.unwrap();
+
+    let mut tx = db.pool.begin().await.unwrap();
+    tx.execute("COMMIT").await.unwrap();
+    assert_config(&ship_in(&engine, &mut tx, "second").await.unwrap_err(), "begin()");
+    assert_eq!(db.number("SELECT count(*) FROM idem_records").await, 1);
+}
+
+#[tokio::test]
+async fn ready_checks_the_server_the_schema_and_the_grants() {
+    let Some(db) = Db::start(&[]).await else { return };
+    engine(&db.pool).ready().await.unwrap();
+    assert_eq!(db.number("SELECT count(*) FROM idem_records").await, 0);
+    db.run("CREATE ROLE app LOGIN; GRANT SELECT, INSERT, UPDATE ON idem_records TO app").await;
+    let down = Proxy::start(db.server.port()).unwrap();
+    down.refuse(true);
+    let server = db.server.url();
+    for (url, expected) in [
+        (url(down.port()), "cannot connect"),
+        (format!("{server}?options[search_path]=other"), "schema.sql"),
+        (format!("{server}?options[default_transaction_read_only]=on"), "read-only"),
+        (server.replace("postgres@", "app@"), "grant"),
+    ] {
+        let error = engine(&pool(&url)).ready().await.expect_err(expected);
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+}
