@@ -1,5 +1,5 @@
-#![cfg_attr(any(not(doctest), feature = "axum"), doc = include_str!("../README.md"))]
-#![doc = include_str!("manual/links.html")]
+#![cfg_attr(any(not(doctest), feature = "macros"), doc = include_str!("../README.md"))]
+#![cfg_attr(not(doctest), doc = include_str!("manual/links.html"))]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[doc(hidden)]
@@ -55,12 +55,14 @@ pub use idem_core::{
 };
 pub use idem_core::{Durability, preflight};
 #[cfg(feature = "http")]
+#[doc(inline)]
 pub use idem_http as http;
 #[cfg(feature = "macros")]
 #[doc = include_str!("derived_key.md")]
 pub use idem_macros::IdempotencyKey;
 #[cfg(feature = "macros")]
 #[doc = include_str!("attribute.md")]
+#[cfg_attr(not(doctest), doc = include_str!("manual/links.html"))]
 pub use idem_macros::idempotent;
 #[cfg(feature = "redis")]
 pub use idem_redis::RedisStore;

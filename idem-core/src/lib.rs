@@ -1,9 +1,9 @@
-//! The engine, the protocol and the in-memory store of [idem](https://docs.rs/idem-rs).
+//! The engine, protocol and in-memory store behind idem.
 //!
-//! Applications use the facade, `idem-rs`. Authors of a store depend on this crate: they implement
-//! [`RecordStore`](store::RecordStore), and [`MemoryStore`] is a short example.
+//! Applications should depend on `idem-rs`. To write a custom store, depend on this crate and implement
+//! [`RecordStore`](store::RecordStore); [`MemoryStore`] is a short example.
 //!
-//! A [`Call`] has three acts: it claims its key, runs the body under a lease, and records the result.
+//! A [`Call`] claims its key, runs the body under a lease, and stores the result.
 
 mod call;
 mod clock;

@@ -100,7 +100,7 @@ impl CallSpan {
         self.count_end(outcome);
         let fence = answered.fence.map(Fence::get);
         record_all!(self.span, attempt = answered.attempt, fence, outcome = display(outcome), age);
-        tracing::debug!(parent: &self.span, operation = self.operation(), age, "answered from the kept result");
+        tracing::debug!(parent: &self.span, operation = self.operation(), age, "replayed the stored result");
     }
 
     /// The end of a call that has no result.
