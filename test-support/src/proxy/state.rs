@@ -45,6 +45,8 @@ struct OpenLink {
     sockets: Weak<Sockets>,
     cut: bool,
     queues: [VecDeque<Arrival>; 2],
+    /// One per queue, so that arriving bytes wake only the thread that forwards them.
+    writers: [Arc<Condvar>; 2],
 }
 
 #[derive(Debug)]
@@ -84,7 +86,11 @@ impl Shared {
 
     /// Changes something that others may wait for.
     pub(super) fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
-        let result = change(&mut self.lock());
+        let mut state = self.lock();
+        let result = change(&mut state);
+        for writer in state.open.values().flat_map(|link| &link.writers) {
+            writer.notify_one();
+        }
         self.news.notify_all();
         result
     }
@@ -126,7 +132,12 @@ impl Shared {
             }
             let id = state.accepted;
             state.accepted += 1;
-            let link = OpenLink { sockets: Arc::downgrade(sockets), cut: false, queues: Default::default() };
+            let link = OpenLink {
+                sockets: Arc::downgrade(sockets),
+                cut: false,
+                queues: Default::default(),
+                writers: Default::default(),
+            };
             state.open.insert(id, link);
             Some(id)
         })
@@ -138,22 +149,24 @@ impl Shared {
 
     /// Puts what was read behind what was read before.
     pub(super) fn arrive(&self, id: u64, direction: Direction, piece: Piece) {
-        self.change(|state| {
-            let at = state.way(direction).transmit(piece.size());
-            if let Some(link) = state.open.get_mut(&id) {
-                link.queues[direction as usize].push_back(Arrival { at, piece });
-            }
-        });
+        let mut state = self.lock();
+        let at = state.way(direction).transmit(piece.size());
+        let Some(link) = state.open.get_mut(&id) else { return };
+        link.queues[direction as usize].push_back(Arrival { at, piece });
+        let writer = Arc::clone(&link.writers[direction as usize]);
+        drop(state);
+        writer.notify_one();
     }
 
     /// Waits for what is to be written next; `None` once the connection is cut.
     pub(super) fn next(&self, id: u64, direction: Direction) -> Option<Piece> {
         let mut state = self.lock();
+        let writer = Arc::clone(&state.open.get(&id)?.writers[direction as usize]);
         loop {
             match state.passage(id, direction)? {
                 Passage::Pass(piece) => return Some(piece),
                 Passage::Swallowed => {}
-                Passage::Wait(limit) => state = self.wait(state, limit),
+                Passage::Wait(limit) => state = Self::wait(&writer, state, limit),
             }
         }
     }
@@ -166,7 +179,7 @@ impl Shared {
         });
         let mut state = self.lock();
         while state.open.keys().any(|id| *id < first_new) {
-            state = self.wait(state, None);
+            state = Self::wait(&self.news, state, None);
         }
     }
 
@@ -183,10 +196,10 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wait<'a>(&self, state: MutexGuard<'a, State>, limit: Option<Duration>) -> MutexGuard<'a, State> {
+    fn wait<'a>(news: &Condvar, state: MutexGuard<'a, State>, limit: Option<Duration>) -> MutexGuard<'a, State> {
         match limit {
-            None => self.news.wait(state).unwrap_or_else(PoisonError::into_inner),
-            Some(limit) => self.news.wait_timeout(state, limit).unwrap_or_else(PoisonError::into_inner).0,
+            None => news.wait(state).unwrap_or_else(PoisonError::into_inner),
+            Some(limit) => news.wait_timeout(state, limit).unwrap_or_else(PoisonError::into_inner).0,
         }
     }
 }
