@@ -35,6 +35,7 @@ page!(postgres, "postgres.md", features: ["postgres"]);
 
 // Operations
 page!(operating_redis, "operating-redis.md", features: ["redis-credentials"]);
+page!(durability, "durability.md");
 page!(deploying, "deploying.md");
 page!(observability, "observability.md");
 

@@ -150,6 +150,14 @@ groups:
   - name: idem-store
     interval: 15s
     rules:
+      - alert: IdemNotDurable
+        expr: idem:not_durable:count15m > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Writes of {{ $labels.operation }} are not reaching their durability level
+          description: Calls fail without running, or return results that a failover or a host crash could lose.
+          action: Check that every replica is connected and keeping up, and check the disk's fsync latency.
+          runbook: docs/observability.md#idemnotdurable
       - alert: IdemLostRecords
         expr: idem:lost_records:count15m > 0
         labels: {severity: critical}

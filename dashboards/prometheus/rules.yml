@@ -49,6 +49,12 @@ groups:
           (last_over_time(idem_unrecorded_total[15m])
           and last_over_time(idem_counted_since_seconds[15m]) > time() - 900) > 0
           or increase(idem_unrecorded_total[15m]))
+      - record: idem:not_durable:count15m
+        expr: >-
+          sum by (job, operation) (
+          (last_over_time(idem_not_durable_total[15m])
+          and ignoring (op) last_over_time(idem_counted_since_seconds[15m]) > time() - 900) > 0
+          or increase(idem_not_durable_total[15m]))
       - record: idem:unprotected:count15m
         expr: >-
           sum by (job, operation) (

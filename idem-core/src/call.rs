@@ -273,7 +273,7 @@ impl Call {
         let mut policy = policy.unwrap_or(engine.settings().policy);
         policy.retention = retention.unwrap_or(policy.retention);
         policy.lease = lease.unwrap_or(policy.lease);
-        policy.check().map_err(Failure::Policy)?;
+        policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy)?;
         let on_crash = match policy.on_crash {
             _ if self.recovers => OnCrash::Recover,
             OnCrash::Recover => return Err(Failure::Policy(ConfigError::NoRecover)),

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-/// How safely a write must be stored before a call relies on it.
+const MIN_TIMEOUT: Duration = Duration::from_millis(1);
+const MAX_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// How safely a write must be stored before a call relies on it. See [`Policy::durability`](crate::Policy::durability).
 ///
 /// Redis acknowledges a write before a replica or a disk has it, so a failover or a host crash can lose a result that
 /// a caller has already received. The stronger levels close that window, at the cost of one more round trip per write.
@@ -36,6 +39,20 @@ impl Durability {
         match self {
             Self::Acknowledged => Duration::ZERO,
             Self::Replicated { timeout, .. } | Self::Fsynced { timeout } => timeout,
+        }
+    }
+
+    /// A confirmation can take two timeouts, which must leave enough of the lease to start the body.
+    pub(crate) const fn is_valid_for(self, lease: Duration) -> bool {
+        let timeout = self.timeout().as_nanos();
+        match self {
+            Self::Acknowledged => true,
+            Self::Replicated { replicas: 0, .. } => false,
+            _ => {
+                timeout >= MIN_TIMEOUT.as_nanos()
+                    && timeout <= MAX_TIMEOUT.as_nanos()
+                    && timeout * 4 <= lease.as_nanos()
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The engine: what all calls of one application share.
 
 pub(crate) mod builder;
+mod confirm;
 pub(crate) mod current;
 pub(crate) mod deferred;
 pub(crate) mod fallback;

@@ -15,7 +15,7 @@ use crate::key::InvalidKey;
 use crate::policy::ConfigError;
 use crate::record::{Corrupt, Fence, Kept};
 use crate::site::NameError;
-use crate::store::{StoreError, StoreErrorKind};
+use crate::store::{Cause, StoreError, StoreErrorKind};
 
 /// An error produced by idem, as opposed to one returned by the function body.
 ///
@@ -83,6 +83,8 @@ pub(crate) enum Failure {
     Name(NameError),
     #[error("{0}")]
     Setup(#[source] StoreError),
+    #[error("the write did not reach the required durability level")]
+    NotDurable(#[source] Cause),
 }
 
 /// The kinds of [`Error`].
@@ -123,6 +125,9 @@ pub enum ErrorKind {
     /// The policy is invalid, another function has the operation's name, or the store or transaction is set up incorrectly.
     /// The call had no effect.
     Config,
+    /// The claim did not reach the policy's [`Durability`](crate::Durability) level, so the body did not run.
+    /// [`Engine::resolve`](crate::Engine::resolve) returns this if the result that it stored did not.
+    NotDurable,
 }
 
 impl Error {
@@ -161,6 +166,7 @@ impl Error {
             Failure::ResultNotKept => ErrorKind::ResultNotKept,
             Failure::Undecodable(_) => ErrorKind::Undecodable,
             Failure::Corrupt(_) => ErrorKind::Corrupt,
+            Failure::NotDurable(_) => ErrorKind::NotDurable,
             Failure::NoEngine => ErrorKind::NoEngine,
             Failure::Policy(_) | Failure::Name(_) | Failure::Setup(_) => ErrorKind::Config,
         }
@@ -193,6 +199,7 @@ impl Error {
             | Failure::CannotCommit(_)
             | Failure::NoAnswer(_)
             | Failure::TooLate
+            | Failure::NotDurable(_)
             | Failure::ShutDown => Some(Duration::from_secs(1)),
             _ => None,
         }
@@ -264,6 +271,7 @@ impl ErrorKind {
             Self::Exhausted => ("exhausted", 409, false, true),
             Self::LeaseLost => ("lease_lost", 409, true, true),
             Self::Store(_) => ("store_error", 503, true, false),
+            Self::NotDurable => ("not_durable", 503, true, false),
             Self::ShutDown => ("shut_down", 503, true, false),
             Self::Unrecorded => ("unrecorded", 500, false, true),
             Self::ResultNotKept => ("result_not_kept", 500, false, true),

@@ -73,6 +73,8 @@ metrics! {
         "Calls that failed because their key had reached the attempt limit.";
     UNRECORDED: Counter = "idem_unrecorded_total" ["operation"] Count,
         "Outcomes that could not be written to the store.";
+    NOT_DURABLE: Counter = "idem_not_durable_total" ["operation", "op"] Count,
+        "Writes that did not reach their durability level.";
     UNPROTECTED: Counter = "idem_unprotected_total" ["operation"] Count,
         "Executions without deduplication during a store outage.";
     UNDECODABLE: Counter = "idem_undecodable_total" ["operation"] Count,

@@ -86,9 +86,11 @@ pub struct Outcome<T> {
 
 /// How a call was answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each flag backs a public accessor")]
 pub struct Answered {
     pub(crate) replayed: bool,
     pub(crate) recorded: bool,
+    pub(crate) durable: bool,
     /// Whether the store lost the record while the body ran.
     pub(crate) restored: bool,
     pub(crate) attempt: u32,
@@ -114,6 +116,13 @@ impl<T> Outcome<T> {
     ///   fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and do not run the body.
     pub fn is_recorded(&self) -> bool {
         self.answered.recorded
+    }
+
+    /// Returns whether the value is recorded and has reached the policy's
+    /// [`result_durability`](crate::Policy::result_durability). At the default level, this equals
+    /// [`is_recorded`](Self::is_recorded).
+    pub fn is_durable(&self) -> bool {
+        self.answered.durable
     }
 
     /// Returns the number of the attempt that produced the value.

@@ -3,6 +3,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use crate::durability::Durability;
 use crate::lease::Loss;
 use crate::protocol::{OnCrash, UNKNOWN_TTL};
 
@@ -39,6 +40,8 @@ pub struct Policy {
     pub(crate) on_unrecorded: OnUnrecorded,
     pub(crate) max_attempts: Option<NonZeroU32>,
     pub(crate) runs_without_key: bool,
+    pub(crate) claim_durability: Durability,
+    pub(crate) result_durability: Durability,
 }
 
 /// What a call does while another one with its key is running.
@@ -99,6 +102,8 @@ impl Policy {
             on_unrecorded: OnUnrecorded::Return,
             max_attempts: None,
             runs_without_key: false,
+            claim_durability: Durability::Acknowledged,
+            result_durability: Durability::Acknowledged,
         }
     }
 
@@ -225,6 +230,46 @@ impl Policy {
         self
     }
 
+    /// Sets both [`claim_durability`](Self::claim_durability) and [`result_durability`](Self::result_durability).
+    /// Default: [`Durability::Acknowledged`].
+    ///
+    /// Calls fail with [`Config`](crate::ErrorKind::Config) if the store does not support `level`.
+    #[must_use]
+    pub const fn durability(self, level: Durability) -> Self {
+        self.claim_durability(level).result_durability(level)
+    }
+
+    /// Starts the body only once its claim has reached `level`. If it does not, the claim is released and the call fails
+    /// with [`NotDurable`](crate::ErrorKind::NotDurable). That claim still counts toward [`max_attempts`](Self::max_attempts).
+    #[must_use]
+    pub const fn claim_durability(mut self, level: Durability) -> Self {
+        self.claim_durability = level;
+        self
+    }
+
+    /// Waits for results, replayed results and unknown outcomes to reach `level`. If a result does not,
+    /// [`Outcome::is_durable`](crate::Outcome::is_durable) is `false` and [`on_unrecorded`](Self::on_unrecorded) applies.
+    #[must_use]
+    pub const fn result_durability(mut self, level: Durability) -> Self {
+        self.result_durability = level;
+        self
+    }
+
+    pub(crate) const fn confirms_writes(&self) -> bool {
+        !matches!((self.claim_durability, self.result_durability), (Durability::Acknowledged, Durability::Acknowledged))
+    }
+
+    /// Checks the values, and that the store `supports` both durability levels.
+    pub(crate) fn check_for(&self, supports: impl Fn(Durability) -> bool) -> Result<(), ConfigError> {
+        self.check()?;
+        let is_supported = |level| level == Durability::Acknowledged || supports(level);
+        if is_supported(self.claim_durability) && is_supported(self.result_durability) {
+            Ok(())
+        } else {
+            Err(ConfigError::UnsupportedDurability)
+        }
+    }
+
     /// This policy, if its values are valid. For constants: an invalid value is then a compile error.
     ///
     /// # Panics
@@ -255,6 +300,8 @@ impl Policy {
             Err(ConfigError::MaxRun)
         } else if less(Self::MAX_DURATION, wait) {
             Err(ConfigError::Wait)
+        } else if !self.claim_durability.is_valid_for(self.lease) || !self.result_durability.is_valid_for(self.lease) {
+            Err(ConfigError::Durability)
         } else {
             Ok(())
         }
@@ -296,6 +343,10 @@ pub enum ConfigError {
     StoreTimeout,
     /// A [`Fallback`](crate::Fallback) describes the current location instead of an old one.
     Fallback,
+    /// A [`Durability`] level has no replicas, or a timeout that is out of bounds.
+    Durability,
+    /// The store does not support the [`Durability`] level, or the call runs in a transaction.
+    UnsupportedDurability,
 }
 
 impl ConfigError {
@@ -308,6 +359,11 @@ impl ConfigError {
             Self::NoRecover => "on_crash is `Recover`, but the operation has no `recover`",
             Self::Transaction => "a call in a transaction has neither `OnConflict::Wait` nor `max_attempts`",
             Self::Fallback => "a fallback needs a different name, `store`, `before_tx` or `first_release`",
+            Self::Durability => {
+                "a durability level needs a timeout between 1 ms and a quarter of the lease (25 s at most), \
+                 and `replicas` must not be 0"
+            }
+            Self::UnsupportedDurability => "this store or transaction does not support the durability level",
             Self::StoreTimeout => "the store's time-out must be between 10 ms and an hour",
         }
     }

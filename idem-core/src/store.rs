@@ -180,6 +180,7 @@ macro_rules! any_store {
             fn type_of(&self) -> TypeId;
             fn set_timeout(&mut self, timeout: Duration);
             fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), Cause>> + Send + '_>>;
+            fn supports(&self, level: Durability) -> bool;
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>>;
             $(fn $verb<'a>(&'a self, request: &'a $request) -> Answer<'a, $reply>;)*
         }
@@ -195,6 +196,10 @@ macro_rules! any_store {
 
             fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), Cause>> + Send + '_>> {
                 Box::pin(Store::ready(self))
+            }
+
+            fn supports(&self, level: Durability) -> bool {
+                Store::supports(self, level)
             }
 
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>> {
@@ -216,4 +221,5 @@ any_store! {
     resolve: Resolve => ResolveReply,
     inspect: Identity => InspectReply,
     list: List => Page,
+    confirm: Confirm => ConfirmReply,
 }

@@ -8,6 +8,7 @@ mod multiplexed;
 mod node;
 mod pipeline;
 mod settings;
+mod waits;
 mod window;
 
 pub(crate) use connector::Deployment;
@@ -15,3 +16,4 @@ pub(crate) use endpoint::Endpoint;
 pub(crate) use multiplexed::Connection;
 pub(crate) use node::{Node, Purpose};
 pub(crate) use settings::{Settings, parse_url};
+pub(crate) use waits::{Wait, Waited};

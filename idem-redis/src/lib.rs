@@ -10,6 +10,7 @@ mod incidents;
 mod info;
 mod keyspace;
 mod list;
+mod preflight;
 mod ready;
 mod scripts;
 mod store;

@@ -12,7 +12,7 @@ use crate::topology::Topology;
 const SCRIPT: &str = "return redis.call('GET', KEYS[1])";
 
 /// The TTL of the scratch key in milliseconds, in case the check ends before it deletes the key.
-const SCRATCH_TTL: &str = "10000";
+pub(crate) const SCRATCH_TTL: &str = "10000";
 
 /// Enough candidates to find a key for a primary that owns a single slot.
 const CANDIDATES: u32 = 1 << 18;
@@ -38,9 +38,7 @@ async fn check_node(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Re
     if connection.info().mode() == Some("cluster") && !topology.is_cluster() {
         return Err(RequestError::Word("MOVED"));
     }
-    // No identity has such a key. Concurrent checks can share it, because its value is ignored.
-    let mut keys = (0..CANDIDATES).map(|number| keyspace.key_of(&format!("ready-{number}")));
-    let key = &keys.find(|key| topology.owns(node, key)).ok_or(RequestError::Unconnected(RedisCause::NoPrimary))?;
+    let key = &scratch_key(topology, keyspace, node)?;
     let script = Script::new(SCRIPT);
     let commands: [&[&str]; 7] = [
         &["SET", key, "", "PX", SCRATCH_TTL],
@@ -63,6 +61,12 @@ async fn check_node(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Re
     }
     check_eviction(&route.connection).await;
     Ok(())
+}
+
+/// Returns a key on `node` that no identity has. Concurrent checks can share it, because its value is ignored.
+pub(crate) fn scratch_key(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Result<String, RequestError> {
+    let mut keys = (0..CANDIDATES).map(|number| keyspace.key_of(&format!("ready-{number}")));
+    keys.find(|key| topology.owns(node, key)).ok_or(RequestError::Unconnected(RedisCause::NoPrimary))
 }
 
 async fn check_asking(connection: &Connection, key: &str) {

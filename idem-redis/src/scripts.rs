@@ -2,6 +2,7 @@
 
 mod claim;
 mod complete;
+mod confirm;
 mod inspect;
 mod release;
 mod renew;
@@ -16,6 +17,7 @@ use crate::topology::Route;
 
 pub(crate) use claim::claim;
 pub(crate) use complete::complete;
+pub(crate) use confirm::confirm;
 pub(crate) use inspect::{inspect, inspect_all};
 pub(crate) use release::release;
 pub(crate) use renew::renew;

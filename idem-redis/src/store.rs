@@ -6,13 +6,14 @@ use std::fmt;
 use std::time::Duration;
 
 use deadpool_redis::Pool;
-use idem_core::Identity;
+use idem_core::preflight::Preflight;
 use idem_core::protocol::{
-    Claim, ClaimReply, Complete, CompleteReply, InspectReply, List, Page, Release, ReleaseReply, Renew, RenewReply,
-    Resolve, ResolveReply,
+    Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List, Page, Release, ReleaseReply,
+    Renew, RenewReply, Resolve, ResolveReply,
 };
 use idem_core::record::{Corrupt, Record};
 use idem_core::store::{Cause, Store, StoreError};
+use idem_core::{Durability, Identity};
 use redis::Value;
 
 use crate::connection::{Endpoint, Purpose};
@@ -20,7 +21,7 @@ use crate::error::{BuildError, RedisCause, RequestError};
 use crate::fast::{self, Fast};
 use crate::keyspace::Keyspace;
 use crate::topology::Topology;
-use crate::{list, ready, scripts};
+use crate::{list, preflight, ready, scripts};
 
 pub use builder::RedisStoreBuilder;
 
@@ -167,6 +168,20 @@ impl Store for RedisStore {
         let key = self.keyspace.key(identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
         Ok(scripts::inspect(&mut route, &key).await?)
+    }
+
+    fn supports(&self, level: Durability) -> bool {
+        matches!(level, Durability::Acknowledged | Durability::Replicated { .. } | Durability::Fsynced { .. })
+    }
+
+    async fn confirm(&self, request: &Confirm) -> Result<ConfirmReply, StoreError> {
+        let key = self.keyspace.key(&request.identity);
+        let mut route = self.topology.route(&key, Purpose::Calls).await?;
+        scripts::confirm(&mut route, &key, request).await
+    }
+
+    async fn preflight(&self, level: Durability) -> Result<Preflight, Cause> {
+        preflight::check(&self.topology, &self.keyspace, level).await.map_err(|error| RedisCause::from(error).into())
     }
 
     async fn list(&self, request: &List) -> Result<Page, StoreError> {

@@ -30,7 +30,8 @@ impl Server {
 }
 
 /// The modules of idem-redis's tests whose behavior depends on the server's version.
-const MODULES: &[&str] = &["completion::", "conformance::", "listing::", "ready::", "sentinels::a_coordinated"];
+const MODULES: &[&str] =
+    &["completion::", "conformance::", "durability::", "listing::", "ready::", "sentinels::a_coordinated"];
 
 pub(crate) fn check() -> Result<Outcome, Error> {
     let mut outcome = Outcome::Passed;

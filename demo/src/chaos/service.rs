@@ -132,7 +132,7 @@ async fn request(router: Router, job: Job) -> Result<Reply, axum::BoxError> {
 
 fn reply(result: Result<Outcome<CallId>, CallError>) -> Reply {
     match result {
-        Ok(outcome) if outcome.is_recorded() => Reply::Stored { of: *outcome },
+        Ok(outcome) if outcome.is_durable() => Reply::Stored { of: *outcome },
         Ok(outcome) => Reply::Unconfirmed { of: *outcome },
         Err(CallError::Declined) => Reply::Declined,
         Err(CallError::Sql(error)) => Reply::Failed(error.to_string()),
@@ -160,7 +160,7 @@ fn connect(Args { setup, urls, .. }: &Args) -> Result<(Engine, Option<PgPool>), 
         }
         _ => Engine::builder(RedisStore::from_url(&urls[0])?),
     };
-    let engine = builder.policy(Policy::new().lease(lease)).build()?;
+    let engine = builder.policy(Policy::new().lease(lease).durability(setup.durability())).build()?;
     Ok((engine, (*setup == Setup::Tx).then(pool).transpose()?))
 }
 

@@ -13,10 +13,8 @@ pub(super) enum Setup {
     Redis,
     RedisAof,
     Sentinel,
-    #[value(skip)]
     SentinelReplicated,
     Cluster,
-    #[value(skip)]
     ClusterReplicated,
     Postgres,
     Tx,

@@ -43,6 +43,8 @@ pub(crate) enum Cause {
     LeasesLost,
     /// The store becomes unavailable while bodies run
     Unrecorded,
+    /// Refunds wait for a replica that does not exist
+    NotDurable,
     /// The server loses records
     #[value(alias = "vanished")]
     LostRecords,
@@ -137,6 +139,11 @@ impl Cause {
                     shop.lose(CHARGE, &order).await
                 };
                 tokio::join!(slow_charge(shop, &order, 200), lost).1?;
+            }
+            Self::NotDurable => {
+                let level = idem::Durability::Replicated { replicas: 1, timeout: Duration::from_millis(20) };
+                let refund = shop.engine.operation("payments.refund").policy(shop.engine.policy().durability(level));
+                let _ = refund.key(order.id.as_str()).run(async |_| Ok::<_, idem::Error>(())).await;
             }
             Self::StoreIncidents => outage::restart(shop).await?,
             Self::StoreErrors => outage::brief(shop).await,

@@ -173,6 +173,20 @@ tests:
         eval_time: 12m
         exp_samples: [{labels: '{job="a"}', value: 1}, {labels: '{job="new"}', value: 1}]
       - {expr: 'count by (job) (ALERTS{alertname="IdemUnrecorded", alertstate="firing"})', eval_time: 40m, exp_samples: []}
+  - name: IdemNotDurable
+    interval: 1m
+    input_series:
+      - {series: 'idem_not_durable_total{job="a",operation="o",op="claim"}', values: '0x10 1x50'}
+      - {series: 'idem_not_durable_total{job="new",operation="o",op="claim"}', values: '_x10 1x50'}
+      - {series: 'idem_counted_since_seconds{job="new",operation="o"}', values: '_x10 590x50'}
+      - {series: 'idem_not_durable_total{job="b",operation="o",op="claim"}', values: '3x60'}
+      - {series: 'idem_counted_since_seconds{job="b",operation="o"}', values: '-3600x60'}
+    promql_expr_test:
+      - {expr: 'count by (job) (ALERTS{alertname="IdemNotDurable", alertstate="firing"})', eval_time: 9m, exp_samples: []}
+      - expr: 'count by (job) (ALERTS{alertname="IdemNotDurable", alertstate="firing"})'
+        eval_time: 12m
+        exp_samples: [{labels: '{job="a"}', value: 1}, {labels: '{job="new"}', value: 1}]
+      - {expr: 'count by (job) (ALERTS{alertname="IdemNotDurable", alertstate="firing"})', eval_time: 40m, exp_samples: []}
   - name: IdemLostRecords
     interval: 1m
     input_series:

@@ -1,5 +1,6 @@
 //! Act 1: a call claims its key. It gets the claim, a kept result, or an error.
 
+mod confirm;
 mod fallback;
 
 use std::future::Future;
@@ -54,7 +55,10 @@ pub(crate) struct Claiming {
 /// The result of a claim that was not refused.
 enum Won {
     Claim(Claim, Grant, Lease),
-    Replay(Replay),
+    Replay {
+        replay: Replay,
+        is_confirmed: bool,
+    },
     /// There is no key, or no store, and the policy lets the body run without a claim.
     Unprotected,
 }
@@ -63,7 +67,7 @@ impl Won {
     /// The result of a claim that was not won.
     fn without_claim(reply: ClaimReply, lease: u64) -> Result<Self, Failure> {
         Err(match reply {
-            ClaimReply::Replay(known) => return Ok(Self::Replay(known)),
+            ClaimReply::Replay(replay) => return Ok(Self::Replay { replay, is_confirmed: true }),
             ClaimReply::InFlight { left } => in_flight(left, lease),
             ClaimReply::Mismatch => Failure::Mismatch,
             ClaimReply::Unknown { fence } => Failure::UnknownOutcome { fence },
@@ -104,11 +108,17 @@ impl Claiming {
     #[expect(clippy::manual_async_fn, reason = "the future of an async function would hold the call twice")]
     pub(crate) fn claim(mut self) -> impl Future<Output = Result<Box<Run>, Answer>> + Send {
         async move {
-            let won = if self.old.is_empty() {
+            let mut won = if self.old.is_empty() {
                 self.span.inside(pin!(self.win())).await
             } else {
                 Box::pin(self.win_with_fallback()).await
             };
+            if self.policy.confirms_writes()
+                && let Ok(unconfirmed) = &mut won
+                && let Err(failure) = Box::pin(self.confirm(unconfirmed)).await
+            {
+                won = Err(failure);
+            }
             self.own(won).map(Run::renewed)
         }
     }
@@ -118,6 +128,9 @@ impl Claiming {
         // A transaction that waits holds up others, and one that is rolled back leaves no attempt to count.
         if self.policy.on_conflict != OnConflict::Refuse || self.policy.max_attempts.is_some() {
             return self.own(Err(Failure::Policy(ConfigError::Transaction)));
+        }
+        if self.policy.confirms_writes() {
+            return self.own(Err(Failure::Policy(ConfigError::UnsupportedDurability)));
         }
         if !self.span.has_identity() {
             return self.own(Ok(Won::Unprotected));
@@ -148,7 +161,9 @@ impl Claiming {
     fn own(self, won: Result<Won, Failure>) -> Result<Box<Run>, Answer> {
         let (claim, grant, lease) = match won {
             Ok(Won::Claim(claim, grant, lease)) => (claim, grant, lease),
-            Ok(Won::Replay(replay)) => return Err(Answer::replay(self.engine, self.span, replay, &self.policy)),
+            Ok(Won::Replay { replay, is_confirmed }) => {
+                return Err(Answer::replay(self.engine, self.span, replay, is_confirmed, &self.policy));
+            }
             Ok(Won::Unprotected) => {
                 let grant = Grant { fence: clock::proposed_fence(), attempt: 0, origin: Origin::Fresh };
                 (self.claim, grant, Lease::since(Moment::known(Instant::now()), 0))

@@ -14,7 +14,7 @@ use crate::lease::Loss;
 use crate::metrics;
 use crate::outcome::{Answered, observer};
 use crate::policy::OnUnrecorded;
-use crate::protocol::{CompleteReply, GivenUp, ReleaseReply};
+use crate::protocol::{CompleteReply, GivenUp, ReleaseReply, Written};
 use crate::record::{Ending, Kept, Origin};
 use crate::returns::{Encoded, Returns, Verdict};
 use crate::store::Transaction;
@@ -123,15 +123,28 @@ impl Run {
             // If the result cannot be kept, the record says only that the operation ran.
             let is_kept = request.kept.codec.is_some();
             match reply {
-                Ok(CompleteReply::Completed | CompleteReply::Already) => Ok(is_kept),
-                Ok(CompleteReply::Restored) => {
-                    self.claim.note_lost_record();
-                    Ok(is_kept)
+                Ok(CompleteReply::Completed | CompleteReply::Already) => {}
+                Ok(CompleteReply::Restored) => self.claim.note_lost_record(),
+                Ok(CompleteReply::Absent | CompleteReply::Corrupt(_)) | Err(_) => {
+                    return self.unrecorded(ending, request.kept);
                 }
-                Ok(CompleteReply::Absent | CompleteReply::Corrupt(_)) | Err(_) => self.unrecorded(ending, request.kept),
-                Ok(CompleteReply::Lost) => Err(self.lost(Loss::Lost)),
+                Ok(CompleteReply::Lost) => return Err(self.lost(Loss::Lost)),
             }
+            self.confirm("complete", Written::Result).await;
+            if self.is_unconfirmed {
+                self.apply_on_unrecorded(ending, request.kept)?;
+            }
+            Ok(is_kept)
         })
+    }
+
+    /// Waits for the outcome that has been written to reach the policy's durability level.
+    async fn confirm(&mut self, op: &'static str, written: Written) {
+        // The claim has ended, so there is no lease to renew during the wait.
+        self.renewal = None;
+        let write = (&self.claim.claim.identity, self.claim.grant.fence, written);
+        let confirm = self.engine.confirm(op, write, self.claim.policy.result_durability, &self.claim.instruments);
+        self.is_unconfirmed = self.span.inside(pin!(confirm)).await.is_err();
     }
 
     fn kept(&self, encoded: Encoded) -> Kept {
@@ -157,11 +170,15 @@ impl Run {
     fn unrecorded(&self, ending: Ending, kept: Kept) -> Result<bool, Error> {
         self.claim.instruments.add_one(metrics::UNRECORDED);
         self.log_error("the operation ran, but its result could not be recorded: a duplicate may run it again");
+        self.apply_on_unrecorded(ending, kept).map(|()| false)
+    }
+
+    fn apply_on_unrecorded(&self, ending: Ending, kept: Kept) -> Result<(), Error> {
         // The body's own error says as much as one of ours.
         if ending == Ending::Completed && self.claim.policy.on_unrecorded == OnUnrecorded::Fail {
             return Err(self.span.refuse(Failure::Unrecorded(kept)));
         }
-        Ok(false)
+        Ok(())
     }
 
     /// Gives up the claim after an error of the body: at once if the store answers, else later.
@@ -192,6 +209,9 @@ impl Run {
                 }
             });
             self.span.end("unknown");
+            if matches!(reply, Ok(ReleaseReply::Unknown)) {
+                self.confirm("release", Written::Unknown).await;
+            }
         })
     }
 
@@ -223,6 +243,7 @@ impl Run {
         let answered = Answered {
             replayed,
             recorded,
+            durable: recorded && !self.is_unconfirmed,
             restored,
             attempt: grant.attempt,
             fence: Some(grant.fence),

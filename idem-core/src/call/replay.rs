@@ -34,7 +34,7 @@ pub(crate) struct Replayed {
 
 impl Answer {
     /// The result of an earlier call, for one that runs under `policy`.
-    pub(crate) fn replay(engine: Engine, span: CallSpan, replay: Replay, policy: &Policy) -> Self {
+    pub(crate) fn replay(engine: Engine, span: CallSpan, replay: Replay, durable: bool, policy: &Policy) -> Self {
         let Replay { fence, attempt, ending, kept } = replay;
         if let Some(made_in) = kept.trace {
             trace::link(span.span(), made_in);
@@ -46,7 +46,8 @@ impl Answer {
         };
         let Some(codec) = kept.codec else { return Self::Refused(span.refuse(Failure::ResultNotKept)) };
         let age = clock::age(fence);
-        let answered = Answered { replayed: true, recorded: true, restored: false, attempt, fence: Some(fence), age };
+        let answered =
+            Answered { replayed: true, recorded: true, durable, restored: false, attempt, fence: Some(fence), age };
         let is_late = age > policy.retention / 4 * 3;
         Self::Replayed(Replayed { engine, span, ending, codec, kept, answered, is_late })
     }

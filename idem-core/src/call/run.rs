@@ -36,6 +36,8 @@ pub(crate) struct Run {
     /// What to send if this is dropped now.
     pub(super) unsent: Option<Unsent>,
     pub(super) began: Option<Instant>,
+    /// Whether the outcome was written, but did not reach its durability level.
+    pub(super) is_unconfirmed: bool,
     running: TaskTrackerToken,
 }
 
@@ -48,7 +50,7 @@ impl Run {
         running: TaskTrackerToken,
     ) -> Self {
         let claim = Arc::new(claim);
-        Self { engine, claim, span, renewer, renewal: None, unsent: None, began: None, running }
+        Self { engine, claim, span, renewer, renewal: None, unsent: None, began: None, is_unconfirmed: false, running }
     }
 
     /// The same, under a lease that is renewed from now on.

@@ -7,6 +7,7 @@ use std::sync::Once;
 use super::Call;
 use super::attempt::Attempt;
 use super::run::Run;
+use crate::durability::Durability;
 use crate::engine::builder::EngineBuilder;
 use crate::engine::{Engine, current};
 use crate::policy::{OnConflict, Policy};
@@ -76,6 +77,7 @@ impl Call {
 fn inherited(policy: Policy) -> Policy {
     let on_crash = if policy.on_crash == OnCrash::Recover { OnCrash::Refuse } else { policy.on_crash };
     Policy { on_conflict: OnConflict::Refuse, max_attempts: None, on_crash, ..policy }
+        .durability(Durability::Acknowledged)
 }
 
 fn warn_if_in_memory(engine: &Engine) {

@@ -114,7 +114,7 @@ impl EngineBuilder {
     ///
     /// [`ConfigError`], if a value of the policy or the store's time-out is out of its bounds.
     pub fn build(self) -> Result<Engine, ConfigError> {
-        self.settings.policy.check()?;
+        self.settings.policy.check_for(|level| self.store.supports(level))?;
         if !(MIN_TIMEOUT..=MAX_TIMEOUT).contains(&self.store_timeout) {
             return Err(ConfigError::StoreTimeout);
         }

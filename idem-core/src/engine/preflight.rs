@@ -42,9 +42,22 @@ impl Engine {
     ///
     /// Also returns [`NotReady`] if the policy is invalid or the store does not support its durability level.
     pub async fn preflight_for(&self, policy: Policy) -> Result<Preflight, NotReady> {
-        policy.check().map_err(Cause::from)?;
+        policy.check_for(|level| self.store().store().supports(level)).map_err(Cause::from)?;
         self.ready().await?;
-        Ok(self.grade(Durability::Acknowledged).await?)
+        let results = self.grade(policy.result_durability).await?;
+        if policy.claim_durability == policy.result_durability {
+            return Ok(results);
+        }
+        let mut both = Preflight::new();
+        for (writes, part) in [("results", results), ("claims", self.grade(policy.claim_durability).await?)] {
+            for &fault in Fault::ALL {
+                both.report(fault, part.grade(fault), format!("for {writes}, {}", part.reason(fault)));
+            }
+            for warning in part.warnings() {
+                both.warn(warning);
+            }
+        }
+        Ok(both)
     }
 
     async fn grade(&self, level: Durability) -> Result<Preflight, Cause> {

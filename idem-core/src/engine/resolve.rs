@@ -6,11 +6,12 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream, TryStreamExt as _};
 
 use super::Engine;
+use crate::durability::Durability;
 use crate::error::{Error, Failure};
 use crate::identity::Identity;
 use crate::outcome::Keepable;
 use crate::policy::{Policy, millis};
-use crate::protocol::{Cursor, InspectReply, Inspection, List, Page, Resolution, Resolve, ResolveReply};
+use crate::protocol::{Cursor, InspectReply, Inspection, List, Page, Resolution, Resolve, ResolveReply, Written};
 use crate::record::{Ending, Fence};
 use crate::store::{Answer, AnyStore};
 
@@ -40,7 +41,8 @@ impl Engine {
     /// # Ok(()) }
     /// ```
     pub fn resolve<'a>(&'a self, identity: &'a Identity, fence: Fence) -> Resolving<'a> {
-        Resolving { engine: self, identity, fence, retention: self.settings().policy.retention }
+        let Policy { retention, result_durability: durability, .. } = self.settings().policy;
+        Resolving { engine: self, identity, fence, retention, durability }
     }
 
     /// Frees an identity, whatever became of its attempt: the next call runs, as attempt 1. A kept result is deleted, and then
@@ -163,12 +165,21 @@ pub struct Resolving<'a> {
     identity: &'a Identity,
     fence: Fence,
     retention: Duration,
+    durability: Durability,
 }
 
 impl Resolving<'_> {
     /// How long the result answers repeats: from 1 ms to ten years. Default: the retention of the engine's policy.
     pub fn retention(mut self, retention: Duration) -> Self {
         self.retention = retention.clamp(Duration::from_millis(1), Policy::MAX_DURATION);
+        self
+    }
+
+    /// Sets the level that [`completed`](Self::completed) and [`failed`](Self::failed) wait for. If the result does not
+    /// reach it, they fail with [`NotDurable`](crate::ErrorKind::NotDurable) and can be repeated. Default: the
+    /// [`result_durability`](Policy::result_durability) of the engine's policy.
+    pub fn durability(mut self, level: Durability) -> Self {
+        self.durability = level;
         self
     }
 
@@ -207,11 +218,24 @@ impl Resolving<'_> {
         };
         #[cfg(feature = "compression")]
         let kept = kept.compressed_above(settings.policy.compress_above);
-        self.send(Resolution::Finished(ending, kept)).await
+        let Self { engine, identity, fence, durability, .. } = self;
+        let error = |failure| Error::new(identity.shared_name(), Some(identity.clone()), failure);
+        // No lease limits this wait.
+        let policy = Policy::new().lease(Policy::MAX_DURATION).durability(durability);
+        policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy).map_err(error)?;
+        let reply = self.send(Resolution::Finished(ending, kept)).await?;
+        if reply == ResolveReply::Resolved {
+            let instruments = engine.instrumentation().of(identity.shared_name());
+            engine
+                .confirm("resolve", (identity, fence, Written::Result), durability, &instruments)
+                .await
+                .map_err(error)?;
+        }
+        Ok(reply)
     }
 
     async fn send(self, resolution: Resolution) -> Result<ResolveReply, Error> {
-        let Self { engine, identity, fence, retention } = self;
+        let Self { engine, identity, fence, retention, .. } = self;
         let (bytes, ttl) = match &resolution {
             Resolution::Finished(_, kept) => (kept.payload.len(), millis(retention)),
             // A crash is remembered for as long as without a person.

@@ -10,7 +10,8 @@ use metrics::{Counter, Gauge, Histogram, SharedString, counter, gauge, histogram
 
 use crate::clock::{self, Instant};
 use crate::metrics::{
-    ALL, CALLS, COUNTED_SINCE_SECONDS, IN_FLIGHT, MetricKind, STORE_ERRORS, STORE_SECONDS, describe_metrics,
+    ALL, CALLS, COUNTED_SINCE_SECONDS, IN_FLIGHT, MetricKind, NOT_DURABLE, STORE_ERRORS, STORE_SECONDS,
+    describe_metrics,
 };
 
 /// The instruments of an engine's operations, for the recorder in use.
@@ -41,6 +42,7 @@ pub(crate) struct Instruments {
     counters: Table<Counter>,
     histograms: Table<Histogram>,
     outcomes: Table<Counter>,
+    not_durable: Table<Counter>,
     in_flight: Gauge,
     store: Arc<StoreTimes>,
     warned_of_store: Mutex<Option<Instant>>,
@@ -55,7 +57,9 @@ struct Table<T>(Box<[(&'static str, T)]>);
 
 /// The store requests of calls. People and jobs have more.
 const VERBS_OF_CALLS: [&str; 4] = ["claim", "renew", "complete", "release"];
-const VERBS: [&str; 7] = ["claim", "renew", "complete", "release", "resolve", "inspect", "list"];
+const VERBS: [&str; 8] = ["claim", "renew", "complete", "release", "resolve", "inspect", "list", "confirm"];
+/// The writes that wait for a durability level.
+const CONFIRMED: [&str; 5] = ["claim", "complete", "replay", "release", "resolve"];
 /// The most common outcomes, which count from 0.
 const COMMON_OUTCOMES: [&str; 4] = ["executed", "failed", "replayed", "conflict"];
 /// During an outage, a warning for each call would flood the log.
@@ -124,6 +128,7 @@ impl Instruments {
             counters: Table::of(counters, |name| counter!(name, "operation" => label.clone())),
             histograms: Table::of(histograms, |name| histogram!(name, "operation" => label.clone())),
             outcomes: Table::of(COMMON_OUTCOMES, |outcome| calls(label.clone(), outcome)),
+            not_durable: Table::of(CONFIRMED, |op| counter!(NOT_DURABLE, "operation" => label.clone(), "op" => op)),
             in_flight: gauge!(IN_FLIGHT, "operation" => label.clone()),
             store,
             warned_of_store: Mutex::default(),
@@ -164,6 +169,13 @@ impl Instruments {
     /// Counts a request that got no clear answer.
     pub(crate) fn store_error(&self, verb: &'static str, kind: &'static str) {
         store_errors(self.operation.clone().into(), verb, kind).increment(1);
+    }
+
+    /// Counts a write that did not reach its durability level.
+    pub(crate) fn not_durable(&self, op: &str) {
+        if let Some(counter) = self.not_durable.get(op) {
+            counter.increment(1);
+        }
     }
 
     /// Whether to warn of a store that refused a call: only now and then.

@@ -6,6 +6,7 @@ mod support;
 mod choices;
 mod conformance;
 mod documented;
+mod durability;
 mod endings;
 mod fallback;
 mod fingerprint;

@@ -3,6 +3,7 @@
 #[macro_use]
 mod rest;
 
+pub(crate) mod confirming;
 pub(crate) mod measured;
 pub(crate) mod outcomes;
 pub(crate) mod traced;

@@ -134,6 +134,7 @@ async fn what_a_transaction_cannot_do_is_refused_before_the_body() {
     for policy in [
         Policy::new().on_conflict(OnConflict::Wait(Duration::from_secs(1))),
         Policy::new().max_attempts(3.try_into().expect("not zero")),
+        Policy::new().durability(crate::support::confirming::LEVEL),
     ] {
         let call = engine.operation("payments.capture").policy(policy).key("order-1");
         let error = call.run_in(&mut db.begin(), async |_, _| -> Result<(), Error> { unreachable!("it runs") }).await;

@@ -12,6 +12,7 @@ use redis::{Arg, Cmd, Pipeline, Value};
 
 use super::health::Health;
 use super::pipeline::Queue;
+use super::waits::Waits;
 use crate::error::RequestError;
 use crate::info::Info;
 
@@ -28,6 +29,8 @@ pub(crate) struct Connection(Arc<State>);
 struct State {
     client: MultiplexedConnection,
     queue: Queue,
+    /// Owned by this connection so that both are replaced when the address leads to another server.
+    waits: Waits,
     health: Arc<Health>,
     info: Info,
     round_trip: Duration,
@@ -55,6 +58,7 @@ impl Connection {
         let health = Arc::new(health);
         Self(Arc::new(State {
             queue: Queue::new(client.clone(), Arc::clone(&health), round_trip),
+            waits: Waits::default(),
             client,
             health,
             round_trip,
@@ -65,6 +69,10 @@ impl Connection {
             info,
             open,
         }))
+    }
+
+    pub(super) fn waits(&self) -> &Waits {
+        &self.0.waits
     }
 
     pub(super) fn health(&self) -> &Health {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
+use idem_core::Durability;
 use redis::{Cmd, Value};
 use tokio::runtime::{Handle, Id};
 use tokio::task::AbortHandle;
@@ -20,6 +21,7 @@ use super::diagnose::why_closed;
 use super::endpoint::Endpoint;
 use super::health::{Generation, Health, PATIENCE};
 use super::multiplexed::Connection;
+use super::waits::Waited;
 use crate::address::Address;
 use crate::error::{RedisCause, RequestError};
 use crate::info::{Info, text};
@@ -98,6 +100,17 @@ impl Node {
     pub(crate) async fn connection(&self, purpose: Purpose) -> Result<Connection, RequestError> {
         let here = self.of_this_runtime();
         here.slots[purpose as usize].get(&self.connector, &here.generation).await
+    }
+
+    /// Sends a write and waits for it to reach `level`, on a connection that accompanies `calls`.
+    pub(crate) fn send_and_wait(
+        &self,
+        calls: &Connection,
+        command: Cmd,
+        asking: bool,
+        level: Durability,
+    ) -> impl Future<Output = Waited> + use<> {
+        calls.waits().send(&self.connector, command, asking, level)
     }
 
     /// Sends read-only commands. If an existing connection is broken, or is silent for `patience` longer than usual, they are

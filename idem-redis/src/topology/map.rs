@@ -33,7 +33,7 @@ pub(super) struct Map {
     /// The configured servers, of which there is at least one. With Sentinel, it only provides the settings.
     seeds: Vec<Arc<Node>>,
     deployment: Arc<Deployment>,
-    sentinels: Option<Sentinels>,
+    pub(super) sentinels: Option<Sentinels>,
     rotation: Rotation,
     table: RwLock<Table>,
     /// Each runtime waits only for its own refreshes, because another runtime may not be running.

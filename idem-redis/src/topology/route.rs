@@ -4,13 +4,15 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use idem_core::Durability;
 use redis::{Cmd, Value};
 use tokio::time::{Instant, timeout_at};
 
 use super::cluster::slots_of;
 use super::map::Map;
+use super::sentinels::Sentinels;
 use crate::address::Address;
-use crate::connection::{Connection, Endpoint, Node, Purpose};
+use crate::connection::{Connection, Endpoint, Node, Purpose, Waited};
 use crate::error::{Redirect, RequestError};
 
 /// The engine's default `store_timeout`, for a store that is used without an engine.
@@ -49,6 +51,10 @@ impl Topology {
 
     pub(crate) fn is_cluster(&self) -> bool {
         self.map.is_cluster()
+    }
+
+    pub(crate) fn sentinels(&self) -> Option<&Sentinels> {
+        self.map.sentinels.as_ref()
     }
 
     /// Returns a route to the owner of `key`.
@@ -147,6 +153,15 @@ impl Route<'_> {
             async move { if asking { connection.send_asking(command).await } else { connection.send(command).await } }
         };
         Box::pin(self.follow(error, resend)).await
+    }
+
+    /// Sends one write to the owner of the key and waits for it to reach `level` there.
+    pub(crate) async fn send_and_wait(&mut self, command: impl Fn() -> Cmd + Sync, level: Durability) -> Waited {
+        let send = |to: &Route<'_>, asking| to.node.send_and_wait(&to.connection, command(), asking, level);
+        match send(self, false).await {
+            Err(error) if error.may_be_a_failover() => Box::pin(self.follow(error, send)).await,
+            reply => reply,
+        }
     }
 
     /// Handles the `error` of a request on this route. Calls `resend` for each redirect, and once if a refresh finds a new

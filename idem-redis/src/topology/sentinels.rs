@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use redis::Value;
 use tokio::time::{Instant, timeout_at};
@@ -20,7 +21,7 @@ const MAX_GRACE: Duration = Duration::from_millis(400);
 /// How long a decision outranks a minority with an older epoch. It expires because epochs can be reset.
 const MEMORY: Duration = Duration::from_secs(10);
 
-pub(super) struct Sentinels {
+pub(crate) struct Sentinels {
     nodes: Vec<Arc<Node>>,
     /// The name under which they monitor the primary.
     name: String,
@@ -72,6 +73,18 @@ impl Sentinels {
             decide(&votes, self.nodes.len(), recent_epoch).ok_or(RequestError::Unconnected(RedisCause::NoPrimary))?;
         *last = Some((winner.epoch, Instant::now()));
         Ok(winner.primary.clone())
+    }
+
+    /// Returns the most replicas that any responsive sentinel knows, including those that are down.
+    pub(crate) async fn replicas(&self) -> Option<usize> {
+        let deadline = Instant::now() + Duration::from_secs(2);
+        let counts = self.nodes.iter().map(|sentinel| async move {
+            let query = sentinel.query([redis::cmd("SENTINEL").arg("MASTER").arg(&self.name).take()], MAX_GRACE);
+            let [state] = timeout_at(deadline, query).await.ok()?.ok()?;
+            let state: HashMap<String, String> = redis::from_redis_value(state.ok()?).ok()?;
+            state.get("num-slaves")?.parse::<usize>().ok()
+        });
+        join_all(counts).await.into_iter().max()?
     }
 
     async fn vote(&self, sentinel: &Node, patience: Duration) -> Result<Vote, RequestError> {

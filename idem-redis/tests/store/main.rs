@@ -10,6 +10,7 @@ mod conformance;
 #[cfg(feature = "credentials")]
 mod credentials;
 mod discovery;
+mod durability;
 mod full;
 mod incidents;
 mod listing;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use idem_core::macros::Site;
 use idem_core::metrics::{
-    CONFLICTS, DUPLICATES_SUPPRESSED, EXHAUSTED, LEASES_LOST, LOST_RECORDS, MISMATCHES, RETRIES, STORE_ERRORS,
-    TAKEOVERS, UNDECODABLE, UNKNOWN_OUTCOMES, UNPROTECTED, UNRECORDED,
+    CONFLICTS, DUPLICATES_SUPPRESSED, EXHAUSTED, LEASES_LOST, LOST_RECORDS, MISMATCHES, NOT_DURABLE, RETRIES,
+    STORE_ERRORS, TAKEOVERS, UNDECODABLE, UNKNOWN_OUTCOMES, UNPROTECTED, UNRECORDED,
 };
 use idem_core::protocol::{Claim, ClaimReply, Complete, CompleteReply, Release, ReleaseReply, Renew, RenewReply};
 use idem_core::record::Corrupt;
@@ -18,6 +18,7 @@ use idem_core::{Call, Engine, Error, Errors, MemoryStore, OnOutage, OnUnrecorded
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
+use crate::support::confirming::{Confirming, LEVEL, TIMES_OUT};
 use crate::support::watched::{Trouble, Watched, trouble};
 
 pub(crate) const LEASE: Duration = Duration::from_secs(3);
@@ -53,6 +54,7 @@ pub(crate) const ALL: &[Row] = &[
     ("exhausted", &["failed", "exhausted"], &[(EXHAUSTED, 1)]),
     ("lease_lost", &["executed", "lease_lost"], &[(TAKEOVERS, 1), (LEASES_LOST, 1), (STORE_ERRORS, 1)]),
     ("store_error", &["store_error"], &[(STORE_ERRORS, 1)]),
+    ("not_durable", &["not_durable"], &[(NOT_DURABLE, 1)]),
     ("shut_down", &["shut_down"], &[]),
     ("unrecorded", &["unrecorded"], &[(UNRECORDED, 1), (STORE_ERRORS, 1)]),
     ("result_not_kept", &["executed", "result_not_kept"], &[]),
@@ -181,6 +183,7 @@ async fn refuses(scenario: &str, store: &Watched) -> Vec<Answer> {
             trouble(&store.0.claims, &[Trouble::Refused]);
             vec![ok(engine).await]
         }
+        "not_durable" => vec![ok(&Confirming::new(&[TIMES_OUT]).engine(POLICY.durability(LEVEL))).await],
         "shut_down" => {
             engine.shutdown(Duration::ZERO).await;
             vec![ok(engine).await]

@@ -1,0 +1,190 @@
+//! Sends writes in batches that share one `WAIT` or `WAITAOF`.
+//!
+//! These commands block their connection, and consecutive timeouts add up. Each durability level therefore has its
+//! own connection with one batch in flight, and the writes that arrive in the meantime form the next batch.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use idem_core::Durability;
+use idem_core::metrics::CONNECTIONS;
+use metrics::{Gauge, gauge};
+use redis::aio::MultiplexedConnection;
+use redis::{Cmd, Pipeline, Value};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+
+use super::connector::Connector;
+use crate::error::{RedisCause, RequestError};
+
+/// How late a server may end a wait. It checks timeouts ten times per second by default.
+const OVERSHOOT: Duration = Duration::from_millis(250);
+/// An unused connection is closed after this time, before a firewall can drop it silently.
+const IDLE: Duration = Duration::from_secs(60);
+
+/// How the wait that followed a write ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    Reached,
+    TimedOut,
+    /// The server cannot provide the level until its configuration changes.
+    Unsupported(&'static str),
+}
+
+/// The reply to a write, and the outcome of its wait.
+pub(crate) type Waited = Result<(Value, Wait), RequestError>;
+
+/// The queue of each level. Dropping this closes the connections once their queues are empty.
+#[derive(Default)]
+pub(super) struct Waits(Mutex<HashMap<Durability, mpsc::UnboundedSender<Write>>>);
+
+struct Write {
+    command: Cmd,
+    asking: bool,
+    caller: oneshot::Sender<Waited>,
+}
+
+impl Waits {
+    /// Queues `command` for the next batch of `level`.
+    pub(super) fn send(
+        &self,
+        connector: &Connector,
+        command: Cmd,
+        asking: bool,
+        level: Durability,
+    ) -> impl Future<Output = Waited> + use<> {
+        let (caller, reply) = oneshot::channel();
+        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let queue = queues.entry(level).or_insert_with(|| {
+            let (queue, writes) = mpsc::unbounded_channel();
+            tokio::spawn(serve(connector.clone(), level, writes));
+            queue
+        });
+        // If the runtime is shutting down, this drops the write and `reply` fails.
+        let _ = queue.send(Write { command, asking, caller });
+        async { reply.await.unwrap_or_else(|_| Err(RequestError::unconnected_in_time())) }
+    }
+}
+
+async fn serve(connector: Connector, level: Durability, mut writes: mpsc::UnboundedReceiver<Write>) {
+    let (mut open, mut batch) = (None, Vec::new());
+    loop {
+        match timeout(IDLE, writes.recv_many(&mut batch, usize::MAX)).await {
+            Ok(0) => return,
+            Ok(_) => batch.retain(|write| !write.caller.is_closed()),
+            Err(_) => open = None,
+        }
+        if batch.is_empty() {
+            continue;
+        }
+        let replies = send_batch(&connector, &mut open, level, &mut batch).await;
+        let replies = replies.unwrap_or_else(|error| vec![Err(error); batch.len()]);
+        for (write, reply) in batch.drain(..).zip(replies) {
+            let _ = write.caller.send(reply);
+        }
+    }
+}
+
+/// Sends `batch` and one wait. Leaves the connection in `open` only if it can be reused.
+async fn send_batch(
+    connector: &Connector,
+    open: &mut Option<Open>,
+    level: Durability,
+    batch: &mut [Write],
+) -> Result<Vec<Waited>, RequestError> {
+    let mut connection = match open.take() {
+        Some(connection) => connection,
+        None => connector.open(|client, _, _| Open::new(client)).await?,
+    };
+    let mut pipeline = Pipeline::with_capacity(batch.len() + 1);
+    for write in &mut *batch {
+        if write.asking {
+            pipeline.cmd("ASKING");
+        }
+        pipeline.add_command(write.command.take());
+    }
+    pipeline.add_command(wait_command(level));
+    let mut replies = tokio::select! {
+        biased;
+        replies = connection.client.send_packed_commands(&pipeline, 0, pipeline.len()) => {
+            replies.map_err(|error| RequestError::sending(&error))?
+        }
+        () = abandoned(batch, level) => {
+            return Err(RequestError::Unanswered(RedisCause::Connection(io::ErrorKind::TimedOut)));
+        }
+    };
+    let wait = read_wait(replies.pop().ok_or_else(RequestError::undeclared)?, level);
+    *open = wait.is_ok().then_some(connection);
+    let mut replies = replies.into_iter();
+    let reply_to = |write: &Write| {
+        let reply = replies.nth(write.asking.into()).ok_or_else(RequestError::undeclared)?;
+        // The wait says nothing about a write that failed or was redirected.
+        Ok((reply.extract_error().map_err(|error| RequestError::sending(&error))?, wait.clone()?))
+    };
+    Ok(batch.iter().map(reply_to).collect())
+}
+
+/// Completes once the reply is overdue and every caller has given up, which means that the connection is dead.
+async fn abandoned(batch: &mut [Write], level: Durability) {
+    sleep(level.timeout() + OVERSHOOT).await;
+    for write in batch {
+        write.caller.closed().await;
+    }
+}
+
+fn wait_command(level: Durability) -> Cmd {
+    // A timeout of 0 would wait forever.
+    let millis = u64::try_from(level.timeout().as_millis()).unwrap_or(u64::MAX).max(1);
+    match level {
+        Durability::Replicated { replicas, .. } => redis::cmd("WAIT").arg(replicas).arg(millis).take(),
+        Durability::Fsynced { .. } => redis::cmd("WAITAOF").arg(1).arg(0).arg(millis).take(),
+        _ => redis::cmd("WAIT").arg(0).arg(millis).take(),
+    }
+}
+
+/// A timeout is not an error reply, but a count that is lower than the requested one.
+fn read_wait(reply: Value, level: Durability) -> Result<Wait, RequestError> {
+    let is_reached = match (reply.extract_error(), level) {
+        (Ok(Value::Int(count)), Durability::Replicated { replicas, .. }) => count >= replicas.into(),
+        (Ok(Value::Array(counts)), Durability::Fsynced { .. }) => counts.first() == Some(&Value::Int(1)),
+        (Ok(_), Durability::Acknowledged) => true,
+        (Ok(_), _) => return Err(RequestError::undeclared()),
+        (Err(error), _) => {
+            let says = |text| error.detail().is_some_and(|detail| detail.contains(text));
+            return Ok(Wait::Unsupported(match level {
+                _ if error.code() == Some("NOPERM") => {
+                    "the Redis user needs +wait for Replicated, and +waitaof for Fsynced"
+                }
+                _ if says("appendonly") => "Durability::Fsynced needs `appendonly yes`",
+                Durability::Fsynced { .. } if says("unknown command") => {
+                    "Durability::Fsynced needs the WAITAOF command of Redis 7.2 or Valkey"
+                }
+                _ if says("unknown command") => "Durability::Replicated needs the WAIT command, which is disabled",
+                _ => return Err(RequestError::sending(&error)),
+            }));
+        }
+    };
+    Ok(if is_reached { Wait::Reached } else { Wait::TimedOut })
+}
+
+/// A connection that counts toward `idem_connections`.
+struct Open {
+    client: MultiplexedConnection,
+    gauge: Gauge,
+}
+
+impl Open {
+    fn new(client: MultiplexedConnection) -> Self {
+        let gauge = gauge!(CONNECTIONS);
+        gauge.increment(1.0);
+        Self { client, gauge }
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.gauge.decrement(1.0);
+    }
+}
