@@ -10,6 +10,7 @@ mod batch;
 mod by_hand;
 mod commands;
 mod compression;
+mod durability;
 mod effect;
 mod far;
 mod in_process;
@@ -61,6 +62,8 @@ enum Section {
     Alternatives,
     /// Redis memory and throughput with compressed results
     Compression,
+    /// First calls at each durability level
+    Durability,
 }
 
 fn main() -> ExitCode {
@@ -87,6 +90,7 @@ fn run(args: &Args) -> Result<(), Failure> {
         let (text, json) = match section {
             Section::Overhead => render(&overhead::measure(&runtime, &server, plan, args.quick)?),
             Section::Alternatives => render(&alternatives::measure(&runtime, &server, plan)?),
+            Section::Durability => render(&durability::measure(&runtime, plan)?),
             Section::Compression => render(&compression::measure(&runtime, plan)?),
         }?;
         if !args.json {
