@@ -44,7 +44,7 @@ use crate::verdict::Verdict;
 /// | <a id="unknown_outcome"></a>`unknown_outcome` | 409 | no | The outcome of the original request is unknown |
 /// | <a id="exhausted"></a>`exhausted` | 409 | no | The maximum number of attempts was reached |
 /// | <a id="lease_lost"></a>`lease_lost` | 409 | yes | A duplicate took over |
-/// | <a id="store_error"></a><a id="shut_down"></a>`store_error`, `shut_down` | 503 | yes | The service is unavailable |
+/// | <a id="store_error"></a><a id="shut_down"></a><a id="not_durable"></a>`store_error`, `shut_down`, `not_durable` | 503 | yes | The service is unavailable |
 /// | <a id="result_not_kept"></a>`result_not_kept` | 500 | no | The handler ran, but its response was not stored |
 /// | <a id="unrecorded"></a><a id="undecodable"></a><a id="corrupt"></a>`unrecorded`, `undecodable`, `corrupt` | 500 | no | The response is unavailable |
 /// | <a id="no_engine"></a><a id="config"></a>`no_engine`, `config` | 500 | no | The service is misconfigured |
@@ -220,7 +220,7 @@ impl From<ErrorKind> for Problem {
             ErrorKind::UnknownOutcome => ("The outcome of the original request is unknown", NO_NEW_KEY),
             ErrorKind::Exhausted => ("The maximum number of attempts was reached", NO_NEW_KEY),
             ErrorKind::LeaseLost => ("Another request with this Idempotency-Key has taken over", RETRY),
-            ErrorKind::Store(_) | ErrorKind::ShutDown => ("The service is unavailable", RETRY),
+            ErrorKind::Store(_) | ErrorKind::ShutDown | ErrorKind::NotDurable => ("The service is unavailable", RETRY),
             ErrorKind::ResultNotKept => ("The response to the original request was not stored", NO_NEW_KEY),
             ErrorKind::NoEngine | ErrorKind::Config => ("The service is misconfigured", NO_NEW_KEY),
             _ => ("The response is unavailable", NO_NEW_KEY),

@@ -1,5 +1,5 @@
-//! What an expression of Prometheus mentions. It is no parser of that language: it knows names, matchers, quoted texts
-//! and `by (…) (…)`, which is all that these files use.
+//! What an expression of Prometheus mentions. It is no parser of that language: it knows names, matchers, quoted texts,
+//! `and ignoring (…)` and `by (…) (…)`, which is all that these files use.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,9 @@ fn collect(expr: &str, grouped: &BTreeSet<String>, found: &mut Vec<Mention>) {
                     collect(inner, &labels.collect(), found);
                     behind
                 }
-                "without" | "on" | "ignoring" | "group_left" | "group_right" => {
+                // It requires no label, and `and` keeps all labels of its left side.
+                "ignoring" => enclosed(behind, '(', ')').1,
+                "without" | "on" | "group_left" | "group_right" => {
                     panic!("`{name}` is not understood here")
                 }
                 _ if name.starts_with("idem") => {
