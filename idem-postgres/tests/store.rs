@@ -54,3 +54,23 @@ async fn a_long_list_has_pages() {
     assert_eq!(found.len(), 20_000);
     assert!(pages > 1, "{pages}");
 }
+
+/// The warnings are logged once per process, so no other test in this binary may trigger them.
+#[tokio::test]
+async fn schema_1_and_an_in_memory_engine_work_with_one_warning_each() {
+    let Some(server) = Postgres::start_or_skip(&[]) else { return };
+    server.psql(include_str!("../../tests/postgres/schema-1.sql")).unwrap();
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let _logging =
+        tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
+    let pool = PgPool::connect(&server.url()).await.unwrap();
+    conformance::all(&PostgresStore::new(&pool)).await;
+    let mut tx = pool.begin().await.unwrap();
+    for key in ["first", "second"] {
+        Engine::in_memory().operation("n").key(key).run_in(&mut tx, async |_, _| Ok::<_, Error>(())).await.unwrap();
+    }
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    for warning in ["schema is outdated", "the engine is in memory"] {
+        assert_eq!(log.matches(warning).count(), 1, "{log}");
+    }
+}

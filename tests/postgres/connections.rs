@@ -7,7 +7,7 @@ use sqlx::Executor;
 use sqlx::postgres::PgPoolOptions;
 use test_support::{Direction, Proxy};
 
-use crate::support::{Db, engine, eventually, pool, ship, url};
+use crate::support::{Db, LIMIT, engine, eventually, pool, ship, url};
 
 /// Makes enough concurrent calls to use every connection. Returns whether all of them were recorded.
 async fn burst(engine: &Engine) -> bool {
@@ -114,4 +114,27 @@ async fn the_store_depends_on_no_database_default() {
         assert_eq!(executed, 1);
     }
     assert_eq!(db.number("SELECT count(*) FROM idem_records WHERE commit_mode = 'on'").await, 30);
+}
+
+#[tokio::test]
+async fn a_dedicated_pool_sets_the_size_and_the_hooks() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let options = PgPoolOptions::new().after_release(|connection, _| {
+        Box::pin(async move { connection.execute("SET application_name = released").await.map(|_| true) })
+    });
+    let [small, pool] =
+        [2, 3].map(|size| options.clone().max_connections(size).connect_lazy(&db.server.url()).unwrap());
+    assert!(PostgresStore::with_pool(small).unwrap_err().to_string().contains("at least 3"));
+    let engine = Engine::builder(PostgresStore::with_pool(pool.clone()).unwrap()).store_timeout(LIMIT).build().unwrap();
+    assert!(burst(&engine).await);
+    let released = db.number("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'released'").await;
+    assert!((1..=3).contains(&released), "{released}");
+    pool.close().await;
+    assert!(ship(&engine, "order").await.unwrap_err().is_retryable());
+}
+
+#[tokio::test]
+async fn debug_output_hides_the_password() {
+    let store = PostgresStore::new(&pool("postgres://user:secret@[::1]/unused"));
+    assert!(!format!("{store:?}").contains("secret"));
 }

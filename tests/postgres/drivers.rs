@@ -4,7 +4,7 @@ use idem::{ErrorKind, Outcome, idempotent};
 use sqlx::{Connection, PgConnection};
 use tokio_postgres::{Client, NoTls, Transaction};
 
-use crate::driver_suite::atomicity_test;
+use crate::driver_suite::{atomicity_test, cancel_after};
 use crate::support::{BoxError, Db, insert};
 
 #[derive(Debug, thiserror::Error)]
@@ -70,3 +70,55 @@ async fn book_exclusive(tx: &mut Transaction<'_>, order: &str, fails: bool) -> R
 
 atomicity_test!(sqlx_pays_once_wherever_a_call_is_cancelled, connect_sqlx, begin, book_sqlx);
 atomicity_test!(tokio_postgres_pays_once_wherever_a_call_is_cancelled, connect, transaction, book_exclusive);
+
+#[idempotent(name = "book.shared", key = order, tx = tx, skip(fails))]
+async fn book_shared(tx: &Transaction<'_>, order: &str, fails: bool) -> Result<(), BoxError> {
+    book(tx, order, fails).await
+}
+
+atomicity_test!(a_shared_transaction_pays_once_wherever_a_call_is_cancelled, connect, transaction, book_shared);
+
+/// If both calls ran, rolling back the second would also undo the first one's payment, but not its record.
+#[tokio::test]
+async fn overlapping_calls_on_a_shared_transaction_are_rejected() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let mut client = connect(&db.server.url()).await;
+    for points in 1.. {
+        let tx = client.transaction().await.unwrap();
+        let order = points.to_string();
+        let mut first = Box::pin(book_shared(&tx, &order, false));
+        if cancel_after(points, &mut first).await.is_some() {
+            break;
+        }
+        let (first, _) = tokio::join!(first, book_shared(&tx, "second", true));
+        let is_paid = tx.commit().await.is_ok() && first.is_ok();
+        let rows = (db.count("*").await, db.number("SELECT count(*) FROM idem_records").await);
+        assert_eq!(rows, (is_paid.into(), is_paid.into()), "{points}");
+        db.run("TRUNCATE payments, idem_records").await;
+    }
+}
+
+#[cfg(feature = "deadpool-postgres")]
+mod deadpool {
+    use deadpool_postgres::{Manager, Object, Pool, Transaction};
+
+    use super::{BoxError, NoTls, atomicity_test, book, idempotent};
+
+    async fn connect(url: &str) -> Object {
+        let pool = Pool::builder(Manager::new(url.parse().expect("a valid URL"), NoTls)).build().expect("a pool");
+        pool.get().await.expect("a connection")
+    }
+
+    #[idempotent(name = "book.deadpool.outer", key = order, tx = tx, skip(fails))]
+    async fn outer(tx: &mut Transaction<'_>, order: &str, fails: bool) -> Result<(), BoxError> {
+        inner(tx, order).await?;
+        book(tx, order, fails).await
+    }
+
+    #[idempotent(name = "book.deadpool.inner", key = order, tx = tx)]
+    async fn inner(tx: &Transaction<'_>, order: &str) -> Result<(), BoxError> {
+        Ok(tx.batch_execute("SELECT").await?)
+    }
+
+    atomicity_test!(deadpool_pays_once_wherever_a_nested_call_is_cancelled, connect, transaction, outer);
+}

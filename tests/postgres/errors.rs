@@ -1,6 +1,6 @@
 //! Errors that say what is wrong, and readiness checks.
 
-use idem::postgres::SCHEMA;
+use idem::postgres::{PostgresError, SCHEMA};
 use idem::{Engine, Error, ErrorKind, OnOutage, Policy};
 use sqlx::Executor;
 use test_support::Proxy;
@@ -72,4 +72,23 @@ async fn ready_checks_the_server_the_schema_and_the_grants() {
         let error = engine(&pool(&url)).ready().await.expect_err(expected);
         assert!(error.to_string().contains(expected), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_serialization_failure_exposes_its_sqlstate_but_no_key() {
+    let Some(db) = Db::start(&["default_transaction_isolation=serializable"]).await else { return };
+    let (engine, mut tx) = (engine(&db.pool), db.pool.begin().await.unwrap());
+    tx.execute("SELECT FROM payments").await.unwrap();
+    ship(&engine, "secret").await.unwrap();
+    let error = ship_in(&engine, &mut tx, "secret").await.unwrap_err();
+    assert_eq!(PostgresError::find(&error).unwrap().sqlstate(), Some("40001"));
+    assert!(error.is_retryable() && !format!("{error:?}").contains("secret"));
+}
+
+#[tokio::test]
+async fn an_engine_without_a_store_rejects_a_function_without_tx() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let engine = Engine::transactions_only().policy(Policy::new().on_outage(OnOutage::RunUnprotected)).build().unwrap();
+    ship_in(&engine, &mut db.pool.begin().await.unwrap(), "order").await.unwrap();
+    assert_config(&ship(&engine, "order").await.unwrap_err(), "tx = tx");
 }
