@@ -19,6 +19,7 @@ mod many_keys;
 mod memory;
 mod overhead;
 mod peer;
+mod postgres;
 mod report;
 mod side;
 mod throughput;
@@ -64,6 +65,8 @@ enum Section {
     Compression,
     /// First calls at each durability level
     Durability,
+    /// The Postgres store under overload, and the latency of calls in a transaction
+    Postgres,
 }
 
 fn main() -> ExitCode {
@@ -92,6 +95,7 @@ fn run(args: &Args) -> Result<(), Failure> {
             Section::Alternatives => render(&alternatives::measure(&runtime, &server, plan)?),
             Section::Durability => render(&durability::measure(&runtime, plan)?),
             Section::Compression => render(&compression::measure(&runtime, plan)?),
+            Section::Postgres => render(&postgres::measure(&runtime, plan)?),
         }?;
         if !args.json {
             println!("## {section:?}\n\n{text}");
