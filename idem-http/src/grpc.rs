@@ -151,7 +151,7 @@ impl StatusReader {
             data = rest;
             self.frame.push(byte);
             // The highest flag marks the trailers.
-            if let Ok([..0x80, length @ ..]) = <[u8; FRAME_HEADER]>::try_from(&self.frame[..]) {
+            if let Ok([0..=0x7f, length @ ..]) = <[u8; FRAME_HEADER]>::try_from(&self.frame[..]) {
                 (self.has_message, self.skip) = (true, u32::from_be_bytes(length) as usize);
                 self.frame.clear();
             }
