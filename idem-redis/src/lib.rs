@@ -3,6 +3,7 @@
 //! Each identity has one string, at `<prefix>:{<identity>}`. The scripts in `lua/` follow the rules of [`idem_core::protocol`].
 
 mod address;
+mod compat;
 mod connection;
 mod error;
 mod fast;

@@ -192,6 +192,8 @@ impl Run {
             if reply.is_ok() {
                 self.unsent = None;
             }
+            // An error has no `Outcome`, so only the deprecated `observe` sees this.
+            self.answered(false, false);
             match given_up {
                 GivenUp::Released => return self.span.end("failed"),
                 GivenUp::Rejected => return self.span.end("rejected"),
