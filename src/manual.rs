@@ -37,6 +37,7 @@ page!(postgres, "postgres.md", features: ["postgres"]);
 page!(operating_redis, "operating-redis.md", features: ["redis-credentials"]);
 page!(durability, "durability.md");
 page!(deploying, "deploying.md");
+page!(upgrading, "upgrading.md");
 page!(observability, "observability.md");
 
 // Reference
