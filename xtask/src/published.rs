@@ -19,14 +19,15 @@ const APART: [&str; 4] = [
     "",
     "http,postgres-adapter",
     "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,axum,tls-native-tls",
-    "opentelemetry,testing,deadpool-postgres,tonic,redis-credentials,tls-rustls-webpki-roots",
+    "opentelemetry,testing,deadpool-postgres,tonic,redis-credentials,cluster,sentinel,tls-rustls-webpki-roots",
 ];
 
 /// Left out where the platform's library is missing.
 const NATIVE: &str = "tls-native-tls";
 
 /// Packages of this workspace that are never published.
-pub(crate) const PRIVATE: [&str; 7] = ["bench", "demo", "hygiene", "model", "orm-tests", "test-support", "xtask"];
+pub(crate) const PRIVATE: [&str; 8] =
+    ["bench", "compat", "demo", "hygiene", "model", "orm-tests", "test-support", "xtask"];
 
 const WORKSPACE: &str = "[workspace]\nresolver = \"3\"\nmembers = [\"*\"]\n\n[profile.dev]\ndebug = false\n";
 

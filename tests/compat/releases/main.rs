@@ -1,0 +1,6 @@
+//! The records and programs of every release, checked against the current code.
+
+mod features;
+mod program_70c77ef;
+mod program_c11a728;
+mod records;

@@ -1,0 +1,146 @@
+//! Loads each release's records into a real server, and expects the results that the release itself gave.
+
+use std::time::{Duration, SystemTime};
+
+use compat::fixture::{Fixture, Row, Server};
+use compat::{http, keys, lists, postgres, states};
+use idem::postgres::PostgresStore;
+use idem::redis::RedisStoreBuilder;
+use idem::store::Store;
+use idem::store::protocol::ResolveReply;
+use idem::store::record::Record;
+use idem::{Engine, Fallback, MemoryStore, RedisStore, with_engine};
+use test_support::{Postgres, RedisServer};
+
+fn read(file: &str) -> Vec<Fixture> {
+    let text = std::fs::read_to_string(format!("{}/fixtures/{file}.jsonl", env!("CARGO_MANIFEST_DIR"))).expect(file);
+    assert!(!text.is_empty(), "{file}");
+    text.lines().map(|line| serde_json::from_str(line).expect(file)).collect()
+}
+
+fn engine(store: impl Store, fallback: Option<Fallback>) -> Engine {
+    let builder = Engine::builder(store).store_timeout(Duration::from_secs(30));
+    fallback.into_iter().fold(builder, idem::EngineBuilder::fallback).build().expect("an engine")
+}
+
+/// Returns a store that parses records in Rust where it can, and one that leaves every claim to Lua.
+fn stores(redis: &RedisServer) -> [RedisStore; 2] {
+    let builder = || RedisStoreBuilder::from_url(&redis.url()).expect("a URL");
+    [builder(), builder().scripts_only()].map(|builder| builder.build().expect("a store"))
+}
+
+/// Returns the fallback for an upgrade just after c11a728 wrote its last fixture.
+fn first_release() -> Fallback {
+    let fence = |row: &Row| Record::from_bytes(&row.bytes().into()).expect("a record").fence.get();
+    let last = read("c11a728/keys")[0].records.iter().map(fence).max().expect("a record");
+    Fallback::new().first_release(SystemTime::UNIX_EPOCH + Duration::from_micros(last + 1))
+}
+
+fn first_release_states() -> Vec<Fixture> {
+    let mut fixtures = read("c11a728/states");
+    // The documented difference: with a long TTL, a crashed retry has the same bytes as a crashed recovering claim.
+    let ambiguous = fixtures.iter_mut().find(|fixture| fixture.case == "fail strict hang expire").expect("the case");
+    ambiguous.expected[0] = "unknown, unknown".to_owned();
+    fixtures
+}
+
+async fn check_states(server: &impl Server, engine: &Engine, fixtures: impl IntoIterator<Item = Fixture>) {
+    for Fixture { case, records, expected } in fixtures {
+        assert_eq!(states::probe(server, engine, &case, &records).await, expected, "{case}");
+    }
+}
+
+async fn check_calls(server: &impl Server, file: &str, calls: impl AsyncFn() -> Vec<String>) {
+    for Fixture { case, records, expected } in read(file) {
+        server.load(&records).await;
+        let results = calls().await;
+        assert_eq!(results.len(), expected.len());
+        for (index, (result, expected)) in results.iter().zip(&expected).enumerate() {
+            assert_eq!(result, expected, "{file}: {case}, call {index}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn records_of_c11a728_keep_their_meaning_with_the_fallback() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, Some(first_release()))) {
+        check_states(&redis, &engine, first_release_states()).await;
+        check_calls(&redis, "c11a728/keys", async || with_engine(engine.clone(), keys::call_all()).await).await;
+    }
+}
+
+#[tokio::test]
+async fn origin_letters_of_c11a728_need_no_option() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        let flat = first_release_states().into_iter().filter(|fixture| !fixture.case.starts_with("nested"));
+        check_states(&redis, &engine, flat).await;
+    }
+}
+
+#[tokio::test]
+async fn unknown_outcomes_of_both_releases_can_be_listed_and_resolved() {
+    let redis = RedisServer::start().expect("redis-server");
+    let [engine, _] = stores(&redis).map(|store| engine(store, None));
+    for Fixture { case, records, expected } in ["c11a728/states", "70c77ef/states"].into_iter().flat_map(read) {
+        redis.load(&records).await;
+        let listed = engine.unresolved("pay", Duration::ZERO).await.expect("a list");
+        assert_eq!(listed.len(), usize::from(expected[1] == "unknown, unknown"), "{case}");
+        for (identity, known) in listed {
+            assert_eq!(
+                engine.resolve(&identity, known.fence).completed(&1).await,
+                Ok(ResolveReply::Resolved),
+                "{case}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn records_of_70c77ef_keep_their_meaning_with_and_without_the_fallback() {
+    let redis = RedisServer::start().expect("redis-server");
+    let ([fast, scripts], [upgraded, _]) = (stores(&redis), stores(&redis));
+    for engine in [engine(fast, None), engine(scripts, None), engine(upgraded, Some(first_release()))] {
+        check_states(&redis, &engine, read("70c77ef/states")).await;
+        check_calls(&redis, "70c77ef/keys", async || with_engine(engine.clone(), keys::call_all()).await).await;
+        check_calls(&redis, "70c77ef/lists", async || with_engine(engine.clone(), lists::call_all()).await).await;
+        check_calls(&redis, "70c77ef/http", async || http::call_all(&engine).await).await;
+    }
+}
+
+#[tokio::test]
+async fn records_keep_their_meaning_after_a_change_of_prefix() {
+    let redis = RedisServer::start().expect("redis-server");
+    let [old, _] = stores(&redis);
+    let new = RedisStoreBuilder::from_url(&redis.url()).expect("a URL").prefix("new").build().expect("a store");
+    let engine = engine(new, Some(Fallback::new().store(old)));
+    check_states(&redis, &engine, read("70c77ef/states")).await;
+    check_calls(&redis, "70c77ef/http", async || http::call_all(&engine).await).await;
+}
+
+#[test]
+fn records_of_70c77ef_are_still_written_with_the_same_bytes() {
+    for row in ["70c77ef/states", "70c77ef/http"].into_iter().flat_map(read).flat_map(|fixture| fixture.records) {
+        let record = Record::from_bytes(&row.bytes().into()).expect(&row.value);
+        assert_eq!(record.to_bytes(), row.bytes());
+    }
+}
+
+#[tokio::test]
+async fn postgres_rows_of_70c77ef_keep_their_meaning_before_and_after_the_schema_upgrade() {
+    let Some(server) = Postgres::start_or_skip(&["fsync=off"]) else { return };
+    for (schema, is_upgrade) in
+        [(include_str!("../fixtures/70c77ef/schema.sql"), false), (idem::postgres::SCHEMA, true)]
+    {
+        let pool = sqlx::PgPool::connect(&server.url()).await.expect("a connection");
+        sqlx::raw_sql(schema).execute(&pool).await.expect("a valid schema");
+        let in_memory = engine(MemoryStore::new(), None);
+        let calls = async || postgres::call_all(&in_memory, &pool, &server.url()).await;
+        if is_upgrade {
+            assert_eq!(calls().await, read("70c77ef/postgres-tx")[0].expected, "rows survive the upgrade");
+        }
+        check_states(&pool, &engine(PostgresStore::new(&pool), None), read("70c77ef/postgres-states")).await;
+        check_calls(&pool, "70c77ef/postgres-tx", calls).await;
+    }
+}

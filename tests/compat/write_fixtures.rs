@@ -1,0 +1,164 @@
+//! Writes the fixtures of the checked-out release into a new directory. See `README.md`.
+
+use std::future::pending;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use compat::fixture::{Fixture, Server};
+use compat::states::{self, Failure};
+use idem::store::Store;
+use idem::{Codec, Engine, OnCrash, Policy, RedisStore, with_engine};
+use opentelemetry::trace::TracerProvider as _;
+use test_support::RedisServer;
+use tokio::sync::Notify;
+use tracing_subscriber::layer::SubscriberExt as _;
+
+const POLICY: Policy = Policy::new().lease(Duration::from_secs(3600));
+const ENDINGS: [&str; 8] = ["ok", "decline", "fail", "reject", "timeout", "hang", "hang expire", "hang expire refuse"];
+
+/// Returns histories of one key, as lists of steps, that end in every state with every origin.
+fn histories() -> Vec<String> {
+    let starts = ["", "fail ", "reject ", "hang expire ", "hang expire fail ", "nested ", "nested hang expire "];
+    let mut all: Vec<_> = starts.iter().flat_map(|start| ENDINGS.map(|ending| format!("{start}{ending}"))).collect();
+    for codec in ["messagepack", "traced", "traced messagepack", "oversized"] {
+        all.extend([format!("{codec} ok"), format!("{codec} decline")]);
+    }
+    all.extend(["ok", "fail", "hang", "hang expire"].map(|ending| format!("timeout recovering {ending}")));
+    all.extend(["timeout run_again", "hang expire run_again", "fail strict hang expire"].map(String::from));
+    all
+}
+
+fn engine(store: impl Store, codec: Codec) -> Engine {
+    Engine::builder(store).codec(codec).store_timeout(Duration::from_secs(30)).build().expect("an engine")
+}
+
+fn trace() -> tracing::subscriber::DefaultGuard {
+    let tracer = opentelemetry_sdk::trace::SdkTracerProvider::builder().build().tracer("fixtures");
+    let layer = tracing_opentelemetry::layer().with_tracer(tracer);
+    tracing::subscriber::set_default(tracing_subscriber::registry().with(layer))
+}
+
+/// Makes one attempt that ends as `step` says.
+async fn attempt(engine: &Engine, case: &str, policy: Policy, step: &str, recovers: bool) {
+    let hangs = Notify::new();
+    let body = async || match step {
+        "ok" => Ok("old".to_owned()),
+        "decline" => Err(Failure::Declined("old".to_owned())),
+        "fail" => Err(Failure::Transient),
+        "reject" => Err(Failure::Invalid),
+        "timeout" => Err(Failure::Timeout),
+        "hang" => {
+            hangs.notify_one();
+            pending().await
+        }
+        _ => panic!("the body must not run in step {step}"),
+    };
+    let call = states::call(engine, case, policy, 5, step == "timeout");
+    let run = async {
+        if recovers {
+            call.recover(async || body().await.map(Some)).run(async |_| body().await).await
+        } else {
+            call.run(async |_| body().await).await
+        }
+    };
+    let mut run = Box::pin(run);
+    tokio::select! { _ = &mut run => {}, () = hangs.notified() => {} }
+    // A crashed process runs no destructors, which could release the claim.
+    std::mem::forget(run);
+}
+
+/// Drops a call after the server has granted its claim, but before the call reads the reply.
+async fn abandon(server: &impl Server, engine: &Engine, case: &str) {
+    let value = async || server.dump().await.pop().map(|row| row.value);
+    let pause = || tokio::time::sleep(Duration::from_millis(500));
+    let before = value().await;
+    let mut call = Box::pin(attempt(engine, case, POLICY, "abandon", false));
+    while value().await == before {
+        assert!(futures_util::poll!(&mut call).is_pending());
+        pause().await;
+    }
+    let claimed = value().await;
+    drop(call);
+    while value().await == claimed {
+        pause().await;
+    }
+}
+
+async fn play<S: Store>(server: &impl Server, store: impl Fn() -> S, cases: Vec<String>) -> Vec<Fixture> {
+    let (json, messagepack) = (engine(store(), Codec::Json), engine(store(), Codec::MessagePack));
+    let mut fixtures = Vec::new();
+    for case in cases {
+        server.load(&[]).await;
+        let (mut engine, mut policy, mut recovers) = (&json, POLICY, false);
+        let _tracing = case.contains("traced").then(trace);
+        for step in case.split(' ') {
+            match step {
+                "nested" | "traced" => {}
+                "messagepack" => engine = &messagepack,
+                "oversized" => policy = policy.max_result(1),
+                "strict" => policy = policy.on_crash(OnCrash::Refuse),
+                "recovering" => recovers = true,
+                "expire" => {
+                    let mut rows = server.dump().await;
+                    rows[0].ttl -= 2 * 3_600_000;
+                    server.load(&rows).await;
+                }
+                "run_again" => {
+                    let (identity, known) = engine.unresolved("pay", Duration::ZERO).await.expect("a list").remove(0);
+                    engine.resolve(&identity, known.fence).run_again().await.expect("a reply");
+                }
+                "abandon" => abandon(server, engine, &case).await,
+                "refuse" => attempt(engine, &case, policy.on_crash(OnCrash::Refuse), step, false).await,
+                _ => attempt(engine, &case, policy, step, recovers).await,
+            }
+        }
+        let records = server.dump().await;
+        let expected = states::probe(server, &json, &case, &records).await;
+        fixtures.push(Fixture { case, records, expected });
+    }
+    fixtures
+}
+
+/// Makes `calls` twice: once to write their records, and once to observe the duplicates.
+async fn record(server: &impl Server, case: &str, calls: impl AsyncFn() -> Vec<String>) -> Fixture {
+    server.load(&[]).await;
+    calls().await;
+    let (records, expected) = (server.dump().await, calls().await);
+    assert_eq!(records.len(), expected.len(), "each call must have its own record: {expected:#?}");
+    Fixture { case: case.to_owned(), records, expected }
+}
+
+fn save(directory: &Path, name: &str, fixtures: &[Fixture]) {
+    let lines: String = fixtures.iter().map(|fixture| serde_json::to_string(fixture).expect("JSON") + "\n").collect();
+    std::fs::write(directory.join(name), lines).expect("a writable directory");
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let out = PathBuf::from(std::env::args_os().nth(1).expect("usage: write_fixtures NEW_DIRECTORY"));
+    std::fs::create_dir(&out).expect("the directory must be new, because fixtures are never rewritten");
+
+    let redis = RedisServer::start().expect("redis-server");
+    let store = || RedisStore::from_url(&redis.url()).expect("a URL");
+    let cases = [histories(), vec!["hang expire abandon".to_owned(), "abandon".to_owned()]].concat();
+    save(&out, "states.jsonl", &play(&redis, store, cases).await);
+    let engine = engine(store(), Codec::Json);
+    let keys = record(&redis, "keys", async || with_engine(engine.clone(), compat::keys::call_all()).await).await;
+    save(&out, "keys.jsonl", &[keys]);
+
+    let lists = record(&redis, "lists", async || with_engine(engine.clone(), compat::lists::call_all()).await).await;
+    save(&out, "lists.jsonl", &[lists]);
+    let plain = record(&redis, "plain", async || compat::http::call_all(&engine).await).await;
+    let tracing = trace();
+    let traced = record(&redis, "traced", async || compat::http::call_all(&engine).await).await;
+    drop(tracing);
+    save(&out, "http.jsonl", &[plain, traced]);
+
+    let postgres = test_support::Postgres::start(&[]).expect("postgres");
+    let pool = sqlx::PgPool::connect(&postgres.url()).await.expect("a connection");
+    sqlx::raw_sql(idem::postgres::SCHEMA).execute(&pool).await.expect("a valid schema");
+    std::fs::write(out.join("schema.sql"), idem::postgres::SCHEMA).expect("a writable directory");
+    save(&out, "postgres-states.jsonl", &play(&pool, || idem::postgres::PostgresStore::new(&pool), histories()).await);
+    let calls = async || compat::postgres::call_all(&engine, &pool, &postgres.url()).await;
+    save(&out, "postgres-tx.jsonl", &[record(&pool, "tx", calls).await]);
+}
