@@ -11,7 +11,7 @@ use test_support::{Direction, Monitor, Proxy, RedisServer};
 
 use crate::support::{Runs, pool, server, value};
 use crate::trouble::{
-    AMPLE, BOUND, Counts, LATE, LONG_LEASE, SHORT_LEASE, builder_at, call, call_around, configure, engine_at,
+    AMPLE, BOUND, Counts, LATE, LONG_LEASE, SHORT_LEASE, builder_at, call, call_around, configure, demote, engine_at,
     record_of, result_of, times_settled, trouble, warm, works_again,
 };
 
@@ -90,7 +90,7 @@ fn connections_made(server: &RedisServer) -> u64 {
 #[tokio::test]
 async fn a_server_that_refuses_is_not_met_by_a_connection_a_call() {
     let server = server();
-    server.command(&["REPLICAOF", "127.0.0.1", "1"]).expect("REPLICAOF");
+    let _primary = demote(&server);
     let engine = engine_at(&server.url(), LONG_LEASE);
     let before = connections_made(&server);
     let (began, mut refused) = (Instant::now(), 0);

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use crate::actors::{KEY, Remote, follow, job, lease_left, renewals, replayed, short, unrenewed, usurp};
 use crate::support::{LEASE, Runs, engine, engine_with, keys, kind, pttl, server, value};
-use crate::trouble::{Counts, eventually};
+use crate::trouble::{Counts, eventually, works_again};
 
 /// A lease with room for what a busy machine does to its renewals.
 const LONG: Duration = Duration::from_millis(900);
@@ -291,6 +291,8 @@ async fn after_an_outage_the_value_is_marked_unrecorded_and_the_next_call_is_ren
     assert!(!outcome.is_recorded());
 
     a.mend();
+    // That also cut the connection attempt of the completion's last retry.
+    works_again(&a.engine, "other", &Runs::default()).await;
     let next = job(&a.engine).run(async |attempt| {
         assert_eq!((attempt.number(), attempt.is_takeover()), (2, true));
         let began = Instant::now();

@@ -11,8 +11,8 @@ use test_support::{Direction, Proxy, RedisServer, Reply, expect_within};
 
 use crate::support::{Runs, server};
 use crate::trouble::{
-    AMPLE, BOUND, Counts, LATE, LONG_LEASE, builder_at, call, cluster_without_slots, configure, engine_at, eventually,
-    give_all_slots, result_of, set_full, trouble, warm, works_again,
+    AMPLE, BOUND, Counts, LATE, LONG_LEASE, builder_at, call, cluster_without_slots, configure, demote, engine_at,
+    eventually, give_all_slots, result_of, set_full, trouble, warm, works_again,
 };
 
 const PASSWORD: &str = "hunter2-password";
@@ -126,7 +126,7 @@ async fn a_busy_server_is_unavailable() {
 #[tokio::test]
 async fn a_server_that_only_reads_is_unavailable() {
     let server = server();
-    assert_command(&server, &["REPLICAOF", "127.0.0.1", "1"]);
+    let _primary = demote(&server);
     refused_with(&server.url(), "READONLY", || assert_command(&server, &["REPLICAOF", "NO", "ONE"])).await;
 }
 
@@ -134,7 +134,7 @@ async fn a_server_that_only_reads_is_unavailable() {
 async fn a_replica_without_its_primary_is_unavailable() {
     let stale = ["--replica-serve-stale-data", "no", "--replica-read-only", "no"];
     let server = RedisServer::builder().args(stale).start().expect("a private redis-server");
-    assert_command(&server, &["REPLICAOF", "127.0.0.1", "1"]);
+    let _primary = demote(&server);
     refused_with(&server.url(), "MASTERDOWN", || assert_command(&server, &["REPLICAOF", "NO", "ONE"])).await;
 }
 

@@ -9,6 +9,7 @@ use test_support::Monitor;
 use tokio::sync::Barrier;
 
 use crate::support::{Runs, engine, kind, pttl, server, value};
+use crate::trouble::{LONG_LEASE, engine_at};
 
 async fn call(engine: &Engine, runs: &Runs, key: &str, busy: Duration) -> Result<String, Error> {
     let operation = engine.operation("race").key(key).fingerprint(&());
@@ -106,7 +107,8 @@ async fn no_duplicate_is_ever_given_the_lock_as_a_result() {
 #[tokio::test]
 async fn a_refused_call_leaves_the_record_as_it_was() {
     let server = server();
-    let (a, b) = (engine(&server), engine(&server));
+    // A renewal during the test would extend the TTL.
+    let [a, b] = [(); 2].map(|()| engine_at(&server.url(), LONG_LEASE));
     let runs = Runs::default();
     let key = "idem:{guarded::k}";
     let operation = |engine: &Engine, payload: u8| engine.operation("guarded").key("k").fingerprint(&payload);

@@ -1,6 +1,7 @@
 //! What the stories of trouble share: engines at any address, what was counted, and all that an error says.
 
 use std::error::Error as StdError;
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use deadpool_redis::{Config, Runtime};
@@ -227,6 +228,14 @@ impl Counted {
         let fits = |key: &metrics::Key| key.name() == name && labels.iter().all(|label| has(key, *label));
         self.0.iter().filter(|(key, _)| fits(key)).map(|(_, count)| count).sum()
     }
+}
+
+/// Makes `server` a replica of the returned listener, which never replies.
+pub(crate) fn demote(server: &RedisServer) -> TcpListener {
+    let primary = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = primary.local_addr().expect("an address").port();
+    server.accepts(&["REPLICAOF", "127.0.0.1", &port.to_string()]).expect("REPLICAOF");
+    primary
 }
 
 /// Takes the server's memory away, or gives it back.

@@ -18,6 +18,8 @@ async fn forgetting_wins_against_a_replay_in_flight_and_against_cancellation() {
     let cached = CachedStore::new(inner, 1 << 20, Duration::from_secs(60));
     direct.ready().await.unwrap();
     cached.ready().await.unwrap();
+    // On Redis 6.2, only later claims are a single request.
+    cached.claim(&Intent::new().claim()).await.unwrap();
     for is_cancelled in [false, true] {
         let intent = Intent::new();
         let (first, duplicate) = (intent.claim(), intent.claim());

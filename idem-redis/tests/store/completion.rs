@@ -9,7 +9,7 @@ use idem_redis::{RedisStore, RedisStoreBuilder};
 use test_support::{Command, Monitor, Proxy, RedisServer, find_program};
 
 use crate::callers::AMPLE;
-use crate::servers::{run, server};
+use crate::servers::{is_redis_6, run, server};
 
 /// A default store and one that only uses scripts.
 fn stores(url: &str) -> [RedisStore; 2] {
@@ -61,8 +61,10 @@ async fn a_completion_is_one_command_and_scripts_only_disables_ifeq() {
 #[tokio::test]
 async fn a_server_that_rejects_writes_still_recognizes_a_stored_result() {
     let server = server();
+    // Redis 6.2 does not apply `min-replicas-to-write` to scripts.
+    let settings: &[_] = if is_redis_6(&server) { &["maxmemory"] } else { &["maxmemory", "min-replicas-to-write"] };
     for store in stores(&server.url()) {
-        for setting in ["maxmemory", "min-replicas-to-write"] {
+        for setting in settings {
             let (stored, pending) = (claimed(&store).await, claimed(&store).await);
             store.complete(&stored).await.unwrap();
             run(&server, &format!("CONFIG SET {setting} 1"));

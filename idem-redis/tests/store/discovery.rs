@@ -137,11 +137,33 @@ async fn a_writable_replica_is_never_used() {
     assert!(!has_record(&replica, "k"));
 }
 
+fn assign_all_slots(node: &RedisServer) {
+    let slots: Vec<_> = (0..16_384).map(|slot| slot.to_string()).collect();
+    run(node, &format!("CLUSTER ADDSLOTS {}", slots.join(" ")));
+    expect_within(AMPLE, || reply(node, "CLUSTER INFO").contains("cluster_state:ok"));
+}
+
+#[tokio::test]
+async fn the_map_of_another_cluster_at_a_replicas_address_is_ignored() {
+    let cluster = Cluster::start(1, 1).unwrap();
+    let engine = patient(RedisStore::from_url(&cluster.masters[0].url()).unwrap());
+    engine.ready().await.unwrap();
+    cluster.masters[0].kill().unwrap();
+    run(&cluster.replicas[0], "CLUSTER RESET HARD");
+    assign_all_slots(&cluster.replicas[0]);
+    assert!(engine.ready().await.unwrap_err().to_string().contains("another cluster"));
+    call(&engine, "k").await.unwrap_err();
+    assert!(!has_record(&cluster.replicas[0], "k"));
+}
+
 #[tokio::test]
 async fn a_standalone_server_at_a_cluster_nodes_address_is_never_used() {
-    let (cluster, stranger) = (Cluster::start(1, 0).unwrap(), server());
-    let proxy = Proxy::start(cluster.masters[0].port()).unwrap();
-    run(&cluster.masters[0], &format!("CONFIG SET cluster-announce-port {}", proxy.port()));
+    let stranger = server();
+    let proxy = Proxy::start(stranger.port()).unwrap();
+    let node = RedisServer::builder().option("cluster-enabled", "yes");
+    let node = node.option("cluster-announce-port", &proxy.port().to_string()).start().unwrap();
+    assign_all_slots(&node);
+    proxy.retarget(node.port());
     let engine = engine_at(&proxy.url());
     engine.ready().await.unwrap();
     until_it_succeeds(&engine, "k").await;
@@ -199,7 +221,7 @@ async fn a_primary_that_lost_the_cluster_bus_is_not_trusted_for_the_map() {
     }
     fs::write(path, view).unwrap();
     isolated.restart().unwrap();
-    expect_within(AMPLE, || reply(isolated, "CLUSTER NODES").matches("fail?").count() == 3);
+    expect_within(AMPLE, || reply(isolated, "CLUSTER NODES").matches(",fail").count() == 3);
     expect_within(AMPLE, || reply(isolated, "CLUSTER INFO").contains("cluster_state:fail"));
 
     for engine in [engine, engine_at(&isolated.url())] {

@@ -4,6 +4,7 @@ use idem_core::Store;
 use idem_core::conformance::Intent;
 use idem_core::protocol::{
     Claim, ClaimReply, GivenUp, Grant, InspectReply, OnCrash, Release, ReleaseReply, Resolution, ResolveReply, Status,
+    UNKNOWN_TTL,
 };
 use idem_core::record::Origin;
 use idem_core::store::StoreError;
@@ -30,7 +31,7 @@ impl Full {
 
     async fn won(&self, on_crash: OnCrash) -> (Claim, Grant) {
         let mut claim = self.intent.claim_on_crash(on_crash);
-        (claim.lease, claim.ttl) = (20_000, 60_000);
+        (claim.lease, claim.ttl) = (20_000, if on_crash == OnCrash::Recover { UNKNOWN_TTL } else { 60_000 });
         match self.store.claim(&claim).await.expect("an answer") {
             ClaimReply::Acquired(grant) => (claim, grant),
             other => panic!("the claim must be acquired, not {other:?}"),

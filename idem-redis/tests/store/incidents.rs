@@ -11,7 +11,7 @@ use idem_redis::RedisStore;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 use test_support::{Cluster, Command, Monitor, RedisServer, expect_within};
 
-use crate::servers::{Monitors, promote};
+use crate::servers::{Monitors, promote, reply};
 
 /// A store, and what it counted. The recorder is this thread's, and so are the tasks of a test.
 struct Watcher {
@@ -119,6 +119,12 @@ async fn on_a_cluster_a_promoted_replica_is_one_failover_and_a_moved_slot_is_non
 
     cluster.replicas[0].accepts(&["CLUSTER", "FAILOVER"]).expect("accepted");
     expect_within(Duration::from_secs(20), || cluster.replicas[0].info("replication").contains("role:master"));
+    // A listing fails while the primaries disagree.
+    let knows_of_it = |node| {
+        let nodes = reply(node, "CLUSTER NODES");
+        nodes.lines().any(|line| line.contains(&format!(":{}@", cluster.masters[0].port())) && line.contains("slave"))
+    };
+    expect_within(Duration::from_secs(20), || cluster.nodes().all(knows_of_it));
     let mut counted = Vec::new();
     let until_counted = async {
         while counted.is_empty() {

@@ -32,6 +32,10 @@ pub(crate) fn has_record(server: &RedisServer, key: &str) -> bool {
     server.command(&["EXISTS", &record_of(key)]).expect("EXISTS").int() == Some(1)
 }
 
+pub(crate) fn is_redis_6(server: &RedisServer) -> bool {
+    server.info("server").contains("redis_version:6.")
+}
+
 /// Returns a port that is free at the moment.
 pub(crate) fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port()

@@ -8,7 +8,7 @@ use idem_redis::{BuildError, RedisStoreBuilder};
 use test_support::{Cluster, RedisServer, expect_within};
 
 use crate::callers::{AMPLE, call};
-use crate::servers::{free_port, patient, reply, run, server};
+use crate::servers::{free_port, is_redis_6, patient, reply, run, server};
 
 /// The only name in the certificate. It includes no IP address.
 const NAME: &str = "localhost";
@@ -104,6 +104,10 @@ async fn client_certificates_work_with_sentinels() {
 #[tokio::test]
 async fn client_certificates_work_on_a_cluster() {
     let cluster = Cluster::start(2, 0).unwrap();
+    if is_redis_6(&cluster.masters[0]) {
+        eprintln!("SKIPPED: Redis 6.2 can't change the address that a running node announces");
+        return;
+    }
     let certificates = Certificates::create(cluster.masters[0].dir());
     let all_announce = |text: &str, times| {
         expect_within(AMPLE, || {
@@ -119,10 +123,7 @@ async fn client_certificates_work_on_a_cluster() {
     assert_rejected(certificates.mutual(at(NAME, port))).await;
     assert_serves(certificates.mutual(at(NAME, port)).tls_server_name(NAME)).await;
 
-    // Hostnames were added in Redis 7.0.
-    if !cluster.masters[0].info("server").contains("redis_version:6.") {
-        cluster.nodes().for_each(|node| run(node, &format!("CONFIG SET cluster-announce-hostname {NAME}")));
-        all_announce(NAME, 2);
-        assert_serves(certificates.mutual(at(NAME, port))).await;
-    }
+    cluster.nodes().for_each(|node| run(node, &format!("CONFIG SET cluster-announce-hostname {NAME}")));
+    all_announce(NAME, 2);
+    assert_serves(certificates.mutual(at(NAME, port))).await;
 }
