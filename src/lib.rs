@@ -64,6 +64,9 @@ pub use idem_macros::IdempotencyKey;
 #[doc = include_str!("attribute.md")]
 #[cfg_attr(not(doctest), doc = include_str!("manual/links.html"))]
 pub use idem_macros::idempotent;
+#[cfg(feature = "queue")]
+#[doc(inline)]
+pub use idem_queue as queue;
 #[cfg(feature = "redis")]
 pub use idem_redis::RedisStore;
 #[cfg(feature = "testing")]

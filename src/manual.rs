@@ -32,6 +32,7 @@ page!(recovery, "recovery.md");
 // Integrations
 page!(http, "http.md", features: ["axum"]);
 page!(postgres, "postgres.md", features: ["postgres"]);
+page!(queues, "queues.md", features: ["outbox", "redis-streams"]);
 
 // Operations
 page!(operating_redis, "operating-redis.md", features: ["redis-credentials"]);

@@ -20,6 +20,7 @@ mod memory;
 mod overhead;
 mod peer;
 mod postgres;
+mod queues;
 mod report;
 mod side;
 mod throughput;
@@ -53,6 +54,9 @@ struct Args {
     /// Run only this section; can be repeated
     #[arg(long, value_enum, value_name = "SECTION")]
     only: Vec<Section>,
+    /// Act as the child process of the queues section
+    #[arg(long, hide = true, value_name = "URL")]
+    drain_queue: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -63,6 +67,8 @@ enum Section {
     Alternatives,
     /// Redis memory and throughput with compressed results
     Compression,
+    /// The Redis Streams consumer, compared with a hand-written loop
+    Queues,
     /// First calls at each durability level
     Durability,
     /// The Postgres store under overload, and the latency of calls in a transaction
@@ -80,6 +86,9 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<(), Failure> {
+    if let Some(url) = &args.drain_queue {
+        return queues::drain(url);
+    }
     let plan = if args.quick { Plan::QUICK } else { Plan::FULL };
     let sections = if args.only.is_empty() { Section::value_variants() } else { &args.only };
     let server = RedisServer::start()?;
@@ -96,6 +105,7 @@ fn run(args: &Args) -> Result<(), Failure> {
             Section::Durability => render(&durability::measure(&runtime, plan)?),
             Section::Compression => render(&compression::measure(&runtime, plan)?),
             Section::Postgres => render(&postgres::measure(&runtime, plan)?),
+            Section::Queues => render(&queues::measure(&runtime, plan)?),
         }?;
         if !args.json {
             println!("## {section:?}\n\n{text}");

@@ -211,3 +211,32 @@ groups:
             another call can take over while the first is still running.
           action: Add CPU capacity or move blocking work to `spawn_blocking`. Increase the lease in the meantime.
           runbook: docs/observability.md#idemrenewerlag
+      # The second term covers a new process, whose first value `increase` ignores.
+      - alert: IdemDeadLetters
+        expr: >-
+          sum by (job, queue, disposition) (increase(idem_queue_messages_total{disposition=~"dead_letter.*"}[15m])) > 0
+          or sum by (job, queue, disposition) (
+            idem_queue_messages_total{disposition=~"dead_letter.*"} unless idem_queue_messages_total offset 15m) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.queue }} has messages that cannot be processed ({{ $labels.disposition }})"
+          description: A consumer dead-lettered messages, or failed to write to its dead-letter queue.
+          action: Read the reason in the dead letters' headers, fix the cause, and redrive them.
+          runbook: docs/observability.md#idemdeadletters
+      - alert: IdemQueuePaused
+        expr: sum by (job, queue) (idem_queue_paused) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Consumers of {{ $labels.queue }} are paused because every message fails"
+          description: The circuit breaker is open. Messages stay in the queue until one succeeds.
+          action: Check the store, the handler's dependencies and the latest deploy.
+          runbook: docs/observability.md#idemqueuepaused
+      - alert: IdemOutboxStalled
+        expr: max by (job) (idem_outbox_oldest_seconds) > 300
+        labels: {severity: critical}
+        annotations:
+          summary: "The oldest outbox row is {{ $value | humanizeDuration }} old"
+          description: The relay cannot publish a row, cannot reach the database, or is falling behind.
+          action: Read `last_error` in the outbox table, and check the broker.
+          runbook: docs/observability.md#idemoutboxstalled

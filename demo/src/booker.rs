@@ -1,22 +1,31 @@
-//! A worker that books payments in Postgres: one transaction for each message.
+//! A worker that consumes payments from a Redis stream and books each one in a Postgres transaction.
 
 use std::env;
+use std::time::Duration;
 
+use idem::queue::{Consumer, RedisStreams, json};
 use idem::{Engine, Outcome, idempotent};
-use sqlx::{Connection, PgConnection};
-use tokio::io::{AsyncBufReadExt, BufReader};
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, AsyncTypedCommands, Client, RedisResult};
+use sqlx::{PgConnection, PgPool};
+use tokio::io::AsyncReadExt;
 
 use crate::charge::{Order, Receipt};
 use crate::error::Error;
-use crate::wire::{Answer, Report, Request, tell};
-use crate::worker::{answered, refused_by_idem};
+use crate::wire::{Answer, Report, tell};
+use crate::worker::{self, answered};
 
-/// Names the server.
+/// The environment variable that holds the Postgres URL.
 pub(crate) const URL_VARIABLE: &str = "DATABASE_URL";
+pub(crate) const STREAM: &str = "payments";
+pub(crate) const GROUP: &str = "bookings";
+// The report's counters are in Redis so that they survive a killed worker.
+pub(crate) const DELIVERIES: &str = "deliveries";
+pub(crate) const SUPPRESSED: &str = "suppressed";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Book without idem, to see what that comes to
+    /// Book without idem, for comparison
     #[arg(long)]
     bare: bool,
 }
@@ -25,6 +34,8 @@ pub(crate) struct Args {
 enum BookError {
     #[error(transparent)]
     Sql(#[from] sqlx::Error),
+    #[error(transparent)]
+    Redis(#[from] redis::RedisError),
     #[error("{0}")]
     Idem(#[from] idem::Error),
 }
@@ -42,33 +53,34 @@ async fn insert(tx: &mut PgConnection, order: &Order) -> Result<Receipt, sqlx::E
     Ok(Receipt { order: order.id.clone(), amount_cents: order.amount_cents, charged_by: std::process::id() })
 }
 
+/// Consumes until standard input is closed.
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(args: &Args) -> Result<(), Error> {
     idem::install(Engine::in_memory()).map_err(Error::setup)?;
-    let url = env::var(URL_VARIABLE).map_err(Error::setup)?;
-    let mut connection = PgConnection::connect(&url).await?;
+    let pool = PgPool::connect(&env::var(URL_VARIABLE).map_err(Error::setup)?).await?;
+    let redis = connect(&env::var(worker::URL_VARIABLE).map_err(Error::setup)?).await?;
+    let source = RedisStreams::new(redis.clone(), STREAM, GROUP).await?.visibility_timeout(Duration::from_secs(1));
     tell(&Report::Ready);
-    let mut lines = BufReader::new(tokio::io::stdin()).lines();
-    while let Some(line) = lines.next_line().await? {
-        if let Request::Deliver(delivery) = serde_json::from_str(&line)? {
-            let answer = handle(&mut connection, &delivery.order, args.bare).await;
-            tell(&Report::Answer(answer.unwrap_or_else(|error| refused(&error))));
-        }
-    }
+    let handler = json(|order| handle(&pool, redis.clone(), order, args.bare));
+    Consumer::new(source).concurrency(2).run(handler, tokio::io::stdin().read_u8()).await?;
     tell(&Report::Metrics(String::new()));
     Ok(())
 }
 
-async fn handle(connection: &mut PgConnection, order: &Order, is_bare: bool) -> Result<Answer, BookError> {
-    let mut tx = connection.begin().await?;
-    let receipt = if is_bare { insert(&mut tx, order).await?.into() } else { book(&mut tx, order).await? };
+async fn handle(pool: &PgPool, mut redis: MultiplexedConnection, order: Order, is_bare: bool) -> Result<(), BookError> {
+    redis.incr(DELIVERIES, 1).await?;
+    let mut tx = pool.begin().await?;
+    let receipt = if is_bare { insert(&mut tx, &order).await?.into() } else { book(&mut tx, &order).await? };
     tx.commit().await?;
-    Ok(answered(receipt))
+    if matches!(answered(receipt), Answer::Replayed { .. }) {
+        redis.incr(SUPPRESSED, 1).await?;
+    }
+    Ok(())
 }
 
-fn refused(error: &BookError) -> Answer {
-    match error {
-        BookError::Idem(error) => refused_by_idem(error),
-        BookError::Sql(error) => Answer::Failed { error: error.to_string(), retryable: true },
-    }
+/// Connects with timeouts that tolerate a busy machine.
+pub(crate) async fn connect(url: &str) -> RedisResult<MultiplexedConnection> {
+    let limit = Some(Duration::from_secs(30));
+    let config = AsyncConnectionConfig::new().set_connection_timeout(limit).set_response_timeout(limit);
+    Client::open(url)?.get_multiplexed_async_connection_with_config(&config).await
 }

@@ -1,30 +1,29 @@
-//! Payments that are booked in Postgres: by workers that are killed, from messages that come more than once. It runs twice, with
-//! idem and without.
+//! Books payments from a Redis stream in Postgres while workers are killed, once with idem and once without.
 
-use std::thread;
-use std::time::Duration;
+use std::collections::{HashMap, VecDeque};
+use std::time::{Duration, Instant};
 
-use rand::RngExt;
+use idem::queue::{Message, Publisher, RedisStreamsPublisher};
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncCommands, Value, cmd};
 use serde::Serialize;
 use sqlx::{Connection, PgConnection};
-use test_support::{Postgres, postgres};
+use test_support::{Postgres, RedisServer, postgres, redis_server};
 
-use crate::broker::{Broker, Tally};
+use crate::booker::{DELIVERIES, GROUP, STREAM, SUPPRESSED, connect};
 use crate::charge::Order;
 use crate::error::Error;
-use crate::gateway::Faults;
 use crate::out::Out;
 use crate::process::Worker;
 
-const PAYMENTS: u64 = 1000;
-/// One payment in so many is delivered to a worker that is killed meanwhile.
-const KILL: u64 = 50;
-/// One answer in so many is lost on its way to the broker.
-const LOSE: u32 = 10;
-/// About as long as a delivery takes: the kill hits any part of it.
-const DELIVERY: Duration = Duration::from_millis(4);
-/// Workers at a time.
-const LANES: u64 = 4;
+const PAYMENTS: u32 = 1000;
+/// Payments are published in this many batches, and one worker is killed during each.
+const KILLS: u32 = 20;
+const BATCH: u32 = PAYMENTS / KILLS;
+/// One payment in this many is published twice, as if the producer had retried.
+const DUPLICATE_EVERY: usize = 10;
+const WORKERS: usize = 2;
+const LIMIT: Duration = Duration::from_secs(120);
 
 /// The results of both runs, counted in the database.
 #[derive(Debug, Serialize)]
@@ -45,15 +44,15 @@ struct Side {
     repeated: i64,
 }
 
-/// Plays both. `None` where there is no Postgres.
+/// Runs both variants, or returns `None` if a server is not installed.
 #[tokio::main]
 pub(crate) async fn run(out: Out) -> Result<Option<Bookings>, Error> {
-    if postgres::find().is_none() {
-        out.line("\nSkipped the payments in Postgres: this machine has no postgres");
+    if postgres::find().is_none() || redis_server::find().is_none() {
+        out.line("\nSkipped the payments in Postgres: they need postgres and redis-server on this machine");
         return Ok(None);
     }
     let server = Postgres::start(&[])?;
-    out.line(format_args!("\nPayments in Postgres, a private one on port {}", server.port()));
+    out.line(format_args!("\nPayments from a Redis stream, booked in a private Postgres on port {}", server.port()));
     let mut connection = PgConnection::connect(&server.url()).await?;
     sqlx::raw_sql(idem::postgres::SCHEMA).execute(&mut connection).await?;
     let with_idem = play(&server, &mut connection, false).await?;
@@ -64,45 +63,64 @@ pub(crate) async fn run(out: Out) -> Result<Option<Bookings>, Error> {
 async fn play(server: &Postgres, connection: &mut PgConnection, is_bare: bool) -> Result<Side, Error> {
     let table = "DROP TABLE IF EXISTS bookings; CREATE TABLE bookings (order_id text NOT NULL, cents bigint NOT NULL)";
     sqlx::raw_sql(table).execute(&mut *connection).await?;
-    let url = server.url();
-    let lanes = thread::scope(|scope| {
-        let url = &url;
-        let lanes: Vec<_> = (0..LANES).map(|lane| scope.spawn(move || deliver(lane, url, is_bare))).collect();
-        lanes.into_iter().map(|lane| lane.join().map_err(|_| Error::Panicked)?).collect::<Result<Vec<_>, _>>()
-    })?;
-    let sum = |of: fn(&Tally) -> u32| lanes.iter().map(of).sum();
+    let broker = RedisServer::start()?;
+    let mut redis = connect(&broker.url()).await?;
+    let publisher = RedisStreamsPublisher::new(redis.clone());
+    let mut workers = VecDeque::new();
+    for batch in 0..KILLS {
+        while workers.len() < WORKERS {
+            workers.push_back(Worker::booker(&server.url(), &broker.url(), is_bare)?);
+        }
+        let numbers = batch * BATCH..(batch + 1) * BATCH;
+        let messages: Result<Vec<_>, _> =
+            numbers.clone().chain(numbers.step_by(DUPLICATE_EVERY)).map(payment).collect();
+        let halfway = counter(&mut redis, DELIVERIES).await? + BATCH / 2;
+        publisher.publish(STREAM, &messages?).await?;
+        until(async || Ok(counter(&mut redis, DELIVERIES).await? >= halfway)).await?;
+        workers.drain(..1).for_each(Worker::kill);
+    }
+    until(async || is_drained(&mut redis).await).await?;
+    for worker in workers {
+        worker.finish()?;
+    }
     let count = sqlx::query_as("SELECT count(*), count(*) - count(DISTINCT order_id) FROM bookings");
     let (bookings, repeated) = count.fetch_one(connection).await?;
     Ok(Side {
-        payments: PAYMENTS,
-        deliveries: sum(|tally| tally.deliveries),
-        kills: sum(|tally| tally.unknown),
-        suppressed: sum(|tally| tally.replays),
+        payments: PAYMENTS.into(),
+        deliveries: counter(&mut redis, DELIVERIES).await?,
+        kills: KILLS,
+        suppressed: counter(&mut redis, SUPPRESSED).await?,
         bookings,
         repeated,
     })
 }
 
-/// Delivers each payment of a lane until it is answered.
-fn deliver(lane: u64, url: &str, is_bare: bool) -> Result<Tally, Error> {
-    let mut broker = Broker::new(Out::Nowhere);
-    let mut worker = Worker::booker(url, is_bare)?;
-    for number in 0..PAYMENTS / LANES {
-        let order = Order { id: format!("payment-{lane}-{number}"), amount_cents: 4200 };
-        if (number * LANES + lane).is_multiple_of(KILL) {
-            broker.send(&mut worker, &order, Faults::default())?;
-            thread::sleep(DELIVERY.mul_f64(rand::random()));
-            worker.kill();
-            broker.tally.unknown += 1;
-            worker = Worker::booker(url, is_bare)?;
+fn payment(number: u32) -> serde_json::Result<Message> {
+    serde_json::to_vec(&Order { id: format!("payment-{number}"), amount_cents: 4200 }).map(Message::new)
+}
+
+async fn counter(redis: &mut MultiplexedConnection, name: &str) -> Result<u32, Error> {
+    Ok(redis.get::<_, Option<u32>>(name).await?.unwrap_or(0))
+}
+
+/// Returns whether every entry has been delivered and acknowledged.
+async fn is_drained(redis: &mut MultiplexedConnection) -> Result<bool, Error> {
+    type Info = HashMap<String, Value>;
+    let stream: Info = cmd("XINFO").arg(("STREAM", STREAM)).query_async(redis).await?;
+    let (group,): (Info,) = cmd("XINFO").arg(("GROUPS", STREAM)).query_async(redis).await?;
+    Ok(group["last-delivered-id"] == stream["last-generated-id"] && group["pending"] == Value::Int(0))
+}
+
+async fn until(mut condition: impl AsyncFnMut() -> Result<bool, Error>) -> Result<(), Error> {
+    let started = Instant::now();
+    while !condition().await? {
+        if started.elapsed() > LIMIT {
+            let expected = format!("the group `{GROUP}` to consume its stream");
+            return Err(Error::Otherwise { expected, got: format!("a backlog after {LIMIT:?}") });
         }
-        broker.deliver_until_settled(&mut worker, &order, Faults::default())?;
-        if rand::rng().random_range(0..LOSE) == 0 {
-            broker.deliver_until_settled(&mut worker, &order, Faults::default())?;
-        }
+        tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    worker.finish()?;
-    Ok(broker.tally)
+    Ok(())
 }
 
 impl Bookings {
@@ -116,8 +134,8 @@ impl Bookings {
         out.line("");
         out.paragraph(
             "",
-            "Payments in Postgres, by workers that are killed and from messages that come again. repeated: bookings of a payment \
-             that was booked already. suppressed: repeated messages that got the first receipt.",
+            "Payments in Postgres, with duplicate messages and killed workers. suppressed: duplicates that received the stored \
+             receipt. repeated: extra bookings of a payment.",
         );
         out.line(format_args!(
             "\n{:<22}{:>12}{:>12}{:>12}{:>12}{:>12}{:>12}",

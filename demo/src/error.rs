@@ -15,6 +15,8 @@ pub(crate) enum Error {
     Redis(#[from] redis::RedisError),
     #[error("the private Postgres: {0}")]
     Postgres(#[from] sqlx::Error),
+    #[error("{0}")]
+    Queue(#[from] idem::queue::QueueError),
     #[error("invalid worker message or ledger entry: {0}")]
     Line(#[from] serde_json::Error),
     #[error("a worker cannot start: {0}")]

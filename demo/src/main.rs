@@ -81,7 +81,7 @@ enum Command {
     /// Charge what standard input delivers (the demo starts such processes itself)
     #[command(hide = true)]
     Worker(worker::Args),
-    /// Book what standard input delivers (the demo starts such processes itself)
+    /// Book payments from a Redis stream (the demo starts such processes itself)
     #[command(hide = true)]
     Booker(booker::Args),
 }

@@ -47,9 +47,10 @@ impl Worker {
     }
 
     /// Starts a worker that books in the Postgres at `url`, and waits until it is ready.
-    pub(crate) fn booker(url: &str, is_bare: bool) -> Result<Self, Error> {
+    pub(crate) fn booker(url: &str, redis_url: &str, is_bare: bool) -> Result<Self, Error> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("booker").args(is_bare.then_some("--bare")).env(booker::URL_VARIABLE, url);
+        command.env(URL_VARIABLE, redis_url);
         Self::run(&mut command)
     }
 

@@ -111,6 +111,14 @@ metrics! {
         "Age of the oldest running attempt at the last sample, or 0.";
     MOST_ATTEMPTS: Gauge = "idem_most_attempts" ["operation"] Count,
         "Highest attempt count of any unfinished record at the last sample, or 0.";
+    QUEUE_MESSAGES: Counter = "idem_queue_messages_total" ["queue", "disposition"] Count,
+        "Deliveries handled by queue consumers, by disposition: `ack`, `retry`, `dead_letter` or `dead_letter_failed`.";
+    QUEUE_DEAD_LETTERS: Counter = "idem_queue_dead_letters_total" ["queue", "reason"] Count,
+        "Messages moved to a dead-letter queue.";
+    QUEUE_PAUSED: Gauge = "idem_queue_paused" ["queue"] Count,
+        "Consumers in this process that are paused because every message fails.";
+    OUTBOX_OLDEST_SECONDS: Gauge = "idem_outbox_oldest_seconds" [] Seconds,
+        "Age of the oldest unpublished outbox row, or 0 if there is none.";
 }
 
 /// Times within a process and on the way to a store, in seconds.

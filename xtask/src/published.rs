@@ -17,9 +17,9 @@ use crate::setup;
 /// feature would build most dependencies anew. README's program has the default ones.
 const APART: [&str; 4] = [
     "",
-    "http,postgres-adapter",
-    "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,axum,tls-native-tls",
-    "opentelemetry,testing,deadpool-postgres,tonic,redis-credentials,cluster,sentinel,tls-rustls-webpki-roots",
+    "http,queue,postgres-adapter",
+    "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,outbox,axum,tls-native-tls",
+    "opentelemetry,testing,redis-streams,lapin,rdkafka,deadpool-postgres,tonic,redis-credentials,cluster,sentinel,tls-rustls-webpki-roots",
 ];
 
 /// Left out where the platform's library is missing.

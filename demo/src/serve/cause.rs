@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::load::{declined_charge, quick_charge, slow_charge};
 use super::service::{Bank, export, pay_out};
 use super::shop::{RETENTION, Shop};
-use super::{crash, outage};
+use super::{crash, outage, queue};
 use crate::charge::Order;
 use crate::error::Error;
 use crate::out::Out;
@@ -58,6 +58,12 @@ pub(crate) enum Cause {
     /// Bodies block the only thread
     #[value(alias = "keeper_lag")]
     RenewerLag,
+    /// Some queue messages are malformed
+    DeadLetters,
+    /// A consumer cannot parse any message
+    QueuePaused,
+    /// The broker rejects an outbox row (requires Postgres)
+    OutboxStalled,
 }
 
 impl Cause {
@@ -150,6 +156,9 @@ impl Cause {
             Self::Unprotected => outage::with_quotes(shop).await,
             Self::Unrecorded => outage::inside_a_charge(shop, &order).await,
             Self::RenewerLag => block(shop, &order).await?,
+            Self::DeadLetters => Box::pin(queue::consume(shop, "orders", 10)).await?,
+            Self::QueuePaused => Box::pin(queue::consume(shop, "imports", 1)).await?,
+            Self::OutboxStalled => Box::pin(queue::stall_outbox(shop)).await?,
         }
         Ok(())
     }

@@ -91,6 +91,7 @@ enum Sent {
 pub(super) fn start_bad_days(shop: &Arc<Shop>) {
     for (cause, pause) in [
         (Cause::Retries, 500),
+        (Cause::DeadLetters, 1_000),
         (Cause::Conflicts, 2_000),
         (Cause::Mismatches, 5_000),
         (Cause::UnknownOutcomes, 4_000),

@@ -5,7 +5,7 @@
 //! | `service.rs` | the annotated functions, each with another policy |
 //! | `shop.rs` | what they run on: a private Redis behind a proxy, an engine, a way to meddle with records |
 //! | `load.rs` | what customers do, and what goes wrong every day |
-//! | `cause.rs`, `crash.rs`, `outage.rs` | what each alert of `dashboards/` is there for, made to happen |
+//! | `cause.rs`, `crash.rs`, `outage.rs`, `queue.rs` | what each alert of `dashboards/` is there for, made to happen |
 //! | `http.rs` | `/metrics` |
 
 mod cause;
@@ -13,6 +13,7 @@ mod crash;
 mod http;
 mod load;
 mod outage;
+mod queue;
 mod service;
 mod shop;
 

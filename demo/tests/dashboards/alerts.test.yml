@@ -275,3 +275,36 @@ tests:
       - {series: 'idem_counted_since_seconds{job="a",instance="i",operation="o"}', values: '0x11 715x50'}
     promql_expr_test:
       - {expr: 'idem:takeovers:count15m > bool 0', eval_time: 20m, exp_samples: [{labels: '{job="a",operation="o"}', value: 1}]}
+  - name: IdemDeadLetters
+    interval: 1m
+    input_series:
+      - {series: 'idem_queue_messages_total{job="a",instance="i",queue="q",disposition="dead_letter"}', values: '0x20 1x40'}
+      - {series: 'idem_queue_messages_total{job="b",instance="i",queue="q",disposition="dead_letter"}', values: '3x60'}
+    promql_expr_test:
+      - {expr: 'count by (job) (ALERTS{alertname="IdemDeadLetters", alertstate="firing"})', eval_time: 19m, exp_samples: []}
+      - expr: 'count by (job) (ALERTS{alertname="IdemDeadLetters", alertstate="firing"})'
+        eval_time: 22m
+        exp_samples: [{labels: '{job="a"}', value: 1}]
+      - expr: 'count by (job) (ALERTS{alertname="IdemDeadLetters", alertstate="firing"})'
+        eval_time: 2m
+        exp_samples: [{labels: '{job="b"}', value: 1}]
+  - name: IdemQueuePaused
+    interval: 1m
+    input_series:
+      - {series: 'idem_queue_paused{job="a",instance="i",queue="q"}', values: '0x10 1x50'}
+      - {series: 'idem_queue_paused{job="b",instance="i",queue="q"}', values: '0x13 1x3 0x40'}
+    promql_expr_test:
+      - {expr: 'count by (job) (ALERTS{alertname="IdemQueuePaused", alertstate="firing"})', eval_time: 15m, exp_samples: []}
+      - expr: 'count by (job) (ALERTS{alertname="IdemQueuePaused", alertstate="firing"})'
+        eval_time: 17m
+        exp_samples: [{labels: '{job="a"}', value: 1}]
+  - name: IdemOutboxStalled
+    interval: 1m
+    input_series:
+      - {series: 'idem_outbox_oldest_seconds{job="a",instance="i"}', values: '0+60x60'}
+      - {series: 'idem_outbox_oldest_seconds{job="b",instance="i"}', values: '1x60'}
+    promql_expr_test:
+      - {expr: 'count by (job) (ALERTS{alertname="IdemOutboxStalled", alertstate="firing"})', eval_time: 5m, exp_samples: []}
+      - expr: 'count by (job) (ALERTS{alertname="IdemOutboxStalled", alertstate="firing"})'
+        eval_time: 7m
+        exp_samples: [{labels: '{job="a"}', value: 1}]

@@ -123,8 +123,16 @@ fn a_legend_names_labels_that_its_expression_leaves() {
 fn the_dashboard_has_its_rows_and_no_panel_covers_another() {
     let panels = files::dashboard().panels;
     let rows: Vec<_> = panels.iter().filter(|panel| panel.kind == "row").map(|panel| panel.title.as_str()).collect();
-    let expected =
-        ["Overview", "Calls", "Duplicates", "Conflicts and waits", "Crashes and unknown outcomes", "Store", "Capacity"];
+    let expected = [
+        "Overview",
+        "Calls",
+        "Duplicates",
+        "Conflicts and waits",
+        "Crashes and unknown outcomes",
+        "Store",
+        "Capacity",
+        "Queues",
+    ];
     assert_eq!(rows, expected);
     let mut taken = BTreeMap::new();
     for panel in &panels {

@@ -1,0 +1,54 @@
+//! The part of the examples that is the same for every broker.
+
+#![allow(clippy::print_stdout, reason = "the example shows what it does")]
+
+use std::time::Duration;
+
+use idem::queue::{Consumer, Message, Rules, Source, json};
+use idem::{Engine, idempotent};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+struct Payment {
+    id: String,
+    cents: u64,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum PayError {
+    #[error("the amount must be positive")]
+    InvalidAmount,
+    #[error("{0}")]
+    Idem(#[from] idem::Error),
+}
+
+#[idempotent(name = "payments.capture", key = payment.id)]
+async fn capture(payment: Payment) -> Result<(), PayError> {
+    if payment.cents == 0 {
+        println!("rejected {}", payment.id);
+        return Err(PayError::InvalidAmount);
+    }
+    println!("captured {} cents for {}", payment.cents, payment.id);
+    Ok(())
+}
+
+/// Returns a payment, its duplicate and an invalid payment.
+pub(crate) fn samples() -> [Message; 3] {
+    let valid = r#"{"id": "payment-1", "cents": 4200}"#;
+    [valid, valid, r#"{"id": "payment-2", "cents": 0}"#].map(Message::new)
+}
+
+pub(crate) async fn consume(source: impl Source) -> anyhow::Result<()> {
+    // In production, use a Redis or Postgres store that all workers share.
+    let engine = Engine::in_memory();
+    idem::install(engine.clone())?;
+    // A service would pass a future that waits for SIGTERM.
+    let shutdown = tokio::time::sleep(Duration::from_secs(10));
+    println!("consuming for 10 seconds");
+    let result = Consumer::new(source)
+        .rules(Rules::new().permanent(|error| matches!(error, PayError::InvalidAmount)))
+        .run(json(capture), shutdown)
+        .await;
+    engine.shutdown(Duration::from_secs(5)).await;
+    Ok(result?)
+}

@@ -1,0 +1,28 @@
+//! Publishes a duplicate payment to RabbitMQ and captures it once.
+//!
+//! ```text
+//! cargo run -p idem-queue --features lapin --example rabbitmq
+//! ```
+//!
+//! Pass an `amqp://` URL to use your own broker. Otherwise the example starts the one in `IDEM_RABBITMQ`.
+
+mod payments;
+
+use std::sync::Arc;
+
+// An application imports these from `idem::queue`.
+use idem_queue::{Publisher, RabbitMq, RabbitMqPublisher};
+use lapin::{Connection, ConnectionProperties};
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    let mut server = None;
+    let url = match std::env::args().nth(1) {
+        Some(url) => url,
+        None => server.insert(test_support::RabbitMqServer::start()?).url(),
+    };
+    let connection = Arc::new(Connection::connect(&url, ConnectionProperties::default()).await?);
+    let source = RabbitMq::new(connection.clone(), "idem-example").await?;
+    RabbitMqPublisher::new(connection, "").publish("idem-example", &payments::samples()).await?;
+    payments::consume(source).await
+}

@@ -1,0 +1,32 @@
+//! The error type of consumers, publishers and the relay.
+
+use std::error::Error as StdError;
+
+/// An error from a consumer, a publisher or the outbox relay. Messages that were not settled stay in the broker.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum QueueError {
+    /// A setting is invalid.
+    #[error("invalid queue configuration: {0}")]
+    Config(&'static str),
+    /// The broker or database client failed. Reconnect and run again.
+    #[error("queue request failed: {0}")]
+    Client(#[source] Box<dyn StdError + Send + Sync>),
+    /// No message can succeed, because there is no engine or an operation is misconfigured.
+    #[error("the consumer stopped: {0}")]
+    Engine(#[source] idem_core::Error),
+    /// Handlers or broker requests were still running at the shutdown deadline and were cancelled.
+    #[error("the shutdown timeout expired; unfinished messages will be redelivered")]
+    ShutdownTimeout,
+}
+
+impl QueueError {
+    /// Wraps an error from a broker's client.
+    pub fn client(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
+        Self::Client(error.into())
+    }
+}
+
+pub(crate) fn require(condition: bool, requirement: &'static str) -> Result<(), QueueError> {
+    if condition { Ok(()) } else { Err(QueueError::Config(requirement)) }
+}

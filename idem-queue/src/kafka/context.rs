@@ -1,0 +1,67 @@
+//! The client callbacks: rebalances are handled here, and the rest go to the user's context.
+
+use std::error::Error;
+use std::sync::Arc;
+
+use rdkafka::client::OAuthToken;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::{ClientContext, TopicPartitionList};
+
+use super::partitions::Shared;
+
+pub(super) struct Context<C> {
+    user: Arc<C>,
+    pub(super) shared: Arc<Shared>,
+}
+
+impl<C> Context<C> {
+    pub(super) fn new(user: &Arc<C>, shared: Arc<Shared>) -> Self {
+        Self { user: Arc::clone(user), shared }
+    }
+}
+
+impl<C: ClientContext> ClientContext for Context<C> {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = C::ENABLE_REFRESH_OAUTH_TOKEN;
+
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
+        self.user.log(level, facility, message);
+    }
+
+    fn stats_raw(&self, statistics: &[u8]) {
+        self.user.stats_raw(statistics);
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        self.user.error(error, reason);
+    }
+
+    fn generate_oauth_token(&self, config: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
+        self.user.generate_oauth_token(config)
+    }
+}
+
+impl<C: ClientContext> ConsumerContext for Context<C> {
+    fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
+        let Rebalance::Revoke(revoked) = rebalance else { return };
+        if revoked.count() == 0 {
+            return;
+        }
+        for element in revoked.elements() {
+            self.shared.lock().revoke(element.partition());
+        }
+        // A partition would otherwise still be paused when it is assigned again.
+        if let Err(error) = consumer.resume(revoked) {
+            self.shared.lock().fatal = Some(error);
+        }
+    }
+
+    fn commit_callback(&self, result: KafkaResult<()>, _offsets: &TopicPartitionList) {
+        if let Err(error) = result
+            && error.rdkafka_error_code() != Some(RDKafkaErrorCode::NoOffset)
+        {
+            tracing::warn!(%error, "failed to commit Kafka offsets; some records may be redelivered");
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Converts between Kafka records and messages.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use rdkafka::Message as _;
+use rdkafka::message::{BorrowedMessage, Header, Headers, OwnedHeaders};
+use rdkafka::producer::FutureRecord;
+
+use crate::disposition::Reason;
+use crate::message::{ID_HEADER, Message};
+
+/// The contents of a record. Unlike [`Message`], it distinguishes null from empty, so a tombstone survives a redrive.
+#[derive(Clone)]
+pub(super) struct Record {
+    key: Option<Bytes>,
+    payload: Option<Bytes>,
+    headers: Vec<(String, Option<Bytes>)>,
+}
+
+impl Record {
+    pub(super) fn read(record: &BorrowedMessage<'_>) -> Self {
+        // rdkafka panics on a header name that is not UTF-8. Skip that header rather than block the partition.
+        let headers = record.headers().into_iter().flat_map(|headers| {
+            (0..headers.count()).filter_map(move |index| catch_unwind(AssertUnwindSafe(|| headers.get(index))).ok())
+        });
+        Self {
+            key: record.key().map(Bytes::copy_from_slice),
+            payload: record.payload().map(Bytes::copy_from_slice),
+            headers: headers.map(|header| (header.key.to_owned(), header.value.map(Bytes::copy_from_slice))).collect(),
+        }
+    }
+
+    pub(super) fn from_message(message: &Message) -> Self {
+        let Message { id, key, payload, headers } = message.clone();
+        let headers = headers.into_iter().chain(id.map(|id| (ID_HEADER.to_owned(), id.into())));
+        Self { key, payload: Some(payload), headers: headers.map(|(name, value)| (name, Some(value))).collect() }
+    }
+
+    pub(super) fn message(&self) -> Message {
+        let mut message = Message::new(self.payload.clone().unwrap_or_default());
+        message.key.clone_from(&self.key);
+        for (name, value) in &self.headers {
+            let value = value.clone().unwrap_or_default();
+            if name == ID_HEADER {
+                message.id = String::from_utf8(value.to_vec()).ok();
+            } else {
+                message.headers.push((name.clone(), value));
+            }
+        }
+        message
+    }
+
+    /// Replaces or removes the dead-letter headers.
+    pub(super) fn with_reason(mut self, reason: Option<&Reason>) -> Self {
+        self.headers.retain(|(name, _)| !name.starts_with(Reason::HEADER_PREFIX));
+        let added = reason.into_iter().flat_map(Reason::headers);
+        self.headers.extend(added.map(|(name, value)| (name.to_owned(), Some(value.into()))));
+        self
+    }
+
+    /// Estimates the memory that the record occupies.
+    pub(super) fn size(&self) -> usize {
+        let field = |value: &Option<Bytes>| 64 + value.as_ref().map_or(0, Bytes::len);
+        let headers: usize = self.headers.iter().map(|(name, value)| name.len() + field(value)).sum();
+        field(&self.key) + field(&self.payload) + headers
+    }
+
+    pub(super) fn addressed_to<'a>(&'a self, topic: &'a str) -> FutureRecord<'a, [u8], [u8]> {
+        let mut headers = OwnedHeaders::new();
+        for (key, value) in &self.headers {
+            headers = headers.insert(Header { key, value: value.as_deref() });
+        }
+        FutureRecord {
+            key: self.key.as_deref(),
+            payload: self.payload.as_deref(),
+            ..FutureRecord::to(topic).headers(headers)
+        }
+    }
+}

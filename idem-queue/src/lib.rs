@@ -1,0 +1,47 @@
+//! Idempotent consumers for at-least-once brokers.
+//!
+//! A [`Consumer`] receives messages from a [`Source`] and passes them to a handler, which calls your `#[idempotent]`
+//! function. [`Rules`] map the handler's result to a [`Disposition`]: acknowledge, retry later or dead-letter. The
+//! consumer itself does not deduplicate; the function does.
+//!
+//! | Feature | Provides |
+//! |---|---|
+//! | `lapin` | `RabbitMq` and `RabbitMqPublisher` |
+//! | `rdkafka` | `Kafka` and `KafkaPublisher` |
+//! | `redis-streams` | `RedisStreams` and `RedisStreamsPublisher` |
+//! | `outbox` | The `outbox` module, which publishes messages that were enqueued in a Postgres transaction |
+//!
+//! The manual's page on queues has examples and describes each broker.
+
+mod backoff;
+mod consumer;
+mod disposition;
+mod error;
+mod handler;
+mod history;
+#[cfg(feature = "rdkafka")]
+mod kafka;
+mod message;
+#[cfg(feature = "outbox")]
+pub mod outbox;
+#[cfg(feature = "lapin")]
+mod rabbitmq;
+#[cfg(feature = "redis-streams")]
+mod redis_streams;
+mod rules;
+mod source;
+
+pub use consumer::Consumer;
+pub use disposition::{Disposition, Reason};
+pub use error::QueueError;
+pub use handler::{Handler, HandlerError, Json, json};
+pub use history::History;
+#[cfg(feature = "rdkafka")]
+pub use kafka::{Kafka, publisher::KafkaPublisher};
+pub use message::Message;
+#[cfg(feature = "lapin")]
+pub use rabbitmq::{RabbitMq, publisher::RabbitMqPublisher};
+#[cfg(feature = "redis-streams")]
+pub use redis_streams::{RedisStreams, publisher::RedisStreamsPublisher};
+pub use rules::Rules;
+pub use source::{Delivery, Publisher, Source};

@@ -1,0 +1,49 @@
+//! A transactional outbox for Postgres.
+//!
+//! [`enqueue`] inserts a message in the caller's transaction, so the message exists only if that transaction commits.
+//! A [`Relay`] then publishes it at least once, always with the same id, which consumers use as the idempotency key.
+
+mod relay;
+
+use sqlx::PgConnection;
+
+use crate::message::Message;
+pub use relay::Relay;
+
+/// The SQL that creates the `idem_outbox` table. Add it to your migrations; running it again changes nothing.
+pub const SCHEMA: &str = include_str!("../outbox.sql");
+
+const INSERT: &str = "
+    INSERT INTO idem_outbox (destination, message_id, key, payload, header_names, header_values)
+    VALUES ($1, coalesce($2, gen_random_uuid()::text), $3, $4, $5, $6) RETURNING message_id";
+
+/// Adds `message` to the outbox in the transaction `tx`, and returns its id. A message without an id gets a UUID.
+///
+/// `destination` is the stream, topic or routing key.
+///
+/// # Errors
+///
+/// Fails if the insert fails, or unless the destination, the id and each header name are 1 to 255 bytes long.
+pub async fn enqueue(tx: &mut PgConnection, destination: &str, message: &Message) -> Result<String, sqlx::Error> {
+    let (names, values): (Vec<&str>, Vec<&[u8]>) =
+        message.headers.iter().map(|(name, value)| (&name[..], &value[..])).unzip();
+    // A constraint violation would abort the transaction and quote the payload in its error.
+    if names
+        .iter()
+        .copied()
+        .chain([destination])
+        .chain(message.id.as_deref())
+        .any(|text| !(1..=255).contains(&text.len()))
+    {
+        return Err(sqlx::Error::Encode("an outbox destination, id or header name must be 1 to 255 bytes long".into()));
+    }
+    sqlx::query_scalar(INSERT)
+        .bind(destination)
+        .bind(message.id.as_deref())
+        .bind(message.key.as_deref())
+        .bind(&message.payload[..])
+        .bind(names)
+        .bind(values)
+        .fetch_one(tx)
+        .await
+}

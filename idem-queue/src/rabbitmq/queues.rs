@@ -1,0 +1,44 @@
+//! Declares the work queue, its delay queues and its dead-letter queue.
+
+use lapin::options::QueueDeclareOptions;
+use lapin::protocol::{AMQPErrorKind, AMQPSoftError};
+use lapin::types::{AMQPValue, FieldTable};
+use lapin::{Channel, Connection, ErrorKind};
+
+use super::properties::long;
+
+/// The maximum delay of each delay queue, in milliseconds. A message expires only at the head of its queue, so short
+/// delays must not share a queue with long ones.
+pub(super) const DELAY_TIERS: [u32; 8] = [250, 1_000, 4_000, 16_000, 64_000, 256_000, 1_024_000, 4_096_000];
+
+/// Declares a quorum queue unless `name` exists. Messages that expire or exceed the delivery limit move to `target`.
+pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&str>) -> lapin::Result<()> {
+    // A failed declaration closes its channel.
+    match ready_count(&connection.create_channel().await?, name).await {
+        Err(error) if is_not_found(&error) => {}
+        result => return result.map(drop),
+    }
+    let mut arguments = FieldTable::default();
+    arguments.insert("x-queue-type".into(), long("quorum"));
+    if let Some(target) = target {
+        arguments.insert("x-dead-letter-exchange".into(), long(""));
+        arguments.insert("x-dead-letter-routing-key".into(), long(target));
+        // The default strategy can lose messages, and this one requires `reject-publish`.
+        arguments.insert("x-dead-letter-strategy".into(), long("at-least-once"));
+        arguments.insert("x-overflow".into(), long("reject-publish"));
+    } else {
+        // With the default limit, viewing a dead letter 21 times would delete it.
+        arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
+    }
+    let durable = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
+    connection.create_channel().await?.queue_declare(name.into(), durable, arguments).await.map(drop)
+}
+
+pub(super) async fn ready_count(channel: &Channel, name: &str) -> lapin::Result<usize> {
+    let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
+    Ok(channel.queue_declare(name.into(), passive, FieldTable::default()).await?.message_count() as usize)
+}
+
+fn is_not_found(error: &lapin::Error) -> bool {
+    matches!(error.kind(), ErrorKind::ProtocolError(error) if *error.kind() == AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND))
+}

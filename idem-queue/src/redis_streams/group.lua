@@ -1,0 +1,84 @@
+-- The operations on a consumer group that must be atomic.
+-- `retries` maps an entry id to "<Unix time in ms when the retry is due> <history>".
+local stream, retries = KEYS[1], KEYS[2]
+local action, group, consumer, visibility = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
+
+local time = redis.call('TIME')
+local now = time[1] * 1000 + math.floor(time[2] / 1000)
+
+-- XCLAIM would otherwise take an entry back from its new owner.
+local function owns(id)
+  return #redis.call('XPENDING', stream, group, id, id, 1, consumer) == 1
+end
+
+-- Makes the entry claimable after `delay`, or after the visibility timeout if that is shorter.
+local function hide(id, delay)
+  local idle = math.max(visibility - delay, 0)
+  redis.call('XCLAIM', stream, group, consumer, 0, id, 'IDLE', idle, 'JUSTID')
+end
+
+local function ack(id)
+  redis.call('XACK', stream, group, id)
+  redis.call('HDEL', retries, id)
+end
+
+-- XCLAIM silently drops a trimmed entry, so such entries are left for `claim` to report.
+local function read(id)
+  return redis.call('XRANGE', stream, id, id)[1]
+end
+
+local actions = { ack = ack }
+
+function actions.create()
+  local reply = redis.pcall('XGROUP', 'CREATE', stream, group, 0, 'MKSTREAM')
+  if reply.err and not reply.err:find('BUSYGROUP') then
+    return reply
+  end
+end
+
+function actions.extend(id)
+  if owns(id) and read(id) then
+    hide(id, visibility)
+  end
+end
+
+function actions.retry(id, delay, history)
+  if owns(id) and read(id) then
+    -- XCLAIM comes first because Redis lets a script that has already written continue when memory is full.
+    hide(id, tonumber(delay))
+    redis.call('HSET', retries, id, string.format('%.0f %s', now + delay, history))
+  end
+end
+
+-- Returns the next cursor, the claimed entries, and the number of pending entries that were trimmed.
+function actions.claim(cursor, count)
+  local pending = redis.call('XPENDING', stream, group, 'IDLE', visibility, cursor, '+', count)
+  local claimed, trimmed = {}, 0
+  for _, item in ipairs(pending) do
+    local id = item[1]
+    local entry = read(id)
+    local due, history = (redis.call('HGET', retries, id) or ''):match('^(%d+) (.*)$')
+    if not entry then
+      ack(id)
+      trimmed = trimmed + 1
+    elseif due and tonumber(due) > now then
+      hide(id, due - now)
+    else
+      hide(id, visibility)
+      claimed[#claimed + 1] = { id, entry[2], history or '' }
+    end
+  end
+  return { #pending == tonumber(count) and '(' .. pending[#pending][1] or '-', claimed, trimmed }
+end
+
+-- Removes this consumer and crashed ones. Deleting a consumer that has pending entries would lose them.
+function actions.leave()
+  for _, info in ipairs(redis.call('XINFO', 'CONSUMERS', stream, group)) do
+    local name, pending, idle = info[2], info[4], info[6]
+    if pending == 0 and (name == consumer or (name:find('^idem%-') and idle > visibility)) then
+      redis.call('XGROUP', 'DELCONSUMER', stream, group, name)
+    end
+  end
+end
+
+return actions[action](unpack(ARGV, 5))

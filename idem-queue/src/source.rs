@@ -1,0 +1,100 @@
+//! The traits that a broker adapter implements.
+
+use std::time::Duration;
+
+use crate::disposition::Reason;
+use crate::error::QueueError;
+use crate::history::History;
+use crate::message::Message;
+
+/// A received message that has not been settled yet.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Delivery<R> {
+    /// The message to handle.
+    pub message: Message,
+    /// The history that was last passed to [`Source::retry`], or the default.
+    pub history: History,
+    /// What the source needs to settle the message.
+    pub receipt: R,
+}
+
+impl<R> Delivery<R> {
+    /// Creates a delivery.
+    pub fn new(message: Message, history: History, receipt: R) -> Self {
+        Self { message, history, receipt }
+    }
+}
+
+/// A queue that delivers each message at least once.
+///
+/// The [`Consumer`](crate::Consumer) settles each delivery with [`ack`](Self::ack) or [`retry`](Self::retry). The
+/// broker must redeliver a message whose consumer exits before that. Settling a delivery that the broker has already
+/// reassigned is not an error.
+///
+/// Unless a method says otherwise, an error stops the consumer.
+pub trait Source: Send + Sync {
+    /// Identifies one delivery to the broker.
+    type Receipt: Send + Sync;
+
+    /// Returns the queue's name for metrics and logs.
+    fn name(&self) -> &str;
+
+    /// Subscribes to the queue. Called once, with the maximum number of unsettled deliveries.
+    fn start(&mut self, _concurrency: u16) -> impl Future<Output = Result<(), QueueError>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Returns up to `max` deliveries.
+    ///
+    /// If the queue is empty, wait briefly and return no deliveries. The consumer makes one call at a time, and waits
+    /// for it to return during shutdown.
+    fn receive(&self, max: usize) -> impl Future<Output = Result<Vec<Delivery<Self::Receipt>>, QueueError>> + Send;
+
+    /// Removes the message from the queue. A source may buffer acknowledgements until `receive` or `close`.
+    fn ack(&self, delivery: &Delivery<Self::Receipt>) -> impl Future<Output = Result<(), QueueError>> + Send;
+
+    /// Schedules the message for redelivery, with its current history, after `delay` (at most one hour).
+    fn retry(
+        &self,
+        delivery: &Delivery<Self::Receipt>,
+        delay: Duration,
+    ) -> impl Future<Output = Result<(), QueueError>> + Send;
+
+    /// Copies the message and [`Reason::headers`] to the dead-letter queue, and waits for the broker's confirmation.
+    ///
+    /// This does not settle the delivery. The consumer calls `ack` if it succeeds, and `retry` if it fails.
+    fn dead_letter(
+        &self,
+        delivery: &Delivery<Self::Receipt>,
+        reason: &Reason,
+    ) -> impl Future<Output = Result<(), QueueError>> + Send;
+
+    /// Returns how often to call [`extend`](Self::extend) while a handler runs. The default is never.
+    fn extend_interval(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Restarts the delivery's visibility timeout. An error is logged, and the handler continues.
+    fn extend(&self, _delivery: &Delivery<Self::Receipt>) -> impl Future<Output = Result<(), QueueError>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Flushes acknowledgements, returns prefetched messages to the broker and unsubscribes.
+    fn close(&mut self) -> impl Future<Output = Result<(), QueueError>> + Send {
+        async { Ok(()) }
+    }
+}
+
+/// Publishes messages to a broker, usually for the outbox relay.
+pub trait Publisher: Send + Sync {
+    /// Publishes `messages` in order to a stream, topic or routing key, and waits until the broker has confirmed all.
+    ///
+    /// After an error or cancellation, any of the messages may have been published.
+    fn publish(&self, destination: &str, messages: &[Message]) -> impl Future<Output = Result<(), QueueError>> + Send;
+
+    /// Returns `true` if the client has failed and needs to be replaced, which stops the relay.
+    fn is_closed(&self) -> bool {
+        false
+    }
+}

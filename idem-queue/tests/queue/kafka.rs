@@ -1,0 +1,148 @@
+//! The Kafka adapter on librdkafka's mock cluster.
+
+use std::cell::{Cell, RefCell};
+use std::future::ready;
+
+use idem_queue::{Kafka, KafkaPublisher, Message, Publisher, Source, json};
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::mocking::MockCluster;
+use rdkafka::producer::DefaultProducerContext;
+use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
+use rdkafka::{ClientConfig, TopicPartitionList};
+
+use crate::suite::{Broker, Ledger, consumer, numbers, shared_tests};
+use crate::{AppError, ms, until};
+
+const PARTITIONS: i32 = 4;
+
+struct Mock {
+    cluster: MockCluster<'static, DefaultProducerContext>,
+    config: ClientConfig,
+}
+
+impl Broker for Mock {
+    const SLOW_MILLIS: u64 = 10_000;
+
+    async fn start() -> Self {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("q", PARTITIONS, 1).unwrap();
+        cluster.create_topic("q.dead", PARTITIONS, 1).unwrap();
+        let mut config = ClientConfig::new();
+        config
+            .set("bootstrap.servers", cluster.bootstrap_servers())
+            .set("group.id", "g")
+            .set("session.timeout.ms", "6000")
+            .set("max.poll.interval.ms", "6000")
+            .set("heartbeat.interval.ms", "300")
+            .set("fetch.wait.max.ms", "50")
+            .set("auto.commit.interval.ms", "100");
+        Self { cluster, config }
+    }
+
+    async fn source(&self) -> impl Source {
+        Kafka::new(&self.config, "q").unwrap()
+    }
+
+    async fn dead_letter_source(&self) -> impl Source {
+        Kafka::new(self.config.clone().set("group.id", "audit"), "q.dead").unwrap()
+    }
+
+    async fn publish(&self, messages: &[Message]) {
+        KafkaPublisher::new(self.config.create().unwrap()).publish("q", messages).await.unwrap();
+    }
+
+    async fn reject_dead_letters(&self, reject: bool) {
+        self.cluster.clear_request_errors(RDKafkaApiKey::Produce);
+        if reject {
+            self.cluster
+                .request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE; 1000]);
+        }
+    }
+
+    async fn redrive(&self, limit: usize) -> usize {
+        Kafka::new(&self.config, "q").unwrap().redrive(limit).await.unwrap()
+    }
+
+    async fn backlog(&self) -> usize {
+        let client: BaseConsumer = self.config.create().unwrap();
+        let lag = move || {
+            let mut partitions = TopicPartitionList::new();
+            partitions.add_partition_range("q", 0, PARTITIONS - 1);
+            let committed = client.committed_offsets(partitions, ms(30_000)).unwrap();
+            let end = |partition| client.fetch_watermarks("q", partition, ms(30_000)).unwrap().1;
+            committed
+                .elements()
+                .iter()
+                .map(|at| end(at.partition()) - at.offset().to_raw().unwrap().max(0))
+                .sum::<i64>()
+        };
+        tokio::task::spawn_blocking(lag).await.unwrap().try_into().unwrap()
+    }
+}
+
+shared_tests!(Mock);
+
+/// Pads the messages so that a hundred overflow a partition's buffer.
+fn large(count: u32) -> Vec<Message> {
+    numbers(count).into_iter().map(|message| message.with_header("padding", vec![0; 30_000])).collect()
+}
+
+#[tokio::test]
+async fn a_rebalance_with_running_handlers_and_paused_partitions_loses_nothing() {
+    for strategy in ["range", "cooperative-sticky"] {
+        let mut broker = Mock::start().await;
+        broker.config.set("partition.assignment.strategy", strategy);
+        broker.publish(&large(400)).await;
+        let (ledger, has_moved) = (&Ledger::new(), &Cell::new(false));
+        let drained = || until(async || ledger.calls.get() >= 400 && broker.backlog().await == 0);
+        let stalling = json(|n| async move {
+            ledger.book(n).await?;
+            until(async || has_moved.get()).await;
+            Ok(())
+        });
+        let joining = async {
+            ledger.handled(4).await;
+            let handler = json(|n| {
+                has_moved.set(true);
+                ledger.book(n)
+            });
+            consumer(broker.source().await).run(handler, drained()).await
+        };
+        tokio::try_join!(consumer(broker.source().await).run(stalling, drained()), joining).unwrap();
+        assert!(ledger.calls.get() > 400, "the stalled records were redelivered");
+        ledger.assert_booked_once(400, &broker).await;
+    }
+}
+
+#[tokio::test]
+async fn a_partition_stays_in_order_through_retries_and_pauses() {
+    let broker = Mock::start().await;
+    broker.publish(&large(140).into_iter().map(|message| message.with_key("same")).collect::<Vec<_>>()).await;
+    let (seen, calls) = (RefCell::new(Vec::new()), Cell::new(0));
+    let handler = json(|n: u32| {
+        if calls.replace(calls.get() + 1) < 15 {
+            return ready(Err(AppError::Unavailable));
+        }
+        seen.borrow_mut().push(n);
+        ready(Ok(()))
+    });
+    consumer(broker.source().await).run(handler, until(async || seen.borrow().contains(&139))).await.unwrap();
+    assert_eq!(seen.take(), Vec::from_iter(0..140));
+}
+
+#[tokio::test]
+async fn unsafe_settings_are_rejected_by_name() {
+    let broker = Mock::start().await;
+    for (name, value) in [
+        ("enable.auto.offset.store", "1"),
+        ("enable.auto.commit", "false"),
+        ("acks", "0"),
+        ("group.id", ""),
+        ("sasl.pasword", "secret"),
+    ] {
+        let error = format!("{:?}", Kafka::new(broker.config.clone().set(name, value), "q").unwrap_err());
+        assert!(error.contains(name) && !error.contains("secret"), "{error}");
+    }
+    assert!(Kafka::new(&broker.config, "^pattern").is_err());
+    assert!(Kafka::new(&broker.config, "q").unwrap().dead_letter_topic("q").start(1).await.is_err());
+}

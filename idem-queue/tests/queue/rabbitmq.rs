@@ -1,0 +1,160 @@
+//! The RabbitMQ adapter on a real node.
+
+use std::future::{pending, ready};
+use std::sync::{Arc, LazyLock};
+
+use futures_util::future::join_all;
+use idem::idempotent;
+use idem_queue::{Message, Publisher, QueueError, RabbitMq, RabbitMqPublisher, Source, json};
+use lapin::options::{BasicGetOptions, BasicPublishOptions, QueueDeclareOptions, QueueDeleteOptions};
+use lapin::types::{AMQPValue, FieldTable};
+use lapin::{BasicProperties, Connection, ConnectionProperties};
+use test_support::RabbitMqServer;
+
+use crate::suite::{Broker, Ledger, consumer, numbers, shared_tests};
+use crate::{AppError, until};
+
+static SERVER: LazyLock<RabbitMqServer> = LazyLock::new(|| RabbitMqServer::start().unwrap());
+
+pub(crate) struct Rabbit {
+    connection: Arc<Connection>,
+    queue: String,
+}
+
+impl Rabbit {
+    pub(crate) async fn connect(url: &str, queue: &str) -> Self {
+        let connection = Connection::connect(url, ConnectionProperties::default()).await.unwrap();
+        Self { connection: connection.into(), queue: queue.to_owned() }
+    }
+
+    pub(crate) async fn open(&self, suffix: &str) -> RabbitMq {
+        RabbitMq::new(self.connection.clone(), &format!("{}{suffix}", self.queue)).await.unwrap()
+    }
+
+    pub(crate) async fn ready(&self, suffix: &str) -> usize {
+        let channel = self.connection.create_channel().await.unwrap();
+        let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
+        let queue =
+            channel.queue_declare(format!("{}{suffix}", self.queue).into(), passive, FieldTable::default()).await;
+        // Delay queues exist only once they have been used.
+        assert!(queue.is_ok() || suffix.starts_with(".retry"), "{queue:?}");
+        queue.map_or(0, |queue| queue.message_count() as usize)
+    }
+
+    async fn delete(&self, suffix: &str) {
+        let channel = self.connection.create_channel().await.unwrap();
+        channel.queue_delete(format!("{}{suffix}", self.queue).into(), QueueDeleteOptions::default()).await.unwrap();
+    }
+}
+
+impl Broker for Rabbit {
+    const SLOW_MILLIS: u64 = 2000;
+
+    async fn start() -> Self {
+        let broker = Self::connect(&SERVER.url(), std::thread::current().name().unwrap()).await;
+        broker.open("").await;
+        broker
+    }
+
+    async fn source(&self) -> impl Source {
+        self.open("").await
+    }
+
+    async fn dead_letter_source(&self) -> impl Source {
+        self.open(".dead").await
+    }
+
+    async fn publish(&self, messages: &[Message]) {
+        RabbitMqPublisher::new(self.connection.clone(), "").publish(&self.queue, messages).await.unwrap();
+    }
+
+    async fn reject_dead_letters(&self, reject: bool) {
+        if reject {
+            self.delete(".dead").await;
+        } else {
+            self.open("").await;
+        }
+    }
+
+    async fn redrive(&self, limit: usize) -> usize {
+        self.open("").await.redrive(limit).await.unwrap()
+    }
+
+    async fn backlog(&self) -> usize {
+        let mut total = 0;
+        for suffix in [".retry.4000", ".retry.1000", ".retry.250", ""] {
+            total += self.ready(suffix).await;
+        }
+        total
+    }
+}
+
+shared_tests!(Rabbit);
+
+#[tokio::test]
+async fn only_the_unroutable_publishes_fail_when_many_run_concurrently() {
+    let (broker, messages) = (Rabbit::start().await, numbers(1));
+    let publisher = RabbitMqPublisher::new(broker.connection.clone(), "");
+    let destinations = [&broker.queue, "nowhere", &"x".repeat(256)];
+    let results = join_all((0..150).map(|n| publisher.publish(destinations[n % 3], &messages))).await;
+    assert!(results.iter().enumerate().all(|(n, result)| result.is_ok() == (n % 3 == 0)));
+    assert!(!publisher.is_closed());
+    broker.connection.close(200, "OK".into()).await.unwrap();
+    until(async || publisher.is_closed()).await;
+}
+
+#[tokio::test]
+async fn a_restart_loop_does_not_exhaust_the_delivery_limit() {
+    #[idempotent(name = "rabbitmq.no_engine", key = n)]
+    async fn no_engine(n: u32) -> Result<u32, AppError> {
+        Ok(n)
+    }
+
+    let (broker, ledger) = (Rabbit::start().await, Ledger::new());
+    broker.publish(&numbers(3)).await;
+    for _ in 0..30 {
+        let result = tokio::spawn(consumer(broker.open("").await).run(json(no_engine), pending::<()>())).await;
+        assert!(matches!(result, Ok(Err(QueueError::Engine(_)))));
+    }
+    assert_eq!(broker.ready(".dead").await, 0);
+    consumer(broker.source().await).run(json(|n| ledger.book(n)), ledger.handled(3)).await.unwrap();
+    ledger.assert_booked_once(3, &broker).await;
+}
+
+#[tokio::test]
+async fn a_dead_letter_keeps_its_properties_and_neither_expires_nor_fans_out() {
+    let broker = Rabbit::start().await;
+    broker.open(".audit").await;
+    let mut headers = FieldTable::default();
+    headers.insert("version".into(), AMQPValue::LongInt(7));
+    let audit = AMQPValue::LongString(format!("{}.audit", broker.queue).into());
+    headers.insert("CC".into(), AMQPValue::FieldArray(vec![audit].into()));
+    let sent =
+        BasicProperties::default().with_headers(headers).with_expiration("600000".into()).with_type("order".into());
+    let channel = broker.connection.create_channel().await.unwrap();
+    channel
+        .basic_publish("".into(), broker.queue.clone().into(), BasicPublishOptions::default(), b"1", sent)
+        .await
+        .unwrap();
+    let dead = until(async || broker.ready(".dead").await == 1);
+    consumer(broker.source().await).run(|_: Message| ready(Err::<(), _>(AppError::Failed)), dead).await.unwrap();
+
+    let dead = channel.basic_get(format!("{}.dead", broker.queue).into(), BasicGetOptions::default()).await;
+    let properties = dead.unwrap().unwrap().delivery.properties;
+    assert_eq!((properties.kind(), properties.expiration()), (&Some("order".into()), &None));
+    assert_eq!(properties.headers().as_ref().unwrap().inner()["version"], AMQPValue::LongInt(7));
+    assert_eq!(broker.ready(".audit").await, 1);
+}
+
+#[tokio::test]
+async fn a_deleted_queue_stops_the_consumer_with_an_error() {
+    let (broker, ledger) = (Rabbit::start().await, Ledger::new());
+    broker.publish(&numbers(1)).await;
+    let never = async {
+        ledger.handled(1).await;
+        broker.delete("").await;
+        until(async || false).await;
+    };
+    let result = consumer(broker.source().await).run(json(|n| ledger.book(n)), never).await;
+    assert!(matches!(result, Err(QueueError::Client(_))));
+}

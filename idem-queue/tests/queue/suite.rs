@@ -1,0 +1,229 @@
+//! The scenarios that every adapter must pass.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::future::pending;
+
+use idem::{Engine, RedisStore};
+use idem_queue::{Consumer, Message, Reason, Source, json};
+use test_support::{Proxy, RedisServer};
+use tokio::time::sleep;
+
+use crate::{AppError, app_rules, ms, until};
+
+/// One queue on a private broker.
+pub(crate) trait Broker {
+    /// Exceeds the time after which the broker gives up on a silent consumer, if it is configured with one.
+    const SLOW_MILLIS: u64;
+
+    async fn start() -> Self;
+    async fn source(&self) -> impl Source;
+    async fn dead_letter_source(&self) -> impl Source;
+    async fn publish(&self, messages: &[Message]);
+    async fn reject_dead_letters(&self, reject: bool);
+    async fn redrive(&self, limit: usize) -> usize;
+    /// Returns how many messages a new consumer would receive.
+    async fn backlog(&self) -> usize;
+}
+
+macro_rules! shared_tests {
+    ($broker:ty) => {
+        $crate::suite::shared_tests!($broker:
+            a_crash_between_side_effect_and_ack_is_replayed,
+            a_slow_handler_keeps_its_message,
+            poison_messages_are_dead_lettered_and_can_be_redriven,
+            a_store_outage_dead_letters_nothing,
+            a_failing_dead_letter_write_keeps_the_message,
+            shutdown_settles_running_handlers_and_leaves_the_rest
+        );
+    };
+    ($broker:ty: $($name:ident),*) => {$(
+        #[tokio::test]
+        async fn $name() {
+            Box::pin($crate::suite::$name(&<$broker>::start().await)).await;
+        }
+    )*};
+}
+pub(crate) use shared_tests;
+
+/// An idempotent function that logs its side effects.
+pub(crate) struct Ledger {
+    engine: Engine,
+    effects: RefCell<Vec<u32>>,
+    handled: RefCell<BTreeSet<u32>>,
+    pub(crate) calls: Cell<u32>,
+}
+
+impl Ledger {
+    pub(crate) fn new() -> Self {
+        Self {
+            engine: Engine::in_memory(),
+            effects: RefCell::default(),
+            handled: RefCell::default(),
+            calls: Cell::new(0),
+        }
+    }
+
+    pub(crate) async fn book(&self, n: u32) -> Result<(), AppError> {
+        self.calls.update(|calls| calls + 1);
+        let body = async |_| {
+            self.effects.borrow_mut().push(n);
+            Ok::<_, AppError>(())
+        };
+        self.engine.operation("book").key_only(&n).run(body).await?;
+        self.handled.borrow_mut().insert(n);
+        Ok(())
+    }
+
+    pub(crate) async fn handled(&self, count: usize) {
+        until(async || self.handled.borrow().len() >= count).await;
+    }
+
+    pub(crate) async fn assert_booked_once(&self, count: u32, broker: &impl Broker) {
+        self.effects.borrow_mut().sort_unstable();
+        assert_eq!(*self.effects.borrow(), Vec::from_iter(0..count));
+        until(async || broker.backlog().await == 0).await;
+    }
+}
+
+pub(crate) fn numbers(count: u32) -> Vec<Message> {
+    let message = |n: u32| Message::new(n.to_string()).with_id(format!("id-{n}")).with_key(format!("key-{n}"));
+    (0..count).map(|n| message(n).with_header("trace", &b"\0\xff"[..])).collect()
+}
+
+pub(crate) fn consumer<S: Source>(source: S) -> Consumer<S, AppError> {
+    Consumer::new(source).concurrency(4).rules(app_rules().backoff(ms(20), ms(100)))
+}
+
+/// Reads `count` messages without settling them, sorted by id.
+pub(crate) async fn peek(mut source: impl Source, count: usize) -> Vec<Message> {
+    source.start(100).await.unwrap();
+    let mut deliveries = Vec::new();
+    until(async || {
+        deliveries.extend(source.receive(100).await.unwrap());
+        deliveries.len() >= count
+    })
+    .await;
+    source.close().await.unwrap();
+    deliveries.sort_by_key(|delivery| delivery.message.id.clone());
+    deliveries.into_iter().map(|delivery| delivery.message).collect()
+}
+
+pub(crate) async fn a_crash_between_side_effect_and_ack_is_replayed(broker: &impl Broker) {
+    let ledger = &Ledger::new();
+    broker.publish(&numbers(10)).await;
+    let never_returns = json(|n| async move { ledger.book(n).await.and(pending::<Result<(), _>>().await) });
+    tokio::select! {
+        result = consumer(broker.source().await).run(never_returns, pending::<()>()) => panic!("{result:?}"),
+        () = ledger.handled(2) => ledger.handled.borrow_mut().clear(),
+    }
+    consumer(broker.source().await).run(json(|n| ledger.book(n)), ledger.handled(10)).await.unwrap();
+    ledger.assert_booked_once(10, broker).await;
+}
+
+pub(crate) async fn a_slow_handler_keeps_its_message<B: Broker>(broker: &B) {
+    let (ledger, deliveries) = (&Ledger::new(), &Cell::new(0));
+    broker.publish(&numbers(1)).await;
+    let slow = |n| async move {
+        deliveries.update(|count| count + 1);
+        sleep(ms(B::SLOW_MILLIS)).await;
+        ledger.book(n).await
+    };
+    let settled = || until(async || ledger.calls.get() > 0 && broker.backlog().await == 0);
+    let run = |source| consumer(source).concurrency(1).run(json(slow), settled());
+    let (first, second) = (broker.source().await, broker.source().await);
+    tokio::try_join!(run(first), run(second)).unwrap();
+    assert_eq!(deliveries.get(), 1);
+    ledger.assert_booked_once(1, broker).await;
+}
+
+pub(crate) async fn poison_messages_are_dead_lettered_and_can_be_redriven(broker: &impl Broker) {
+    let (ledger, failures) = (&Ledger::new(), &Cell::new(0));
+    let mut messages = numbers(10);
+    messages[0].payload = vec![0xff, 0].into();
+    broker.publish(&messages).await;
+    let handler = json(|n| async move {
+        failures.update(|count| count + u32::from(n == 4));
+        if n == 4 { Err(AppError::Failed) } else { ledger.book(n).await }
+    });
+    let done = async {
+        let dead = peek(broker.dead_letter_source().await, 2).await;
+        for (dead, (original, reason)) in
+            dead.iter().zip([(&messages[0], "unparsable"), (&messages[4], "max_failures")])
+        {
+            assert_eq!((&dead.id, &dead.key, &dead.payload), (&original.id, &original.key, &original.payload));
+            assert_eq!(dead.header("trace"), original.header("trace"));
+            assert_eq!(dead.header("idem-dead-reason"), Some(reason.as_bytes()));
+        }
+        ledger.handled(8).await;
+    };
+    consumer(broker.source().await).run(handler, done).await.unwrap();
+    assert_eq!(failures.get(), 3);
+
+    until(async || broker.redrive(1).await == 1).await;
+    until(async || broker.redrive(usize::MAX).await == 1).await;
+    assert_eq!(broker.redrive(usize::MAX).await, 0);
+    let fixed = |message: Message| {
+        assert!(message.headers.iter().all(|(name, _)| !name.starts_with(Reason::HEADER_PREFIX)));
+        ledger.book(message.id.unwrap()[3..].parse().unwrap())
+    };
+    consumer(broker.source().await).run(fixed, ledger.handled(10)).await.unwrap();
+    ledger.assert_booked_once(10, broker).await;
+}
+
+pub(crate) async fn a_store_outage_dead_letters_nothing(broker: &impl Broker) {
+    let store = RedisServer::start().unwrap();
+    let proxy = Proxy::start(store.port()).unwrap();
+    proxy.refuse(true);
+    let engine = Engine::builder(RedisStore::from_url(&proxy.url()).unwrap()).store_timeout(ms(500)).build().unwrap();
+    let ledger = Ledger { engine, ..Ledger::new() };
+    broker.publish(&numbers(5)).await;
+    let recovered = async {
+        until(async || ledger.calls.get() > 20).await;
+        assert!(ledger.effects.borrow().is_empty());
+        proxy.refuse(false);
+        ledger.handled(5).await;
+    };
+    let strict = app_rules().max_failures(1).backoff(ms(20), ms(100));
+    consumer(broker.source().await).rules(strict).run(json(|n| ledger.book(n)), recovered).await.unwrap();
+    ledger.assert_booked_once(5, broker).await;
+    assert_eq!(broker.redrive(usize::MAX).await, 0);
+}
+
+pub(crate) async fn a_failing_dead_letter_write_keeps_the_message(broker: &impl Broker) {
+    let (source, deliveries) = (broker.source().await, &Cell::new(0));
+    broker.publish(&numbers(1)).await;
+    broker.reject_dead_letters(true).await;
+    let handler = |_: Message| async {
+        deliveries.update(|count| count + 1);
+        Err::<(), _>(AppError::Invalid)
+    };
+    let repaired = async {
+        // This exceeds both the circuit breaker's threshold and RabbitMQ's delivery limit.
+        until(async || deliveries.get() > 22).await;
+        broker.reject_dead_letters(false).await;
+        let dead = peek(broker.dead_letter_source().await, 1).await;
+        assert_eq!(dead[0].header("idem-dead-reason"), Some(&b"permanent"[..]));
+    };
+    consumer(source).run(handler, repaired).await.unwrap();
+    until(async || broker.backlog().await == 0).await;
+}
+
+pub(crate) async fn shutdown_settles_running_handlers_and_leaves_the_rest(broker: &impl Broker) {
+    let (ledger, is_stopping) = (&Ledger::new(), &Cell::new(false));
+    broker.publish(&numbers(30)).await;
+    let handler = json(|n| async move {
+        ledger.book(n).await?;
+        until(async || is_stopping.get()).await;
+        Ok(())
+    });
+    let signal = async {
+        ledger.handled(2).await;
+        is_stopping.set(true);
+    };
+    consumer(broker.source().await).run(handler, signal).await.unwrap();
+    assert!(ledger.calls.get() <= 4);
+    consumer(broker.source().await).run(json(|n| ledger.book(n)), ledger.handled(30)).await.unwrap();
+    assert_eq!(ledger.calls.get(), 30, "nothing is redelivered");
+    ledger.assert_booked_once(30, broker).await;
+}
