@@ -1,0 +1,97 @@
+//! Runs a consumer against moto, a mock of SQS. `IDEM_MOTO` is the path of `moto_server`.
+
+use std::error::Error;
+use std::net::{TcpListener, TcpStream};
+use std::process::Stdio;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use aws_sdk_sqs::config::{BehaviorVersion, Credentials, Region};
+use aws_sdk_sqs::types::{MessageAttributeValue, QueueAttributeName};
+use aws_sdk_sqs::{Client, Config};
+use idem::idempotent;
+use idem::queue::{Consumer, Rules, Source, json};
+use idem_sqs_example::Sqs;
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep};
+
+const VISIBILITY: Duration = Duration::from_secs(3);
+
+static RUNS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+#[idempotent(name = "payments.capture", key = payment)]
+async fn capture(payment: String) -> Result<(), Box<dyn Error + Send + Sync>> {
+    RUNS.lock().unwrap().push(payment.clone());
+    match payment.as_str() {
+        "poison" => return Err("cannot be captured".into()),
+        "slow" => sleep(VISIBILITY * 2).await,
+        _ => {}
+    }
+    Ok(())
+}
+
+async fn until(condition: impl AsyncFn() -> bool) {
+    let started = Instant::now();
+    while !condition().await {
+        assert!(started.elapsed().as_secs() < 180, "the condition did not hold in time");
+        sleep(Duration::from_millis(500)).await;
+    }
+}
+
+/// The client has a fixed endpoint and dummy credentials, so it contacts nothing but the mock.
+async fn start_moto() -> (Child, Client) {
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let server = Command::new(std::env::var_os("IDEM_MOTO").expect("set IDEM_MOTO to the path of moto_server"))
+        .args(["-H", "127.0.0.1", "-p", &address.port().to_string()])
+        .env_clear()
+        .env("AWS_EC2_METADATA_DISABLED", "true")
+        .stderr(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    until(async || TcpStream::connect(address).is_ok()).await;
+    let config = Config::builder()
+        .behavior_version(BehaviorVersion::latest())
+        .endpoint_url(format!("http://{address}"))
+        .region(Region::new("us-east-1"))
+        .credentials_provider(Credentials::new("dummy", "dummy", None, None, "test"))
+        .http_client(aws_smithy_http_client::Builder::new().build_http());
+    (server, Client::from_conf(config.build()))
+}
+
+#[tokio::test]
+async fn duplicate_slow_abandoned_and_poison_messages_are_all_settled() {
+    idem::test_engine!();
+    let (_moto, client) = start_moto().await;
+    let create = async |name| client.create_queue().queue_name(name).send().await.unwrap().queue_url.unwrap();
+    let (queue, dead) = (create("payments").await, create("payments-dead").await);
+    let source = |url: &str| Sqs::new(client.clone(), url.to_owned(), dead.clone(), VISIBILITY);
+    for payment in ["abandoned", "duplicate", "duplicate", "slow", "poison"] {
+        let id = MessageAttributeValue::builder().data_type("String").string_value(payment).build().unwrap();
+        let request = client.send_message().queue_url(&queue).message_attributes("idem-id", id);
+        request.message_body(format!("{payment:?}")).send().await.unwrap();
+    }
+    // A worker handles the first message and exits before the ack.
+    let abandoned = source(&queue).receive(1).await.unwrap().remove(0);
+    capture(abandoned.message.id.unwrap()).await.unwrap();
+
+    let drained = until(async || {
+        let request = client.get_queue_attributes().queue_url(&queue).attribute_names(QueueAttributeName::All);
+        let attributes = request.send().await.unwrap().attributes.unwrap();
+        attributes[&QueueAttributeName::ApproximateNumberOfMessages] == "0"
+            && attributes[&QueueAttributeName::ApproximateNumberOfMessagesNotVisible] == "0"
+    });
+    let mut slow_deliveries = 0;
+    let handler = json(|payment: String| {
+        slow_deliveries += u32::from(payment == "slow");
+        capture(payment)
+    });
+    Consumer::new(source(&queue)).rules(Rules::new().max_failures(2)).run(handler, drained).await.unwrap();
+
+    assert_eq!(slow_deliveries, 1);
+    RUNS.lock().unwrap().sort();
+    assert_eq!(*RUNS.lock().unwrap(), ["abandoned", "duplicate", "poison", "poison", "slow"]);
+    let [letter] = &source(&dead).receive(10).await.unwrap()[..] else { panic!("expected one dead letter") };
+    assert_eq!((letter.message.id.as_deref(), &letter.message.payload[..]), (Some("poison"), &b"\"poison\""[..]));
+    assert!(String::from_utf8_lossy(letter.message.header("idem-dead-details").unwrap()).contains("max_failures"));
+}
