@@ -1,4 +1,4 @@
-//! The Redis store of [idem](https://docs.rs/idem-rs). Applications use it through the facade, `idem-rs`.
+//! The Redis store of idem. Applications use it through the `idem-rs` crate.
 //!
 //! Each identity has one string, at `<prefix>:{<identity>}`. The scripts in `lua/` follow the rules of [`idem_core::protocol`].
 

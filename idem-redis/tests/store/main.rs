@@ -1,5 +1,7 @@
 //! Tests of the Redis store on real servers: standalone, Cluster and Sentinel.
 
+#![allow(clippy::unwrap_used, reason = "`allow-unwrap-in-tests` does not cover the functions that tests share")]
+
 mod access;
 mod by_hand;
 mod cache;

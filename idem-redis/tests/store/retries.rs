@@ -81,9 +81,9 @@ async fn a_result_is_stored_through_a_stale_connection_after_its_lease_expired()
             sleep(LEASE * 4).await;
             outer.retarget(server.port());
             if is_silent {
-                inner.black_hole(Direction::ToServer, true)
+                inner.black_hole(Direction::ToServer, true);
             } else {
-                outer.cut()
+                outer.cut();
             }
             Ok::<_, Error>(Outcome::from(()))
         };
