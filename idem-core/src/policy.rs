@@ -7,11 +7,13 @@ use crate::durability::Durability;
 use crate::lease::Loss;
 use crate::protocol::{OnCrash, UNKNOWN_TTL};
 
-/// How an operation runs. The engine has one policy for all operations, and an operation may have its own.
+/// Configures an operation's lease, retention and failure handling.
 ///
-/// Setters are `const` and take any value. A policy is checked when it is used: by
-/// [`EngineBuilder::build`](crate::EngineBuilder::build), at the operation's first call (an error of kind
-/// [`Config`](crate::ErrorKind::Config), and nothing runs), or at compile time by [`valid`](Self::valid).
+/// The engine has a default policy, which an operation can replace with its own.
+///
+/// Setters are `const` and do not validate their input. A policy is validated by
+/// [`EngineBuilder::build`](crate::EngineBuilder::build), before a call runs (which then fails with
+/// [`Config`](crate::ErrorKind::Config)), or at compile time by [`valid`](Self::valid).
 ///
 /// ```
 /// use idem_core::Policy;
@@ -44,36 +46,37 @@ pub struct Policy {
     pub(crate) result_durability: Durability,
 }
 
-/// What a call does while another one with its key is running.
+/// What a call does when another call with the same key is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnConflict {
-    /// It ends at once with [`InFlight`](crate::ErrorKind::InFlight).
+    /// Fail immediately with [`InFlight`](crate::ErrorKind::InFlight).
     Refuse,
-    /// It waits for at most this long. Then it gets the other call's result, or runs if there is none, or ends with
-    /// [`InFlight`](crate::ErrorKind::InFlight). While it waits it asks the store again and again, up to 20 times a second.
+    /// Poll the store with backoff until the other call ends, then return its stored result, or run if there is none.
+    /// Fail with [`InFlight`](crate::ErrorKind::InFlight) after this timeout.
     Wait(Duration),
 }
 
-/// What a call does if no store can say whether it ran before.
+/// What a call does when the store is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnOutage {
-    /// It ends with [`Store`](crate::ErrorKind::Store); the body does not run.
+    /// Fail closed: return [`Store`](crate::ErrorKind::Store) without running the body.
     Refuse,
-    /// The body runs without any protection: another call may run beside it, nothing is recorded, and earlier attempts are
-    /// not known, so crashes and limits do not count. Counted and logged.
+    /// Fail open: run the body without deduplication. Duplicates can run concurrently, the result is not stored, and
+    /// earlier crashes and attempt limits are ignored. Each such call is counted and logged.
     RunUnprotected,
 }
 
-/// What a call does with a result that could not be recorded.
+/// What a call does when the body succeeded but its result could not be written to the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnUnrecorded {
-    /// It returns the result. [`Outcome::is_recorded`](crate::Outcome::is_recorded) is `false`; counted and logged.
+    /// Return the result. [`Outcome::is_recorded`](crate::Outcome::is_recorded) is `false`, and the failure is counted
+    /// and logged.
     Return,
-    /// It ends with [`Unrecorded`](crate::ErrorKind::Unrecorded), which has the result
-    /// ([`Error::value`](crate::Error::value)).
+    /// Fail with [`Unrecorded`](crate::ErrorKind::Unrecorded). The result is available from
+    /// [`Error::value`](crate::Error::value).
     Fail,
 }
 
@@ -83,7 +86,7 @@ impl Policy {
     /// The longest lease and retention: ten years.
     pub const MAX_DURATION: Duration = Duration::from_secs(10 * 365 * 86_400);
 
-    /// The defaults: a lease of 30 s, a retention of 24 h, results of up to 1 MiB.
+    /// Creates the default policy: a 30 s lease, 24 h retention, and results of up to 1 MiB.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -107,26 +110,28 @@ impl Policy {
         }
     }
 
-    /// How long a claim holds without being renewed. After that its worker counts as crashed, and the next call takes over.
-    /// From 100 ms to ten years, in whole milliseconds (rounded up). Default: 30 s.
+    /// Sets how long a claim remains valid without renewal. When the lease expires, the attempt is treated as crashed.
+    ///
+    /// The range is 100 ms to ten years, rounded up to whole milliseconds. Default: 30 s.
     #[must_use]
     pub const fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
         self
     }
 
-    /// How long a kept result answers repeats. From 1 ms to ten years, in whole milliseconds (rounded up). Default: 24 h.
+    /// Sets how long a result is stored. A duplicate that arrives later runs again.
+    ///
+    /// The range is 1 ms to ten years, rounded up to whole milliseconds. Default: 24 h.
     #[must_use]
     pub const fn retention(mut self, retention: Duration) -> Self {
         self.retention = retention;
         self
     }
 
-    /// The largest encoded result to keep, in bytes. A larger one still reaches its own caller; repeats get
-    /// [`ResultNotKept`](crate::ErrorKind::ResultNotKept). Default: 1 MiB.
+    /// Sets the maximum size of an encoded result, in bytes. A larger result is returned to the original caller, but
+    /// duplicates fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept). Default: 1 MiB.
     ///
-    /// Above that, calls also wait longer for a store that does not answer: see
-    /// [`store_timeout`](crate::EngineBuilder::store_timeout).
+    /// Raising the limit also extends the [`store_timeout`](crate::EngineBuilder::store_timeout).
     #[must_use]
     pub const fn max_result(mut self, bytes: usize) -> Self {
         self.max_result = bytes;
@@ -155,75 +160,77 @@ impl Policy {
         self.max_result
     }
 
-    /// How long a claim is renewed, for bodies that may hang. After that its lease runs out and the next call takes over.
-    /// Default: as long as the body runs.
+    /// Stops renewing the lease after this duration, so that another call can take over from a hung body. By default,
+    /// the lease is renewed for as long as the body runs.
     #[must_use]
     pub const fn max_run(mut self, max_run: Duration) -> Self {
         self.max_run = Some(max_run);
         self
     }
 
-    /// When to cancel a running body. Default: [`Loss::Lost`], once another call has taken over.
+    /// Sets when a running body is cancelled. Default: [`Loss::Lost`], after another call has taken over.
     ///
-    /// With [`Loss::Expired`] it is cancelled as soon as its lease could not be renewed in time. That turns an outage of the
-    /// store into an unknown outcome for each running body.
+    /// With [`Loss::Expired`], the body is cancelled as soon as its lease expires. A long store outage then leaves
+    /// every running body with an unknown outcome.
     #[must_use]
     pub const fn cancel_on(mut self, loss: Loss) -> Self {
         self.cancel_on = Some(loss);
         self
     }
 
-    /// Never cancels a running body. It can watch its lease with [`Attempt::lost`](crate::Attempt::lost). Once another call
-    /// has taken over, its result is refused anyway.
+    /// Lets a body continue after losing its lease, which it can detect with [`Attempt::lost`](crate::Attempt::lost).
+    /// Its result is still discarded if another call has taken over.
     #[must_use]
     pub const fn never_cancel(mut self) -> Self {
         self.cancel_on = None;
         self
     }
 
-    /// What a call does about an earlier attempt that crashed: it may have had its effect. Default:
-    /// [`Rerun`](OnCrash::Rerun). The policy of the call that meets the crash decides, not the policy of the crashed one.
+    /// Sets what a call does when it finds a crashed attempt. Default: [`Rerun`](OnCrash::Rerun). The policy of the
+    /// call that finds the crash applies, so use the same policy in every process.
     ///
-    /// An operation with a [`recover`](crate::Call::recover) uses it, whatever is chosen here. For an operation without one,
-    /// [`Recover`](OnCrash::Recover) is a [`Config`](crate::ErrorKind::Config) error.
+    /// An operation with [`recover`](crate::Call::recover) always recovers, regardless of this setting. For an
+    /// operation without it, [`Recover`](OnCrash::Recover) is a [`Config`](crate::ErrorKind::Config) error.
     #[must_use]
     pub const fn on_crash(mut self, then: OnCrash) -> Self {
         self.on_crash = then;
         self
     }
 
-    /// What a call does while another one with its key is running. Default: [`Refuse`](OnConflict::Refuse).
+    /// Sets what a call does when its key is in flight. Default: [`Refuse`](OnConflict::Refuse).
     #[must_use]
     pub const fn on_conflict(mut self, then: OnConflict) -> Self {
         self.on_conflict = then;
         self
     }
 
-    /// What a call does without a store. Default: [`Refuse`](OnOutage::Refuse).
+    /// Sets what a call does when the store is unavailable. Default: [`Refuse`](OnOutage::Refuse).
     #[must_use]
     pub const fn on_outage(mut self, then: OnOutage) -> Self {
         self.on_outage = then;
         self
     }
 
-    /// What a call does with a value that could not be recorded. Default: [`Return`](OnUnrecorded::Return). The body's own
-    /// errors are always returned, and so is the value of a body that ran unprotected.
+    /// Sets what a call does when its result cannot be written to the store. Default: [`Return`](OnUnrecorded::Return).
+    /// Errors from the body and results of unprotected calls are always returned unchanged.
     #[must_use]
     pub const fn on_unrecorded(mut self, then: OnUnrecorded) -> Self {
         self.on_unrecorded = then;
         self
     }
 
-    /// How many attempts there may be. After that, calls end with [`Exhausted`](crate::ErrorKind::Exhausted). Nothing is
-    /// written, so a greater number works at once. Default: no limit.
+    /// Limits the number of attempts per key. Further calls fail with [`Exhausted`](crate::ErrorKind::Exhausted).
+    /// Raising the limit unblocks existing keys immediately. Default: unlimited.
     #[must_use]
     pub const fn max_attempts(mut self, attempts: NonZeroU32) -> Self {
         self.max_attempts = Some(attempts);
         self
     }
 
-    /// Runs calls whose key is `None`, without any protection and without the store. By default they are refused. This is for
-    /// clients that can't all send a key from one day to the next: the outcome `without_key` counts who still sends none.
+    /// Runs calls whose key is `None` without deduplication, instead of failing them with
+    /// [`InvalidKey`](crate::ErrorKind::InvalidKey).
+    ///
+    /// Use this while clients migrate to idempotency keys. Metrics count these calls under the `without_key` outcome.
     #[must_use]
     pub const fn run_without_key(mut self) -> Self {
         self.runs_without_key = true;
@@ -270,11 +277,11 @@ impl Policy {
         }
     }
 
-    /// This policy, if its values are valid. For constants: an invalid value is then a compile error.
+    /// Validates the policy and returns it. In a `const`, an invalid value becomes a compile error.
     ///
     /// # Panics
     ///
-    /// If a value is out of its bounds.
+    /// Panics if a value is out of range.
     #[must_use]
     pub const fn valid(self) -> Self {
         match self.check() {
@@ -321,7 +328,7 @@ impl Default for Policy {
     }
 }
 
-/// A value of a [`Policy`] or an [`EngineBuilder`](crate::EngineBuilder) that is out of its bounds.
+/// An invalid [`Policy`] or [`EngineBuilder`](crate::EngineBuilder) setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.as_str())]
 #[non_exhaustive]
@@ -334,12 +341,12 @@ pub enum ConfigError {
     MaxRun,
     /// The limit of [`OnConflict::Wait`] is above [`Policy::MAX_DURATION`].
     Wait,
-    /// The policy wants to [recover](OnCrash::Recover) from crashes, and the operation has no `recover`.
+    /// The policy is [`OnCrash::Recover`], but the operation has no `recover`.
     NoRecover,
     /// A call in a [transaction](crate::Call::run_in) can't [wait](OnConflict::Wait), and can't count
     /// [attempts](Policy::max_attempts).
     Transaction,
-    /// The store's time-out is below 10 ms or above an hour.
+    /// The store timeout is below 10 ms or above one hour.
     StoreTimeout,
     /// A [`Fallback`](crate::Fallback) describes the current location instead of an old one.
     Fallback,
@@ -355,16 +362,16 @@ impl ConfigError {
             Self::Lease => "the lease must be between 100 ms and ten years",
             Self::Retention => "the retention must be between 1 ms and ten years",
             Self::MaxRun => "max_run must be at most ten years",
-            Self::Wait => "the limit on waiting must be at most ten years",
+            Self::Wait => "the `OnConflict::Wait` timeout must be at most ten years",
             Self::NoRecover => "on_crash is `Recover`, but the operation has no `recover`",
-            Self::Transaction => "a call in a transaction has neither `OnConflict::Wait` nor `max_attempts`",
+            Self::Transaction => "a call in a transaction does not support `OnConflict::Wait` or `max_attempts`",
             Self::Fallback => "a fallback needs a different name, `store`, `before_tx` or `first_release`",
             Self::Durability => {
                 "a durability level needs a timeout between 1 ms and a quarter of the lease (25 s at most), \
                  and `replicas` must not be 0"
             }
             Self::UnsupportedDurability => "this store or transaction does not support the durability level",
-            Self::StoreTimeout => "the store's time-out must be between 10 ms and an hour",
+            Self::StoreTimeout => "store_timeout must be between 10 ms and one hour",
         }
     }
 }

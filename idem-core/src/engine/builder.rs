@@ -18,7 +18,7 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(10);
 const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Configures an [`Engine`].
-#[must_use = "a builder does nothing until it builds"]
+#[must_use = "a builder does nothing until `build` is called"]
 pub struct EngineBuilder {
     pub(crate) settings: Settings,
     store: Box<dyn AnyStore>,
@@ -52,21 +52,23 @@ impl EngineBuilder {
         }
     }
 
-    /// The policy of operations that name none. Default: [`Policy::new`].
+    /// Sets the policy for operations that do not specify one. Default: [`Policy::new`].
     pub fn policy(mut self, policy: Policy) -> Self {
         self.settings.policy = policy;
         self
     }
 
-    /// How results are encoded from now on; kept ones are read as they were written. Default: JSON.
+    /// Sets the codec for new results. Existing results are decoded with the codec that wrote them. Default: JSON.
     pub fn codec(mut self, codec: Codec) -> Self {
         self.settings.codec = codec;
         self
     }
 
-    /// Converts kept results that can't be decoded because the return type changed. `migrate` gets the operation's name, the
-    /// codec and the payload, and may return a new payload. If it returns `None`, and by default, the call ends with
-    /// [`Undecodable`](crate::ErrorKind::Undecodable); the body never runs again for that.
+    /// Sets a function that converts stored results that no longer decode because the return type changed.
+    ///
+    /// `migrate` receives the operation name, codec and payload, and returns a new payload in the same codec. If it
+    /// returns `None` or is not set, the call fails with [`Undecodable`](crate::ErrorKind::Undecodable) without running
+    /// the body.
     ///
     /// ```
     /// use idem_core::{Engine, MemoryStore};
@@ -91,28 +93,28 @@ impl EngineBuilder {
         self
     }
 
-    /// How long to wait for an answer of the store: from 10 ms to an hour. Default: 1 s.
+    /// Sets the timeout for store requests, from 10 ms to one hour. Default: 1 s.
     ///
-    /// The first call also connects, within two fifths of it: a server that is far away needs more (10 s for another
-    /// continent). Calls that may carry a large result get more by themselves: 1 s for each 10 MB beyond the first MiB, but no
-    /// more than 10 s. A claim may be answered with a kept result, so [`Policy::max_result`] counts there.
+    /// The first call must connect within two fifths of this time, so allow about 10 s for a server on another
+    /// continent. Requests that may carry a large result get an extra second per 10 MB beyond the first MiB, up to 10
+    /// s. Because a claim may return a stored result, its allowance is based on [`Policy::max_result`].
     pub fn store_timeout(mut self, timeout: Duration) -> Self {
         self.store_timeout = timeout;
         self
     }
 
-    /// Shows keys in spans as they are, scope included. By default spans show a digest, which finds a key again within one
-    /// process's logs. Not for keys that name people or hold secrets: they reach whatever collects logs and traces.
+    /// Records scopes and keys in spans as plain text instead of a per-process digest. Do not enable this if keys
+    /// contain personal data or secrets, because they will reach your logs and traces.
     pub fn readable_keys(mut self) -> Self {
         self.settings.shown_keys = ShownKeys::Readable;
         self
     }
 
-    /// The engine.
+    /// Builds the engine.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`], if a value of the policy or the store's time-out is out of its bounds.
+    /// Returns [`ConfigError`] if a setting is invalid.
     pub fn build(self) -> Result<Engine, ConfigError> {
         self.settings.policy.check_for(|level| self.store.supports(level))?;
         if !(MIN_TIMEOUT..=MAX_TIMEOUT).contains(&self.store_timeout) {
