@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use syn::{Item, UseTree};
+use syn::{Expr, ExprLit, Item, ItemMod, Lit, UseTree};
 
 use crate::paths::{self, Mention};
 
@@ -42,11 +42,12 @@ impl Crate {
     fn add_file(&mut self, read: &Read<'_>, place: Place, file: &Path, dir: &Path) -> bool {
         let Some(text) = read(file) else { return false };
         let parsed = syn::parse_file(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-        self.add(read, place, &parsed.items, dir);
+        self.add(read, place, &parsed.items, dir, &file.with_file_name(""));
         true
     }
 
-    fn add(&mut self, read: &Read<'_>, place: Place, items: &[Item], dir: &Path) {
+    /// A `#[path]` is relative to `base`.
+    fn add(&mut self, read: &Read<'_>, place: Place, items: &[Item], dir: &Path, base: &Path) {
         let mut module = Module { mentions: paths::mentions(items), ..Module::default() };
         for item in items.iter().filter(|item| !paths::is_test(item)) {
             match item {
@@ -54,12 +55,17 @@ impl Crate {
                 Item::Mod(item) => {
                     let name = paths::plain(&item.ident);
                     let (inner, dir) = ([&place[..], std::slice::from_ref(&name)].concat(), dir.join(&name));
+                    let path = path_attribute(item).map(|path| base.join(path));
                     if let Some((_, items)) = &item.content {
-                        self.add(read, inner, items, &dir);
+                        let dir = path.unwrap_or(dir);
+                        self.add(read, inner, items, &dir, &dir);
                         continue;
                     }
                     let files = [dir.with_extension("rs"), dir.join("mod.rs")];
-                    let found = files.iter().any(|file| self.add_file(read, inner.clone(), file, &dir));
+                    let found = match path {
+                        Some(file) => self.add_file(read, inner.clone(), &file, &file.with_file_name("")),
+                        None => files.iter().any(|file| self.add_file(read, inner.clone(), file, &dir)),
+                    };
                     assert!(found, "there is no file of {}", inner.join("::"));
                 }
                 _ => {}
@@ -111,6 +117,14 @@ impl Crate {
             let inner = [&source[..], &rest[..1]].concat();
             if self.modules.contains_key(&inner) { Some(inner) } else { self.handed_on(&source, rest, aliases) }
         })
+    }
+}
+
+fn path_attribute(module: &ItemMod) -> Option<String> {
+    let attribute = module.attrs.iter().find(|attribute| attribute.path().is_ident("path"))?;
+    match &attribute.meta.require_name_value().ok()?.value {
+        Expr::Lit(ExprLit { lit: Lit::Str(path), .. }) => Some(path.value()),
+        _ => None,
     }
 }
 

@@ -91,3 +91,9 @@ fn tests_may_import_what_they_like() {
     let b = "#[cfg(test)] mod tests { use crate::a; } #[cfg(test)] use crate::a; #[test] fn f() { crate::a::f(); }";
     assert_eq!(made_up(&[("lib.rs", lib), ("a.rs", "use crate::b;"), ("b.rs", b)]), [""; 0]);
 }
+
+#[test]
+fn a_path_attribute_is_followed() {
+    let lib = r#"#[path = "x"] mod a { mod inner; } #[path = "y.rs"] mod b;"#;
+    assert_eq!(made_up(&[("lib.rs", lib), ("x/inner.rs", "use crate::b;"), ("y.rs", "use crate::a;")]).len(), 1);
+}
