@@ -28,6 +28,7 @@ page!(which_guarantee, "which-guarantee.md");
 page!(keys, "keys.md");
 page!(errors, "errors.md");
 page!(recovery, "recovery.md");
+page!(testing, "testing.md", features: ["axum", "testing"]);
 
 // Integrations
 page!(http, "http.md", features: ["axum"]);
@@ -37,6 +38,7 @@ page!(queues, "queues.md", features: ["outbox", "redis-streams"]);
 // Operations
 page!(operating_redis, "operating-redis.md", features: ["redis-credentials"]);
 page!(durability, "durability.md");
+page!(cli, "cli.md");
 page!(deploying, "deploying.md");
 page!(upgrading, "upgrading.md");
 page!(observability, "observability.md");

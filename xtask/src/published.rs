@@ -26,8 +26,8 @@ const APART: [&str; 4] = [
 const NATIVE: &str = "tls-native-tls";
 
 /// Packages of this workspace that are never published.
-pub(crate) const PRIVATE: [&str; 8] =
-    ["bench", "compat", "demo", "hygiene", "model", "orm-tests", "test-support", "xtask"];
+pub(crate) const PRIVATE: [&str; 9] =
+    ["bench", "compat", "demo", "hygiene", "idem-cli", "model", "orm-tests", "test-support", "xtask"];
 
 const WORKSPACE: &str = "[workspace]\nresolver = \"3\"\nmembers = [\"*\"]\n\n[profile.dev]\ndebug = false\n";
 

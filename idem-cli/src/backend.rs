@@ -1,0 +1,190 @@
+//! Connection options, and access to the store that they name.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use idem::postgres::PostgresStore;
+use idem::redis::RedisStoreBuilder;
+use idem::store::protocol::{List, Page, Step, Stored, Write};
+use idem::store::record::Record;
+use idem::store::{RecordStore as _, Store as _, StoreError};
+use idem::{Engine, Identity, Policy, RedisStore};
+use sqlx::postgres::PgPoolOptions;
+
+use crate::error::{Error, Exit};
+use crate::input;
+
+#[derive(clap::Args)]
+#[command(next_help_heading = "Connection")]
+pub(crate) struct Connection {
+    /// The store: a redis, rediss or postgres URL
+    #[arg(long, global = true, env = "IDEM_URL", hide_env_values = true)]
+    url: Option<String>,
+    /// The time limit for each request
+    #[arg(long, global = true, default_value = "10s", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    redis: RedisOptions,
+}
+
+#[derive(clap::Args, Default, PartialEq)]
+#[command(next_help_heading = "Redis")]
+struct RedisOptions {
+    /// The key prefix, if it is not "idem"
+    #[arg(long, global = true, env = "IDEM_PREFIX")]
+    prefix: Option<String>,
+    /// Other cluster nodes to try, separated by commas
+    #[arg(long, global = true, env = "IDEM_SEEDS", hide_env_values = true, value_name = "URLS", value_delimiter = ',')]
+    seeds: Vec<String>,
+    /// Sentinels, separated by commas. The host in --url is then the name of the primary
+    #[arg(long, global = true, env = "IDEM_SENTINELS", hide_env_values = true, value_name = "URLS")]
+    #[arg(value_delimiter = ',')]
+    sentinels: Vec<String>,
+    /// Root certificates to trust (PEM)
+    #[arg(long, global = true, env = "IDEM_TLS_CA", value_name = "FILE")]
+    tls_ca: Option<PathBuf>,
+    /// A client certificate (PEM)
+    #[arg(long, global = true, env = "IDEM_TLS_CERT", value_name = "FILE")]
+    tls_cert: Option<PathBuf>,
+    /// The private key of the client certificate (PEM)
+    #[arg(long, global = true, env = "IDEM_TLS_KEY", value_name = "FILE")]
+    tls_key: Option<PathBuf>,
+    /// A certificate name to accept from servers that are reached by IP address
+    #[arg(long, global = true, env = "IDEM_TLS_SERVER_NAME", value_name = "NAME")]
+    tls_server_name: Option<String>,
+}
+
+impl Connection {
+    /// Validates the options. The first request connects.
+    pub(crate) fn open(&self) -> Result<Backend, Error> {
+        let url = self.url.as_deref().map(str::trim).filter(|url| !url.is_empty());
+        let url = url.ok_or_else(|| Exit::Usage.because("no store given: pass --url or set IDEM_URL"))?;
+        _ = rustls::crypto::ring::default_provider().install_default();
+        // An engine does not expose its store, so listing and reading use a second instance.
+        let (builder, mut reader) = if url.starts_with("postgres://") || url.starts_with("postgresql://") {
+            (Engine::builder(self.postgres(url)?), Reader::Postgres(Box::new(self.postgres(url)?)))
+        } else {
+            let [first, second] = self.redis.stores(url)?;
+            (Engine::builder(first), Reader::Redis(Box::new(second)))
+        };
+        // Input is limited when it is read.
+        let builder = builder.policy(Policy::new().max_result(usize::MAX)).store_timeout(self.timeout);
+        let engine = builder.build().map_err(|error| Error::usage("--timeout", error))?;
+        match &mut reader {
+            Reader::Redis(store) => store.set_timeout(self.timeout),
+            Reader::Postgres(store) => store.set_timeout(self.timeout),
+        }
+        Ok(Backend { engine, reader, timeout: self.timeout })
+    }
+
+    fn postgres(&self, url: &str) -> Result<PostgresStore, Error> {
+        if self.redis != RedisOptions::default() {
+            return Err(Exit::Usage.because(
+                "--prefix, --seeds, --sentinels, --tls-* and their environment variables only apply to Redis; for TLS \
+                 with Postgres, add sslmode and sslrootcert to the URL",
+            ));
+        }
+        check_url("--url", url)?;
+        let pool = PgPoolOptions::new().connect_lazy(url).map_err(|error| Error::usage("--url", error))?;
+        Ok(PostgresStore::new(&pool))
+    }
+}
+
+/// An unescaped delimiter would turn part of a password into a host or a database name, which errors do show.
+fn check_url(option: &str, url: &str) -> Result<(), Error> {
+    let Some((_, rest)) = url.split_once(":/") else {
+        return Err(Exit::Usage.because(format!("{option}: expected a URL such as redis://HOST or postgres://HOST/DB")));
+    };
+    let rest = rest.strip_prefix('/').unwrap_or(rest);
+    let (authority, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    if authority.contains(':') && tail.contains('@') {
+        return Err(
+            Exit::Usage.because(format!("{option}: percent-encode @, /, ? and # in credentials and parameters"))
+        );
+    }
+    Ok(())
+}
+
+impl RedisOptions {
+    fn stores(&self, url: &str) -> Result<[RedisStore; 2], Error> {
+        check_url("--url", url)?;
+        self.seeds.iter().try_for_each(|url| check_url("--seeds", url))?;
+        self.sentinels.iter().try_for_each(|url| check_url("--sentinels", url))?;
+        if !self.seeds.is_empty() && !self.sentinels.is_empty() {
+            return Err(Exit::Usage.because("--seeds and --sentinels cannot be combined"));
+        }
+        // Read each file once, because it may be a pipe.
+        let pem = |option, path: &Path| input::decode(option, input::file(option, path)?);
+        let roots = self.tls_ca.as_deref().map(|path| pem("--tls-ca", path)).transpose()?;
+        let client = match (&self.tls_cert, &self.tls_key) {
+            (Some(certificate), Some(key)) => Some((pem("--tls-cert", certificate)?, pem("--tls-key", key)?)),
+            (None, None) => None,
+            _ => return Err(Exit::Usage.because("--tls-cert and --tls-key must be given together")),
+        };
+        let build = || {
+            let mut builder = if !self.sentinels.is_empty() {
+                RedisStoreBuilder::from_sentinels(&self.sentinels, url)?
+            } else if !self.seeds.is_empty() {
+                RedisStoreBuilder::from_seeds(std::iter::once(url).chain(self.seeds.iter().map(String::as_str)))?
+            } else {
+                RedisStoreBuilder::from_url(url)?
+            };
+            if let Some(prefix) = &self.prefix {
+                builder = builder.prefix(prefix);
+            }
+            if let Some(roots) = roots.clone() {
+                builder = builder.root_certificates(roots);
+            }
+            if let Some((certificate, key)) = client.clone() {
+                builder = builder.client_certificate(certificate, key);
+            }
+            if let Some(name) = &self.tls_server_name {
+                builder = builder.tls_server_name(name);
+            }
+            builder.build()
+        };
+        let store = || build().map_err(|error| Error::usage("invalid connection options", error));
+        Ok([store()?, store()?])
+    }
+}
+
+pub(crate) struct Backend {
+    pub(crate) engine: Engine,
+    reader: Reader,
+    timeout: Duration,
+}
+
+enum Reader {
+    Redis(Box<RedisStore>),
+    Postgres(Box<PostgresStore>),
+}
+
+impl Backend {
+    pub(crate) async fn list(&self, request: &List) -> Result<Page, Error> {
+        match &self.reader {
+            Reader::Redis(store) => self.limited(store.list(request)).await,
+            Reader::Postgres(store) => self.limited(store.list(request)).await,
+        }
+    }
+
+    /// Reads a whole record, including its result.
+    pub(crate) async fn record(&self, identity: &Identity) -> Result<Option<Record>, Error> {
+        let read = |stored: Option<Stored<'_>>| Step {
+            reply: stored.map(|stored| stored.record.clone()),
+            write: Write::Nothing,
+        };
+        match &self.reader {
+            Reader::Redis(store) => self.limited(store.record(identity)).await,
+            Reader::Postgres(store) => self.limited(store.update(identity, read)).await,
+        }
+    }
+
+    async fn limited<T>(&self, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, Error> {
+        match tokio::time::timeout(self.timeout, request).await {
+            Ok(reply) => Ok(reply?),
+            Err(_) => {
+                Err(Exit::Failure.because(format!("the store did not reply within {:?} (--timeout)", self.timeout)))
+            }
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! `idem doctor`
+
+use clap::builder::PossibleValuesParser;
+use idem::preflight::{Fault, Preflight};
+use idem::{Durability, Policy};
+use serde_json::json;
+
+use crate::backend::Backend;
+use crate::durability;
+use crate::error::{Error, Exit};
+use crate::output::{self, Output};
+
+/// Check that the store can serve calls, and which faults it survives
+#[derive(clap::Args)]
+#[command(after_help = "Example:\n  idem doctor --require full_memory,server_crash")]
+pub(crate) struct Args {
+    /// Exit with code 5 unless records are known to survive these faults
+    #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
+    #[arg(value_parser = PossibleValuesParser::new(Fault::ALL.iter().map(|fault| fault.as_str())))]
+    require: Vec<String>,
+    /// The durability level of your policy: acknowledged, fsynced, or replicated:N for N replicas
+    #[arg(long, value_name = "LEVEL", default_value = "acknowledged", value_parser = durability::parse)]
+    durability: Durability,
+}
+
+pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Result<(), Error> {
+    let report = backend.engine.preflight_for(Policy::new().durability(args.durability)).await;
+    let report = report.map_err(|error| Exit::Failure.because(format!("not ready: {}", Error::from(error).message)))?;
+    print(&report, out)?;
+    let required = Fault::ALL.iter().filter(|fault| args.require.iter().any(|name| name == fault.as_str()));
+    let unmet: Vec<_> = required.filter(|&&fault| report.require(fault).is_err()).map(|fault| fault.as_str()).collect();
+    if unmet.is_empty() {
+        return Ok(());
+    }
+    Err(Exit::Requirement.because(format!("records are not known to survive: {}", unmet.join(", "))))
+}
+
+fn print(report: &Preflight, out: &mut Output) -> Result<(), Error> {
+    let rows = Fault::ALL.iter().map(|&fault| [fault.as_str(), report.grade(fault).as_str(), report.reason(fault)]);
+    if out.is_json {
+        let faults: serde_json::Map<_, _> = rows
+            .map(|[fault, grade, reason]| (fault.to_owned(), json!({ "grade": grade, "reason": reason })))
+            .collect();
+        return out.json(&json!({ "ready": true, "faults": faults, "warnings": report.warnings() }));
+    }
+    out.line("The store is ready to serve calls.\n")?;
+    out.line(output::wrapped(output::table([["FAULT", "GRADE", "REASON"]].into_iter().chain(rows))))?;
+    if !report.warnings().is_empty() {
+        let warnings = output::table(report.warnings().iter().map(|warning| ["Warning", warning.as_str()]));
+        out.line(format_args!("\n{}", output::wrapped(warnings)))?;
+    }
+    Ok(())
+}

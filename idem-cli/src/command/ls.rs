@@ -1,0 +1,58 @@
+//! `idem ls`
+
+use std::ops::ControlFlow;
+
+use idem::store::protocol::Found;
+use indicatif::ProgressBar;
+
+use crate::backend::Backend;
+use crate::error::Error;
+use crate::output::{self, Output};
+use crate::scan::Filter;
+use crate::summary::{self, Summary};
+use crate::{id, text};
+
+/// List records, in no particular order
+#[derive(clap::Args)]
+#[command(after_help = "Example:\n  idem ls --operation payments.charge --status unknown --older-than 5m")]
+pub(crate) struct Args {
+    #[command(flatten)]
+    filter: Filter,
+}
+
+pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Result<(), Error> {
+    let mut needs_header = !out.is_json;
+    let print_page = |page: &[Found], progress: &ProgressBar| {
+        progress.suspend(|| {
+            if std::mem::take(&mut needs_header) {
+                print_row(["STATUS", "AGE", "TTL", "ATTEMPT", "FENCE", "ID"], out)?;
+            }
+            page.iter().try_for_each(|found| print_record(found, out))?;
+            out.flush()?;
+            Ok(if out.is_closed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })
+    };
+    args.filter.scan(backend, print_page).await?;
+    if needs_header {
+        output::note("No matching records.");
+    }
+    Ok(())
+}
+
+fn print_record(Found { identity, reply }: &Found, out: &mut Output) -> Result<(), Error> {
+    if out.is_json {
+        return out.json(&Summary::new(identity, reply));
+    }
+    let [age, ttl, attempt, fence] = match summary::known(reply) {
+        Some(known) => {
+            [text::duration(known.age()), summary::ttl(known), known.attempt.to_string(), known.fence.to_string()]
+        }
+        None => ["-"; 4].map(String::from),
+    };
+    print_row([summary::status(reply), &age, &ttl, &attempt, &fence, &id::quote(identity)], out)
+}
+
+/// The widths are fixed, because rows are printed before the rest is known.
+fn print_row([status, age, ttl, attempt, fence, id]: [&str; 6], out: &mut Output) -> Result<(), Error> {
+    out.line(format_args!("{status:<9} {age:>7} {ttl:>7}  {attempt:>7}  {fence:<16}  {id}"))
+}

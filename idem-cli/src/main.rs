@@ -1,0 +1,108 @@
+//! The `idem` command, for operators.
+
+mod backend;
+mod change;
+mod command;
+mod durability;
+mod error;
+mod id;
+mod input;
+mod output;
+mod result;
+mod scan;
+mod summary;
+mod text;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, Parser, Subcommand};
+
+use crate::backend::Connection;
+use crate::command::{doctor, forget, ls, resolve, show, stats};
+use crate::error::{Error, Exit};
+use crate::output::Output;
+
+const AFTER_HELP: &str = r#"Example:
+  export IDEM_URL=redis://redis.internal:6379
+  idem ls --status unknown
+  idem show pay::order-7
+  idem resolve pay::order-7 --fence 1764505936123456 --completed '"receipt-7"'
+
+Exit codes:
+  0  Success
+  1  The store or the output failed
+  2  Invalid arguments or input
+  3  There is no such record
+  4  The record has changed, or its status does not allow the change
+  5  A requirement of `doctor --require` is not met
+  6  The change was not confirmed"#;
+
+/// Inspect and resolve idem's records in Redis or Postgres
+#[derive(Parser)]
+#[command(name = "idem", version, after_help = AFTER_HELP, max_term_width = 110)]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+    /// Print JSON, one object per line
+    #[arg(long, global = true, display_order = 100)]
+    json: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Doctor(doctor::Args),
+    Ls(ls::Args),
+    Stats(stats::Args),
+    Show(show::Args),
+    Resolve(resolve::Args),
+    Forget(forget::Args),
+    /// Print a shell completion script
+    #[command(after_help = "Example:\n  source <(idem completions bash)")]
+    Completions {
+        /// The shell to generate the script for
+        shell: clap_complete::Shell,
+    },
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    let cli = Cli::try_parse().unwrap_or_else(|error| exit_with_usage(&error));
+    let mut out = Output::new(cli.json);
+    let result = Box::pin(run(cli, &mut out)).await;
+    match result.and(out.flush()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            out.report(&error);
+            ExitCode::from(error.exit as u8)
+        }
+    }
+}
+
+async fn run(Cli { command, connection, json }: Cli, out: &mut Output) -> Result<(), Error> {
+    match command {
+        Command::Doctor(args) => doctor::run(&args, &connection.open()?, out).await,
+        Command::Ls(args) => ls::run(&args, &connection.open()?, out).await,
+        Command::Stats(args) => stats::run(&args, &connection.open()?, out).await,
+        Command::Show(args) => show::run(&args, &connection.open()?, out).await,
+        Command::Resolve(args) => resolve::run(&args, &connection.open()?, out).await,
+        Command::Forget(args) => forget::run(&args, &connection.open()?, out).await,
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "idem", &mut script);
+            let script = String::from_utf8_lossy(&script);
+            if json { out.json(&serde_json::json!({ "script": script })) } else { out.line(script.trim_end()) }
+        }
+    }
+}
+
+/// clap quotes the offending argument, which may be a misplaced URL or a pasted control character.
+fn exit_with_usage(error: &clap::Error) -> ! {
+    if !error.use_stderr() {
+        error.exit();
+    }
+    let message = text::hide_urls(error.to_string(), std::env::args_os());
+    output::note(text::escape_lines(message.trim_end()));
+    std::process::exit(Exit::Usage as i32)
+}

@@ -1,0 +1,63 @@
+//! Formats values for a terminal. Keys and results come from clients, so they are untrusted.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+/// Returns whether `c` could control a terminal, reorder text or be invisible.
+fn is_unprintable(c: char) -> bool {
+    c.is_control() || (!c.is_ascii() && c.escape_debug().len() > 1)
+}
+
+/// Writes unprintable characters as `\u{1b}`.
+pub(crate) fn escape(text: &str) -> String {
+    replace_unprintable(text, |c| c.escape_unicode().to_string())
+}
+
+/// Like [`escape`], but keeps line breaks.
+pub(crate) fn escape_lines(text: &str) -> String {
+    text.lines().map(escape).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns equivalent JSON on one line, without unprintable characters.
+pub(crate) fn escape_json(json: &str) -> String {
+    replace_unprintable(json, |c| match c {
+        // In valid JSON, these only occur between tokens.
+        '\n' | '\r' | '\t' => String::new(),
+        _ => c.encode_utf16(&mut [0; 2]).iter().fold(String::new(), |text, unit| format!("{text}\\u{unit:04x}")),
+    })
+}
+
+fn replace_unprintable(text: &str, replacement: impl Fn(char) -> String) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        if is_unprintable(c) { escaped.push_str(&replacement(c)) } else { escaped.push(c) }
+    }
+    escaped
+}
+
+/// Removes from `message` every command-line argument that may contain a password.
+pub(crate) fn hide_urls(mut message: String, args: impl Iterator<Item = OsString>) -> String {
+    for arg in args {
+        let arg = arg.to_string_lossy();
+        let value = arg.strip_prefix("--").and_then(|option| option.split_once('=')).map_or(&*arg, |(_, value)| value);
+        let has_userinfo = value.rsplit_once('@').is_some_and(|(userinfo, _)| userinfo.contains(':'));
+        if has_userinfo || value.contains("password=") || value.contains("pass=") {
+            message = message.replace(value, "<hidden>");
+            // Options that take a list only quote the invalid item.
+            if let Some(item) = value.split(',').find(|item| item.contains("://")) {
+                message = message.replace(item, "<hidden>");
+            }
+        }
+    }
+    message
+}
+
+/// Formats a duration with its two largest units, such as `3h20m`.
+pub(crate) fn duration(duration: Duration) -> String {
+    match duration.as_secs() {
+        seconds @ ..60 => format!("{seconds}s"),
+        seconds @ 60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
+        seconds @ 3600..86_400 => format!("{}h{:02}m", seconds / 3600, seconds / 60 % 60),
+        seconds => format!("{}d{:02}h", seconds / 86_400, seconds / 3600 % 24),
+    }
+}

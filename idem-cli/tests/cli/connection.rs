@@ -1,0 +1,92 @@
+//! Connection options, `doctor` and help.
+
+use std::net::TcpListener;
+
+use idem::redis::RedisStoreBuilder;
+use test_support::{MASTER_NAME, RedisServer, Sentinels};
+
+use crate::support::{Shell, engine, pay, redis};
+
+#[test]
+fn help_needs_no_store_and_commands_have_no_default_one() {
+    let shell = Shell::new("");
+    for command in ["doctor", "ls", "stats", "show", "resolve", "forget", "completions"] {
+        let help = shell.exits(0, &format!("idem {command} --help"));
+        assert!(help.split_once("Example").unwrap().1.contains(&format!("idem {command}")), "{help}");
+    }
+    for name in ["bash", "zsh", "fish"] {
+        shell.prints(0, &format!("idem completions {name}"), "older-than");
+    }
+    shell.prints(2, "idem ls", "IDEM_URL");
+    shell.prints(2, "unset IDEM_URL; idem doctor", "IDEM_URL");
+}
+
+#[test]
+fn doctor_fails_unless_the_requirements_are_met() {
+    let (server, _, shell) = redis();
+    assert_eq!(shell.json("idem doctor --require full_memory")[0]["faults"]["server_crash"]["grade"], "loses");
+    shell.prints(5, "idem doctor --require full_memory,server_crash", "survive: server_crash\n");
+    shell.exits(2, "idem doctor --require meteor");
+    shell.exits(2, "idem doctor --durability replicated:0");
+    server.freeze().unwrap();
+    shell.exits(1, "idem ls --timeout 200ms");
+}
+
+#[test]
+fn passwords_are_never_printed() {
+    let server = RedisServer::start().unwrap();
+    server.accepts(&["ACL", "SETUSER", "ops", "on", ">hunter2", "~*", "+@all"]).unwrap();
+    let host = format!("127.0.0.1:{}", server.port());
+    let shell = Shell::new(format!("redis://ops:hunter2@{host}"));
+    for (code, arguments) in [
+        (0, "doctor"),
+        (0, "ls --help"),
+        (2, "$IDEM_URL"),
+        (2, "ls $IDEM_URL"),
+        (2, "ls --timeout=$IDEM_URL"),
+        (2, "ls --tls-ca $IDEM_URL"),
+        (2, "ls --url x$IDEM_URL"),
+        (2, "ls --url ops:hunter2@HOST"),
+        (2, "ls --sentinels x$IDEM_URL"),
+        (1, "doctor --url redis://ops:hunter22@HOST"),
+        (1, "--url redis://ops:hunter22@HOST ls"),
+        (2, "ls --url postgres://HOST/hunter2@HOST"),
+        (2, "ls --url postgres://ops:hunter2@HOST?sslmode=x"),
+        (2, "ls --url postgres://ops:hunter2@HOST --prefix a"),
+    ] {
+        let printed = shell.exits(code, &format!("idem {}", arguments.replace("HOST", &host)));
+        assert!(!printed.contains("hunter"), "{printed}");
+    }
+}
+
+#[tokio::test]
+async fn finds_a_prefix_through_sentinels() {
+    let servers = Sentinels::start(1).unwrap();
+    let store = RedisStoreBuilder::from_url(&servers.primary.url()).unwrap().prefix("staging").build().unwrap();
+    pay(&engine(store), "a", 1).await.unwrap();
+    let shell = Shell::new(format!("redis://{MASTER_NAME}"));
+    let idem = format!("idem --sentinels {}", servers.urls().join(","));
+    assert_eq!(shell.json(&format!("{idem} ls --prefix staging"))[0]["id"], "pay::a");
+    shell.exits(3, &format!("{idem} show pay::a"));
+    shell.exits(5, &format!("{idem} doctor --require failover"));
+    servers.servers().for_each(|server| server.accepts(&["CONFIG", "SET", "appendonly", "yes"]).unwrap());
+    let failover = |level| shell.json(&format!("{idem} doctor --durability {level}"))[0]["faults"]["failover"].take();
+    assert_ne!(failover("replicated:1"), failover("acknowledged"));
+}
+
+#[test]
+fn connects_with_mutual_tls() {
+    let [certificate, key] =
+        ["certificate", "key"].map(|name| format!("{}/../tests/redis/tls/{name}.pem", env!("CARGO_MANIFEST_DIR")));
+    let server = RedisServer::builder().option("tls-cert-file", &certificate).option("tls-key-file", &key);
+    let server = server.option("tls-ca-cert-file", &certificate).start().unwrap();
+    let mut free_ports = (0..20).map(|_| TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port());
+    let port = free_ports.find(|port| server.accepts(&["CONFIG", "SET", "tls-port", &port.to_string()]).is_ok());
+    let shell = Shell::new(format!("rediss://127.0.0.1:{}", port.unwrap()));
+    let (ca, client) = (format!("--tls-ca '{certificate}'"), format!("--tls-cert '{certificate}' --tls-key '{key}'"));
+    shell.exits(0, &format!("idem ls {ca} {client}"));
+    shell.exits(1, &format!("idem ls {ca}"));
+    shell.prints(1, &format!("idem ls {client}"), "certificate");
+    shell.prints(2, &format!("idem ls {ca} {client} --tls-server-name '*'"), "DNS name");
+    shell.exits(2, &format!("idem ls {ca} --url {}", server.url()));
+}
