@@ -144,6 +144,9 @@ enum Arguments {
 /// What [`Call::begin`] is working on. Boxed: an annotated function's future has a pointer to all of it.
 pub(crate) type Beginning = Pin<Box<dyn Future<Output = Result<Box<Run>, Answer>> + Send>>;
 
+/// A checked call's policy, claim and old locations, and whether it has a key.
+type Prepared = (Policy, Claim, Box<[Location]>, bool);
+
 impl Call {
     /// Puts the key under `scope`; the same as [`Operation::scope`].
     pub fn scope<K: IdempotencyKey + ?Sized>(mut self, scope: &K) -> Self {
@@ -265,7 +268,7 @@ impl Call {
         }
     }
 
-    fn prepare(self, engine: &Engine, may_be_unknown: bool) -> Result<(Policy, Claim, Box<[Location]>, bool), Failure> {
+    fn prepare(self, engine: &Engine, may_be_unknown: bool) -> Result<Prepared, Failure> {
         let Operation { name, site, scope, first_scope, policy, retention, lease, .. } = self.operation;
         if let Some(site) = site {
             engine.check_name(site).map_err(Failure::Name)?;
@@ -303,6 +306,9 @@ impl Call {
         } else {
             Box::default()
         };
+        for location in &old {
+            policy.check_for(|level| location.engine.store().store().supports(level)).map_err(Failure::Policy)?;
+        }
         Ok((policy, claim, old, has_key))
     }
 }

@@ -98,7 +98,7 @@ impl Claiming {
         match engine.enter(nesting.is_step) {
             Some(running) => {
                 let (renewer, is_relocated) = (engine.renewer(), false);
-                Ok(Self { renewer, engine, policy, claim, former, old, is_relocated, nesting, span, running })
+                Ok(Self { engine, policy, claim, former, old, is_relocated, nesting, span, renewer, running })
             }
             None => Err(span.refuse(Failure::ShutDown)),
         }

@@ -82,7 +82,7 @@ impl Intent {
     #[must_use]
     pub fn claim_on_crash(&self, on_crash: OnCrash) -> Claim {
         let ttl = if on_crash == OnCrash::Recover { crate::protocol::UNKNOWN_TTL } else { TTL };
-        Claim { on_crash, ttl, ..self.claim() }
+        Claim { ttl, on_crash, ..self.claim() }
     }
 
     /// The renewal of what `claim` won.

@@ -13,7 +13,7 @@ use crate::outcome::Keepable;
 use crate::policy::{Policy, millis};
 use crate::protocol::{Cursor, InspectReply, Inspection, List, Page, Resolution, Resolve, ResolveReply, Written};
 use crate::record::{Ending, Fence};
-use crate::store::{Answer, AnyStore};
+use crate::store::{Answer, AnyStore, StoreError};
 
 impl Engine {
     /// Tells what is known of an identity.
@@ -24,6 +24,7 @@ impl Engine {
     pub async fn inspect(&self, identity: &Identity) -> Result<InspectReply, Error> {
         self.ask("inspect", identity, self.store().timeout(), InspectReply::Absent, |store| store.inspect(identity))
             .await
+            .map(|(reply, _)| reply)
     }
 
     /// Resolves an unknown outcome, once a person or a job found out what happened. `fence` names the attempt that was looked
@@ -137,7 +138,7 @@ impl Engine {
     }
 
     /// Sends a request about `identity`, and once more if its answer is missing: the second one finds what the first one did.
-    /// While the reply is `absent`, the request goes to the next fallback store.
+    /// While the reply is `absent`, the request goes to the next fallback store. Also returns the engine that replied.
     async fn ask<'a, R: PartialEq>(
         &'a self,
         verb: &'static str,
@@ -145,15 +146,23 @@ impl Engine {
         limit: Duration,
         absent: R,
         request: impl Fn(&'a dyn AnyStore) -> Answer<'a, R>,
-    ) -> Result<R, Error> {
+    ) -> Result<(R, &'a Self), Error> {
         let instruments = self.instrumentation().of(identity.shared_name());
-        let mut answer = self.store().ask(verb, 2, limit, &instruments, &request).await;
-        for old in self.old_engines() {
-            if answer.as_ref().is_ok_and(|reply| *reply == absent) {
-                answer = old.store().ask(verb, 2, limit, &instruments, &request).await;
+        let (mut answer, mut holder) = (self.store().ask(verb, 2, limit, &instruments, &request).await, self);
+        let is_absent = |answer: &Result<R, _>| answer.as_ref().is_ok_and(|reply| *reply == absent);
+        // An engine for transactions only has no store, which it reports as a configuration error.
+        if is_absent(&answer) || matches!(answer, Err(StoreError::Config(_))) {
+            for old in self.old_engines() {
+                let found = old.store().ask(verb, 2, limit, &instruments, &request).await;
+                if !is_absent(&found) {
+                    (answer, holder) = (found, old);
+                    break;
+                }
             }
         }
-        answer.map_err(|error| Error::new(identity.shared_name(), Some(identity.clone()), Failure::NoAnswer(error)))
+        answer
+            .map(|reply| (reply, holder))
+            .map_err(|error| Error::new(identity.shared_name(), Some(identity.clone()), Failure::NoAnswer(error)))
     }
 }
 
@@ -223,10 +232,10 @@ impl Resolving<'_> {
         // No lease limits this wait.
         let policy = Policy::new().lease(Policy::MAX_DURATION).durability(durability);
         policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy).map_err(error)?;
-        let reply = self.send(Resolution::Finished(ending, kept)).await?;
+        let (reply, holder) = self.request(Resolution::Finished(ending, kept)).await?;
         if reply == ResolveReply::Resolved {
             let instruments = engine.instrumentation().of(identity.shared_name());
-            engine
+            holder
                 .confirm("resolve", (identity, fence, Written::Result), durability, &instruments)
                 .await
                 .map_err(error)?;
@@ -235,7 +244,11 @@ impl Resolving<'_> {
     }
 
     async fn send(self, resolution: Resolution) -> Result<ResolveReply, Error> {
-        let Self { engine, identity, fence, retention, .. } = self;
+        self.request(resolution).await.map(|(reply, _)| reply)
+    }
+
+    async fn request(&self, resolution: Resolution) -> Result<(ResolveReply, Engine), Error> {
+        let Self { engine, identity, fence, retention, .. } = *self;
         let (bytes, ttl) = match &resolution {
             Resolution::Finished(_, kept) => (kept.payload.len(), millis(retention)),
             // A crash is remembered for as long as without a person.
@@ -247,5 +260,6 @@ impl Resolving<'_> {
                 store.resolve(&request)
             })
             .await
+            .map(|(reply, holder)| (reply, holder.clone()))
     }
 }

@@ -10,8 +10,8 @@ use idem_core::protocol::{
 };
 use idem_core::store::{RecordStore, StoreError, Transaction};
 use idem_core::{
-    Attempt, Call, ConfigError, Engine, Error, ErrorKind, Errors, Fallback, Identity, MemoryStore, OnConflict, OnCrash,
-    OnOutage, Policy,
+    Attempt, Call, ConfigError, Durability, Engine, Error, ErrorKind, Errors, Fallback, Identity, MemoryStore,
+    OnConflict, OnCrash, OnOutage, Policy,
 };
 use tokio::time::{sleep, timeout};
 
@@ -22,6 +22,7 @@ const SECOND: Duration = Duration::from_secs(1);
 struct Shared {
     records: Arc<MemoryStore>,
     requests: Arc<AtomicU32>,
+    is_misconfigured: Arc<AtomicBool>,
     is_down: Arc<AtomicBool>,
     expires_after_next_request: Arc<AtomicBool>,
 }
@@ -33,6 +34,9 @@ impl RecordStore for Shared {
         decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
     ) -> Result<R, StoreError> {
         self.requests.fetch_add(1, Relaxed);
+        if self.is_misconfigured.load(Relaxed) {
+            return Err(StoreError::Config("no schema".into()));
+        }
         if self.is_down.load(Relaxed) {
             return Err(StoreError::Unavailable("down".into()));
         }
@@ -246,4 +250,39 @@ fn a_fallback_to_the_current_location_is_rejected() {
         let built = Engine::builder(MemoryStore::new()).fallback(fallback).build();
         assert_eq!(built.err(), Some(ConfigError::Fallback));
     }
+}
+
+const DURABLE: Durability = Durability::Fsynced { timeout: SECOND };
+
+#[tokio::test(start_paused = true)]
+async fn a_resolution_is_confirmed_in_the_store_that_holds_the_record() {
+    let durable = Engine::builder(MemoryStore::new()).policy(Policy::new().durability(DURABLE));
+    for builder in [durable, Engine::transactions_only()] {
+        let (scratch, old) = (Shared::default(), MemoryStore::new());
+        let crashed = interrupt(pay(&scratch.engine(), "k")).await;
+        let read =
+            |stored: Option<Stored<'_>>| Step { reply: stored.map(|it| it.record.clone()), write: Write::Nothing };
+        let record = scratch.update(crashed.identity(), read).await.unwrap().unwrap();
+        let put = || Step { reply: (), write: Write::Put { record: record.clone(), life: 60_000 } };
+        old.update(crashed.identity(), |_| put()).await.unwrap();
+
+        let engine = builder.fallback(Fallback::new().store(old)).build().unwrap();
+        assert_eq!(engine.resolve(crashed.identity(), crashed.fence()).completed(&7).await, Ok(ResolveReply::Resolved));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_old_store_must_support_the_durability_level() {
+    let engine =
+        Engine::builder(MemoryStore::new()).fallback(Fallback::new().store(Shared::default())).build().unwrap();
+    let durable = engine.operation("pay").policy(Policy::new().durability(DURABLE));
+    assert_eq!(run(durable.key("k"), 1).await, Err(ErrorKind::Config));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_misconfigured_old_store_is_not_an_outage() {
+    let (old, _, engine) = moving();
+    old.is_misconfigured.store(true, Relaxed);
+    let lenient = engine.operation("pay").policy(Policy::new().on_outage(OnOutage::RunUnprotected));
+    assert_eq!(run(lenient.key("k"), 1).await, Err(ErrorKind::Config));
 }

@@ -16,7 +16,7 @@ use crate::metrics;
 use crate::policy::{OnOutage, millis};
 use crate::protocol::{Claim, ClaimReply, GivenUp, InspectReply, Release, Status};
 use crate::record::{Fence, Origin};
-use crate::store::Transaction;
+use crate::store::{StoreError, Transaction};
 
 /// The fencing token that a claim proposes in an old location. The store then increments the record's own token, which keeps the
 /// record below the fallback's cutoff.
@@ -121,7 +121,7 @@ impl Claiming {
             },
             Err(failure) => match current().await {
                 Ok(Found { precedence: Precedence::Finished, .. }) => Ok(None),
-                Ok(_) if self.policy.on_outage == OnOutage::RunUnprotected => {
+                Ok(_) if self.tolerates(&failure) => {
                     self.span.instruments().add_one(metrics::UNPROTECTED);
                     let operation = self.claim.identity.name();
                     tracing::warn!(parent: self.span.span(), operation, "the fallback lookup failed; ignoring old records");
@@ -131,8 +131,12 @@ impl Claiming {
             },
         };
         // If the current store is down, the claim applies the outage policy.
-        chosen
-            .or_else(|failure| if self.policy.on_outage == OnOutage::RunUnprotected { Ok(None) } else { Err(failure) })
+        chosen.or_else(|failure| if self.tolerates(&failure) { Ok(None) } else { Err(failure) })
+    }
+
+    /// Returns whether the policy lets the call continue after a failed lookup. A misconfigured store is not an outage.
+    fn tolerates(&self, failure: &Failure) -> bool {
+        self.policy.on_outage == OnOutage::RunUnprotected && !matches!(failure, Failure::Store(StoreError::Config(_)))
     }
 
     /// Returns the location whose record has the highest precedence.
