@@ -127,7 +127,7 @@ async fn a_partition_stays_in_order_through_retries_and_pauses() {
         ready(Ok(()))
     });
     consumer(broker.source().await).run(handler, until(async || seen.borrow().contains(&139))).await.unwrap();
-    assert_eq!(seen.take(), Vec::from_iter(0..140));
+    assert_eq!(seen.take(), (0..140).collect::<Vec<_>>());
 }
 
 #[tokio::test]

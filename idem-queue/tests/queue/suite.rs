@@ -81,7 +81,7 @@ impl Ledger {
 
     pub(crate) async fn assert_booked_once(&self, count: u32, broker: &impl Broker) {
         self.effects.borrow_mut().sort_unstable();
-        assert_eq!(*self.effects.borrow(), Vec::from_iter(0..count));
+        assert_eq!(*self.effects.borrow(), (0..count).collect::<Vec<_>>());
         until(async || broker.backlog().await == 0).await;
     }
 }
