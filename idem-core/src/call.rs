@@ -39,13 +39,13 @@ use crate::returns::{CarriesIdem, Errors, Reply, Returns, returns};
 use crate::site::Site;
 
 impl Engine {
-    /// An operation by its name, without the attribute. Records are found by the name: keep it stable.
+    /// Starts building a call without the attribute. `name` is part of every record's identity, so keep it stable.
     pub fn operation(&self, name: impl Into<Cow<'static, str>>) -> Operation {
         Operation { engine: Some(self.clone()), ..Operation::new(name.into()) }
     }
 }
 
-/// An operation by name, without a key yet; made by [`Engine::operation`].
+/// A named operation that has no key yet, created by [`Engine::operation`].
 #[derive(Debug, Clone)]
 #[must_use = "an operation does nothing until a call of it runs"]
 pub struct Operation {
@@ -85,24 +85,24 @@ impl Operation {
         self
     }
 
-    /// Runs under `policy` instead of the engine's.
+    /// Replaces the engine's default policy for this operation.
     pub fn policy(mut self, policy: Policy) -> Self {
         self.policy = Some(policy);
         self
     }
 
-    /// Puts the keys of this operation under `scope` (a tenant): equal keys in different scopes are different intents. A missing
-    /// or blank scope is refused when the call is made.
+    /// Sets the scope, typically a tenant. Equal keys in different scopes are independent. If the scope is missing or
+    /// blank, the call fails with [`InvalidKey`](crate::ErrorKind::InvalidKey).
     pub fn scope<K: IdempotencyKey + ?Sized>(mut self, scope: &K) -> Self {
         self.scope = Some(Key::of(scope));
         self.first_scope = FirstRelease::text(scope).map(Box::new);
         self
     }
 
-    /// Names the intent: the same `key` on every repeat, and a different one for every other intent.
+    /// Sets the idempotency key, which must be unique to one logical request and the same on every retry.
     ///
-    /// A missing or blank key is refused when the call is made, with [`InvalidKey`](crate::ErrorKind::InvalidKey). What a key
-    /// of your own type says [beyond its text](IdempotencyKey::fingerprint) is compared.
+    /// If the key is missing or blank, the call fails with [`InvalidKey`](crate::ErrorKind::InvalidKey). The [non-key
+    /// fields](IdempotencyKey::fingerprint) of a custom key type become the default fingerprint.
     pub fn key<K: IdempotencyKey + ?Sized>(self, key: &K) -> Call {
         let arguments = Arguments::Listed(key.fingerprint(FingerprintBuilder::new()));
         Call {
@@ -148,16 +148,17 @@ pub(crate) type Beginning = Pin<Box<dyn Future<Output = Result<Box<Run>, Answer>
 type Prepared = (Policy, Claim, Box<[Location]>, bool);
 
 impl Call {
-    /// Puts the key under `scope`; the same as [`Operation::scope`].
+    /// Sets the scope. See [`Operation::scope`].
     pub fn scope<K: IdempotencyKey + ?Sized>(mut self, scope: &K) -> Self {
         self.operation = self.operation.scope(scope);
         self
     }
 
-    /// Binds the key to `arguments`: a repeat with different ones is refused with
-    /// [`Mismatch`](crate::ErrorKind::Mismatch). They replace what the key itself says
-    /// [beyond its text](IdempotencyKey::fingerprint). For a text or a number that is nothing, so without this there is never a
-    /// mismatch.
+    /// Binds the key to `arguments`, so that reusing it with different ones fails with
+    /// [`Mismatch`](crate::ErrorKind::Mismatch).
+    ///
+    /// This replaces the key's [own fingerprint](IdempotencyKey::fingerprint). Strings and numbers have none, so with
+    /// such keys mismatches are detected only if you call this method.
     pub fn fingerprint<T: Serialize + ?Sized>(mut self, arguments: &T) -> Self {
         self.arguments = Arguments::Given(Fingerprint::of(arguments));
         if let Some(first) = &mut self.first_release {
@@ -186,17 +187,17 @@ impl Call {
         self
     }
 
-    /// Says what the body's errors mean. By default, the same call may run again after each.
+    /// Classifies the body's errors. By default, any error releases the key for a retry with the same arguments.
     pub fn errors<E>(self, errors: Errors<E>) -> Judged<E> {
         Judged { call: self, errors }
     }
 
-    /// Finds out what became of an earlier attempt that crashed, before the body runs. See [`Judged::recover`].
+    /// Sets a lookup that determines the outcome of a crashed attempt before the body runs. See [`Judged::recover`].
     pub fn recover<T, E, A: AsyncFnOnce() -> Result<Option<T>, E>>(self, recover: A) -> Recovering<E, A> {
         self.errors(Errors::new()).recover(recover)
     }
 
-    /// Runs `body` unless its result is known, and keeps the result.
+    /// Returns the stored result if there is one. Otherwise runs `body` and stores its result.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem_core::Error> {
@@ -216,17 +217,17 @@ impl Call {
     ///
     /// # Errors
     ///
-    /// The body's own error, unchanged: then the claim is released, and the next call runs. Otherwise an [`Error`], in the
-    /// body's error type; [`Error::may_have_run`] tells whether there can have been an effect.
+    /// An error from the body is returned unchanged and releases the key. idem's own [`Error`]s are converted to the
+    /// body's error type; see [`Error::may_have_run`].
     ///
     /// # Panics
     ///
-    /// If the body panics. The panic passes through and counts as a crash: the next call takes over after the lease.
+    /// A panic in the body propagates to the caller and is treated as a crash.
     ///
     /// # Cancellation
     ///
-    /// If it is dropped while the body runs, nobody can know how far the body came. Nothing more is sent, and the next call
-    /// takes over after the lease.
+    /// Dropping the future while the body is running is treated as a crash: the key stays claimed until the lease
+    /// expires, and then [`Policy::on_crash`] applies.
     pub async fn run<R: Reply>(self, body: impl AsyncFnOnce(Attempt) -> R) -> R {
         self.run_as(&returns(), body).await
     }
@@ -313,7 +314,7 @@ impl Call {
     }
 }
 
-/// A call that says what its errors mean; made by [`Call::errors`].
+/// A call with classified errors, created by [`Call::errors`].
 #[must_use = "a call does nothing until it runs"]
 pub struct Judged<E> {
     pub(crate) call: Call,
@@ -321,9 +322,10 @@ pub struct Judged<E> {
 }
 
 impl<E> Judged<E> {
-    /// Finds out what became of an earlier attempt that crashed, before the body runs. After `Ok(Some(value))` the value is
-    /// kept and returned; after `Ok(None)` the body runs; after an error the outcome stays unknown. `recover` is called only if
-    /// there was such an attempt, and runs under a claim of its own.
+    /// Sets a lookup that runs before the body if an earlier attempt has an unknown outcome.
+    ///
+    /// If it returns `Ok(Some(value))`, the value is stored and returned. If it returns `Ok(None)`, the body runs. If
+    /// it fails, the outcome remains unknown. The lookup holds a claim, so only one call recovers at a time.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem_core::Error> {
@@ -359,7 +361,7 @@ impl<E> Judged<E> {
     }
 }
 
-/// A call that can find out what became of a crashed attempt; made by [`Judged::recover`].
+/// A call with a recovery lookup, created by [`Judged::recover`].
 #[must_use = "a call does nothing until it runs"]
 pub struct Recovering<E, A> {
     pub(crate) judged: Judged<E>,
@@ -367,7 +369,7 @@ pub struct Recovering<E, A> {
 }
 
 impl<E, A> Recovering<E, A> {
-    /// Runs `body` as [`Call::run`] does, unless the outcome of an earlier attempt is found out.
+    /// Runs `body` like [`Call::run`], unless `recover` finds the result of an earlier attempt.
     ///
     /// # Errors
     ///

@@ -114,7 +114,7 @@ fn root_names(library: &str) -> Vec<&str> {
         let (_, names) = export.split_once(" as ").or_else(|| export.split_once("::")).expect("of a crate");
         names.split(|c: char| !is_word(c)).filter(|name| !name.is_empty())
     });
-    modules.map(|name| name.trim_end_matches(" {")).chain(exports).collect()
+    modules.map(|name| name.trim_end_matches([' ', '{', ';'])).chain(exports).collect()
 }
 
 #[test]

@@ -208,7 +208,10 @@ impl Claiming {
             won @ Err(Failure::Store(StoreError::Config(_))) => won,
             Err(Failure::Store(_) | Failure::TooLate) if self.policy.on_outage == OnOutage::RunUnprotected => {
                 instruments.add_one(metrics::UNPROTECTED);
-                tracing::warn!(operation = self.claim.identity.name(), "no store: the body runs unprotected");
+                tracing::warn!(
+                    operation = self.claim.identity.name(),
+                    "the store is unavailable, so the body runs unprotected"
+                );
                 Ok(Won::Unprotected)
             }
             won => won,
@@ -288,8 +291,8 @@ impl Claiming {
     fn claimed(&self, grant: &Grant) {
         self.span.claimed(grant);
         let what = match grant.origin {
-            Origin::Takeover => "took over from a crashed attempt, which may have had its effect",
-            Origin::Recovering => "the outcome of an earlier attempt is unknown; this call finds it out first",
+            Origin::Takeover => "took over from a crashed attempt, whose side effect may have happened",
+            Origin::Recovering => "the outcome of an earlier attempt is unknown; running `recover` first",
             Origin::Fresh | Origin::AfterRejection | Origin::AfterTakeover => return,
         };
         self.span.instruments().add_one(metrics::TAKEOVERS);

@@ -1,4 +1,4 @@
-//! What people and jobs do about records: inspect them, resolve an unknown outcome, free a key.
+//! The administrative API: inspecting, resolving and forgetting records.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -16,25 +16,27 @@ use crate::record::{Ending, Fence};
 use crate::store::{Answer, AnyStore, StoreError};
 
 impl Engine {
-    /// Tells what is known of an identity.
+    /// Returns the status, attempt count, fencing token and TTL of a record.
     ///
     /// # Errors
     ///
-    /// [`Store`](crate::ErrorKind::Store), if there is no clear answer.
+    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
     pub async fn inspect(&self, identity: &Identity) -> Result<InspectReply, Error> {
         self.ask("inspect", identity, self.store().timeout(), InspectReply::Absent, |store| store.inspect(identity))
             .await
             .map(|(reply, _)| reply)
     }
 
-    /// Resolves an unknown outcome, once a person or a job found out what happened. `fence` names the attempt that was looked
-    /// at, as told by [`Error::fence`] or [`Engine::inspect`]. A later attempt is left alone.
+    /// Resolves an unknown outcome after you have determined what happened.
+    ///
+    /// `fence` identifies the attempt that you investigated, and comes from [`Error::fence`] or [`Engine::inspect`]. If
+    /// a newer attempt has started, nothing is changed.
     ///
     /// ```
     /// use idem_core::protocol::ResolveReply;
     /// # use idem_core::{Engine, Error, Fence, Identity};
     /// # async fn after_looking_it_up(engine: &Engine, charge: &Identity, fence: Fence) -> Result<(), Error> {
-    /// // The payment provider says that the charge went through: repeats get its receipt from now on.
+    /// // The payment provider says that the charge went through, so store its receipt for duplicates.
     /// match engine.resolve(charge, fence).completed(&"receipt-7".to_owned()).await? {
     ///     ResolveReply::Resolved => {}
     ///     other => eprintln!("not resolved: {other:?}"),
@@ -46,24 +48,24 @@ impl Engine {
         Resolving { engine: self, identity, fence, retention, durability }
     }
 
-    /// Frees an identity, whatever became of its attempt: the next call runs, as attempt 1. A kept result is deleted, and then
-    /// any arguments may follow. `fence` names the attempt that was looked at.
+    /// Frees a key so that the next call runs as attempt 1, provided that `fence` still matches the record. A stored
+    /// result is deleted, after which the key also accepts different arguments.
     ///
-    /// A running attempt is left alone: see [`forget_running`](Self::forget_running).
+    /// A running attempt is not affected; see [`forget_running`](Self::forget_running).
     ///
     /// # Errors
     ///
-    /// [`Store`](crate::ErrorKind::Store), if there is no clear answer.
+    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
     pub async fn forget(&self, identity: &Identity, fence: Fence) -> Result<ResolveReply, Error> {
         self.resolve(identity, fence).send(Resolution::Forget).await
     }
 
-    /// [`forget`](Self::forget), even if the attempt is running. Its body is cancelled as soon as it hears of that, and may
-    /// have its effect beside the next one's.
+    /// Like [`forget`](Self::forget), but also frees a running attempt. Its body continues until the worker notices, so
+    /// it may run concurrently with the next call.
     ///
     /// # Errors
     ///
-    /// [`Store`](crate::ErrorKind::Store), if there is no clear answer.
+    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
     pub async fn forget_running(&self, identity: &Identity, fence: Fence) -> Result<ResolveReply, Error> {
         self.resolve(identity, fence).send(Resolution::ForgetRunning).await
     }
@@ -84,7 +86,7 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// [`Store`](crate::ErrorKind::Store), if there is no clear answer.
+    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
     pub async fn unresolved(
         &self,
         name: impl Into<Cow<'static, str>>,
@@ -166,8 +168,8 @@ impl Engine {
     }
 }
 
-/// An attempt to be resolved; made by [`Engine::resolve`].
-#[must_use = "nothing is resolved until it is said what happened"]
+/// A pending resolution, created by [`Engine::resolve`].
+#[must_use = "call `completed`, `failed` or `run_again` to resolve the outcome"]
 #[derive(Debug)]
 pub struct Resolving<'a> {
     engine: &'a Engine,
@@ -178,7 +180,7 @@ pub struct Resolving<'a> {
 }
 
 impl Resolving<'_> {
-    /// How long the result answers repeats: from 1 ms to ten years. Default: the retention of the engine's policy.
+    /// Sets how long the result is stored, clamped to between 1 ms and ten years. Default: the engine's retention.
     pub fn retention(mut self, retention: Duration) -> Self {
         self.retention = retention.clamp(Duration::from_millis(1), Policy::MAX_DURATION);
         self
@@ -192,17 +194,17 @@ impl Resolving<'_> {
         self
     }
 
-    /// It had its effect: repeats get `value`, which must be what the operation returns in its `Ok`.
+    /// Records that the side effect happened. Duplicates receive `value`, which must have the operation's `Ok` type.
     ///
     /// # Errors
     ///
-    /// [`Store`](crate::ErrorKind::Store), if there is no clear answer; [`ResultNotKept`](crate::ErrorKind::ResultNotKept)
-    /// if the value cannot be kept.
+    /// Fails with [`Store`](crate::ErrorKind::Store) if the request fails, or with
+    /// [`ResultNotKept`](crate::ErrorKind::ResultNotKept) if the value cannot be stored.
     pub async fn completed<T: Keepable>(self, value: &T) -> Result<ResolveReply, Error> {
         self.finished(Ending::Completed, value).await
     }
 
-    /// It failed for good: repeats get `error`, which must be one that the operation keeps.
+    /// Records a permanent failure. Duplicates receive `error`, provided that the operation uses `keep`.
     ///
     /// # Errors
     ///
@@ -211,11 +213,11 @@ impl Resolving<'_> {
         self.finished(Ending::Failed, error).await
     }
 
-    /// It had no effect, or one that may happen again: the next call runs, as attempt 1.
+    /// Lets the next call run as attempt 1. Use this if the side effect did not happen or is safe to repeat.
     ///
     /// # Errors
     ///
-    /// [`Store`](crate::ErrorKind::Store), if there is no clear answer.
+    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
     pub async fn run_again(self) -> Result<ResolveReply, Error> {
         self.send(Resolution::RunAgain).await
     }
