@@ -1,8 +1,10 @@
 //! Shares the store's connections so that new claims cannot starve running calls.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 
 /// One connection for each [`Priority`].
 pub(super) const MIN_CONNECTIONS: usize = 3;
@@ -29,12 +31,27 @@ impl Admission {
         Self([claims, connections - 1, connections].map(|permits| Arc::new(Semaphore::new(permits))))
     }
 
-    /// Waits for the right to use one connection, which lasts until the permits are dropped.
-    pub(super) async fn admit(&self, priority: Priority) -> Vec<OwnedSemaphorePermit> {
-        let mut permits = Vec::with_capacity(self.0.len());
-        for queue in &self.0[priority as usize..] {
-            permits.push(Arc::clone(queue).acquire_owned().await.expect("the semaphore is never closed"));
+    /// Waits for the right to use one connection, which lasts until the permits are dropped. Returns `None` if a claim is shed.
+    pub(super) async fn admit(&self, priority: Priority, store_timeout: Duration) -> Option<Vec<OwnedSemaphorePermit>> {
+        let queues = &self.0[priority as usize..];
+        if priority != Priority::Claim {
+            return Some(pass(queues).await);
         }
-        permits
+        // The engine abandons a claim after half the timeout, and must then release it. Shedding it earlier is free.
+        let admitted = timeout(store_timeout * 2 / 5, async {
+            // Under overload, the claim at the front is about to be shed. The shorter limit leaves it time for the other queues.
+            let mut permits = timeout(store_timeout / 3, pass(&queues[..1])).await.ok()?;
+            permits.extend(pass(&queues[1..]).await);
+            Some(permits)
+        });
+        admitted.await.ok()?
     }
+}
+
+async fn pass(queues: &[Arc<Semaphore>]) -> Vec<OwnedSemaphorePermit> {
+    let mut permits = Vec::new();
+    for queue in queues {
+        permits.push(Arc::clone(queue).acquire_owned().await.expect("the semaphore is never closed"));
+    }
+    permits
 }

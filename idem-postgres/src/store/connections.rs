@@ -81,13 +81,8 @@ impl Connections {
     }
 
     async fn send_once(&self, statement: Statement) -> Reply {
-        let admitted = self.admission.admit(statement.priority);
-        let permits = if statement.priority == Priority::Claim {
-            // The engine abandons a claim after half the timeout, and must then release it. Shedding it earlier is free.
-            let shed = |_| StoreError::Unavailable("all Postgres connections for claims are busy".into());
-            timeout(self.timeout / 3, admitted).await.map_err(shed)?
-        } else {
-            admitted.await
+        let Some(permits) = self.admission.admit(statement.priority, self.timeout).await else {
+            return Err(StoreError::Unavailable("no Postgres connection became available in time".into()));
         };
         let (caller, reply) = oneshot::channel();
         let connections = self.clone();
