@@ -68,7 +68,7 @@ async fn load(engine: &Engine, callers: usize, duration: Duration) -> Result<Loa
         async move {
             match call.run(async |_| Ok::<_, idem::Error>(())).await {
                 Err(error) if matches!(error.kind(), ErrorKind::Store(_)) => {
-                    _ = counter.fetch_add(1, Ordering::Relaxed)
+                    counter.fetch_add(1, Ordering::Relaxed);
                 }
                 result => result?,
             }

@@ -14,14 +14,19 @@ static STAGE: Mutex<()> = Mutex::new(());
 /// What the example as built beside this test prints: `cargo test` builds all, `cargo test --test examples` does not.
 #[track_caller]
 fn printed(example: &str, server: Option<&RedisServer>) -> String {
+    printed_with(example, "REDIS_URL", server.map(RedisServer::url))
+}
+
+#[track_caller]
+fn printed_with(example: &str, variable: &str, url: Option<String>) -> String {
     let test = std::env::current_exe().expect("a test knows its own path");
     let profile = test.ancestors().nth(2).expect("tests are built in <profile>/deps");
     let path: PathBuf = profile.join("examples").join(example);
     assert!(path.exists(), "{} is missing: run `cargo build --example {example}` first", path.display());
     let mut command = Command::new(path);
-    match server {
-        Some(server) => command.env("REDIS_URL", server.url()),
-        None => command.env_remove("REDIS_URL"),
+    match url {
+        Some(url) => command.env(variable, url),
+        None => command.env_remove(variable),
     };
     let output = command.output().expect("the example starts");
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -181,4 +186,18 @@ fn the_nightly_job_runs_once_a_day_and_asks_after_a_crash() {
             "the retry returns: file 3",
         ],
     );
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn the_postgres_example_books_one_payment_for_four_deliveries() {
+    let _alone = STAGE.lock().unwrap_or_else(PoisonError::into_inner);
+    let Some(server) = test_support::Postgres::start_or_skip(&[]) else { return };
+    let expected = [
+        "failed: the ledger is closed; committed; payments: 0",
+        "timed out; commit rejected; payments: 0",
+        "booked payment 3; committed; payments: 1",
+        "replayed payment 3; committed; payments: 1",
+    ];
+    assert_eq!(printed_with("postgres_tx", "DATABASE_URL", Some(server.url())).lines().collect::<Vec<_>>(), expected);
 }

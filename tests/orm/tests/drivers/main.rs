@@ -58,10 +58,10 @@ async fn the_store_runs_on_a_pool_of_sqlx_09() {
     let Some(server) = Postgres::start_or_skip(&[]) else { return };
     server.psql(SCHEMA).unwrap();
     let bouncer = PgBouncer::start_or_skip(&server);
-    let bounced = bouncer
+    let pooled = bouncer
         .iter()
         .map(|bouncer| format!("postgres://postgres@127.0.0.1:{}/postgres?statement-cache-capacity=0", bouncer.port()));
-    for url in bounced.chain([server.url()]) {
+    for url in pooled.chain([server.url()]) {
         let store = PostgresStore::with_pool(PgPool::connect_lazy(&url).unwrap()).unwrap();
         let engine = Engine::builder(store).store_timeout(std::time::Duration::from_secs(20)).build().unwrap();
         engine.ready().await.unwrap();
