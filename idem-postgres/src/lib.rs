@@ -7,6 +7,7 @@
 mod adapter;
 mod drivers;
 mod error;
+mod macros;
 mod row;
 #[cfg(any(feature = "sqlx", feature = "sqlx-09"))]
 mod store;
