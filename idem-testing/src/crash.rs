@@ -19,6 +19,7 @@ impl<S> Simulation<'_, S> {
     ///
     /// Returns a [`Failure`] that names the point if the retry or `check` panics. Also fails if the call has more than
     /// 2,000 points.
+    #[allow(clippy::needless_pass_by_value, reason = "the lint exempts `Fn` arguments, but not `AsyncFn`")]
     pub fn crash_at_every_await<T>(
         &self,
         call: impl AsyncFn(&S) -> T,

@@ -24,6 +24,7 @@ impl<S> Simulation<'_, S> {
     ///
     /// Returns a [`Failure`] with the seed and the schedule if the states differ or the handler panics. Also fails if
     /// two runs without duplicates leave different states.
+    #[allow(clippy::needless_pass_by_value, reason = "the lint exempts `Fn` arguments, but not `AsyncFn`")]
     pub fn duplicates<M, T, O: PartialEq + fmt::Debug>(
         &self,
         seed: u64,

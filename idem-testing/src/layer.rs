@@ -166,8 +166,8 @@ where
                 poll_fn(|cx| inner.poll_ready(cx)).await.ok()?;
                 Some(inner.call(duplicate).await.ok()?.status())
             };
-            let sent = AssertUnwindSafe(send).catch_unwind();
-            tokio::spawn(sent.map(move |status| layer.record(original, status.ok().flatten())).in_current_span());
+            let task = AssertUnwindSafe(send).catch_unwind();
+            tokio::spawn(task.map(move |status| layer.record(original, status.ok().flatten())).in_current_span());
             response
         })
     }

@@ -1,4 +1,5 @@
 //! Handlers with different bugs, each next to its corrected version.
+#![allow(clippy::needless_pass_by_value, reason = "the lint exempts `Fn` arguments, but not `AsyncFn`")]
 
 use idem::testing::Failure;
 use idem::{Attempt, Error, idempotent};
