@@ -182,9 +182,10 @@ impl Backend {
     async fn limited<T>(&self, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, Error> {
         match tokio::time::timeout(self.timeout, request).await {
             Ok(reply) => Ok(reply?),
-            Err(_) => {
-                Err(Exit::Failure.because(format!("the store did not reply within {:?} (--timeout)", self.timeout)))
-            }
+            Err(_) => Err(Exit::Failure.because(format!(
+                "the store did not reply within {:?}; run `idem doctor` or raise --timeout",
+                self.timeout
+            ))),
         }
     }
 }
