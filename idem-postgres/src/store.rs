@@ -5,13 +5,15 @@ mod connections;
 #[cfg(feature = "sqlx")]
 mod derived;
 mod list;
+mod preflight;
 mod swap;
 
 use std::time::Duration;
 
-use idem_core::Identity;
+use idem_core::preflight::Preflight;
 use idem_core::protocol::{List, Page, Step, Stored};
 use idem_core::store::{Cause, RecordStore, StoreError, UpdateHint};
+use idem_core::{Durability, Identity};
 
 use self::admission::MIN_CONNECTIONS;
 use self::connections::Connections;
@@ -103,6 +105,10 @@ impl RecordStore for PostgresStore {
 
     fn apply_timeout(&mut self, timeout: Duration) {
         self.connections.timeout = timeout;
+    }
+
+    async fn preflight(&self, _: Durability) -> Result<Preflight, Cause> {
+        Ok(preflight::check(&self.connections).await?)
     }
 
     async fn check_ready(&self) -> Result<(), Cause> {

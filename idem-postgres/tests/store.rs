@@ -2,10 +2,13 @@
 
 use std::collections::HashSet;
 
+use idem_core::preflight::Fault;
+use idem_core::preflight::Grade::{Loses, Survives, Unknown};
 use idem_core::protocol::List;
 use idem_core::{Engine, Error, ErrorKind, Store, conformance};
 use idem_postgres::{PostgresStore, SCHEMA};
-use sqlx::PgPool;
+use sqlx::postgres::PgConnectOptions;
+use sqlx::{Executor, PgPool};
 use test_support::Postgres;
 
 async fn start() -> Option<(Postgres, PgPool, PostgresStore)> {
@@ -72,5 +75,28 @@ async fn schema_1_and_an_in_memory_engine_work_with_one_warning_each() {
     let log = std::fs::read_to_string(log.path()).unwrap();
     for warning in ["schema is outdated", "the engine is in memory"] {
         assert_eq!(log.matches(warning).count(), 1, "{log}");
+    }
+}
+
+#[tokio::test]
+async fn preflight_grades_settings_and_unlogged_tables() {
+    let safe = ["fsync=on", "synchronous_standby_names=standby"];
+    for (settings, expected) in
+        [(&safe[..], [Survives, Survives, Survives, Unknown]), (&["fsync=off"], [Survives, Survives, Loses, Loses])]
+    {
+        let Some(server) = Postgres::start_or_skip(settings) else { return };
+        let options: PgConnectOptions = server.url().parse().unwrap();
+        // The standby does not exist, so the test's own commits must not wait for it.
+        let admin = PgPool::connect_lazy_with(options.clone().options([("synchronous_commit", "local")]));
+        let engine = Engine::new(PostgresStore::new(&PgPool::connect_lazy_with(options)));
+        let grades = async || {
+            let preflight = engine.preflight().await.unwrap();
+            Fault::ALL.iter().map(|&fault| preflight.grade(fault)).collect::<Vec<_>>()
+        };
+        engine.preflight().await.expect_err("the schema is missing");
+        admin.execute(SCHEMA).await.unwrap();
+        assert_eq!(grades().await, expected);
+        admin.execute("ALTER TABLE idem_records SET UNLOGGED").await.unwrap();
+        assert_eq!(grades().await, [Survives, Loses, Loses, Loses]);
     }
 }

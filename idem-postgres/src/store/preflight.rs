@@ -1,0 +1,55 @@
+//! Grades the server's settings for `Engine::preflight`.
+
+use idem_core::preflight::Grade::{Loses, Survives, Unknown};
+use idem_core::preflight::{Fault, Preflight};
+use idem_core::store::StoreError;
+
+use super::connections::Connections;
+use crate::row::Fields;
+
+/// The store raises `synchronous_commit` from `off` to `on` for its own writes, so only `local` skips the standbys.
+const SETTINGS: &str = "
+    SELECT boolsend(bool_and(relpersistence = 'p'))
+        || boolsend(current_setting('fsync')::boolean)
+        || boolsend(current_setting('full_page_writes')::boolean)
+        || boolsend(current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') <> 'local')
+        || boolsend(current_setting('synchronous_commit') = 'off')
+    FROM pg_class WHERE oid = 'idem_records'::regclass OR oid IN (SELECT relid FROM pg_partition_tree('idem_records'))";
+
+pub(super) async fn check(connections: &Connections) -> Result<Preflight, StoreError> {
+    let mut row = Fields::first(connections.read(SETTINGS, &[]).await?);
+    let [is_logged, fsync, full_page_writes, awaits_standbys, commits_asynchronously] =
+        [row.flag()?, row.flag()?, row.flag()?, row.flag()?, row.flag()?];
+    let mut preflight = Preflight::new();
+    preflight.report(Fault::FullMemory, Survives, "Postgres does not evict rows");
+    for fault in [Fault::ServerCrash, Fault::HostCrash, Fault::Failover] {
+        if is_logged {
+            preflight.report(fault, Survives, "commits wait for the write-ahead log");
+        } else {
+            preflight.report(fault, Loses, "`idem_records` or a partition is unlogged; run `ALTER TABLE … SET LOGGED`");
+        }
+    }
+    if !fsync {
+        preflight.report(Fault::HostCrash, Loses, "commits are not flushed to disk; set `fsync = on`");
+    }
+    if !full_page_writes {
+        preflight.report(
+            Fault::HostCrash,
+            Unknown,
+            "set `full_page_writes = on` unless the storage prevents torn pages",
+        );
+    }
+    if awaits_standbys {
+        preflight.report(Fault::Failover, Unknown, "verify that only a synchronous standby can be promoted");
+    } else {
+        preflight.report(
+            Fault::Failover,
+            Loses,
+            "commits wait for no standby; set `synchronous_standby_names` and `synchronous_commit = on`",
+        );
+    }
+    if commits_asynchronously {
+        preflight.warn("with `synchronous_commit = off`, a crash can undo your own commits, including calls with `tx`");
+    }
+    Ok(preflight)
+}
