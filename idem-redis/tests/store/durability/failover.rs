@@ -9,7 +9,7 @@ use super::*;
 /// The keys whose results were reported as durable, at `Acknowledged` and at `Replicated`.
 type Keys = [Vec<String>; 2];
 
-/// Starts 300 calls per second at each level until `fault` ends.
+/// Starts up to 300 calls per second at each level until `fault` ends.
 async fn call_during(engine: &Engine, replicas: u8, fault: impl Future<Output = ()>) -> Keys {
     run(engine, replicated(replicas, LONG), "warm-up").await.expect("the replicas are healthy");
     let mut calls = JoinSet::new();
@@ -38,6 +38,7 @@ async fn call_during(engine: &Engine, replicas: u8, fault: impl Future<Output = 
     keys
 }
 
+#[expect(clippy::print_stdout, reason = "reports the measured losses")]
 async fn assert_only_acknowledged_results_are_lost(name: &str, promoted: &RedisServer, keys: Keys) {
     let engine = engine_at(&promoted.url());
     let mut lost = [0, 0];
