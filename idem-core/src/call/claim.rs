@@ -67,7 +67,7 @@ impl Won {
     /// The result of a claim that was not won.
     fn without_claim(reply: ClaimReply, lease: u64) -> Result<Self, Failure> {
         Err(match reply {
-            ClaimReply::Replay(replay) => return Ok(Self::Replay { replay, is_confirmed: true }),
+            ClaimReply::Replay(known) => return Ok(Self::Replay { replay: known, is_confirmed: true }),
             ClaimReply::InFlight { left } => in_flight(left, lease),
             ClaimReply::Mismatch => Failure::Mismatch,
             ClaimReply::Unknown { fence } => Failure::UnknownOutcome { fence },
