@@ -4,6 +4,7 @@
 //! [`RecordStore`](store::RecordStore); [`MemoryStore`] is a short example.
 //!
 //! A [`Call`] claims its key, runs the body under a lease, and stores the result.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod call;
 mod clock;

@@ -41,6 +41,7 @@
 //! ```no_run
 #![doc = include_str!("../recipes/client.rs")]
 //! ```
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod admission;
 #[cfg(feature = "axum")]

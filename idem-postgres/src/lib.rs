@@ -3,6 +3,7 @@
 //! Each driver feature implements [`Transaction`](idem_core::store::Transaction) for that driver's transactions, so that
 //! a result commits together with its side effect. [`Adapter`] does the same for other drivers. The sqlx features also
 //! provide `PostgresStore` for calls without a transaction. Both require [`SCHEMA`].
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod adapter;
 mod drivers;

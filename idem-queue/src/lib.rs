@@ -12,6 +12,7 @@
 //! | `outbox` | The `outbox` module, which publishes messages that were enqueued in a Postgres transaction |
 //!
 //! The manual's page on queues has examples and describes each broker.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod backoff;
 mod consumer;

@@ -9,7 +9,8 @@ use crate::servers::Server;
 use crate::setup;
 
 const PACKAGE: [&str; 3] = ["--release", "--package", "bench"];
-pub(crate) const PEER: [&str; 3] = ["--manifest-path", "bench/peer/Cargo.toml", "--ignore-rust-version"];
+pub(crate) const PEER: [&str; 4] =
+    ["--target-dir=target", "--manifest-path", "bench/peer/Cargo.toml", "--ignore-rust-version"];
 
 #[derive(clap::Args)]
 #[command(after_help = "Compare ratios rather than absolute figures, and keep the machine idle during the run.")]
@@ -40,7 +41,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
         bench.env("IDEM_POSTGRES", setup::postgres()?);
     }
     if runs("alternatives") {
-        prepare(cargo(&["build", "--release", "--target-dir", "target"]).args(PEER))?;
+        prepare(cargo(&["build", "--release"]).args(PEER))?;
         bench.env("IDEM_BENCH_PEER", workspace_root().join("target/release/bench-peer"));
     }
     bench.args(args.json.then_some("--json")).args(args.quick.then_some("--quick"));

@@ -31,6 +31,13 @@ pub(crate) fn cargo(args: &[&str]) -> Command {
     command
 }
 
+/// Returns Clippy for all targets of the packages that `args` select, with warnings as errors.
+pub(crate) fn clippy(args: &[&str]) -> Command {
+    let mut command = cargo(&["clippy", "--all-targets", "--keep-going"]);
+    command.args(args).args(["--", "-D", "warnings"]);
+    command
+}
+
 /// Runs a command to its end; its output goes where ours goes, unchanged.
 pub(crate) fn status(command: &mut Command) -> Result<ExitStatus, Error> {
     command

@@ -22,6 +22,7 @@ pub(crate) fn lint() -> Result<Command, Error> {
     command
         .current_dir(workspace_root())
         .args(scripts(&dir))
+        .args(scripts(&workspace_root().join("idem-queue/src/redis_streams")))
         .args(["--no-config", "--no-color", "--max-line-length", "120"])
         .args(["--std", "lua51", "--read-globals"])
         .args(GLOBALS)

@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks through them")]
 
 mod bench;
+mod brokers;
 mod cargo;
 mod chaos;
 mod checks;

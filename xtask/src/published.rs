@@ -19,14 +19,14 @@ const APART: [&str; 4] = [
     "",
     "http,queue,postgres-adapter",
     "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,outbox,axum,tls-native-tls",
-    "opentelemetry,testing,redis-streams,lapin,rdkafka,deadpool-postgres,tonic,redis-credentials,cluster,sentinel,tls-rustls-webpki-roots",
+    "opentelemetry,testing,redis-streams,lapin,rdkafka,sqlx-09,deadpool-postgres,tonic,redis-credentials,cluster,sentinel,tls-rustls-webpki-roots",
 ];
 
 /// Left out where the platform's library is missing.
 const NATIVE: &str = "tls-native-tls";
 
 /// Packages of this workspace that are never published.
-pub(crate) const PRIVATE: [&str; 9] =
+const PRIVATE: [&str; 9] =
     ["bench", "compat", "demo", "hygiene", "idem-cli", "model", "orm-tests", "test-support", "xtask"];
 
 const WORKSPACE: &str = "[workspace]\nresolver = \"3\"\nmembers = [\"*\"]\n\n[profile.dev]\ndebug = false\n";
@@ -58,7 +58,11 @@ pub(crate) fn check() -> Result<Outcome, Error> {
     unpack(&packages, &workspace).map_err(failed)?;
     let inside = |args: &[&str]| {
         let mut command = cargo(args);
-        command.current_dir(&workspace).env("CARGO_TARGET_DIR", &target);
+        // librdkafka is never run here, and optimizing it takes minutes.
+        command
+            .current_dir(&workspace)
+            .env("CARGO_TARGET_DIR", &target)
+            .envs([("CFLAGS", "-O0 -g0"), ("CXXFLAGS", "-O0 -g0")]);
         command
     };
     let mut lock = inside(&["generate-lockfile", "--quiet", "-Z", "direct-minimal-versions"]);
@@ -124,7 +128,7 @@ mod tests {
         let (features, _) = features.split_once("\n\n").unwrap();
         let defined = features.lines().filter_map(|line| line.split_once(" = [")).map(|(name, _)| name);
         // These come with those that need them.
-        let others = ["default", "redis", "tls-rustls"];
+        let others = ["default", "redis", "tls-rustls", "tokio-postgres"];
         let checked: Vec<_> = APART.iter().flat_map(|line| line.split(',')).chain(others).collect();
         let missing: Vec<_> = defined.filter(|name| !checked.contains(name)).collect();
         assert!(missing.is_empty(), "not checked: {missing:?}");

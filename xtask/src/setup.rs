@@ -28,6 +28,11 @@ pub(crate) fn prometheus() -> Result<PathBuf, Error> {
     find_or_install("prometheus", "prometheus", prometheus::find)
 }
 
+/// Finds or installs the tools that compile librdkafka.
+pub(crate) fn build_tools() -> Result<PathBuf, Error> {
+    find_or_install("make or c++", "build-essential", || find_program("make").and(find_program("c++")))
+}
+
 /// Finds or installs twemproxy.
 pub(crate) fn twemproxy() -> Result<PathBuf, Error> {
     find_or_install("nutcracker", "nutcracker", || find_program("nutcracker"))

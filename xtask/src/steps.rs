@@ -2,10 +2,10 @@
 
 use clap::ValueEnum;
 
-use crate::cargo::{Outcome, cargo, check};
+use crate::cargo::{Outcome, cargo, check, clippy};
 use crate::error::Error;
 use crate::suite::{FEATURES, tests, with_servers};
-use crate::{bench, chaos, lua, published, release, servers};
+use crate::{bench, brokers, chaos, lua, published, release, servers};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Step {
@@ -28,6 +28,8 @@ pub(crate) enum Step {
     Servers,
     /// Tests and Clippy with sqlx 0.9 and an ORM adapter, which require Rust 1.94
     Drivers,
+    /// Tests and Clippy with `RabbitMQ` 4 and a mock Kafka cluster
+    Brokers,
     /// Results and fingerprints with the optional features of `serde_json`
     SerdeJson,
     /// Each alert fires on a real Prometheus
@@ -44,6 +46,8 @@ pub(crate) enum Step {
     Workflow,
     /// README's program, outside the checkout, with a git dependency on the current commit
     Install,
+    /// The SQS example, against moto
+    Sqs,
 }
 
 /// The steps of `cargo xtask ci`, with those that fail fastest first.
@@ -57,12 +61,13 @@ pub(crate) const CI: &[Step] = &[
     Step::SerdeJson,
     Step::Servers,
     Step::Drivers,
+    Step::Brokers,
     Step::Alerts,
     Step::Chaos,
 ];
 
 /// The steps of `cargo xtask release-check`.
-pub(crate) const RELEASE: &[Step] = &[Step::Workflow, Step::Deny, Step::Msrv, Step::Install, Step::Semver];
+pub(crate) const RELEASE: &[Step] = &[Step::Workflow, Step::Deny, Step::Msrv, Step::Install, Step::Semver, Step::Sqs];
 
 /// Any crate of an application can enable these, and they must not change results or fingerprints.
 const SERDE_JSON: &str = "serde_json/arbitrary_precision,serde_json/preserve_order,serde_json/raw_value,\
@@ -74,8 +79,6 @@ const ALERTS: &str = "each_alert_fires_on_its_cause";
 const UI: &str = "mistakes_are_told_once_and_where_they_are";
 
 const DRIVERS: [&str; 4] = ["--package", "orm-tests", "--features", "drivers"];
-
-const DENY_WARNINGS: [&str; 4] = ["--all-targets", "--", "-D", "warnings"];
 
 impl Step {
     /// Returns the step's name in `--only`.
@@ -91,11 +94,14 @@ impl Step {
     pub(crate) fn run(self) -> Result<Outcome, Error> {
         match self {
             Self::Test => check(&mut tests(&["--", "--skip", ALERTS, "--skip", UI])?),
-            Self::Fmt => check(&mut cargo(&["fmt", "--all", "--check"])),
+            Self::Fmt => {
+                check(&mut cargo(&["fmt", "--all", "--check"]))?.and(cargo(&["fmt", "--check"]).args(brokers::SQS))
+            }
             Self::Lua => check(&mut lua::lint()?),
             Self::Published => published::check(),
-            Self::Clippy => check(cargo(&["clippy", "--workspace", "--features", FEATURES]).args(DENY_WARNINGS))?
-                .and(cargo(&["clippy", "--target-dir", "target"]).args(bench::PEER).args(DENY_WARNINGS)),
+            Self::Clippy => {
+                check(&mut clippy(&["--workspace", "--features", FEATURES]))?.and(&mut clippy(&bench::PEER))
+            }
             Self::Doc => {
                 // With the examples, dependencies have the same features as for Clippy and are not rebuilt.
                 let mut doc =
@@ -104,12 +110,12 @@ impl Step {
             }
             Self::Ui => check(&mut tests(&["--test", "ui"])?),
             Self::Servers => servers::check(),
-            Self::Drivers => {
-                check(with_servers(&["test"])?.args(DRIVERS))?.and(cargo(&["clippy"]).args(DRIVERS).args(DENY_WARNINGS))
-            }
+            Self::Drivers => check(with_servers(&["test"])?.args(DRIVERS))?.and(&mut clippy(&DRIVERS)),
             Self::SerdeJson => check(&mut tests(&["--features", SERDE_JSON, "--test", "codec"])?),
             Self::Alerts => check(&mut tests(&["--test", "dashboards", ALERTS])?),
             Self::Chaos => check(&mut chaos::command(&chaos::CI)?),
+            Self::Brokers => brokers::rabbitmq_and_kafka(),
+            Self::Sqs => brokers::sqs(),
             Self::Semver => release::semver(),
             Self::Deny => release::deny(),
             Self::Msrv => release::msrv(),
