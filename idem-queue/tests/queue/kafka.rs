@@ -22,6 +22,9 @@ struct Mock {
 
 impl Broker for Mock {
     const SLOW_MILLIS: u64 = 10_000;
+    /// The mock rebalances again if a follower syncs after the leader. An evicted consumer would receive its record
+    /// twice even without a competitor.
+    const COMPETITORS: usize = 1;
 
     async fn start() -> Self {
         let cluster = MockCluster::new(1).unwrap();

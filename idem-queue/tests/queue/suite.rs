@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::pending;
 
+use futures_util::future::{join_all, try_join_all};
 use idem::{Engine, RedisStore};
 use idem_queue::{Consumer, Message, Reason, Source, json};
 use test_support::{Proxy, RedisServer};
@@ -15,6 +16,8 @@ use crate::{AppError, app_rules, ms, until};
 pub(crate) trait Broker {
     /// Exceeds the time after which the broker gives up on a silent consumer, if it is configured with one.
     const SLOW_MILLIS: u64;
+    /// How many consumers compete for a slow message.
+    const COMPETITORS: usize = 2;
 
     async fn start() -> Self;
     async fn source(&self) -> impl Source;
@@ -131,8 +134,8 @@ pub(crate) async fn a_slow_handler_keeps_its_message<B: Broker>(broker: &B) {
     };
     let settled = || until(async || ledger.calls.get() > 0 && broker.backlog().await == 0);
     let run = |source| consumer(source).concurrency(1).run(json(slow), settled());
-    let (first, second) = (broker.source().await, broker.source().await);
-    tokio::try_join!(run(first), run(second)).unwrap();
+    let sources = join_all((0..B::COMPETITORS).map(|_| broker.source())).await;
+    try_join_all(sources.into_iter().map(run)).await.unwrap();
     assert_eq!(deliveries.get(), 1);
     ledger.assert_booked_once(1, broker).await;
 }
