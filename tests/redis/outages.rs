@@ -78,7 +78,8 @@ async fn a_closed_port_is_unavailable() {
 
 #[tokio::test]
 async fn a_host_that_cannot_be_found_is_unavailable() {
-    let url = format!("redis://:{PASSWORD}@nowhere.invalid:6379");
+    // A DNS label has at most 63 bytes, so the resolver rejects this name without sending a query.
+    let url = format!("redis://:{PASSWORD}@{}.invalid:6379", "x".repeat(64));
     let (kind, said) = refused(&engine_at(&url, LONG_LEASE)).await;
     assert_eq!(kind, "unavailable");
     assert!(said.contains("failed to lookup address"), "{said}");
