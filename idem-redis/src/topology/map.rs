@@ -13,7 +13,7 @@ use super::cluster::{Rotation, Source};
 use super::sentinels::Sentinels;
 use super::slots::{Slots, slot};
 use crate::address::Address;
-use crate::connection::{Deployment, Endpoint, Node};
+use crate::connection::{Deployment, Endpoint, Node, Purpose};
 use crate::error::{RedisCause, RequestError};
 use crate::info::Expected;
 
@@ -22,6 +22,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// If the sentinels last confirmed the primary this long ago, a call waits for a refresh.
 const MAX_AGE: Duration = Duration::from_secs(1);
+
+/// How long renewals wait for silent sentinels in total. Their timeout depends on the lease, so it can be far shorter than
+/// that of a call.
+const MAX_RENEWAL_DELAY: Duration = Duration::from_millis(300);
 
 /// The shortest time between two refreshes on a runtime, unless another node starts to fail.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -51,6 +55,8 @@ struct Table {
     confirmed: Option<Instant>,
     /// When a call last went ahead because the sentinels were silent.
     bypassed: Option<Instant>,
+    /// When a renewal first waited for the next successful refresh.
+    renewals_delayed: Option<Instant>,
 }
 
 struct Refresh {
@@ -121,17 +127,26 @@ impl Map {
     }
 
     /// Returns the owner of `key`, after a refresh if necessary. While no sentinel replies, that is the last known primary.
-    pub(super) async fn owner(self: &Arc<Self>, key: &str, patience: Duration) -> Result<Arc<Node>, RequestError> {
+    pub(super) async fn owner(
+        self: &Arc<Self>,
+        key: &str,
+        purpose: Purpose,
+        patience: Duration,
+    ) -> Result<Arc<Node>, RequestError> {
         if let Some(owner) = self.fresh_owner(key, patience) {
             return Ok(owner);
         }
         let refresh = self.refresh(patience);
+        let limit = patience * 3 / 2;
         if self.last_owner(key).is_none() {
             refresh.await?;
+        } else if purpose == Purpose::Renewals {
+            let delay = self.write().renewals_delayed.get_or_insert_with(Instant::now).elapsed();
+            let _ = tokio::time::timeout(limit.min(MAX_RENEWAL_DELAY).saturating_sub(delay), refresh).await;
         } else {
             // Steady traffic keeps a refresh in flight, so waiting again would only slow down every request.
             let are_silent = self.read().bypassed.is_some_and(|at| at.elapsed() < POLL_INTERVAL);
-            if are_silent || tokio::time::timeout(patience * 3 / 2, refresh).await.is_err() {
+            if are_silent || tokio::time::timeout(limit, refresh).await.is_err() {
                 self.write().bypassed = Some(Instant::now());
             }
         }
@@ -230,7 +245,7 @@ impl Map {
         let ranges = slots.0.iter();
         let owners = ranges.filter_map(|range| Some((*range.slots.end(), nodes.get(&range.primary.address).cloned()?)));
         let owners = owners.collect();
-        *table = Table { slots: Arc::new(slots), owners, nodes, confirmed: Some(started), bypassed: None };
+        *table = Table { slots: Arc::new(slots), owners, nodes, confirmed: Some(started), ..Table::default() };
     }
 
     fn seed_at(&self, address: &Address) -> Option<&Arc<Node>> {

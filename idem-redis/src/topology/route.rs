@@ -67,7 +67,7 @@ impl Topology {
         // Boxed to keep the future of the common case small.
         Box::pin(async move {
             let deadline = self.deadline();
-            let node = before(deadline, self.map.owner(key, self.patience)).await?;
+            let node = before(deadline, self.map.owner(key, purpose, self.patience)).await?;
             let route = self.connect(node, key, purpose, deadline).await?;
             if self.is_cluster() && self.map.primaries().is_empty() {
                 drop(self.map.refresh(self.patience));

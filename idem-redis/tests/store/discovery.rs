@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 use std::{fs, thread};
 
-use idem_core::Engine;
+use idem_core::{Engine, Error, ErrorKind, Policy};
 use idem_redis::RedisStore;
 use test_support::{Cluster, Direction, Proxy, RedisServer, expect_within};
 use tokio::time::{sleep, timeout};
@@ -85,6 +85,25 @@ async fn frozen_sentinels_fail_no_call_on_a_healthy_primary() {
         sleep(IDLE).await;
         call(&engine, "k").await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn frozen_sentinels_do_not_stop_lease_renewals() {
+    const LEASE: Duration = Duration::from_secs(5);
+    let primary = server();
+    let sentinels = Monitors::of(&primary);
+    // With this timeout, a call waits longer for the sentinels than a renewal may take.
+    let (engine, other) = (patient(sentinels.store()), patient(RedisStore::from_url(&primary.url()).unwrap()));
+    let body = async |_| {
+        for sentinel in &sentinels.0 {
+            sentinel.freeze().unwrap();
+        }
+        sleep(LEASE + IDLE).await;
+        assert_eq!(call(&other, "k").await.map_err(|error| error.kind()), Err(ErrorKind::InFlight));
+        Ok::<_, Error>(())
+    };
+    engine.operation("topology").policy(Policy::new().lease(LEASE)).key("k").fingerprint(&()).run(body).await.unwrap();
+    assert!(!call(&other, "k").await.unwrap());
 }
 
 #[tokio::test]
