@@ -195,6 +195,11 @@ impl RequestError {
         matches!(self, Self::Word("ERR" | "NOPERM") | Self::Syntax)
     }
 
+    /// Whether the server serves reads, but rejects writes until its memory, replicas or disk recover.
+    pub(crate) fn suspends_writes(&self) -> bool {
+        matches!(self, Self::Word("OOM" | "NOREPLICAS" | "MISCONF"))
+    }
+
     /// Adds the name of the command to an error that denies it.
     pub(crate) fn of_command(self, name: &str) -> Self {
         match self {

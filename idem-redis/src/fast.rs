@@ -33,7 +33,7 @@ pub(crate) async fn claim(
         Ok(_) => Err(RequestError::undeclared()),
         Err(RequestError::Word("WRONGTYPE")) => Ok(Fast::Decided(ClaimReply::Corrupt(Corrupt::ForeignType))),
         // The server can't write now. But a repeat needs no write, and the script reads first.
-        Err(RequestError::Word("OOM" | "NOREPLICAS" | "MISCONF")) => Ok(Fast::Undecided),
+        Err(error) if error.suspends_writes() => Ok(Fast::Undecided),
         Err(RequestError::Syntax) => {
             route.connection.remember_no_fast_claim();
             Ok(Fast::Undecided)
@@ -89,7 +89,8 @@ pub(crate) async fn complete(
     match route.send(command).await {
         Ok(Value::Okay) => Ok(true),
         // The script reads first, so it recognizes a stored result or a takeover even while the server rejects writes.
-        Ok(Value::Nil) | Err(RequestError::Word("WRONGTYPE" | "OOM" | "NOREPLICAS" | "MISCONF")) => Ok(false),
+        Err(error) if error.suspends_writes() => Ok(false),
+        Ok(Value::Nil) | Err(RequestError::Word("WRONGTYPE")) => Ok(false),
         Ok(_) => Err(RequestError::undeclared()),
         // A proxy or a redirect led to an older server.
         Err(RequestError::Syntax | RequestError::Word("ERR")) => {

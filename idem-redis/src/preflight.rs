@@ -73,12 +73,12 @@ fn replicas_in(nodes: &str) -> Option<usize> {
 
 /// Writes a scratch key and waits for it as a call would.
 async fn trial(topology: &Topology, key: &str, level: Durability) -> Result<Wait, RequestError> {
-    if level == Durability::Acknowledged {
-        return Ok(Wait::Reached);
-    }
     let mut route = topology.route(key, Purpose::Calls).await?;
     let write = || redis::cmd("SET").arg(key).arg("").arg("PX").arg(SCRATCH_TTL).take();
-    let (_, mut wait) = route.send_and_wait(write, level).await?;
+    let (_, mut wait) = match level {
+        Durability::Acknowledged => (route.send(write).await?, Wait::Reached),
+        _ => route.send_and_wait(write, level).await?,
+    };
     // One slow acknowledgement should not keep a service from starting.
     if wait == Wait::TimedOut {
         (_, wait) = route.send_and_wait(write, level).await?;

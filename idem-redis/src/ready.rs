@@ -50,11 +50,17 @@ async fn check_node(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Re
         &["DEL", key],
     ];
     let mut route = topology.route(key, Purpose::Calls).await?;
+    let mut rejection = None;
     for words in commands {
         match route.send(|| redis::cmd(words[0]).arg(&words[1..]).take()).await {
             Ok(_) | Err(RequestError::Word("NOSCRIPT")) => {}
+            // Such a server still replays results, so a service must be able to start. Redis checks permissions first.
+            Err(error) if error.suspends_writes() => rejection = Some(RedisCause::from(error)),
             Err(error) => return Err(error.of_command(words[0])),
         }
+    }
+    if let Some(cause) = rejection {
+        tracing::warn!(%cause, "the Redis server rejects writes, so new calls will fail until it recovers");
     }
     if topology.is_cluster() {
         check_asking(&route.connection, key).await;

@@ -7,8 +7,8 @@ use idem_core::Store;
 use idem_redis::RedisStore;
 use test_support::{Cluster, RedisServer, expect_within, find_program};
 
-use crate::callers::AMPLE;
-use crate::servers::{Monitors, PRIMARY, free_port, run, server};
+use crate::callers::{AMPLE, call};
+use crate::servers::{Monitors, PRIMARY, free_port, patient, run, server};
 
 async fn assert_reports(store: RedisStore, expected: &str) {
     let error = store.ready().await.expect_err(expected).to_string();
@@ -60,9 +60,24 @@ async fn server_misconfigurations_are_named() {
     let server = server();
     assert_reports(at(&format!("{}/99", server.url())), "database number in the URL is out of range").await;
     let mut admin = server.client().unwrap();
-    for setting in ["min-replicas-to-write", "maxmemory", "maxclients"] {
-        admin.call(&["CONFIG", "SET", setting, "1"]).unwrap();
-        assert_reports(at(&server.url()), setting).await;
+    admin.call(&["CONFIG", "SET", "maxclients", "1"]).unwrap();
+    assert_reports(at(&server.url()), "maxclients").await;
+}
+
+#[tokio::test]
+async fn a_server_that_rejects_writes_for_now_is_ready_but_fails_preflight() {
+    for setting in ["min-replicas-to-write", "maxmemory"] {
+        let server = server();
+        assert!(call(&patient(at(&server.url())), "k").await.unwrap());
+        run(&server, &format!("CONFIG SET {setting} 1"));
+
+        let restarted = patient(at(&server.url()));
+        restarted.ready().await.unwrap();
+        assert!(!call(&restarted, "k").await.unwrap());
+        let error = restarted.preflight().await.unwrap_err().to_string();
+        assert!(error.contains(setting), "{error}");
+        run(&server, "ACL SETUSER default -del");
+        assert_reports(at(&server.url()), "DEL failed").await;
     }
 }
 
