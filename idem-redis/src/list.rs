@@ -75,7 +75,7 @@ async fn try_page(topology: &Topology, keyspace: &Keyspace, request: &List) -> R
     let (primaries, mut at) = if let Some(cursor) = request.from {
         (topology.known_primaries(), Position::from(cursor))
     } else {
-        let (primaries, digest) = layout(topology).await?;
+        let (primaries, digest) = layout(topology, keyspace).await?;
         (primaries, Position { node: 0, layout: digest & DIGEST_MASK, context: 0, scan: 0 })
     };
     let node = primaries.get(usize::from(at.node)).ok_or_else(RequestError::topology_changed)?;
@@ -96,7 +96,7 @@ async fn try_page(topology: &Topology, keyspace: &Keyspace, request: &List) -> R
     if usize::from(at.node) < primaries.len() {
         return Ok(Page { found, next: Some(at.into()) });
     }
-    if layout(topology).await?.1 & DIGEST_MASK != at.layout {
+    if layout(topology, keyspace).await?.1 & DIGEST_MASK != at.layout {
         return Err(RequestError::topology_changed());
     }
     Ok(Page { found, next: None })

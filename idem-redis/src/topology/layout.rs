@@ -1,45 +1,59 @@
 //! Detects whether keys may have moved between servers during a listing.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use futures_util::future::try_join_all;
 
 use super::cluster::{QUERY_PATIENCE, slots_of};
 use super::route::Topology;
-use super::slots::LAST_SLOT;
+use super::slots::{LAST_SLOT, Range, slot};
 use crate::connection::{Node, Purpose};
 use crate::error::RequestError;
 use crate::info::{field, text};
+use crate::keyspace::Keyspace;
+
+/// How many slots are probed in one pipeline, which delays calls by a few milliseconds.
+const PROBES_PER_PIPELINE: usize = 8192;
+
+/// For each slot, a number that hashes to it. No identity is a bare number, so these keys never exist.
+static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+    let mut tags = vec![0; usize::from(LAST_SLOT) + 1];
+    for number in 0..110_000_u32 {
+        tags[usize::from(slot(&number.to_string()))] = number;
+    }
+    tags
+});
 
 /// Returns the primaries and a digest that changes when keys move between servers.
 ///
 /// Fails unless these primaries hold all keys: they agree on who the primaries are, each slot has exactly one owner, and no
 /// slot is migrating.
-pub(crate) async fn layout(topology: &Topology) -> Result<(Vec<Arc<Node>>, u64), RequestError> {
+pub(crate) async fn layout(topology: &Topology, keyspace: &Keyspace) -> Result<(Vec<Arc<Node>>, u64), RequestError> {
     let primaries = topology.primaries().await?;
     let addresses: Vec<_> = primaries.iter().filter_map(|node| node.address()).collect();
     let mut digest = DefaultHasher::new();
     addresses.hash(&mut digest);
     if !topology.is_cluster() {
         for node in &primaries {
-            verify_alone(node).await?;
+            verify_alone(node, keyspace).await?;
         }
         return Ok((primaries, digest.finish()));
     }
-    let views = primaries.iter().map(|node| async move {
-        let slots = slots_of(node).await.map_err(|error| error.of_command("CLUSTER SLOTS"))?;
-        Ok::<_, RequestError>((slots, settled_epoch(node).await?))
-    });
-    let mut owned = Vec::new();
-    for ((slots, epoch), address) in try_join_all(views).await?.into_iter().zip(&addresses) {
-        if !slots.primaries().into_iter().eq(&addresses) {
+    let addresses = &addresses;
+    let views = primaries.iter().zip(addresses).map(|(node, address)| async move {
+        let mut slots = slots_of(node).await.map_err(|error| error.of_command("CLUSTER SLOTS"))?;
+        if !slots.primaries().into_iter().eq(addresses) {
             return Err(RequestError::topology_changed());
         }
-        epoch.hash(&mut digest);
         // A node is only authoritative for its own slots.
-        let own = slots.0.into_iter().filter(|range| range.primary.address == *address);
-        owned.extend(own.map(|range| (range.slots, address)));
+        slots.0.retain(|range| range.primary.address == *address);
+        Ok((migration_marker(node, &slots.0, keyspace).await?, slots))
+    });
+    let mut owned = Vec::new();
+    for (marker, slots) in try_join_all(views).await? {
+        marker.hash(&mut digest);
+        owned.extend(slots.0.into_iter().map(|range| (range.slots, range.primary.address)));
     }
     owned.sort_by_key(|(slots, _)| *slots.start());
     owned.hash(&mut digest);
@@ -50,7 +64,7 @@ pub(crate) async fn layout(topology: &Topology) -> Result<(Vec<Arc<Node>>, u64),
 }
 
 /// A pool or a Unix socket reaches only one node, so in a cluster that node must be the only primary.
-async fn verify_alone(node: &Node) -> Result<(), RequestError> {
+async fn verify_alone(node: &Node, keyspace: &Keyspace) -> Result<(), RequestError> {
     let connection = node.connection(Purpose::Calls).await?;
     if connection.info().mode() != Some("cluster") {
         return Ok(());
@@ -59,24 +73,50 @@ async fn verify_alone(node: &Node) -> Result<(), RequestError> {
     if connection.info().is_replica() || slots.primaries().len() != 1 {
         return Err(RequestError::Word("MOVED"));
     }
-    settled_epoch(node).await.map(drop)
+    migration_marker(node, &slots.0, keyspace).await.map(drop)
 }
 
-/// Returns the node's configuration epoch, which reveals a slot that moved away and back. Fails while a slot is migrating.
-async fn settled_epoch(node: &Node) -> Result<Option<String>, RequestError> {
+/// Returns a value that reveals a slot that moved away and back: the node's configuration epoch, or else its `MIGRATE`
+/// statistics. Fails while a slot is migrating.
+async fn migration_marker(node: &Node, own: &[Range], keyspace: &Keyspace) -> Result<Option<String>, RequestError> {
     let [nodes] = node.query([redis::cmd("CLUSTER").arg("NODES").take()], QUERY_PATIENCE).await?;
     match nodes.map(text) {
         Ok(nodes) if nodes.contains("->-") || nodes.contains("-<-") => Err(RequestError::topology_changed()),
         Ok(nodes) => {
-            let own = nodes.lines().find(|line| line.contains("myself"));
-            Ok(own.and_then(|line| line.split(' ').nth(6)).map(str::to_owned))
+            let myself = nodes.lines().find(|line| line.contains("myself"));
+            Ok(myself.and_then(|line| line.split(' ').nth(6)).map(str::to_owned))
         }
         Err(error) if error.is_denied() => {
-            // The permission is not needed for a node that has never migrated a key.
             let [stats] = node.query([redis::cmd("INFO").arg("commandstats").take()], QUERY_PATIENCE).await?;
-            let never_migrated = stats.is_ok_and(|stats| field(&text(stats), "cmdstat_migrate").is_none());
-            if never_migrated { Ok(None) } else { Err(error.of_command("CLUSTER NODES")) }
+            probe_slots(node, own, keyspace).await?;
+            Ok(field(&stats.map(text).unwrap_or_default(), "cmdstat_migrate").map(str::to_owned))
         }
         Err(error) => Err(error),
+    }
+}
+
+/// Finds a migration without `CLUSTER NODES`: the source of a migrating slot redirects requests for keys that it lacks.
+async fn probe_slots(node: &Node, ranges: &[Range], keyspace: &Keyspace) -> Result<(), RequestError> {
+    let connection = node.connection(Purpose::Calls).await?;
+    let slots: Vec<_> = ranges.iter().flat_map(|range| range.slots.clone()).collect();
+    for slots in slots.chunks(PROBES_PER_PIPELINE) {
+        let tags = slots.iter().filter_map(|slot| TAGS.get(usize::from(*slot)));
+        let probes: Vec<_> = tags.map(|tag| redis::cmd("PTTL").arg(keyspace.key_of(&tag.to_string())).take()).collect();
+        match connection.send_all(probes).await.into_iter().find_map(Result::err) {
+            Some(RequestError::Redirected(_)) => return Err(RequestError::topology_changed()),
+            Some(error) => return Err(error.of_command("PTTL")),
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_slot_has_a_tag() {
+        assert!(TAGS.iter().map(|tag| slot(&tag.to_string())).eq(0..=LAST_SLOT));
     }
 }

@@ -13,7 +13,7 @@ use idem_redis::RedisStore;
 use test_support::{Cluster, RedisServer, expect_within};
 
 use crate::callers::AMPLE;
-use crate::servers::{Monitors, patient, promote, run, server};
+use crate::servers::{Monitors, patient, promote, reply, run, server};
 
 /// Enough for several pages on one server.
 const MANY: usize = 1200;
@@ -104,7 +104,40 @@ async fn a_slot_migration_fails_the_listing() {
     cluster.begin_move(slot, to, 1 - to).unwrap();
     assert_fails(count(&store, || ()).await, "TopologyChanged");
     cluster.nodes().for_each(|node| run(node, "ACL SETUSER default -cluster +cluster|slots"));
-    assert_fails(count(&store, || ()).await, "CLUSTER NODES");
+    assert_fails(count(&store, || ()).await, "TopologyChanged");
+}
+
+#[tokio::test]
+async fn a_user_without_cluster_nodes_can_list_after_a_migration_but_not_during_one() {
+    const USER: &str = "ACL SETUSER app on >password resetkeys ~idem:* resetchannels -@all +set +get +pttl +pexpire +del \
+        +eval +evalsha +info +scan +getrange +exists +cluster|slots +asking";
+    let cluster = Cluster::start(2, 0).unwrap();
+    cluster.nodes().for_each(|node| run(node, USER));
+    fill(&cluster.masters[0], 30).await;
+    let url = cluster.masters[0].url().replace("//", "//app:password@");
+    let key = "idem:{conformance::0}";
+    let (slot, home) = ([cluster.slot_of(key).unwrap()], cluster.master_of(key).unwrap());
+    let away_and_back = || {
+        for from in [home, 1 - home] {
+            cluster.begin_move(slot, from, 1 - from).unwrap();
+            cluster.end_move(slot, from, 1 - from).unwrap();
+            let epoch = |at: usize| {
+                let info = reply(&cluster.masters[at], "CLUSTER INFO");
+                info.lines().find(|line| line.starts_with("cluster_current_epoch")).map(str::to_owned)
+            };
+            expect_within(AMPLE, || epoch(0) == epoch(1));
+        }
+    };
+    let listed = count(&RedisStore::from_url(&url).unwrap(), away_and_back).await;
+    for permission in ["+info", "-info"] {
+        cluster.nodes().for_each(|node| run(node, &format!("ACL SETUSER app {permission}")));
+        let store = RedisStore::from_url(&url).unwrap();
+        store.ready().await.unwrap();
+        assert_eq!(count(&store, || ()).await, Ok(30));
+        assert_fails(count(&store, || cluster.begin_move(slot, home, 1 - home).unwrap()).await, "TopologyChanged");
+        cluster.nodes().for_each(|node| run(node, &format!("CLUSTER SETSLOT {} STABLE", slot[0])));
+    }
+    assert_fails(listed, "TopologyChanged");
 }
 
 #[tokio::test]
