@@ -60,8 +60,9 @@ impl Connector {
             client.set_response_timeout(RESPONSE_TIMEOUT);
             let sent = Instant::now();
             let info = describe(&mut client).await?;
-            self.accept(&info)?;
-            Ok(wrap(client, info, sent.elapsed()))
+            let round_trip = sent.elapsed();
+            self.accept(&mut client, &info).await?;
+            Ok(wrap(client, info, round_trip))
         };
         // Don't mistake a panic in the client library for an unreachable server.
         match tokio::time::timeout(CONNECT_TIMEOUT, AssertUnwindSafe(Box::pin(opening)).catch_unwind()).await {
@@ -71,9 +72,17 @@ impl Connector {
         }
     }
 
-    fn accept(&self, info: &Info) -> Result<(), RequestError> {
+    async fn accept(&self, client: &mut MultiplexedConnection, info: &Info) -> Result<(), RequestError> {
         let deployment = &self.deployment;
-        info.verify(if deployment.is_cluster() { Expected::ClusterNode } else { deployment.expected })?;
+        if !deployment.is_cluster() {
+            info.verify(deployment.expected)?;
+        } else if let Err(error) = info.verify(Expected::ClusterNode) {
+            // Some compatible servers always report standalone mode. A server that really is standalone has no slot map.
+            let slots = client.send_packed_command(redis::cmd("CLUSTER").arg("SLOTS")).await;
+            if !matches!(slots, Ok(Value::Array(ranges)) if !ranges.is_empty()) {
+                return Err(error);
+            }
+        }
         let address = self.endpoint.address();
         if info.mode() == Some("cluster") && address.is_some() {
             deployment.found_cluster();

@@ -7,6 +7,7 @@ mod by_hand;
 mod cache;
 mod callers;
 mod cluster;
+mod compatible;
 mod completion;
 mod conformance;
 #[cfg(feature = "credentials")]
