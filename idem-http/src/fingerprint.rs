@@ -94,8 +94,9 @@ fn write_header(out: &mut Canonical, parts: &Parts, name: &HeaderName) {
 
 fn write_body(out: &mut Canonical, media_type: &MediaType, body: &[u8]) {
     let essence = &media_type.essence;
-    let is_utf8 = media_type.parameters.iter().all(|(name, value)| name != "charset" || value == "utf-8");
-    if is_utf8 && (essence.ends_with("/json") || essence.ends_with("+json")) {
+    let is_utf8 = media_type.is_encoded_in(&["utf-8", "utf8"]);
+    let reads_as_utf8 = is_utf8 || (media_type.is_encoded_in(&["us-ascii", "iso-8859-1"]) && body.is_ascii());
+    if reads_as_utf8 && (essence.ends_with("/json") || essence.ends_with("+json")) {
         out.media_type(media_type, Some("charset"));
         if !out.attempt(|out| json::write(out, body)) {
             out.opaque(body);

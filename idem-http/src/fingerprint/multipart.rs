@@ -1,17 +1,22 @@
 //! Multipart bodies (RFC 2046, section 5.1.1) without their boundary.
 //!
 //! Form parsers such as `multer` drop repeated headers and misread parts without headers, which would make different bodies match.
-//! This module therefore finds the delimiters itself, and leaves the headers to `httparse`.
+//! What they accept also changes between versions, while stored fingerprints must not. This module therefore parses parts itself.
 
-use httparse::{EMPTY_HEADER, Header, Status};
+use memchr::memchr;
 use memchr::memmem::Finder;
 
 use super::canonical::Canonical;
 use super::url;
-use crate::media::MediaType;
+use crate::media::{MediaType, is_token};
 
 const MAX_DEPTH: usize = 4;
 const MAX_HEADERS: usize = 32;
+
+struct Header<'a> {
+    name: &'a str,
+    value: &'a [u8],
+}
 
 /// Writes a media type and its content: as parts if it is well-formed multipart, and otherwise as bytes.
 pub(super) fn write_entity(out: &mut Canonical, media_type: &MediaType, content: &[u8], depth: usize) {
@@ -54,12 +59,10 @@ fn split<'a>(delimiter: &Finder<'_>, body: &'a [u8]) -> Option<(&'a [u8], &'a [u
 
 /// Returns whether the part has a field name to sort by.
 fn write_part(out: &mut Canonical, part: &[u8], depth: usize) -> bool {
-    let mut headers = [EMPTY_HEADER; MAX_HEADERS];
-    let Ok(Status::Complete((length, headers))) = httparse::parse_headers(part, &mut headers) else {
+    let Some((mut headers, content)) = parse_headers(part) else {
         out.atom(b'?', part);
         return false;
     };
-    let mut headers = headers.to_vec();
     let media_type = take_parsed(&mut headers, "content-type", MediaType::parse);
     let disposition = take_parsed(&mut headers, "content-disposition", parse_disposition);
     let name = disposition.as_ref().and_then(|disposition| disposition.parameter("name"));
@@ -76,10 +79,27 @@ fn write_part(out: &mut Canonical, part: &[u8], depth: usize) -> bool {
     }
     out.sort(others);
     match media_type {
-        Some(media_type) => write_entity(out, &media_type, &part[length..], depth + 1),
-        None => out.opaque(&part[length..]),
+        Some(media_type) => write_entity(out, &media_type, content, depth + 1),
+        None => out.opaque(content),
     }
     name.is_some()
+}
+
+/// Splits a part into its headers and its content. Every line must end with CRLF, because after a bare LF, form parsers disagree on
+/// where the content starts.
+fn parse_headers(mut rest: &[u8]) -> Option<(Vec<Header<'_>>, &[u8])> {
+    let mut headers = Vec::new();
+    while headers.len() <= MAX_HEADERS {
+        let (line, end) = rest.split_at(rest.iter().position(|&byte| byte.is_ascii_control() && byte != b'\t')?);
+        rest = end.strip_prefix(b"\r\n")?;
+        if line.is_empty() {
+            return Some((headers, rest));
+        }
+        let colon = memchr(b':', line)?;
+        let name = str::from_utf8(&line[..colon]).ok().filter(|name| is_token(name))?;
+        headers.push(Header { name, value: line[colon + 1..].trim_ascii() });
+    }
+    None
 }
 
 /// Removes the header `name` if it occurs once and can be parsed.

@@ -6,6 +6,7 @@ use std::time::Instant;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::stream::repeat;
+use http::header::{HOST, IF_MATCH};
 use http::request::Builder;
 use idem::http::{IdempotencyLayer, KeptResponse};
 use idem::{Engine, Policy};
@@ -84,6 +85,16 @@ async fn different_requests_never_match() {
         forms(&["\r\na\r\n\r\nc"], &["\r\nb\r\n\r\nc"]),
         forms(&[&field(r"a\b", "")], &[&field("ab", "")]),
         [multipart("mixed", "z", &[a1, b]), multipart("mixed", "z", &[b, a1])],
+        headers("content-type", ["a/b; x=1; y=2", r#"a/b; x="1; y=2""#]),
+        headers("content-type", ["a/b; x=1; x=2", "a/b; x=2; x=1"]),
+        headers("content-type", [r#"a/b; x="1"2"#, r#"a/b; x="1"3"#]),
+        headers("content-type", [r#"a/b; x="1"#, "a/b; x=1"]),
+        headers("content-type", ["a/b; x", "a/b; y"]),
+        bodies("application/json; charset=iso-8859-1", [r#""é""#, r#""\u00e9""#]),
+        bodies("application/json; charset=utf-7", [r#""+AGE-""#, r#""\u002bAGE-""#]),
+        // Form parsers end the headers at the first CRLF CRLF, so these contents are `b` and `a\r\n\r\nb`.
+        forms(&["content-disposition: form-data; name=a\n\na\r\n\r\nb"], &[&field("a", "a\r\n\r\nb")]),
+        forms(&["x: 1\r\n z: 3\r\ny: 2\r\n\r\n"], &["x: 1\r\ny: 2\r\n z: 3\r\n\r\n"]),
     ];
     assert_all(false, pairs).await;
 }
@@ -107,6 +118,13 @@ async fn spelling_does_not_matter() {
         forms(&[&nested("p")], &[&nested("q")]),
         ["p", "q"].map(|boundary| multipart("related", boundary, &[a, "\r\nno headers"])),
         [multipart("form-data", "p", &[a]), (typed("Multipart/Form-Data; Boundary=\"q\""), multipart("", "q", &[a]).1)],
+        ["a~|`1", "a~|`2"].map(|boundary| multipart("form-data", boundary, &[a])),
+        ["----=_Part_1", "===2==="].map(|boundary| multipart("form-data", boundary, &[a])),
+        ["p", "q"].map(|boundary| multipart("related; type=application/dicom", boundary, &[a])),
+        headers("content-type", ["a/b;; x=1 ;", r#"a/b; x="\1""#]),
+        bodies("application/json;charset=utf8", [r#"{"a":"é","b":2}"#, r#"{"b":2,"a":"é"}"#]),
+        bodies("application/json; charset=ISO-8859-1", [r#"{"a":1,"b":2}"#, r#"{"b":2,"a":1}"#]),
+        forms(&["X:1 \r\ny:\t2\r\n\r\n"], &["y: 2\r\nx: 1\r\n\r\n"]),
     ];
     assert_all(true, pairs).await;
 }
@@ -177,8 +195,49 @@ async fn fingerprints_are_frozen() {
     );
 }
 
+/// Whether a request counts as malformed is part of its fingerprint, so updating a parser must not change it.
+#[tokio::test]
+async fn fingerprints_of_options_and_unusual_requests_are_frozen() {
+    let server = redis();
+    let layer = || IdempotencyLayer::shared(&engine(&server, Policy::new()));
+    let json = |body: &str| (typed(JSON).header("host", "Shop").header("if-match", "A"), body.to_owned());
+    let deep = |depth| json(&("[".repeat(depth) + &"]".repeat(depth)));
+    let cases = [
+        (layer().compare_nothing(), json("1")),
+        (layer().compare_headers([IF_MATCH, HOST]), json("1")),
+        (layer().compare_with(|_, body| Some(body.len())), json("1")),
+        (layer(), json(r#"[1e999,-0,-0.0,"\ud83d\ude00",{"$serde_json::private::Number":1}]"#)),
+        (layer(), json(r#""\ud800""#)),
+        (layer(), json("\u{feff}1")),
+        (layer(), deep(128)),
+        (layer(), deep(129)),
+        (layer(), (post("/%zz?%=%f").header("content-type", "a/b; c"), String::new())),
+        (layer(), multipart("mixed", "p", &["x: \x0b\r\n\r\n", "x : 1\r\n\r\n", "\r\n", "", &field("é", "")])),
+    ];
+    let (name, mut found) = (format!("idem:{{http::{KEY}}}"), Vec::new());
+    for (layer, (request, body)) in cases {
+        call(&counter().layer(layer), request, body).await;
+        found.push(server.command(&["GETDEL", &name]).expect("a reply").text().expect("a record")[18..40].to_owned());
+    }
+    assert_eq!(
+        found,
+        [
+            "-RWVyjKj6zPRvhGLb_XVl4",
+            "1X-8wx7QcnnrgvlSTN5Ebe",
+            "1HATp-b-JHGeQE3RDsUFuT",
+            "-JdITVDHRpLiwItFhzrKis",
+            "-vFjy_p48mRRaVFJsbrcn_",
+            "1ocM1q3ju4K32Vz6bW8VgH",
+            "2uyEt5J5i1C4QrKjnonXEK",
+            "0DyDExofk-y_r0GBdqTnKu",
+            "-ifT5xYvXBAfet_Nl98R5X",
+            "0Y8to4BJu9YgJhWvcLg91c"
+        ]
+    );
+}
+
 /// Returns bodies of about `size` bytes that are expensive to parse.
-fn expensive(size: usize) -> [(&'static str, String); 9] {
+fn expensive(size: usize) -> [(&'static str, String); 10] {
     let fill = |text: &str| text.repeat(size / text.len());
     let multipart = "multipart/form-data; boundary=x";
     [
@@ -191,6 +250,7 @@ fn expensive(size: usize) -> [(&'static str, String); 9] {
         (JSON, format!("[{}0]", fill("1.5,"))),
         (JSON, format!(r#"{{{}"":0}}"#, fill(r#""b":0,"\n":0,"#))),
         (JSON, format!("{}[{}0]{}", r#"{"b":0,"a":"#.repeat(120), fill("1,"), "}".repeat(120))),
+        (multipart, format!("--x\r\ncontent-type: a/b{}\r\n\r\n\r\n--x--", fill(";a="))),
     ]
 }
 

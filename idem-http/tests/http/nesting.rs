@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Router;
 use http::{Request, StatusCode};
 use idem::http::{IdempotencyLayer, Problem, Verdict};
-use idem::{Engine, ErrorKind, OnConflict, Policy, idempotent, with_engine};
+use idem::{Attempt, Engine, ErrorKind, OnConflict, Policy, idempotent, with_engine};
 
 use crate::direct::{app, call, counter, matches, post, shared};
 use crate::support::{LONG, on_both};
@@ -26,6 +26,18 @@ async fn the_scopes_of_nested_layers_both_apply() {
         }
     })
     .await;
+}
+
+/// The downstream key is derived from the record's identity, so this also pins where the record is stored.
+#[tokio::test]
+async fn the_identity_of_a_nested_record_is_frozen() {
+    let engine = Engine::in_memory();
+    let app = app(|_| Attempt::current().downstream_key("step"));
+    let app = app.layer(per("user", &engine)).layer(per("tenant", &engine)).layer(IdempotencyLayer::shared(&engine));
+    assert_eq!(
+        call(&app, post("/").header("tenant", "a:b").header("user", "ann"), "").await.text(),
+        "b0cdb94a846dd3367afefe4cf78a605d"
+    );
 }
 
 #[tokio::test]
@@ -95,4 +107,19 @@ async fn shutdown_lets_a_handler_finish_its_steps() {
     };
     let (answer, left) = tokio::join!(call(&app, post("/"), ""), shutdown);
     assert_eq!((answer.text(), left), ("7", 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_lets_a_disconnected_request_pass_an_inner_layer() {
+    let engine = Engine::in_memory();
+    let slow = IdempotencyLayer::with_async_scope(&engine, async |_| {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        Ok::<_, http::Response<String>>("ann")
+    });
+    let (sender, mut results) = tokio::sync::mpsc::unbounded_channel();
+    let handler = move || async move { sender.send(step(7).await).expect("a receiver") };
+    let app = Router::new().fallback(handler).layer(slow).layer(IdempotencyLayer::shared(&engine));
+    tokio::time::timeout(Duration::from_secs(1), call(&app, post("/"), "")).await.expect_err("a timeout");
+    assert_eq!(engine.shutdown(LONG).await, 0);
+    assert_eq!(results.try_recv(), Ok(Ok("7".to_owned())));
 }
