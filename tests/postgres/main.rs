@@ -7,6 +7,7 @@ mod cost;
 mod driver_suite;
 mod drivers;
 mod errors;
+mod fallback;
 mod migration;
 mod overload;
 mod pgbouncer;

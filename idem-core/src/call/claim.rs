@@ -205,8 +205,8 @@ impl Claiming {
             instruments.record(metrics::WAIT_SECONDS, began.elapsed().as_secs_f64());
         }
         match won {
-            won @ Err(Failure::Store(StoreError::Config(_))) => won,
-            Err(Failure::Store(_) | Failure::TooLate) if self.policy.on_outage == OnOutage::RunUnprotected => {
+            // If an old location fails, the current one can still protect the call.
+            Err(failure) if self.tolerates(&failure) && !self.is_relocated => {
                 instruments.add_one(metrics::UNPROTECTED);
                 tracing::warn!(
                     operation = self.claim.identity.name(),
@@ -215,6 +215,15 @@ impl Claiming {
                 Ok(Won::Unprotected)
             }
             won => won,
+        }
+    }
+
+    /// Returns whether `failure` is an outage that the policy lets the call ignore. A misconfigured store is not an outage.
+    fn tolerates(&self, failure: &Failure) -> bool {
+        match failure {
+            Failure::Store(StoreError::Config(_)) => false,
+            Failure::Store(_) | Failure::TooLate => self.policy.on_outage == OnOutage::RunUnprotected,
+            _ => false,
         }
     }
 

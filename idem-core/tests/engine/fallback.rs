@@ -24,6 +24,7 @@ struct Shared {
     requests: Arc<AtomicU32>,
     is_misconfigured: Arc<AtomicBool>,
     is_down: Arc<AtomicBool>,
+    fails_after_next_request: Arc<AtomicBool>,
     expires_after_next_request: Arc<AtomicBool>,
 }
 
@@ -41,6 +42,7 @@ impl RecordStore for Shared {
             return Err(StoreError::Unavailable("down".into()));
         }
         let reply = self.records.update(identity, decide).await;
+        self.is_down.fetch_or(self.fails_after_next_request.swap(false, Relaxed), Relaxed);
         if self.expires_after_next_request.swap(false, Relaxed) {
             self.records.update(identity, |_| Step { reply: (), write: Write::Delete }).await?;
         }
@@ -285,4 +287,51 @@ async fn a_misconfigured_old_store_is_not_an_outage() {
     old.is_misconfigured.store(true, Relaxed);
     let lenient = engine.operation("pay").policy(Policy::new().on_outage(OnOutage::RunUnprotected));
     assert_eq!(run(lenient.key("k"), 1).await, Err(ErrorKind::Config));
+}
+
+fn lenient(engine: &Engine, key: &str) -> Call {
+    engine.operation("pay").policy(Policy::new().on_outage(OnOutage::RunUnprotected)).key(key)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_of_one_old_store_does_not_hide_the_records_of_another() {
+    let (down, up) = (Shared::default(), Shared::default());
+    down.is_down.store(true, Relaxed);
+    assert_eq!(run(pay(&up.engine(), "done"), 1).await, Ok(1));
+    fail(pay(&up.engine(), "unknown"), Errors::new().unknown(|_| true)).await;
+    fail(pay(&up.engine(), "released"), Errors::new()).await;
+    for stores in [[&down, &up], [&up, &down]] {
+        let [first, second] = stores.map(|store| Fallback::new().store(store.clone()));
+        let engine = Engine::builder(MemoryStore::new()).fallback(first).fallback(second).build().unwrap();
+        assert_eq!(run(lenient(&engine, "done"), 2).await, Ok(1));
+        assert_eq!(run(pay(&engine, "done"), 2).await, Ok(1));
+        assert_eq!(run(lenient(&engine, "unknown"), 2).await, Err(ErrorKind::UnknownOutcome));
+        assert!(matches!(run(pay(&engine, "released"), 2).await, Err(ErrorKind::Store(_))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_uses_the_new_store_if_the_old_one_fails_after_the_lookup() {
+    let (old, _, engine) = moving();
+    fail(pay(&old.engine(), "k"), Errors::new()).await;
+    old.fails_after_next_request.store(true, Relaxed);
+    assert_eq!(run(lenient(&engine, "k"), 1).await, Ok(1));
+    assert_eq!(run(lenient(&engine, "k"), 2).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_known_duplicate_does_not_run_if_the_old_store_fails_after_the_lookup() {
+    let (old, _, engine) = moving();
+    assert_eq!(run(pay(&old.engine(), "k"), 1).await, Ok(1));
+    old.fails_after_next_request.store(true, Relaxed);
+    assert!(matches!(run(lenient(&engine, "k"), 2).await, Err(ErrorKind::Store(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_replays_its_result_while_the_old_store_is_down() {
+    let ((old, _, engine), mut tx) = (moving(), Shared::default());
+    assert_eq!(run_in(pay(&engine, "k"), &mut tx, 1).await, Ok(1));
+    old.is_down.store(true, Relaxed);
+    assert_eq!(run_in(pay(&engine, "k"), &mut tx, 2).await, Ok(1));
+    assert!(matches!(run_in(lenient(&engine, "new"), &mut tx, 2).await, Err(ErrorKind::Store(_))));
 }

@@ -13,10 +13,11 @@ use crate::engine::Engine;
 use crate::error::Failure;
 use crate::identity::Identity;
 use crate::metrics;
-use crate::policy::{OnOutage, millis};
+use crate::policy::millis;
 use crate::protocol::{Claim, ClaimReply, GivenUp, InspectReply, Release, Status};
-use crate::record::{Fence, Origin};
-use crate::store::{StoreError, Transaction};
+use crate::record::{Fence, Origin, Token};
+use crate::store::Transaction;
+use crate::store::transaction::depth;
 
 /// The fencing token that a claim proposes in an old location. The store then increments the record's own token, which keeps the
 /// record below the fallback's cutoff.
@@ -50,7 +51,7 @@ struct Found {
 impl Claiming {
     /// Claims in the location that holds the call's record, and leaves the call pointing there.
     pub(super) async fn win_with_fallback(&mut self) -> Result<Won, Failure> {
-        if let Some(mut other) = self.choose().await? {
+        if let Some((mut other, found)) = self.choose().await? {
             self.swap(&mut other);
             let won = self.span.inside(pin!(self.win())).await;
             match won {
@@ -59,6 +60,9 @@ impl Claiming {
                 }
                 // This release may have written the record before the cutoff, with the current fingerprint.
                 Err(Failure::Mismatch) if other.is_current => {}
+                Err(failure) if self.tolerates(&failure) && found.precedence < Precedence::Blocked => {
+                    self.report_outage()
+                }
                 won => return won,
             }
             self.swap(&mut other);
@@ -72,12 +76,38 @@ impl Claiming {
         &mut self,
         tx: &mut X,
     ) -> Result<ControlFlow<Won, bool>, Failure> {
+        let current = self.claim.clone();
+        let decision = self.decide_by_old_records(tx).await;
+        // A committed result outranks the old records. It is read last because that locks the key, which would block the claim
+        // in an old store on the same table.
+        if !matches!(decision, Ok(ControlFlow::Continue(_)) | Err(Failure::CannotCommit(_)))
+            && let reply @ ClaimReply::Replay(_) = self.peek(tx, &current).await?
+        {
+            self.span.relocate(current.identity);
+            return Won::without_claim(reply, current.lease).map(ControlFlow::Break);
+        }
+        decision
+    }
+
+    /// Decides `claim` in `tx`, and undoes its writes, because the caller may commit even if the call fails.
+    async fn peek<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X, claim: &Claim) -> Result<ClaimReply, Failure> {
+        let reply = self.span.inside(pin!(tx.enter_call(claim, depth()))).await.map_err(Failure::CannotCommit)?;
+        if let ClaimReply::Acquired(_) = reply {
+            self.span.inside(pin!(tx.undo_call(depth()))).await.map_err(Failure::CannotCommit)?;
+        }
+        Ok(reply)
+    }
+
+    async fn decide_by_old_records<Via, X: Transaction<Via> + ?Sized>(
+        &mut self,
+        tx: &mut X,
+    ) -> Result<ControlFlow<Won, bool>, Failure> {
         let (outside, inside): (Vec<_>, Vec<_>) = mem::take(&mut self.old).into_iter().partition(|old| old.outside_tx);
         let mut is_takeover = false;
         // The first release had no transactions, so a location with a cutoff cannot be inside one.
         for old in inside.into_iter().filter(|old| old.cutoff.is_none() && !old.is_current) {
             let claim = Claim { identity: old.identity, ..self.claim.clone() };
-            let reply = self.span.inside(pin!(tx.claim(&claim))).await.map_err(Failure::CannotCommit)?;
+            let reply = self.peek(tx, &claim).await?;
             let ClaimReply::Acquired(grant) = reply else {
                 self.log_hit();
                 self.span.relocate(claim.identity);
@@ -85,12 +115,15 @@ impl Claiming {
             };
             is_takeover |= grant.origin.follows_takeover();
         }
-        let Some((mut other, found)) = self.search(outside).await? else {
+        let (best, searched) = self.search(outside).await;
+        searched?;
+        let Some((mut other, found)) = best else {
             return Ok(ControlFlow::Continue(is_takeover));
         };
         self.swap(&mut other);
-        // Claiming applies the fingerprint check and the crash policy, and fences off a late owner.
-        let claim = Claim { proposed: CONTINUE, ..self.claim.clone() };
+        // Claiming applies the fingerprint check and the crash policy, and fences off a late owner. The claim needs its own token,
+        // because the transaction sees the released record if the store shares its table.
+        let claim = Claim { token: Token::random(), proposed: CONTINUE, ..self.claim.clone() };
         let reply = self.span.inside(pin!(self.send(&claim, Instant::now()))).await?;
         let ClaimReply::Acquired(grant) = reply else {
             return Won::without_claim(reply, claim.lease).map(ControlFlow::Break);
@@ -107,51 +140,52 @@ impl Claiming {
     }
 
     /// Returns the old location to claim in, or `None` for the current one.
-    async fn choose(&mut self) -> Result<Option<Location>, Failure> {
+    async fn choose(&mut self) -> Result<Option<(Location, Found)>, Failure> {
         let mut old = mem::take(&mut self.old).into_vec();
         old.retain(|old| !old.is_current || old.fingerprint != self.claim.fingerprint);
-        let current = || self.look_up(&self.engine, &self.claim.identity, None);
-        let chosen = match self.search(old).await {
-            Ok(None) => Ok(None),
-            Ok(Some((old, _))) if old.is_current => Ok(Some(old)),
-            Ok(Some((old, found))) => match current().await {
-                Ok(current) => Ok((found.precedence > current.precedence).then_some(old)),
-                Err(_) if found.precedence >= Precedence::Blocked => Ok(Some(old)),
-                Err(failure) => Err(failure),
-            },
-            Err(failure) => match current().await {
-                Ok(Found { precedence: Precedence::Finished, .. }) => Ok(None),
-                Ok(_) if self.tolerates(&failure) => {
-                    self.span.instruments().add_one(metrics::UNPROTECTED);
-                    let operation = self.claim.identity.name();
-                    tracing::warn!(parent: self.span.span(), operation, "the fallback lookup failed; ignoring old records");
-                    Ok(None)
-                }
-                _ => Err(failure),
-            },
-        };
-        // If the current store is down, the claim applies the outage policy.
-        chosen.or_else(|failure| if self.tolerates(&failure) { Ok(None) } else { Err(failure) })
-    }
-
-    /// Returns whether the policy lets the call continue after a failed lookup. A misconfigured store is not an outage.
-    fn tolerates(&self, failure: &Failure) -> bool {
-        self.policy.on_outage == OnOutage::RunUnprotected && !matches!(failure, Failure::Store(StoreError::Config(_)))
-    }
-
-    /// Returns the location whose record has the highest precedence.
-    async fn search(&self, locations: Vec<Location>) -> Result<Option<(Location, Found)>, Failure> {
-        let mut best: Option<(Location, Found)> = None;
-        for location in locations {
-            let found = self.look_up(&location.engine, &location.identity, location.cutoff).await?;
-            if found.precedence > best.as_ref().map_or(Precedence::Absent, |(_, best)| best.precedence) {
-                best = Some((location, found));
+        let (best, searched) = self.search(old).await;
+        if searched.is_ok() && best.as_ref().is_none_or(|(old, _)| old.is_current) {
+            return Ok(best);
+        }
+        let current = self.look_up(&self.engine, &self.claim.identity, None).await.map(|found| found.precedence);
+        if let Err(failure) = searched
+            && !matches!(current, Ok(Precedence::Finished))
+        {
+            if !self.tolerates(&failure) {
+                return Err(failure);
             }
-            if found.precedence == Precedence::Finished {
+            if current.is_ok() {
+                self.report_outage();
+            }
+        }
+        let Some((old, found)) = best else { return Ok(None) };
+        let is_chosen = match current {
+            Ok(current) => old.is_current || found.precedence > current,
+            Err(_) if found.precedence >= Precedence::Blocked => true,
+            // The claim in the current store applies the outage policy.
+            Err(failure) if self.tolerates(&failure) => false,
+            Err(failure) => return Err(failure),
+        };
+        Ok(is_chosen.then_some((old, found)))
+    }
+
+    /// Returns the location whose record has the highest precedence, and an error if a failed lookup could hide a higher one.
+    async fn search(&self, locations: Vec<Location>) -> (Option<(Location, Found)>, Result<(), Failure>) {
+        let (mut best, mut highest, mut searched) = (None, Precedence::Absent, Ok(()));
+        for location in locations {
+            match self.look_up(&location.engine, &location.identity, location.cutoff).await {
+                Ok(found) if found.precedence > highest => {
+                    (best, highest) = (Some((location, found)), found.precedence)
+                }
+                Err(failure) if searched.is_ok() || !self.tolerates(&failure) => searched = Err(failure),
+                _ => {}
+            }
+            if highest == Precedence::Finished {
+                searched = Ok(());
                 break;
             }
         }
-        Ok(best.inspect(|_| self.log_hit()))
+        (best.inspect(|_| self.log_hit()), searched)
     }
 
     async fn look_up(&self, engine: &Engine, identity: &Identity, cutoff: Option<Fence>) -> Result<Found, Failure> {
@@ -184,6 +218,12 @@ impl Claiming {
         self.is_relocated = !self.is_relocated;
         self.renewer = self.engine.renewer();
         self.span.relocate(self.claim.identity.clone());
+    }
+
+    fn report_outage(&self) {
+        self.span.instruments().add_one(metrics::UNPROTECTED);
+        let operation = self.claim.identity.name();
+        tracing::warn!(parent: self.span.span(), operation, "a fallback store is unavailable; ignoring its records");
     }
 
     fn log_hit(&self) {
