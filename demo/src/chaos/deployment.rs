@@ -19,6 +19,14 @@ const LINK_FAULTS: &[Kind] = &[Kind::ResetConnections, Kind::Partition, Kind::Sl
 const REDIS_FAULTS: &[Kind] = &[Kind::KillServer, Kind::FreezeServer, Kind::FlushScripts, Kind::FullMemory];
 const FAILOVERS: &[Kind] = &[Kind::PlannedFailover, Kind::LaggingFailover];
 
+/// What a fault needs from its run.
+pub(super) struct Round<'a> {
+    pub(super) rng: &'a mut StdRng,
+    /// The next key that the load will use.
+    pub(super) next_key: u32,
+    pub(super) probe: Probe<'a>,
+}
+
 /// Checks that the workers have found the new primary while the old one is still unreachable.
 pub(super) type Probe<'a> = &'a mut dyn FnMut() -> Result<(), Error>;
 
@@ -29,7 +37,7 @@ pub(super) trait Deployment {
     fn faults(&self) -> Vec<Kind>;
 
     /// Injects one of [`faults`](Self::faults), heals it, and waits until the servers are healthy.
-    fn inject(&mut self, kind: Kind, rng: &mut StdRng, probe: Probe<'_>) -> Result<(Reach, Harm), Error>;
+    fn inject(&mut self, kind: Kind, round: Round<'_>) -> Result<(Reach, Harm), Error>;
 
     /// Adds the facts that only the servers know.
     fn annotate(&self, _: &mut History) -> Result<(), Error> {

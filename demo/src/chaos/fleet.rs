@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 
 use super::fault::{Fault, Harm, Kind, OUTAGE, Reach};
-use super::journal::{CallId, Entry, Event, Reader, Reply, Step, now};
+use super::journal::{CallId, Entry, Event, Reader, Reply, Step, Time, now};
 use super::service::{Job, Work};
 use super::setup::Setup;
 use crate::error::Error;
@@ -34,6 +34,7 @@ struct Log {
     reader: Reader,
     entries: Vec<Entry>,
     replies: HashMap<CallId, Reply>,
+    last_stall: Time,
 }
 
 impl Fleet {
@@ -41,7 +42,8 @@ impl Fleet {
 
     pub(super) fn start(setup: Setup, urls: impl Fn(usize) -> Vec<String>) -> Result<Self, Error> {
         let journal = NamedTempFile::with_prefix("idem-chaos-")?;
-        let log = Log { reader: Reader::open(journal.path())?, entries: Vec::new(), replies: HashMap::new() };
+        let log =
+            Log { reader: Reader::open(journal.path())?, entries: Vec::new(), replies: HashMap::new(), last_stall: 0 };
         let mut fleet = Self { setup, workers: Vec::new(), journal, log: log.into(), keys: 0.into(), calls: 0.into() };
         for worker in 0..WORKERS {
             fleet.workers.push(fleet.spawn(worker, &urls(worker))?.into());
@@ -77,14 +79,29 @@ impl Fleet {
 
     /// Returns the reply to each of `calls`, or `None` if it has not returned.
     pub(super) fn replies(&self, calls: &[CallId]) -> Result<Vec<Option<Reply>>, Error> {
+        let log = self.log()?;
+        Ok(calls.iter().map(|call| log.replies.get(call).cloned()).collect())
+    }
+
+    /// Returns when a worker last reported a stall, or 0.
+    pub(super) fn last_stall(&self) -> Result<Time, Error> {
+        Ok(self.log()?.last_stall)
+    }
+
+    /// Catches up with the journal.
+    fn log(&self) -> Result<MutexGuard<'_, Log>, Error> {
         let mut log = lock(&self.log);
         for entry in log.reader.read()? {
-            if let Entry::Event(Event { call, step: Step::Returned(reply), .. }) = &entry {
-                log.replies.insert(*call, reply.clone());
+            match &entry {
+                Entry::Event(Event { call, step: Step::Returned(reply), .. }) => {
+                    log.replies.insert(*call, reply.clone());
+                }
+                Entry::Stall { end, .. } => log.last_stall = *end,
+                Entry::Event(_) => {}
             }
             log.entries.push(entry);
         }
-        Ok(calls.iter().map(|call| log.replies.get(call).cloned()).collect())
+        Ok(log)
     }
 
     /// Injects one of [`FAULTS`](Self::FAULTS) and heals it. A replacement worker connects to `urls`.

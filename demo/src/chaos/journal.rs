@@ -30,7 +30,7 @@ pub(super) struct CallId {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Entry {
     Event(Event),
-    /// The worker's runtime did not run for a while, because it was frozen or the host was overloaded.
+    /// The worker's runtime ran at less than half speed, because it was frozen or the host was overloaded.
     Stall {
         worker: usize,
         start: Time,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -13,8 +13,10 @@ use super::journal::{CallId, LEASE, Reply, SECOND, Time, now};
 use super::service::Work;
 use crate::error::Error;
 
-/// How long workers may take to serve calls again after a fault.
-const RECOVERY: Duration = Duration::from_secs(20);
+/// How long workers may take to serve calls again after a fault or a stall.
+const RECOVERY: Time = 20 * SECOND;
+/// The limit even if stalls continue.
+const MAX_RECOVERY: Time = 120 * SECOND;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Enough keys per worker to reach every shard of a cluster, almost always.
 const PROBES: usize = 12;
@@ -24,6 +26,8 @@ pub(super) fn steady(fleet: &Fleet, rate: u32, mut rng: StdRng, stop: &Receiver<
     let mut due = BTreeSet::new();
     let mut next_key = now();
     while stop.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout) {
+        // New keys pause after a stall, so that a slow host does not fall further and further behind.
+        next_key = next_key.max(fleet.last_stall()? + SECOND);
         while next_key <= now() {
             // The duplicates race with the original, arrive just after its first lease, and arrive much later.
             let delays = [0, 1, rng.random_range(LEASE..LEASE * 3 / 2), rng.random_range(2..15 * SECOND)];
@@ -68,7 +72,7 @@ pub(super) fn audit(fleet: &Fleet) -> Result<Vec<u32>, Error> {
 
 /// Retries each key on its worker until it returns a stored result, and returns the keys that never do.
 fn unserved(fleet: &Fleet, mut pending: Vec<(usize, u32)>, degraded: bool) -> Result<Vec<u32>, Error> {
-    let deadline = Instant::now() + RECOVERY;
+    let start = now();
     loop {
         let calls = pending.iter().map(|&(worker, key)| fleet.deliver(worker, key, Work::Take(0)));
         let mut replies = await_replies(fleet, &calls.collect::<Result<Vec<_>, _>>()?)?.into_iter();
@@ -77,7 +81,8 @@ fn unserved(fleet: &Fleet, mut pending: Vec<(usize, u32)>, degraded: bool) -> Re
             Some(Reply::NotDurable) => !degraded,
             _ => true,
         });
-        if pending.is_empty() || Instant::now() > deadline {
+        let deadline = (start.max(fleet.last_stall()?) + RECOVERY).min(start + MAX_RECOVERY);
+        if pending.is_empty() || now() > deadline {
             return Ok(pending.into_iter().map(|(_, key)| key).collect());
         }
         thread::sleep(RETRY_DELAY);
@@ -86,11 +91,11 @@ fn unserved(fleet: &Fleet, mut pending: Vec<(usize, u32)>, degraded: bool) -> Re
 
 /// Waits for a limited time, because a killed worker never replies.
 fn await_replies(fleet: &Fleet, calls: &[CallId]) -> Result<Vec<Option<Reply>>, Error> {
-    let deadline = Instant::now() + RECOVERY / 4;
+    let deadline = now() + RECOVERY / 4;
     loop {
         thread::sleep(Duration::from_millis(50));
         let replies = fleet.replies(calls)?;
-        if replies.iter().all(Option::is_some) || Instant::now() > deadline {
+        if replies.iter().all(Option::is_some) || now() > deadline {
             return Ok(replies);
         }
     }

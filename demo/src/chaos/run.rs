@@ -12,7 +12,7 @@ use super::check::{Anomaly, Finding, History};
 use super::deployment::cluster::Cluster;
 use super::deployment::postgres::Postgres;
 use super::deployment::sentinel::Sentinel;
-use super::deployment::{Deployment, single::Single};
+use super::deployment::{Deployment, Round, single::Single};
 use super::fault::Fault;
 use super::fleet::{Fleet, WORKERS};
 use super::journal::{SECOND, Time, now};
@@ -107,7 +107,8 @@ impl Run {
                 });
                 let start = now();
                 let mut probe = || load::probe(fleet, true).map(|keys| unserved.extend(keys));
-                let (reach, harm) = deployment.inject(kind, rng, &mut probe)?;
+                let (reach, harm) =
+                    deployment.inject(kind, Round { rng, next_key: fleet.keys(), probe: &mut probe })?;
                 let server_fault = Fault { kind, reach, harm, start, end: now() };
                 faults.extend([worker_fault.join().map_err(|_| Error::Panicked)??, server_fault]);
                 Ok::<_, Error>(())

@@ -78,7 +78,10 @@ impl Service {
     async fn report_stalls(self: Arc<Self>) {
         let mut start = now();
         loop {
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            // These take a quarter of a lease. Many short delays add up, as they do for a call.
+            for _ in 0..10 {
+                tokio::time::sleep(Duration::from_micros(LEASE.unsigned_abs() / 40)).await;
+            }
             let end = now();
             if end - start > LEASE / 2 {
                 self.journal.append(&Entry::Stall { worker: self.worker, start, end });
@@ -86,6 +89,11 @@ impl Service {
             start = end;
         }
     }
+}
+
+/// Returns the identity of a call to [`charge`].
+pub(super) fn charge_identity(key: u32) -> String {
+    format!("chaos.charge::{key}")
 }
 
 #[idempotent(name = "chaos.charge", key = key, skip(service, job))]

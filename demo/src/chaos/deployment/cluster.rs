@@ -4,16 +4,16 @@ use std::collections::{BTreeSet, HashMap};
 use std::thread;
 
 use rand::RngExt;
-use rand::rngs::StdRng;
 use test_support::{Proxy, RedisServer};
 
 use super::{
-    Deployment, FAILOVERS, LINK_FAULTS, Probe, REDIS_FAULTS, await_replicas, fill_memory, flush_scripts, is_primary,
+    Deployment, FAILOVERS, LINK_FAULTS, REDIS_FAULTS, Round, await_replicas, fill_memory, flush_scripts, is_primary,
     link_fault, stop_replication, wait_for,
 };
 use crate::chaos::check::History;
 use crate::chaos::fault::{Harm, Kind, OUTAGE, Reach};
 use crate::chaos::journal::Step;
+use crate::chaos::service::charge_identity;
 use crate::error::Error;
 
 const SHARDS: usize = 3;
@@ -62,9 +62,12 @@ impl Cluster {
         self.servers.masters.iter().try_for_each(|primary| await_replicas(primary, 1))
     }
 
-    fn reshard(&mut self, from: usize) -> Result<Harm, Error> {
+    /// Moves the slots of recent and upcoming keys, since few other slots see a call during the move.
+    fn reshard(&mut self, from: usize, next_key: u32) -> Result<Harm, Error> {
         let to = (from + 1) % SHARDS;
-        let moving: Vec<_> = self.slots[from].iter().copied().take(self.slots[from].len() / 10).collect();
+        let keys = (next_key.saturating_sub(60)..next_key + 100).filter(|key| key % 2 == 0);
+        let busy = keys.map(|key| self.servers.slot_of(&charge_identity(key))).collect::<Result<BTreeSet<_>, _>>()?;
+        let moving = &busy & &self.slots[from];
         self.servers.begin_move(moving.iter().copied(), from, to)?;
         thread::sleep(OUTAGE / 2);
         self.servers.end_move(moving.iter().copied(), from, to)?;
@@ -86,7 +89,7 @@ impl Deployment for Cluster {
         [LINK_FAULTS, REDIS_FAULTS, FAILOVERS, &[Kind::Reshard]].concat()
     }
 
-    fn inject(&mut self, kind: Kind, rng: &mut StdRng, probe: Probe<'_>) -> Result<(Reach, Harm), Error> {
+    fn inject(&mut self, kind: Kind, Round { rng, next_key, probe }: Round<'_>) -> Result<(Reach, Harm), Error> {
         let shard = rng.random_range(0..SHARDS);
         let reach = Reach::Slots(self.slots[shard].clone());
         let (primary, replica) = (&self.servers.masters[shard], &self.servers.replicas[shard]);
@@ -117,7 +120,7 @@ impl Deployment for Cluster {
                 })?;
                 Harm::Interrupts
             }
-            Kind::Reshard => self.reshard(shard)?,
+            Kind::Reshard => self.reshard(shard, next_key)?,
             Kind::FlushScripts => flush_scripts(primary)?,
             Kind::FullMemory => fill_memory(primary)?,
             _ => link_fault(kind, self.proxy(primary)),

@@ -3,13 +3,12 @@
 use std::thread;
 
 use rand::RngExt;
-use rand::rngs::StdRng;
 use rustix::process::Signal;
 use sqlx::{Connection, Executor, PgConnection};
 use test_support::Proxy;
 use tokio::runtime::{Builder, Runtime};
 
-use super::{Deployment, LINK_FAULTS, Probe, link_fault, wait_for};
+use super::{Deployment, LINK_FAULTS, Round, link_fault, wait_for};
 use crate::chaos::check::History;
 use crate::chaos::fault::{Harm, Kind, OUTAGE, Reach};
 use crate::chaos::fleet::{WORKERS, signal};
@@ -49,7 +48,7 @@ impl Deployment for Postgres {
         [LINK_FAULTS, &[Kind::KillServer]].concat()
     }
 
-    fn inject(&mut self, kind: Kind, rng: &mut StdRng, _: Probe<'_>) -> Result<(Reach, Harm), Error> {
+    fn inject(&mut self, kind: Kind, Round { rng, .. }: Round<'_>) -> Result<(Reach, Harm), Error> {
         if kind != Kind::KillServer {
             let worker = rng.random_range(0..WORKERS);
             return Ok((Reach::Worker(worker), link_fault(kind, &self.proxies[worker])));

@@ -2,12 +2,11 @@
 
 use std::thread;
 
-use rand::rngs::StdRng;
 use test_support::{MASTER_NAME, Proxy, RedisServer, Reply};
 
 use super::{
-    Deployment, FAILOVERS, LINK_FAULTS, Probe, REDIS_FAULTS, await_replicas, fill_memory, flush_scripts, link_fault,
-    partition, stop_replication, wait_for,
+    Deployment, FAILOVERS, LINK_FAULTS, Probe, REDIS_FAULTS, Round, await_replicas, fill_memory, flush_scripts,
+    link_fault, partition, stop_replication, wait_for,
 };
 use crate::chaos::fault::{Harm, Kind, OUTAGE, Reach};
 use crate::error::Error;
@@ -88,7 +87,7 @@ impl Deployment for Sentinel {
         [LINK_FAULTS, REDIS_FAULTS, FAILOVERS].concat()
     }
 
-    fn inject(&mut self, kind: Kind, _: &mut StdRng, probe: Probe<'_>) -> Result<(Reach, Harm), Error> {
+    fn inject(&mut self, kind: Kind, Round { probe, .. }: Round<'_>) -> Result<(Reach, Harm), Error> {
         let (proxy, primary) = &self.nodes[0];
         let mut harm = Harm::LosesUnreplicated;
         match kind {

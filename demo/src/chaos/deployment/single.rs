@@ -3,10 +3,9 @@
 use std::thread;
 
 use rand::RngExt;
-use rand::rngs::StdRng;
 use test_support::{Proxy, RedisServer};
 
-use super::{Deployment, LINK_FAULTS, Probe, REDIS_FAULTS, fill_memory, flush_scripts, link_fault};
+use super::{Deployment, LINK_FAULTS, REDIS_FAULTS, Round, fill_memory, flush_scripts, link_fault};
 use crate::chaos::fault::{Harm, Kind, OUTAGE, Reach};
 use crate::chaos::fleet::WORKERS;
 use crate::error::Error;
@@ -36,7 +35,7 @@ impl Deployment for Single {
         [LINK_FAULTS, REDIS_FAULTS].concat()
     }
 
-    fn inject(&mut self, kind: Kind, rng: &mut StdRng, _: Probe<'_>) -> Result<(Reach, Harm), Error> {
+    fn inject(&mut self, kind: Kind, Round { rng, .. }: Round<'_>) -> Result<(Reach, Harm), Error> {
         let harm = match kind {
             Kind::KillServer => {
                 self.server.kill()?;
