@@ -17,12 +17,15 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
 use test_support::MASTER_NAME;
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::sync::Semaphore;
 use tower::ServiceExt;
 
 use super::journal::{CallId, Entry, Event, LEASE, Reply, Step, Writer, now};
 use super::setup::Setup;
 use crate::error::Error;
 use crate::wire::{Report, tell};
+
+const POOL_SIZE: u8 = 10;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -58,6 +61,7 @@ enum CallError {
 struct Service {
     worker: usize,
     journal: Writer,
+    transactions: Semaphore,
 }
 
 impl Service {
@@ -108,6 +112,10 @@ async fn book(tx: &mut PgConnection, service: &Service, key: u32, job: Job) -> R
 }
 
 async fn transact(pool: &PgPool, service: &Service, job: Job) -> Result<Outcome<CallId>, CallError> {
+    // Sheds load in front of the pool. The pool's own timeout would abandon half-open connections, and a slow server
+    // would then spend its time on those instead of recovering.
+    let admitted = tokio::time::timeout(Duration::from_secs(1), service.transactions.acquire()).await;
+    let _permit = admitted.map_err(|_| sqlx::Error::PoolTimedOut)?;
     let mut tx = pool.begin().await?;
     let outcome = book(&mut tx, service, job.0.key, job).await?;
     tx.commit().await?;
@@ -160,7 +168,7 @@ fn classify(kind: &str, details: String) -> Reply {
 /// Builds the engine and, for `tx`, the application's pool.
 fn connect(Args { setup, urls, .. }: &Args) -> Result<(Engine, Option<PgPool>), axum::BoxError> {
     let lease = Duration::from_micros(LEASE.unsigned_abs());
-    let pool = || PgPoolOptions::new().acquire_timeout(lease).connect_lazy(&urls[0]);
+    let pool = || PgPoolOptions::new().max_connections(POOL_SIZE.into()).connect_lazy(&urls[0]);
     let builder = match setup {
         Setup::Postgres | Setup::Tx => Engine::builder(PostgresStore::new(&pool()?)),
         Setup::Sentinel | Setup::SentinelReplicated => {
@@ -175,7 +183,11 @@ fn connect(Args { setup, urls, .. }: &Args) -> Result<(Engine, Option<PgPool>), 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(args: &Args) -> Result<(), Error> {
     let (engine, pool) = connect(args).map_err(Error::Setup)?;
-    let service = Arc::new(Service { worker: args.worker, journal: Writer::open(&args.journal)? });
+    let service = Arc::new(Service {
+        worker: args.worker,
+        journal: Writer::open(&args.journal)?,
+        transactions: Semaphore::new(POOL_SIZE.into()),
+    });
     // With this policy, a 200 response means that the result is stored at the durability level.
     let layer = IdempotencyLayer::shared(&engine).policy(engine.policy().on_unrecorded(OnUnrecorded::Fail));
     let router = Router::new().route("/charges", post(handle).layer(layer)).with_state(Arc::clone(&service));
