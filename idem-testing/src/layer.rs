@@ -6,10 +6,12 @@ use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 use std::{fmt, mem};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt as _};
+use http::header::RETRY_AFTER;
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use http_body::Body;
@@ -20,12 +22,15 @@ use tracing::Instrument as _;
 use self::body::BufferedBody;
 
 const MAX_BODY: u64 = 2 << 20;
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_RETRIES: u32 = 60;
 
 /// Sends a share of HTTP requests twice, to expose handlers that are not idempotent. Use it in staging only.
 ///
 /// By default, the layer picks 5% of the requests that have an `Idempotency-Key` header. The client receives the
 /// original response. The duplicate is then sent from a background task, and its response is discarded. Add this layer
-/// outside the idempotency layer.
+/// outside the idempotency layer. A duplicate that gets 409 with `Retry-After`, because the original response is still
+/// streaming, is retried for up to a minute.
 ///
 /// The body of a picked request is buffered first. If it exceeds 2 MiB, the request is only sent once.
 #[derive(Clone)]
@@ -155,16 +160,24 @@ where
         let clone = self.clone();
         let Self { mut inner, layer } = mem::replace(self, clone);
         Box::pin(async move {
-            let Some(copy) = body.try_clone(MAX_BODY).await else {
+            let Some(mut copy) = body.try_clone(MAX_BODY).await else {
                 layer.lock().skipped += 1;
                 return inner.call(Request::from_parts(parts, body)).await;
             };
-            let duplicate = Request::from_parts(parts.clone(), copy);
-            let response = inner.call(Request::from_parts(parts, body)).await;
+            let response = inner.call(Request::from_parts(parts.clone(), body)).await;
             let original = response.as_ref().ok().map(Response::status);
             let send = async move {
-                poll_fn(|cx| inner.poll_ready(cx)).await.ok()?;
-                Some(inner.call(duplicate).await.ok()?.status())
+                for _ in 0..MAX_RETRIES {
+                    let duplicate = Request::from_parts(parts.clone(), copy.try_clone(MAX_BODY).await?);
+                    poll_fn(|cx| inner.poll_ready(cx)).await.ok()?;
+                    let head = inner.call(duplicate).await.ok()?.into_parts().0;
+                    let is_in_flight = head.status == StatusCode::CONFLICT && head.headers.contains_key(RETRY_AFTER);
+                    if !is_in_flight || original == Some(head.status) {
+                        return Some(head.status);
+                    }
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+                Some(StatusCode::CONFLICT)
             };
             let task = AssertUnwindSafe(send).catch_unwind();
             tokio::spawn(task.map(move |status| layer.record(original, status.ok().flatten())).in_current_span());

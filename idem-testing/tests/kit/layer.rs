@@ -87,3 +87,24 @@ async fn passes_on_trailers_large_bodies_and_errors() {
 fn rejects_a_percentage_as_the_share() {
     let _ = DuplicateLayer::new().share(5.0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn waits_for_a_protected_response_that_is_still_streaming() {
+    for (seconds, diverged) in [(3, 0), (100, 1)] {
+        let route = post(async move |bank: State<Bank>| {
+            bank.book("charge").await;
+            Body::from_stream(futures_util::stream::once(async move {
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                Ok::<_, Infallible>("receipt")
+            }))
+        });
+        let route = route.layer(IdempotencyLayer::shared(&Engine::in_memory()));
+        let (bank, layer) = (Bank::default(), DuplicateLayer::new().share(1.0));
+        let app = Router::new().route("/", route).layer(layer.clone()).with_state(bank.clone());
+        let body = app.oneshot(keyed()).await.unwrap().into_body().collect().await.unwrap();
+        assert_eq!(body.to_bytes(), "receipt");
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let counts = layer.counts();
+        assert_eq!((bank.entries().len(), counts.duplicated, counts.diverged), (1, 1, diverged));
+    }
+}

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::{Router, body::Body, routing::post};
 use idem::http::IdempotencyLayer;
 use idem::testing::Simulation;
-use idem::{Error, ErrorKind, OnCrash, Policy, idempotent};
+use idem::{Durability, Error, ErrorKind, OnCrash, Policy, idempotent};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use tower::ServiceExt as _;
@@ -147,4 +147,24 @@ fn does_not_blame_duplicates_for_nondeterministic_state() {
     let runs = AtomicUsize::new(0);
     let result = simulation().duplicates(1, &[()], async |_, ()| {}, async |_| runs.fetch_add(1, SeqCst));
     assert_fails(result, "two runs without duplicates differ");
+}
+
+#[test]
+fn a_correct_handler_passes_with_a_durability_level() {
+    #[idempotent(key = order, skip(bank), recover = bank.find("charge"))]
+    async fn charge(bank: &Bank, order: u32) -> Result<(), Error> {
+        bank.book("charge").await;
+        Ok(())
+    }
+    let crashes = |level| {
+        simulation().engine(move |builder| builder.policy(Policy::new().durability(level))).crash_at_every_await(
+            async |bank| charge(bank, 1).await,
+            async |bank, retry| {
+                retry.unwrap();
+                assert_eq!(bank.entries(), ["charge"]);
+            },
+        )
+    };
+    let replicated = Durability::Replicated { replicas: 1, timeout: Duration::from_secs(1) };
+    assert!(crashes(replicated).unwrap() > crashes(Durability::Acknowledged).unwrap());
 }
