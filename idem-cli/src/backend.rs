@@ -85,6 +85,7 @@ impl Connection {
             ));
         }
         check_url("--url", url)?;
+        check_postgres_parameters(url)?;
         let pool = PgPoolOptions::new().connect_lazy(url).map_err(|error| Error::usage("--url", error))?;
         Ok(PostgresStore::new(&pool))
     }
@@ -103,6 +104,27 @@ fn check_url(option: &str, url: &str) -> Result<(), Error> {
         );
     }
     Ok(())
+}
+
+/// sqlx ignores unknown parameters, so a typo could select the wrong schema or skip certificate verification.
+fn check_postgres_parameters(url: &str) -> Result<(), Error> {
+    const NAMES: &str = "host, hostaddr, port, dbname, user, password, sslmode, sslrootcert, sslcert, sslkey, \
+                         application_name, statement-cache-capacity, options";
+    const ALIASES: [&str; 5] = ["ssl-mode", "ssl-root-cert", "ssl-ca", "ssl-cert", "ssl-key"];
+    let is_unknown = |parameter: &str| {
+        let name = parameter.split('=').next().unwrap_or_default();
+        let brackets = [("options[", "]"), ("options%5B", "%5D"), ("options%5b", "%5d")];
+        let is_setting = brackets.iter().any(|&(start, end)| name.starts_with(start) && name.ends_with(end));
+        !is_setting && NAMES.split(", ").chain(ALIASES).all(|known| known != name)
+    };
+    let query = url.split_once('?').map_or("", |(_, query)| query);
+    let Some(index) = query.split('&').filter(|parameter| !parameter.is_empty()).position(is_unknown) else {
+        return Ok(());
+    };
+    // Omit the name, which could be the rest of a password with an unescaped `&`.
+    let number = index + 1;
+    Err(Exit::Usage
+        .because(format!("--url: parameter {number} is not supported; expected {NAMES} or options[SETTING]")))
 }
 
 impl RedisOptions {

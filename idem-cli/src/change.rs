@@ -89,7 +89,6 @@ impl Target {
             Ok(ResolveReply::Running) => Err(conflict(RUNNING)),
             Ok(ResolveReply::Corrupt(corrupt)) => Err(conflict(&corrupt.to_string())),
             Ok(_) => Err(conflict(CHANGED)),
-            Err(error) if error.kind() == ErrorKind::Config => Err(error.into()),
             Err(error) if error.kind() == ErrorKind::NotDurable => {
                 Err(Exit::Failure.because("the result was written but is not known to be durable; repeat the command"))
             }

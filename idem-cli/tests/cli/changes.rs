@@ -184,3 +184,12 @@ async fn the_http_layer_replays_a_resolved_response() {
         shell.prints(0, &format!("idem show {id} --result"), shown);
     }
 }
+
+#[tokio::test]
+async fn a_durability_level_that_the_server_rejects_does_not_hide_the_write() {
+    let (_server, engine, shell) = redis();
+    leave_unknown(&engine, "pay", "a").await;
+    let resolve = format!("idem resolve {} --completed 1 --yes --durability fsynced", shell.target("pay::a"));
+    shell.prints(1, &resolve, "the change may have been applied");
+    assert_eq!(pay(&engine, "a", 2).await.unwrap(), 1);
+}

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 
 use idem::redis::RedisStoreBuilder;
-use test_support::{MASTER_NAME, RedisServer, Sentinels};
+use test_support::{MASTER_NAME, Postgres, RedisServer, Sentinels};
 
 use crate::support::{Shell, engine, pay, redis};
 
@@ -52,6 +52,7 @@ fn passwords_are_never_printed() {
         (1, "--url redis://ops:hunter22@HOST ls"),
         (2, "ls --url postgres://HOST/hunter2@HOST"),
         (2, "ls --url postgres://ops:hunter2@HOST?sslmode=x"),
+        (2, "ls --url 'postgres://HOST?password=a&hunter2'"),
         (2, "ls --url postgres://ops:hunter2@HOST --prefix a"),
     ] {
         let printed = shell.exits(code, &format!("idem {}", arguments.replace("HOST", &host)));
@@ -89,4 +90,20 @@ fn connects_with_mutual_tls() {
     shell.prints(1, &format!("idem ls {client}"), "certificate");
     shell.prints(2, &format!("idem ls {ca} {client} --tls-server-name '*'"), "DNS name");
     shell.exits(2, &format!("idem ls {ca} --url {}", server.url()));
+}
+
+#[tokio::test]
+async fn postgres_url_parameters_are_honored_or_rejected() {
+    let Some(server) = Postgres::start_or_skip(&[]) else { return };
+    let pool = sqlx::PgPool::connect(&server.url()).await.unwrap();
+    sqlx::raw_sql(idem::postgres::SCHEMA).execute(&pool).await.unwrap();
+    let shell = Shell::new(server.url());
+    for (query, code, expected) in [
+        ("sslmode=disable&options[search_path]=public", 0, "survives"),
+        ("ssl-mode=disable&options%5Bsearch_path%5D=billing", 1, "does not exist"),
+        ("sslmode=disable&search_path=billing", 2, "parameter 2 is not supported"),
+        ("ssl_mode=verify-full", 2, "parameter 1 is not supported"),
+    ] {
+        shell.prints(code, &format!(r#"idem doctor --url "$IDEM_URL?{query}""#), expected);
+    }
 }
