@@ -151,6 +151,7 @@ fn the_guides_table_of_errors_is_true() {
         Store(Unavailable),
         Store(Ambiguous),
         ShutDown,
+        NotDurable,
         Unrecorded,
         ResultNotKept,
         Undecodable,
