@@ -50,10 +50,10 @@ pub(crate) fn measure(runtime: &Runtime, plan: Plan) -> Result<Compression, Fail
         }
     }
     let filled = Filled { runtime, server: &server, keys: FEW_KEYS };
-    let [plain, compressed] = sides.map(|call| filled.by(call));
+    let [uncompressed, compressed] = sides.map(|call| filled.by(call));
     Ok(Compression {
         json_bytes: each(invoices.iter().map(|invoice| invoice.to_string().len()).sum(), invoices.len()),
-        bytes_per_record: [plain?, compressed?],
+        bytes_per_record: [uncompressed?, compressed?],
         first_per_second: rates.map(|rates| median(&rates)),
     })
 }
