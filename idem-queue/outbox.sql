@@ -17,3 +17,5 @@ CREATE TABLE IF NOT EXISTS idem_outbox (
     last_error    text,
     CONSTRAINT idem_outbox_header_pairs CHECK (cardinality(header_names) = cardinality(header_values))
 );
+
+CREATE INDEX IF NOT EXISTS idem_outbox_due ON idem_outbox (retry_at, id);

@@ -29,10 +29,11 @@ const ELECT: &str = "
     SELECT pg_try_advisory_xact_lock(1768187245, 'idem_outbox'::regclass::oid::int),
            (SELECT extract(epoch FROM clock_timestamp() - created_at)::float8 FROM idem_outbox ORDER BY id LIMIT 1),
            set_config('idle_in_transaction_session_timeout', '30s', true)";
-/// Ids commit out of order, so the scan always starts at the beginning.
+/// Ids commit out of order, so the scan always starts at the beginning. New rows sort first and failed rows take turns;
+/// in id order, a backlog for one broken destination would fill every round.
 const SELECT: &str = "
     SELECT id, destination, message_id, key, payload, header_names, header_values, failures
-    FROM idem_outbox WHERE retry_at <= now() ORDER BY id LIMIT 100 FOR UPDATE SKIP LOCKED";
+    FROM idem_outbox WHERE retry_at <= now() ORDER BY retry_at, id LIMIT 100 FOR UPDATE SKIP LOCKED";
 const DELETE: &str = "DELETE FROM idem_outbox WHERE id = ANY ($1)";
 const POSTPONE: &str = "
     UPDATE idem_outbox

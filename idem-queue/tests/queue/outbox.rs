@@ -139,3 +139,19 @@ async fn concurrent_relays_publish_rows_from_plain_sql_once_and_in_order() {
     let entries: Vec<(String, Vec<String>)> = outbox.broker.query("XRANGE q - +").await;
     assert!(entries.iter().map(|(_, fields)| fields[1].parse::<u32>().unwrap()).eq(0..1000));
 }
+
+#[tokio::test]
+async fn a_backlog_of_failing_rows_does_not_starve_later_rows() {
+    let Some(outbox) = Outbox::start().await else { return };
+    // In a long backlog, the first rows are due again before the relay reaches the last. The trigger simulates that.
+    let backlog = "
+        INSERT INTO idem_outbox (destination, payload) SELECT 'broken', '' FROM generate_series(1, 150);
+        CREATE FUNCTION due() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.retry_at = now(); RETURN NEW; END';
+        CREATE TRIGGER due BEFORE UPDATE ON idem_outbox FOR EACH ROW EXECUTE FUNCTION due();
+        INSERT INTO idem_outbox (destination, payload, failures, retry_at) VALUES ('q', 'failed once', 1, now())";
+    sqlx::raw_sql(backlog).execute(&outbox.pool).await.unwrap();
+    outbox.broker.query::<()>("SET broken wrong-type").await;
+    outbox.commit(&numbers(1)).await;
+    outbox.relay().run(until(async || outbox.broker.query::<u32>("XLEN q").await >= 2)).await.unwrap();
+    assert_eq!(outbox.rows().await, 150);
+}
