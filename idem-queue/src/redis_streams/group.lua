@@ -30,9 +30,9 @@ end
 local actions = { ack = ack }
 
 function actions.create()
-  local reply = redis.pcall('XGROUP', 'CREATE', stream, group, 0, 'MKSTREAM')
-  if reply.err and not reply.err:find('BUSYGROUP') then
-    return reply
+  -- When memory is full, Redis rejects XGROUP CREATE even for an existing group, whose backlog must still drain.
+  if redis.pcall('XPENDING', stream, group, '-', '+', 1).err then
+    return redis.pcall('XGROUP', 'CREATE', stream, group, 0, 'MKSTREAM')
   end
 end
 
@@ -76,7 +76,8 @@ function actions.leave()
   for _, info in ipairs(redis.call('XINFO', 'CONSUMERS', stream, group)) do
     local name, pending, idle = info[2], info[4], info[6]
     if pending == 0 and (name == consumer or (name:find('^idem%-') and idle > visibility)) then
-      redis.call('XGROUP', 'DELCONSUMER', stream, group, name)
+      -- Redis 6.2 rejects this when memory is full. The next consumer to leave cleans up instead.
+      redis.pcall('XGROUP', 'DELCONSUMER', stream, group, name)
     end
   end
 end

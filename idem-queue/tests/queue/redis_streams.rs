@@ -164,3 +164,15 @@ async fn a_deleted_stream_or_a_bad_setting_is_an_error() {
     broker.query::<()>("SET q text").await;
     assert!(RedisStreams::new(broker.connection, "q", "g").await.unwrap_err().to_string().contains("WRONGTYPE"));
 }
+
+#[tokio::test]
+async fn a_consumer_starts_and_retries_while_redis_is_out_of_memory() {
+    let (broker, ledger) = (Streams::start().await, Ledger::new());
+    broker.publish(&numbers(10)).await;
+    broker.open("q", 3000).await;
+    broker.query::<()>("CONFIG SET maxmemory 1").await;
+    let source = broker.open("q", 3000).await;
+    source.retry(&next(&source).await, ms(0)).await.unwrap();
+    consumer(source).run(json(|n| ledger.book(n)), ledger.handled(10)).await.unwrap();
+    ledger.assert_booked_once(10, &broker).await;
+}
