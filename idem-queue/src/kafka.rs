@@ -47,12 +47,13 @@ pub struct Kafka<C: ClientContext + 'static = DefaultClientContext> {
 impl Kafka {
     /// Creates a source whose consumer and dead-letter producer both use `config`.
     ///
-    /// Unless `config` sets them, `auto.offset.reset` is `earliest` and `message.timeout.ms` is 30 seconds.
+    /// Unless `config` sets them, `auto.offset.reset` is `earliest`, `message.timeout.ms` is 30 seconds, and only
+    /// the broker limits the size of a dead letter.
     ///
     /// # Errors
     ///
-    /// Fails if `group.id` is missing, or if `config` contradicts `enable.auto.offset.store=false`,
-    /// `enable.auto.commit=true` or `acks=all`.
+    /// Fails if `group.id` is missing, `transactional.id` is set, `auto.commit.interval.ms` is zero, or `config`
+    /// contradicts `enable.auto.offset.store=false`, `enable.auto.commit=true` or `acks=all`.
     pub fn new(config: &ClientConfig, topic: &str) -> Result<Self, QueueError> {
         Self::with_context(config, topic, DefaultClientContext)
     }
@@ -63,8 +64,13 @@ impl<C: ClientContext + 'static> Kafka<C> {
     pub fn with_context(config: &ClientConfig, topic: &str, context: C) -> Result<Self, QueueError> {
         check_topic(topic)?;
         let (config, context) = (complete(config)?, Arc::new(context));
+        let mut producer_config = config.clone();
+        if config.get("message.max.bytes").is_none() {
+            // Leave the limit to the broker. A record that the client refuses to dead-letter blocks its partition.
+            producer_config.set("message.max.bytes", "1000000000");
+        }
         let producer =
-            config.create_with_context(Context::new(&context, Arc::default())).map_err(QueueError::client)?;
+            producer_config.create_with_context(Context::new(&context, Arc::default())).map_err(QueueError::client)?;
         Ok(Self {
             config,
             context,
@@ -156,6 +162,14 @@ fn complete(config: &ClientConfig) -> Result<ClientConfig, QueueError> {
     require(
         has("enable.auto.commit", "true"),
         "`enable.auto.commit` must be true; only handled records are committed",
+    )?;
+    require(
+        config.get("auto.commit.interval.ms").is_none_or(|millis| millis.trim().parse() != Ok(0_u32)),
+        "`auto.commit.interval.ms` must be positive, or offsets are not committed while the consumer runs",
+    )?;
+    require(
+        config.get("transactional.id").is_none(),
+        "`transactional.id` must not be set, or dead letters cannot be written",
     )?;
     require(has("request.required.acks", "-1"), "`acks` must be `all`, or dead letters can be lost")?;
     Ok(config)

@@ -141,6 +141,8 @@ async fn unsafe_settings_are_rejected_by_name() {
         ("enable.auto.commit", "false"),
         ("acks", "0"),
         ("group.id", ""),
+        ("auto.commit.interval.ms", "0"),
+        ("transactional.id", "billing"),
         ("sasl.pasword", "secret"),
     ] {
         let error = format!("{:?}", Kafka::new(broker.config.clone().set(name, value), "q").unwrap_err());
@@ -148,4 +150,18 @@ async fn unsafe_settings_are_rejected_by_name() {
     }
     assert!(Kafka::new(&broker.config, "^pattern").is_err());
     assert!(Kafka::new(&broker.config, "q").unwrap().dead_letter_topic("q").start(1).await.is_err());
+}
+
+#[tokio::test]
+async fn a_record_above_the_default_producer_limit_can_be_dead_lettered_and_redriven() {
+    let broker = Mock::start().await;
+    let producer = broker.config.clone().set("message.max.bytes", "2000000").create().unwrap();
+    KafkaPublisher::new(producer).publish("q", &[Message::new(vec![0; 1_020_000])]).await.unwrap();
+    let deliveries = Cell::new(0);
+    let handler = |_: Message| {
+        deliveries.update(|count| count + 1);
+        ready(Err::<(), _>(AppError::Invalid))
+    };
+    consumer(broker.source().await).run(handler, until(async || deliveries.get() > 0)).await.unwrap();
+    assert_eq!(broker.redrive(1).await, 1);
 }
