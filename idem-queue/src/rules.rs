@@ -150,25 +150,28 @@ impl<E> Rules<E> {
 
     pub(crate) fn apply(&self, verdict: Verdict, history: &mut History) -> Disposition {
         let is_overdue = history.is_older_than(self.max_age);
+        let mut min_delay = Duration::ZERO;
         let (reason, limit) = match verdict {
             Verdict::Success => return Disposition::Ack,
             Verdict::Stop(error) => return Disposition::Stop(error),
-            Verdict::Conflict(delay, _) if !is_overdue => {
-                history.count_retry();
+            Verdict::Conflict(delay, reason) => {
                 let delay = delay.clamp(MIN_CONFLICT_DELAY, Backoff::LIMIT / 2);
-                return Disposition::Retry(delay + jitter(delay / 4));
-            }
-            Verdict::Outage(_) if !is_overdue => return Disposition::Retry(self.next_delay(history)),
-            Verdict::Conflict(_, reason) | Verdict::Outage(reason) | Verdict::Failure(reason) => {
+                min_delay = delay + jitter(delay / 4);
+                if !is_overdue {
+                    history.count_retry();
+                    return Disposition::Retry(min_delay);
+                }
                 (reason, self.max_failures)
             }
+            Verdict::Outage(_) if !is_overdue => return Disposition::Retry(self.next_delay(history)),
+            Verdict::Outage(reason) | Verdict::Failure(reason) => (reason, self.max_failures),
             Verdict::Terminal(reason) => (reason, 1),
         };
         history.failures = history.failures.saturating_add(1);
         if history.failures >= limit {
             Disposition::DeadLetter(reason)
         } else {
-            Disposition::Retry(self.next_delay(history))
+            Disposition::Retry(self.next_delay(history).max(min_delay))
         }
     }
 

@@ -132,3 +132,12 @@ async fn a_missing_replica_is_an_outage() {
     assert_eq!(error.kind(), idem::ErrorKind::NotDurable);
     assert!(matches!(first(error), Disposition::Retry(_)));
 }
+
+#[tokio::test]
+async fn an_overdue_conflict_still_waits_for_the_other_call() {
+    let error = conflict().await;
+    let minimum = error.retry_after().unwrap().max(ms(100));
+    let mut history = History::parse("0:1:0").unwrap();
+    let disposition = Rules::new().backoff(ms(1), ms(1)).decide(&Err::<(), _>(error), &mut history);
+    assert!(matches!(disposition, Disposition::Retry(delay) if delay >= minimum), "{disposition:?}");
+}
