@@ -61,7 +61,7 @@ impl Claiming {
                 // This release may have written the record before the cutoff, with the current fingerprint.
                 Err(Failure::Mismatch) if other.is_current => {}
                 Err(failure) if self.tolerates(&failure) && found.precedence < Precedence::Blocked => {
-                    self.report_outage()
+                    self.report_outage();
                 }
                 won => return won,
             }
@@ -175,7 +175,7 @@ impl Claiming {
         for location in locations {
             match self.look_up(&location.engine, &location.identity, location.cutoff).await {
                 Ok(found) if found.precedence > highest => {
-                    (best, highest) = (Some((location, found)), found.precedence)
+                    (best, highest) = (Some((location, found)), found.precedence);
                 }
                 Err(failure) if searched.is_ok() || !self.tolerates(&failure) => searched = Err(failure),
                 _ => {}
