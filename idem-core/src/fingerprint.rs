@@ -1,7 +1,7 @@
-//! The digest of a call's arguments. If two calls have one key and different fingerprints, the second one is refused.
+//! The digest of a call's arguments. A duplicate with a different fingerprint fails with `Mismatch`.
 //!
-//! Any [`Serialize`] value is written in a canonical form, which is hashed. No JSON lies in between, so neither number
-//! ranges nor features of `serde_json` (`preserve_order`, `arbitrary_precision`) change a fingerprint.
+//! Any [`Serialize`] value is written in a canonical form, which is hashed. It is not converted to JSON, so neither
+//! number ranges nor features of `serde_json` (`preserve_order`, `arbitrary_precision`) change a fingerprint.
 
 mod canon;
 mod json;
@@ -36,39 +36,39 @@ pub(crate) const SCHEME: u8 = b'1';
 ///
 /// # Equivalence rules
 ///
-/// | values | rule |
+/// | Values | Rule |
 /// |---|---|
-/// | structs, maps | fields and entries in any order; a struct is a map with text keys; its name does not count |
+/// | structs, maps | fields and entries in any order; a struct is a map with string keys; its name is ignored |
 /// | `None` as a field or entry | the same as an absent one, so a new optional field changes no fingerprint |
 /// | `Some(x)` | the same as `x`, but `Some(None)` is not `None` |
 /// | `()`, unit structs, a `null` of `serde_json::Value` | present: neither `None` nor absent |
-/// | sequences, tuples, arrays | in order, all the same; a `None` inside counts |
-/// | newtype structs | the same as what they hold |
-/// | unit variants of enums | the same as the text of their name |
+/// | sequences, tuples, arrays | interchangeable; order and `None` elements are significant |
+/// | newtype structs | the same as the inner value |
+/// | unit variants of enums | the same as their name as a string |
 /// | other variants | name and content; never the same as a map with one entry |
 /// | integers | by value, exact over all of `i128` and `u128`, whatever their width |
 /// | floats | by value, `f32` like `f64`; `-0.0` is `0.0`; there is one NaN |
 /// | `1` and `1.0` | differ |
-/// | `char` | the same as a text of one character |
-/// | bytes (`serde_bytes`) | differ from text and from a sequence of numbers, which `Vec<u8>` is |
-/// | `serde_json::Value` | the same as the like-built map, sequence or scalar; an integer beyond 64 bits is a float there, unless digits would be lost that `arbitrary_precision` keeps |
-/// | `serde_json::value::RawValue` | the same as the `Value` it reads as |
+/// | `char` | the same as a one-character string |
+/// | bytes (`serde_bytes`) | differ from a string and from a sequence of numbers, which `Vec<u8>` is |
+/// | `serde_json::Value` | the same as the equivalent map, sequence or scalar; an integer beyond 64 bits is a float there, unless digits would be lost that `arbitrary_precision` keeps |
+/// | `serde_json::value::RawValue` | the same as the `Value` it parses to |
 ///
 /// In a `PATCH` body, "set to null" and "leave unchanged" are different requests. Types that distinguish them serialize
 /// the former as `None`, so **both have the same fingerprint**. Fingerprint `serde_json::json!(patch)` instead.
 ///
 /// A `HashSet` serializes in random order, which causes false mismatches. **Use a `BTreeSet`.** Maps are not affected.
 ///
-/// Fields with `#[serde(skip)]` don't count. Renaming a field or a variant changes the fingerprint.
+/// Fields with `#[serde(skip)]` are ignored. Renaming a field or a variant changes the fingerprint.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Fingerprint([u8; 16]);
 
 impl Fingerprint {
-    /// Digests one value.
+    /// Computes the fingerprint of one value.
     ///
     /// # Errors
     ///
-    /// [`FingerprintError`], if the value's own `Serialize` fails.
+    /// Returns [`FingerprintError`] if the value fails to serialize.
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, FingerprintError> {
         let mut canon = Canon::new();
         match value.serialize(&mut canon) {
@@ -83,7 +83,7 @@ impl Fingerprint {
         Self(bytes)
     }
 
-    /// The digest.
+    /// Returns the digest.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 16] {
         &self.0
@@ -97,10 +97,10 @@ impl fmt::Debug for Fingerprint {
     }
 }
 
-/// Digests arguments one by one, without borrowing all of them at once.
+/// Computes a fingerprint incrementally, without borrowing all arguments at once.
 ///
-/// The result for `a`, `b` and `c` is `Fingerprint::of(&(a, b, c))`. A `None` at the end doesn't count, so a function can get a
-/// new optional argument there, and calls without it keep their fingerprint.
+/// The result for `a`, `b` and `c` is `Fingerprint::of(&(a, b, c))`. Trailing `None`s are ignored, so appending an
+/// optional argument does not change the fingerprint of calls that omit it.
 ///
 /// ```
 /// use idem_core::{Fingerprint, FingerprintBuilder};
@@ -125,7 +125,7 @@ pub struct FingerprintBuilder {
 }
 
 impl FingerprintBuilder {
-    /// A builder without any arguments.
+    /// Creates an empty builder.
     pub fn new() -> Self {
         let mut canon = Canon::new();
         canon.open_sequence();
@@ -136,7 +136,7 @@ impl FingerprintBuilder {
         Self { first_release: true, ..Self::new() }
     }
 
-    /// Appends one argument. A failure shows in [`finish`](Self::finish).
+    /// Appends one argument. A serialization error is reported by [`finish`](Self::finish).
     pub fn arg<T: Serialize + ?Sized>(mut self, value: &T) -> Self {
         let start = self.canon.bytes.len();
         if self.failed.is_none() && value.serialize(&mut self.canon).is_err() {
@@ -188,11 +188,11 @@ impl FingerprintBuilder {
         Self { end: inner.canon.bytes.len(), groups: groups + 1, ..inner }
     }
 
-    /// Digests what was appended.
+    /// Computes the fingerprint of the appended arguments.
     ///
     /// # Errors
     ///
-    /// [`FingerprintError`], if the `Serialize` of an argument failed. It names the first one.
+    /// Returns [`FingerprintError`] for the first argument that failed to serialize.
     pub fn finish(mut self) -> Result<Fingerprint, FingerprintError> {
         if let Some(failed) = self.failed {
             return Err(failed);
@@ -213,7 +213,7 @@ impl Default for FingerprintBuilder {
     }
 }
 
-/// Shows no argument.
+/// Omits the arguments.
 impl fmt::Debug for FingerprintBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FingerprintBuilder").field("failed", &self.failed).finish_non_exhaustive()
@@ -228,7 +228,7 @@ pub struct FieldsWriter<'a> {
 }
 
 impl FieldsWriter<'_> {
-    /// Appends the field `name`. The order of fields does not count, and a `None` is the same as no field.
+    /// Appends the field `name`. Field order is ignored, and `None` is equivalent to an absent field.
     pub fn field<T: Argument + ?Sized>(self, name: &str, value: &T) -> Self {
         value.add_field(name, self)
     }
@@ -247,7 +247,7 @@ impl FieldsWriter<'_> {
     }
 }
 
-/// Shows no field.
+/// Omits the fields.
 impl fmt::Debug for FieldsWriter<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FieldsWriter").field("failed", &self.failed).finish_non_exhaustive()
@@ -280,7 +280,7 @@ impl<T: Serialize + ?Sized> Argument for T {
     }
 }
 
-/// The `Serialize` of an argument failed.
+/// An argument failed to serialize.
 ///
 /// It names only the type, because the message of a failing `Serialize` may quote the value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -294,7 +294,7 @@ impl FingerprintError {
         Self { type_name: std::any::type_name::<T>() }
     }
 
-    /// The type whose `Serialize` failed.
+    /// Returns the name of the type that failed to serialize.
     #[must_use]
     pub const fn type_name(&self) -> &'static str {
         self.type_name

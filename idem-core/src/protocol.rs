@@ -25,7 +25,7 @@ use crate::record::{Corrupt, Owner, Record, State};
 /// The minimum TTL of an unknown outcome in milliseconds, which gives an operator seven days to resolve it.
 pub const UNKNOWN_TTL: u64 = 7 * 86_400_000;
 
-/// What a store holds for an identity.
+/// A stored record and its remaining TTL.
 #[derive(Debug, Clone, Copy)]
 pub struct Stored<'a> {
     /// The record.
@@ -39,11 +39,11 @@ pub struct Stored<'a> {
 pub struct Step<R> {
     /// The reply to the caller.
     pub reply: R,
-    /// What changes.
+    /// The write that the store must apply.
     pub write: Write,
 }
 
-/// What changes in the store.
+/// A change that the store must apply atomically with its read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
     /// The record and its TTL are unchanged.

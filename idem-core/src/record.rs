@@ -22,7 +22,7 @@ pub use trace::TraceContext;
 pub struct Record {
     /// The digest of the arguments that the key is bound to. `None` after a rejection: the next claim binds its own.
     pub fingerprint: Option<Fingerprint>,
-    /// The fence of the latest claim.
+    /// The fencing token of the latest claim.
     pub fence: Fence,
     /// The number of claims since the record was created or an operator last freed it.
     pub attempt: u32,
@@ -55,14 +55,14 @@ pub enum Ending {
     Failed,
 }
 
-/// Who owns an unfinished record.
+/// The owner of an unfinished record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Owner {
     /// Proves that a write comes from the owner of the claim.
     pub token: Token,
     /// The lease has expired when the record's TTL is at most this many milliseconds.
     pub floor: u64,
-    /// How the claim was won. In a released record: how the next one is.
+    /// The origin of this claim or, in a released record, of the next one.
     pub origin: Origin,
 }
 
@@ -90,7 +90,7 @@ pub struct Kept {
     pub codec: Option<Codec>,
     /// The encoded value.
     pub payload: Bytes,
-    /// The trace of the call that made it (feature `opentelemetry`).
+    /// The trace context of the call that produced the result (feature `opentelemetry`).
     pub trace: Option<TraceContext>,
 }
 
@@ -101,7 +101,7 @@ pub struct Kept {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fence(u64);
 
-/// The random proof of ownership of one claim. Never shown.
+/// A random token that proves ownership of a claim. It never appears in logs or errors.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Token(u128);
 
@@ -109,7 +109,7 @@ pub struct Token(u128);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Corrupt {
-    /// The value isn't a record, or is damaged.
+    /// The value cannot be parsed as a record.
     #[error("the stored value is not a readable record")]
     Unreadable,
     /// Written by a release of idem that this one cannot read.
@@ -121,13 +121,13 @@ pub enum Corrupt {
     /// The result was encoded by a codec that this release does not know, or was built without.
     #[error("the record's codec is unknown to this build")]
     UnknownCodec,
-    /// The value has a type that no record has.
+    /// The key holds a different data type, such as a Redis list.
     #[error("the stored value has a foreign type")]
     ForeignType,
     /// An unfinished record that would never expire.
     #[error("the record has no expiry")]
     NoExpiry,
-    /// No greater fence can be handed out.
+    /// The fencing token has reached its maximum.
     #[error("the record's fence is at its limit")]
     FenceLimit,
 }
@@ -146,7 +146,7 @@ impl Record {
 }
 
 impl State {
-    /// The state of an operation that finished so.
+    /// Creates the state of a finished operation.
     #[must_use]
     pub const fn finished(ending: Ending, kept: Kept) -> Self {
         match ending {
@@ -164,7 +164,7 @@ impl State {
         }
     }
 
-    /// How a finished record ended, and what it keeps.
+    /// Returns the ending and stored result of a finished record.
     #[must_use]
     pub const fn kept(&self) -> Option<(Ending, &Kept)> {
         match self {
@@ -176,7 +176,7 @@ impl State {
 }
 
 impl Kept {
-    /// A result of these bytes.
+    /// Creates a result from a payload that was encoded with `codec`.
     #[must_use]
     pub fn new(codec: Codec, payload: impl Into<Bytes>) -> Self {
         Self { codec: Some(codec), payload: payload.into(), trace: None }
@@ -231,13 +231,13 @@ impl fmt::Display for Fence {
 }
 
 impl Token {
-    /// A new token, unlike any other.
+    /// Generates a random token.
     #[must_use]
     pub fn random() -> Self {
         Self(rand::random())
     }
 
-    /// The text form, as the record holds it.
+    /// Returns the fixed-width text form that records store.
     #[must_use]
     pub fn to_text(self) -> [u8; wire::TOKEN.width()] {
         digits::write(self.0)
@@ -259,7 +259,7 @@ impl fmt::Debug for Kept {
 /// More attempts than this are counted as this many.
 pub(crate) const MAX_ATTEMPT: u32 = (1 << 18) - 1;
 
-/// The text form of a number of attempts, which sorts as the numbers do.
+/// Returns the fixed-width text form of an attempt number, which sorts in numeric order.
 #[must_use]
 pub fn attempt_text(attempt: u32) -> [u8; wire::ATTEMPT.width()] {
     digits::write(attempt.min(MAX_ATTEMPT).into())

@@ -1,4 +1,4 @@
-//! [`Store::claim`]: one wins, and every other is told why not.
+//! Conformance scenarios for [`Store::claim`].
 
 use crate::protocol::{Claim, ClaimReply, Complete, CompleteReply, OnCrash, ReleaseReply};
 use crate::record::{Ending, Fence, Origin};
@@ -6,11 +6,11 @@ use crate::store::Store;
 
 use super::intent::{Intent, answered, granted, replayed};
 
-/// Every scenario of the verb.
+/// Runs all scenarios in this module.
 ///
 /// # Panics
 ///
-/// If the store breaks a promise.
+/// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
     nothing_known_is_acquired(store).await;
     a_repeated_claim_recognises_itself(store).await;

@@ -1,4 +1,4 @@
-//! [`Store::complete`]: the owner's result is kept, once, and no other's.
+//! Conformance scenarios for [`Store::complete`].
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::store::Store;
 
 use super::intent::{Intent, answered, granted, replayed, won_twice};
 
-/// Every scenario of the verb.
+/// Runs all scenarios in this module.
 ///
 /// # Panics
 ///
-/// If the store breaks a promise.
+/// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
     a_completion_recognises_itself(store).await;
     a_late_completion_counts_while_nobody_followed(store).await;

@@ -1,4 +1,4 @@
-//! [`Store::inspect`] and [`Store::list`] tell what is there, and change nothing.
+//! Conformance scenarios for [`Store::inspect`] and [`Store::list`].
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -12,11 +12,11 @@ use crate::store::Store;
 
 use super::intent::{Intent, answered};
 
-/// Every scenario of the two verbs.
+/// Runs all scenarios in this module.
 ///
 /// # Panics
 ///
-/// If the store breaks a promise.
+/// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
     every_status_is_told(store).await;
     an_unknown_outcome_is_told_whether_anyone_met_it_or_not(store).await;

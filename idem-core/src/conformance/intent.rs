@@ -15,7 +15,7 @@ use crate::protocol::{
 use crate::record::{Ending, Fence, Kept, Token};
 use crate::store::Store;
 
-/// One intent, and the requests for it: for scenarios, and for tests of a store.
+/// A test fixture that builds the store requests for one logical request.
 #[derive(Debug, Clone)]
 pub struct Intent {
     /// The identity.
@@ -28,22 +28,22 @@ impl Intent {
     /// The lease of all claims.
     pub const LEASE: Duration = Duration::from_millis(LEASE);
 
-    /// An intent that nobody has seen.
+    /// Creates a fixture with a unique key.
     ///
     /// # Panics
     ///
-    /// Never.
+    /// Does not panic, because the generated key is never blank.
     #[must_use]
     #[expect(clippy::new_without_default, reason = "each one is another")]
     pub fn new() -> Self {
         Self::of(&rand::random::<u64>().to_string())
     }
 
-    /// The intent named `key`.
+    /// Creates a fixture with the given key.
     ///
     /// # Panics
     ///
-    /// If `key` is blank.
+    /// Panics if `key` is blank.
     #[must_use]
     pub fn of(key: &str) -> Self {
         let key = Key::of(key).expect("a key that is not blank");
@@ -51,19 +51,19 @@ impl Intent {
         Self { identity, fingerprint: Fingerprint::from_bytes([7; 16]) }
     }
 
-    /// The same identity with other arguments.
+    /// Returns a fixture with the same identity and a different fingerprint.
     #[must_use]
     pub fn with_other_arguments(&self) -> Self {
         Self { fingerprint: Fingerprint::from_bytes([8; 16]), ..self.clone() }
     }
 
-    /// A claim under a token of its own.
+    /// Creates a claim with a new owner token.
     #[must_use]
     pub fn claim(&self) -> Claim {
         self.claim_from(clock::proposed_fence())
     }
 
-    /// A claim that proposes `fence`.
+    /// Creates a claim that proposes `fence`.
     #[must_use]
     pub fn claim_from(&self, fence: Fence) -> Claim {
         Claim {
@@ -78,20 +78,20 @@ impl Intent {
         }
     }
 
-    /// A claim that meets a crash so.
+    /// Creates a claim with the given crash policy.
     #[must_use]
     pub fn claim_on_crash(&self, on_crash: OnCrash) -> Claim {
         let ttl = if on_crash == OnCrash::Recover { crate::protocol::UNKNOWN_TTL } else { TTL };
         Claim { ttl, on_crash, ..self.claim() }
     }
 
-    /// The renewal of what `claim` won.
+    /// Creates a request to renew a granted claim.
     #[must_use]
     pub fn renew(&self, claim: &Claim, grant: Grant, restore: bool) -> Renew {
         Renew::of(claim.clone(), grant, restore)
     }
 
-    /// The completion of what `claim` won, with `payload`.
+    /// Creates a request to complete a granted claim with `payload`.
     #[must_use]
     pub fn complete(&self, claim: &Claim, grant: Grant, payload: impl Into<Bytes>, restore: bool) -> Complete {
         Complete {
@@ -104,7 +104,7 @@ impl Intent {
         }
     }
 
-    /// The release of `claim`; with its grant, if it was answered.
+    /// Creates a request to release `claim`. Pass no grant if the claim's reply was lost.
     #[must_use]
     pub fn release(&self, claim: &Claim, grant: Option<Grant>) -> Release {
         Release {
@@ -116,7 +116,7 @@ impl Intent {
         }
     }
 
-    /// What became of the attempt with `fence`.
+    /// Creates a request to resolve the attempt with `fence`.
     #[must_use]
     pub fn resolve(&self, fence: Fence, resolution: Resolution) -> Resolve {
         Resolve { identity: self.identity.clone(), fence, resolution, ttl: TTL }

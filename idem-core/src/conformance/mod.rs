@@ -1,8 +1,8 @@
-//! The suite that every [`Store`] must pass, a file per verb (feature `conformance`).
+//! The suite that every [`Store`] must pass, with one module per protocol step (feature `conformance`).
 //!
-//! Each scenario works on identities of its own, so that a store may be shared and need not be empty. Leases are real and
-//! short: a run takes a few seconds, or none on a store that follows a paused tokio clock. A scenario that fails panics
-//! and says what was promised.
+//! Each scenario uses unique identities, so the store can be shared and need not be empty. The suite waits for short
+//! leases to expire, which takes a few seconds unless the store follows a paused tokio clock. A failing scenario panics
+//! with the expected behavior.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)] async fn main() {
@@ -25,11 +25,11 @@ pub use self::{resolve as forget, resolve as settle};
 
 use crate::store::Store;
 
-/// Every scenario of every verb.
+/// Runs the whole suite.
 ///
 /// # Panics
 ///
-/// If the store breaks a promise.
+/// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
     claim::all(store).await;
     renew::all(store).await;

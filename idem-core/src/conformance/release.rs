@@ -1,4 +1,4 @@
-//! [`Store::release`]: the owner gives up its own claim, and nobody else's.
+//! Conformance scenarios for [`Store::release`].
 
 use crate::protocol::{ClaimReply, GivenUp, OnCrash, Release, ReleaseReply};
 use crate::record::Origin;
@@ -6,11 +6,11 @@ use crate::store::Store;
 
 use super::intent::{Intent, answered, granted, replayed};
 
-/// Every scenario of the verb.
+/// Runs all scenarios in this module.
 ///
 /// # Panics
 ///
-/// If the store breaks a promise.
+/// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
     a_claim_that_was_never_answered_is_released_by_its_token(store).await;
     anothers_claim_is_not_released(store).await;

@@ -1,4 +1,4 @@
-//! [`Store::renew`]: the owner's claim lives on, and no other comes back to life.
+//! Conformance scenarios for [`Store::renew`].
 
 use crate::protocol::{ClaimReply, CompleteReply, Grant, ReleaseReply, Renew, RenewReply};
 use crate::record::Origin;
@@ -6,11 +6,11 @@ use crate::store::Store;
 
 use super::intent::{Intent, answered, granted, won_twice};
 
-/// Every scenario of the verb.
+/// Runs all scenarios in this module.
 ///
 /// # Panics
 ///
-/// If the store breaks a promise.
+/// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
     a_renewed_claim_outlives_its_first_lease(store).await;
     a_claim_that_nobody_followed_can_be_renewed_late(store).await;

@@ -1,4 +1,4 @@
-//! [`Store::resolve`]: a person or a job says once what became of an attempt, and of no other one.
+//! Conformance scenarios for [`Store::resolve`].
 
 use bytes::Bytes;
 
@@ -9,11 +9,11 @@ use crate::store::Store;
 
 use super::intent::{Intent, answered, granted, replayed};
 
-/// Every scenario of the verb.
+/// Runs all scenarios in this module.
 ///
 /// # Panics
 ///
-/// If the store breaks a promise.
+/// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
     an_unknown_outcome_gets_its_result(store).await;
     after_an_unknown_outcome_the_next_call_runs(store).await;

@@ -51,18 +51,18 @@ pub enum ClaimReply {
     Acquired(Grant),
     /// Another call owns the claim.
     InFlight {
-        /// What is left of its lease.
+        /// The remaining lease.
         left: Duration,
     },
-    /// The operation finished: here is its result.
+    /// The operation has finished with this stored result.
     Replay(Replay),
     /// The key is bound to different arguments.
     Mismatch,
-    /// This very token was released before: an old message arrived late.
+    /// The request was delayed, and its owner token has already been released.
     Stale,
     /// The outcome of an earlier attempt is unknown, and nothing runs until it is resolved.
     Unknown {
-        /// The fence of that attempt.
+        /// The fencing token of that attempt.
         fence: Fence,
     },
     /// The attempt limit has been reached; nothing was written.
@@ -71,25 +71,25 @@ pub enum ClaimReply {
     Corrupt(Corrupt),
 }
 
-/// A claim that was won.
+/// A granted claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Grant {
-    /// The fence of this claim.
+    /// The fencing token of this claim.
     pub fence: Fence,
-    /// 1 for the first claim of the identity, one more for each later one.
+    /// The attempt number, starting at 1.
     pub attempt: u32,
-    /// What it knows of the attempts before it.
+    /// The history of the preceding attempts.
     pub origin: Origin,
 }
 
-/// A known result.
+/// A stored result that is returned to a duplicate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Replay {
-    /// The fence of the claim that made the result.
+    /// The fencing token of the attempt that produced the result.
     pub fence: Fence,
-    /// The attempt that made it.
+    /// The number of that attempt.
     pub attempt: u32,
     /// Whether it is a value or an error.
     pub ending: Ending,
@@ -98,7 +98,7 @@ pub struct Replay {
 }
 
 impl Claim {
-    /// The record of this claim if it is the first of its identity.
+    /// Returns the record to write if the identity has none yet.
     #[must_use]
     pub fn first_record(&self) -> Record {
         self.record(Grant { fence: self.proposed, attempt: 1, origin: Origin::Fresh })
@@ -114,7 +114,7 @@ impl Claim {
 }
 
 impl Grant {
-    /// The grant of the claim whose record is in flight; `None` for any other record.
+    /// Returns the grant of an in-flight record, or `None` for any other state.
     #[must_use]
     pub fn of(record: &Record) -> Option<Self> {
         let State::InFlight(Owner { origin, .. }) = record.state else { return None };

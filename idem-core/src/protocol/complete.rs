@@ -11,7 +11,7 @@ use super::{Step, Stored};
 pub struct Complete {
     /// The record's identity.
     pub identity: Identity,
-    /// The record of the claim, as it was written: its token and fence name the owner.
+    /// The record that the claim wrote. Its owner token and fencing token identify the attempt.
     pub record: Record,
     /// Whether the result is a value or a final error.
     pub ending: Ending,
@@ -19,8 +19,8 @@ pub struct Complete {
     pub kept: Kept,
     /// The TTL of the stored result in milliseconds.
     pub retention: u64,
-    /// Whether a lost record may be written again: one that is absent, or older than this claim. Only while the caller is
-    /// sure of its lease, so that the record can't have expired and nobody can have taken over.
+    /// Whether to restore a record that is missing or older than this claim. Set it only while the lease is certainly
+    /// valid, which rules out expiry and takeover.
     pub restore: bool,
 }
 
@@ -32,18 +32,18 @@ pub enum CompleteReply {
     Completed,
     /// An earlier request of the same owner recorded it.
     Already,
-    /// The server had lost the claim's record. It was written again, with the result.
+    /// The store had lost the record, which is now restored with the result.
     Restored,
-    /// The server has lost the claim's record, and the caller could not be sure of its lease: nothing was written.
+    /// The store has lost the record and `restore` was not set; nothing was written.
     Absent,
-    /// Another claim came after this one: nothing was written.
+    /// The claim was superseded; nothing was written.
     Lost,
     /// The record cannot be read; nothing was written.
     Corrupt(Corrupt),
 }
 
 impl Complete {
-    /// The finished record.
+    /// Returns the finished record to write.
     #[must_use]
     pub fn finished(&self) -> Record {
         Record { state: State::finished(self.ending, self.kept.clone()), ..self.record }
@@ -52,8 +52,8 @@ impl Complete {
 
 /// Decides a completion.
 ///
-/// A lease that ran out does not matter while nobody took over: the record then still names this owner, in flight or with an
-/// unknown outcome by now.
+/// A result is accepted after the lease has expired if no other call has taken over, even if the outcome has been
+/// recorded as unknown.
 #[must_use]
 pub fn complete(stored: Option<Stored<'_>>, request: &Complete) -> Step<CompleteReply> {
     let finish = |reply| Step::put(reply, request.finished(), request.retention);

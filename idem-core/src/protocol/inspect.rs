@@ -18,7 +18,7 @@ pub struct Inspection {
     #[doc(hidden)]
     #[deprecated(note = "use `status`")]
     pub standing: Status,
-    /// The fence of that attempt.
+    /// The fencing token of that attempt.
     pub fence: Fence,
     /// The number of attempts since the record was created or an operator last freed it.
     pub attempt: u32,
@@ -44,7 +44,7 @@ pub enum InspectReply {
 pub enum Status {
     /// It is running.
     InFlight {
-        /// What is left of its lease.
+        /// The remaining lease.
         left: Duration,
     },
     /// Its lease has expired and no call has arrived since, so its outcome is unknown.
@@ -75,7 +75,7 @@ impl Status {
 }
 
 impl Inspection {
-    /// How long ago the latest attempt began, by the wall clocks of its host and this one.
+    /// Returns the time since the latest attempt started. Clock skew between its host and this one affects the result.
     #[must_use]
     pub fn age(&self) -> Duration {
         clock::age(self.fence)
@@ -99,7 +99,7 @@ pub struct List {
 }
 
 impl List {
-    /// The first page, of the operation `name` or of all.
+    /// Creates a request for the first page of the operation `name`, or of all operations.
     #[must_use]
     pub const fn first(name: Option<Cow<'static, str>>) -> Self {
         Self { name, from: None }
@@ -113,9 +113,9 @@ pub struct Cursor(pub u128);
 /// One page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
-    /// The records, in no order. One that changes meanwhile may be missing, or come twice.
+    /// The records, in no particular order. A record that changes during the listing may be missed or appear twice.
     pub found: Vec<Found>,
-    /// Where the next page begins; `None` if this is the last.
+    /// The cursor of the next page, or `None` if this is the last.
     pub next: Option<Cursor>,
 }
 

@@ -27,7 +27,7 @@ pub struct Release {
 pub enum GivenUp {
     /// The same call may run again.
     Released,
-    /// The effect may or may not have happened. Nothing runs until the outcome is resolved.
+    /// The side effect may have happened. The key is blocked until the outcome is resolved.
     Unknown,
     /// This attempt had no side effect. Different arguments may follow if every earlier attempt was rejected too.
     Rejected,
@@ -37,18 +37,18 @@ pub enum GivenUp {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReleaseReply {
-    /// The claim is given up.
+    /// The claim was released.
     Released,
-    /// The claim is given up, and its outcome is recorded as unknown.
+    /// The outcome was recorded as unknown.
     Unknown,
-    /// The claim is not the caller's (any more): nothing was written.
+    /// The caller does not own the claim; nothing was written.
     Unchanged,
     /// The record cannot be read; nothing was written.
     Corrupt(Corrupt),
 }
 
 impl Release {
-    /// The release of a claim under which nothing ran.
+    /// Creates the release request for a claim whose body never started.
     #[must_use]
     pub fn unused(claim: &Claim) -> Self {
         let (identity, token, ttl) = (claim.identity.clone(), claim.token, claim.ttl);
@@ -66,8 +66,8 @@ impl Origin {
 
 /// Decides a release.
 ///
-/// The record stays and keeps the token: a late message of the released claim must not win again, and the next claim gets a
-/// greater fence. The late release of a claim whose outcome was recorded as unknown counts, like its completion.
+/// The record retains its tokens, so that a delayed copy of the claim is rejected and the next claim gets a greater
+/// fencing token. Like a completion, a release is accepted after the outcome has been recorded as unknown.
 #[must_use]
 pub fn release(stored: Option<Stored<'_>>, request: &Release) -> Step<ReleaseReply> {
     let Some(Stored { record, .. }) = stored else { return Step::unchanged(ReleaseReply::Unchanged) };
@@ -104,10 +104,10 @@ pub fn release(stored: Option<Stored<'_>>, request: &Release) -> Step<ReleaseRep
     Step::put(ReleaseReply::Released, released, request.ttl)
 }
 
-/// Decides a release whose record the server has no memory for; `None` if it must be sent again.
+/// Decides a release when the store is out of memory. Returns `None` if the request must be retried.
 ///
-/// Deleting the record frees the identity as well; only the attempts are counted anew. If there is a takeover to remember,
-/// the lease ends now instead, and the next call meets a crash. An unknown outcome can't be recorded without memory.
+/// The record is deleted, which frees the key but resets its attempt count and fingerprint. After a takeover, the lease
+/// is ended instead, so that the next call still finds a crash. Recording an unknown outcome requires memory.
 #[must_use]
 pub fn release_without_memory(stored: Option<Stored<'_>>, request: &Release) -> Option<Step<ReleaseReply>> {
     let step = release(stored, request);

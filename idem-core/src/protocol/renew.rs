@@ -11,11 +11,11 @@ use super::{Claim, Grant, Step, Stored, Write};
 pub struct Renew {
     /// The record's identity.
     pub identity: Identity,
-    /// The record of the claim, as it was written: its token and fence name the owner.
+    /// The record that the claim wrote. Its owner token and fencing token identify the attempt.
     pub record: Record,
     /// The claim's TTL in milliseconds. Zero checks ownership without extending the lease.
     pub ttl: u64,
-    /// Whether a lost record may be written again: see [`Complete::restore`](super::Complete::restore).
+    /// Whether to restore a lost record. See [`Complete::restore`](super::Complete::restore).
     pub restore: bool,
 }
 
@@ -23,16 +23,15 @@ pub struct Renew {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RenewReply {
-    /// The claim is the caller's, and has another lease unless the request only asked.
+    /// The caller owns the claim. The lease was extended unless the request's `ttl` was zero.
     Renewed,
-    /// The server had lost the claim's record; it was written again.
+    /// The store had lost the record, which is now restored.
     Restored,
     /// The claim is still the caller's, but its outcome was recorded as unknown. Its completion is still accepted.
     Unknown,
-    /// The server has lost the claim's record, and it may not be written again. Nobody can tell whether another call took
-    /// over.
+    /// The store has lost the record, and it was not restored. Another call may have taken over.
     Absent,
-    /// The claim is not the caller's any more, for good: another call took over, or it is finished or released.
+    /// The caller has permanently lost the claim, because it was taken over, finished or released.
     Lost,
     /// The record cannot be read; nothing was written.
     Corrupt(Corrupt),

@@ -37,7 +37,7 @@ pub enum Resolution {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ResolveReply {
-    /// Done, by this request or an earlier one.
+    /// The resolution was applied by this request or an earlier one.
     Resolved,
     /// The attempt is running: nothing was written.
     Running,

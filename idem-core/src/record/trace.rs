@@ -5,11 +5,11 @@ use super::digits;
 /// The OpenTelemetry context of the call that produced a result, to which replays link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceContext {
-    /// The trace.
+    /// The trace ID.
     pub trace_id: [u8; 16],
-    /// The span in it.
+    /// The span ID.
     pub span_id: [u8; 8],
-    /// The flags: whether it is sampled.
+    /// The trace flags, which include the sampling decision.
     pub flags: u8,
 }
 

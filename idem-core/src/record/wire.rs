@@ -40,7 +40,7 @@ const NO_CODEC: u8 = b'-';
 const OPEN: u8 = b'-';
 
 impl Record {
-    /// The bytes that a store keeps.
+    /// Encodes the record for storage.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         let letter = match &self.state {
@@ -73,11 +73,11 @@ impl Record {
         bytes.freeze()
     }
 
-    /// Reads what a store kept. The payload shares the memory of `bytes`.
+    /// Decodes a stored record without copying its payload.
     ///
     /// # Errors
     ///
-    /// [`Corrupt`], if this release can't read the record.
+    /// Returns [`Corrupt`] if this release cannot read the record.
     pub fn from_bytes(bytes: &Bytes) -> Result<Self, Corrupt> {
         let translated = translate_origin(bytes);
         let bytes = translated.as_ref().unwrap_or(bytes);
