@@ -1,7 +1,7 @@
 //! Handles the common cases with plain commands, which cost the server less than scripts. The scripts decide all other cases.
 
 use bytes::Bytes;
-use idem_core::protocol::{self, Claim, ClaimReply, Stored};
+use idem_core::protocol::{self, Claim, ClaimReply, Complete, Stored};
 use idem_core::record::{Corrupt, Record, State};
 use redis::{Cmd, Value};
 
@@ -73,17 +73,13 @@ pub(crate) async fn conflict(
     Ok(reply.filter(|reply| matches!(reply, ClaimReply::InFlight { .. })))
 }
 
-/// Stores `finished` if the record is still exactly `claimed`. Returns `false` if `complete.lua` has to decide.
-pub(crate) async fn complete(
-    route: &mut Route<'_>,
-    key: &str,
-    claimed: &[u8],
-    finished: &[u8],
-    retention: u64,
-) -> Result<bool, RequestError> {
+/// Stores the result if the claimed record is unchanged. Returns `false` if `complete.lua` has to decide.
+pub(crate) async fn complete(route: &mut Route<'_>, key: &str, request: &Complete) -> Result<bool, RequestError> {
     let command = || {
+        // Encoded here so that no copy of a large result stays allocated while the command is in flight.
+        let (claimed, finished) = (request.record.to_bytes(), request.finished().to_bytes());
         let mut command = Cmd::with_capacity(7, key.len() + claimed.len() + finished.len() + 32);
-        command.arg("SET").arg(key).arg(finished).arg("IFEQ").arg(claimed).arg("PX").arg(retention);
+        command.arg("SET").arg(key).arg(&finished[..]).arg("IFEQ").arg(&claimed[..]).arg("PX").arg(request.retention);
         command
     };
     match route.send(command).await {

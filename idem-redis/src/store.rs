@@ -142,14 +142,10 @@ impl Store for RedisStore {
     async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
-        let (claimed, finished) = (request.record.to_bytes(), request.finished().to_bytes());
-        if !self.scripts_only
-            && route.connection.has_ifeq()
-            && fast::complete(&mut route, &key, &claimed, &finished, request.retention).await?
-        {
+        if !self.scripts_only && route.connection.has_ifeq() && fast::complete(&mut route, &key, request).await? {
             return Ok(CompleteReply::Completed);
         }
-        Ok(scripts::complete(&mut route, &key, request, &claimed, &finished).await?)
+        Ok(scripts::complete(&mut route, &key, request).await?)
     }
 
     async fn release(&self, request: &Release) -> Result<ReleaseReply, StoreError> {

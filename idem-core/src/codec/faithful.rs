@@ -134,6 +134,10 @@ impl<F: Format> io::Write for &Sink<F> {
         if bytes.len() > self.max - written.len() {
             return self.full();
         }
+        // The slack keeps the few bytes that follow a large string from doubling and copying the buffer.
+        if bytes.len() > written.capacity() - written.len() {
+            written.reserve(bytes.len() + 128);
+        }
         written.extend_from_slice(bytes);
         Ok(())
     }

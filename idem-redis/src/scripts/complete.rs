@@ -14,11 +14,10 @@ pub(crate) async fn complete(
     route: &mut Route<'_>,
     key: &str,
     request: &Complete,
-    claimed: &[u8],
-    finished: &[u8],
 ) -> Result<CompleteReply, RequestError> {
-    let reply = COMPLETE.call(route, key, claimed.len() + finished.len(), |command| {
-        command.arg(claimed).arg(finished).arg(request.retention).arg(u8::from(request.restore));
+    let reply = COMPLETE.call(route, key, request.kept.payload.len(), |command| {
+        let (claimed, finished) = (request.record.to_bytes(), request.finished().to_bytes());
+        command.arg(&claimed[..]).arg(&finished[..]).arg(request.retention).arg(u8::from(request.restore));
     });
     Ok(match reply.await?.parts() {
         ("completed", None) => CompleteReply::Completed,
