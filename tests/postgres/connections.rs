@@ -33,6 +33,19 @@ async fn silent_connections_are_replaced() {
 }
 
 #[tokio::test]
+async fn connections_that_take_longer_than_the_store_timeout_to_open_are_used() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let slow = PgPoolOptions::new().after_connect(|_, _| {
+        Box::pin(async {
+            tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+            Ok(())
+        })
+    });
+    let engine = Engine::new(PostgresStore::new(&slow.connect_lazy(&db.server.url()).unwrap()));
+    eventually("calls succeed", async || burst(&engine).await).await;
+}
+
+#[tokio::test]
 async fn terminated_connections_fail_no_call() {
     let Some(db) = Db::start(&[]).await else { return };
     let engine = engine(&pool(&format!("{}?application_name=store", db.server.url())));

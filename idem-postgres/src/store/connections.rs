@@ -21,6 +21,8 @@ const LOCK_TIMEOUT: &str = "55P03";
 const LOCK_BACKOFF: Duration = Duration::from_millis(100);
 /// The second retry covers a stale connection that was being returned while the idle ones were discarded.
 const RECONNECTS: u32 = 2;
+/// Extra time to open a connection for later calls. Without it, a slow server would only ever see abandoned attempts.
+const CONNECT_GRACE: Duration = Duration::from_secs(5);
 
 type Reply = Result<Vec<Vec<u8>>, StoreError>;
 
@@ -132,6 +134,8 @@ impl Connections {
             sleep(self.timeout * 2 / 5).await;
             if established {
                 self.pool.discard_idle();
+            } else {
+                sleep(CONNECT_GRACE).await;
             }
             sleep(self.timeout * 3 / 5).await;
             caller.closed().await;
