@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
-use crate::cargo::{Outcome, cargo, status, workspace_root};
+use crate::cargo::{Outcome, UNOPTIMIZED_C, cargo, status, workspace_root};
 use crate::error::Error;
 use crate::readme::{self, write_package};
 use crate::setup;
@@ -58,11 +58,7 @@ pub(crate) fn check() -> Result<Outcome, Error> {
     unpack(&packages, &workspace).map_err(failed)?;
     let inside = |args: &[&str]| {
         let mut command = cargo(args);
-        // librdkafka is never run here, and optimizing it takes minutes.
-        command
-            .current_dir(&workspace)
-            .env("CARGO_TARGET_DIR", &target)
-            .envs([("CFLAGS", "-O0 -g0"), ("CXXFLAGS", "-O0 -g0")]);
+        command.current_dir(&workspace).env("CARGO_TARGET_DIR", &target).envs(UNOPTIMIZED_C);
         command
     };
     let mut lock = inside(&["generate-lockfile", "--quiet", "-Z", "direct-minimal-versions"]);

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use test_support::find_program;
 
-use crate::cargo::{Outcome, cargo, check, prepare, workspace_root};
+use crate::cargo::{Outcome, UNOPTIMIZED_C, cargo, check, prepare, workspace_root};
 use crate::error::Error;
 use crate::suite::FEATURES;
 use crate::{conda, readme};
@@ -28,6 +28,8 @@ pub(crate) fn semver() -> Result<Outcome, Error> {
         ]))?;
     }
     let mut command = Command::new(program);
+    // Otherwise each version of each library compiles its dependencies again.
+    command.env("CARGO_BUILD_BUILD_DIR", workspace_root().join("target/semver-build")).envs(UNOPTIMIZED_C);
     // The version number does not matter: no release may break the API.
     command.args(["semver-checks", "--baseline-rev", BASELINE, "--release-type", "minor"]);
     check(command.args(LIBRARIES.iter().flat_map(|name| ["--package", name])).current_dir(workspace_root()))
