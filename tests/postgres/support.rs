@@ -8,7 +8,7 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
 use test_support::Postgres;
 
-pub(crate) const FIRST_SCHEMA: &str = include_str!("schema-1.sql");
+pub(crate) const FIRST_SCHEMA: &str = include_str!("../compat/fixtures/70c77ef/schema.sql");
 
 /// A limit that only a hang exceeds.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
