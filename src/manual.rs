@@ -46,7 +46,7 @@ page!(observability, "observability.md");
 // Reference
 page!(configuration, "configuration.md");
 page!(guarantees, "guarantees.md");
-page!(performance, "performance.md");
+page!(performance, "performance.md", images: ["diagrams/first-calls.svg"]);
 
 // For implementers
 page!(custom_stores, "custom-stores.md", features: ["conformance"]);
