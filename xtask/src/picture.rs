@@ -15,7 +15,7 @@ use crate::setup;
 
 const PACKAGE: [&str; 2] = ["--package", "demo"];
 const PICTURE: &str = "docs/dashboard.png";
-const SIZE: &str = "1800,2620";
+const SIZE: &str = "1800,2790";
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
