@@ -124,7 +124,8 @@ async fn record(server: &impl Server, case: &str, calls: impl AsyncFn() -> Vec<S
     server.load(&[]).await;
     calls().await;
     let (records, expected) = (server.dump().await, calls().await);
-    assert_eq!(records.len(), expected.len(), "each call must have its own record: {expected:#?}");
+    // Nested HTTP layers also leave a record of the outer layer.
+    assert!(records.len() >= expected.len(), "each call must have its own record: {expected:#?}");
     Fixture { case: case.to_owned(), records, expected }
 }
 
@@ -142,6 +143,12 @@ async fn main() {
     let store = || RedisStore::from_url(&redis.url()).expect("a URL");
     let cases = [histories(), vec!["hang expire abandon".to_owned(), "abandon".to_owned()]].concat();
     save(&out, "states.jsonl", &play(&redis, store, cases).await);
+    let mut compressed = Vec::new();
+    for (case, codec) in [("json", Codec::Json), ("messagepack", Codec::MessagePack)] {
+        let engine = engine(store(), codec);
+        compressed.push(record(&redis, case, async || compat::compressed::call_all(&engine).await).await);
+    }
+    save(&out, "compressed.jsonl", &compressed);
     let engine = engine(store(), Codec::Json);
     let keys = record(&redis, "keys", async || with_engine(engine.clone(), compat::keys::call_all()).await).await;
     save(&out, "keys.jsonl", &[keys]);
@@ -153,12 +160,20 @@ async fn main() {
     let traced = record(&redis, "traced", async || compat::http::call_all(&engine).await).await;
     drop(tracing);
     save(&out, "http.jsonl", &[plain, traced]);
+    save(&out, "layers.jsonl", &[record(&redis, "layers", async || compat::layers::call_all(&engine).await).await]);
+
+    let write = |name: &str, text: &str| std::fs::write(out.join(name), text).expect("a writable directory");
+    redis.load(&[]).await;
+    write("streams.json", &(serde_json::to_string(&compat::queue::write_streams(&redis).await).expect("JSON") + "\n"));
 
     let postgres = test_support::Postgres::start(&[]).expect("postgres");
     let pool = sqlx::PgPool::connect(&postgres.url()).await.expect("a connection");
     sqlx::raw_sql(idem::postgres::SCHEMA).execute(&pool).await.expect("a valid schema");
-    std::fs::write(out.join("schema.sql"), idem::postgres::SCHEMA).expect("a writable directory");
+    write("schema.sql", idem::postgres::SCHEMA);
     save(&out, "postgres-states.jsonl", &play(&pool, || idem::postgres::PostgresStore::new(&pool), histories()).await);
     let calls = async || compat::postgres::call_all(&engine, &pool, &postgres.url()).await;
     save(&out, "postgres-tx.jsonl", &[record(&pool, "tx", calls).await]);
+    sqlx::raw_sql(idem::queue::outbox::SCHEMA).execute(&pool).await.expect("a valid schema");
+    write("outbox.sql", idem::queue::outbox::SCHEMA);
+    write("outbox.json", &(compat::queue::write_outbox(&pool).await + "\n"));
 }

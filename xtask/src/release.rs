@@ -10,8 +10,9 @@ use crate::suite::FEATURES;
 use crate::{conda, readme};
 
 /// The latest release, and its libraries.
-const BASELINE: &str = "70c77ef";
-const LIBRARIES: [&str; 5] = ["idem-core", "idem-http", "idem-postgres", "idem-redis", "idem-rs"];
+const BASELINE: &str = "3193f33";
+const LIBRARIES: [&str; 7] =
+    ["idem-core", "idem-http", "idem-postgres", "idem-queue", "idem-redis", "idem-rs", "idem-testing"];
 
 pub(crate) fn semver() -> Result<Outcome, Error> {
     let installed = workspace_root().join("target/tools/bin/cargo-semver-checks");

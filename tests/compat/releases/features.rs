@@ -17,3 +17,20 @@ fn released_features_are_still_declared() {
         }
     }
 }
+
+#[test]
+fn features_of_3193f33_are_still_declared() {
+    let (queue, postgres) = ("redis-streams lapin rdkafka outbox", "sqlx-09 deadpool-postgres");
+    let facade = format!("{queue} {postgres} queue postgres-adapter redis-credentials compression testing");
+    for (manifest, features) in [
+        (include_str!("../../../Cargo.toml"), facade.as_str()),
+        (include_str!("../../../idem-core/Cargo.toml"), "compression"),
+        (include_str!("../../../idem-redis/Cargo.toml"), "credentials"),
+        (include_str!("../../../idem-postgres/Cargo.toml"), postgres),
+        (include_str!("../../../idem-queue/Cargo.toml"), queue),
+    ] {
+        for feature in features.split(' ') {
+            assert!(manifest.contains(&format!("\n{feature} = [")), "the feature `{feature}` was removed");
+        }
+    }
+}

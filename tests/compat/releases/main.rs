@@ -1,6 +1,8 @@
 //! The records and programs of every release, checked against the current code.
 
 mod features;
+mod program_3193f33;
 mod program_70c77ef;
 mod program_c11a728;
+mod queues;
 mod records;

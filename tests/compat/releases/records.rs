@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use compat::fixture::{Fixture, Row, Server};
-use compat::{http, keys, lists, postgres, states};
+use compat::{compressed, http, keys, layers, lists, postgres, states};
 use idem::postgres::PostgresStore;
 use idem::redis::RedisStoreBuilder;
 use idem::store::Store;
@@ -142,5 +142,51 @@ async fn postgres_rows_of_70c77ef_keep_their_meaning_before_and_after_the_schema
         }
         check_states(&pool, &engine(PostgresStore::new(&pool), None), read("70c77ef/postgres-states")).await;
         check_calls(&pool, "70c77ef/postgres-tx", calls).await;
+    }
+}
+
+#[tokio::test]
+async fn records_of_3193f33_keep_their_meaning() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_states(&redis, &engine, read("3193f33/states")).await;
+        check_calls(&redis, "3193f33/keys", async || with_engine(engine.clone(), keys::call_all()).await).await;
+        check_calls(&redis, "3193f33/lists", async || with_engine(engine.clone(), lists::call_all()).await).await;
+        check_calls(&redis, "3193f33/compressed", async || compressed::call_all(&engine).await).await;
+    }
+}
+
+#[tokio::test]
+async fn http_records_of_3193f33_replay() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_calls(&redis, "3193f33/http", async || http::call_all(&engine).await).await;
+        check_calls(&redis, "3193f33/layers", async || layers::call_all(&engine).await).await;
+    }
+}
+
+#[test]
+fn records_of_3193f33_are_still_written_with_the_same_bytes() {
+    let files = ["3193f33/states", "3193f33/http", "3193f33/layers", "3193f33/compressed"];
+    for row in files.into_iter().flat_map(read).flat_map(|fixture| fixture.records) {
+        assert_eq!(Record::from_bytes(&row.bytes().into()).expect(&row.value).to_bytes(), row.bytes());
+    }
+}
+
+#[tokio::test]
+async fn postgres_rows_of_3193f33_keep_their_meaning_before_and_after_the_schema_upgrade() {
+    let Some(server) = Postgres::start_or_skip(&["fsync=off"]) else { return };
+    for (schema, is_upgrade) in
+        [(include_str!("../fixtures/3193f33/schema.sql"), false), (idem::postgres::SCHEMA, true)]
+    {
+        let pool = sqlx::PgPool::connect(&server.url()).await.expect("a connection");
+        sqlx::raw_sql(schema).execute(&pool).await.expect("a valid schema");
+        let engine = engine(PostgresStore::new(&pool), None);
+        let calls = async || postgres::call_all(&engine, &pool, &server.url()).await;
+        if is_upgrade {
+            assert_eq!(calls().await, read("3193f33/postgres-tx")[0].expected, "rows survive the upgrade");
+        }
+        check_states(&pool, &engine, read("3193f33/postgres-states")).await;
+        check_calls(&pool, "3193f33/postgres-tx", calls).await;
     }
 }

@@ -1,8 +1,11 @@
 //! The calls behind the fixtures. A release runs them to write its fixtures, and later releases repeat them.
 
+pub mod compressed;
 pub mod fixture;
 pub mod http;
 pub mod keys;
+pub mod layers;
 pub mod lists;
 pub mod postgres;
+pub mod queue;
 pub mod states;

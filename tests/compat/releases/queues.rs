@@ -1,0 +1,97 @@
+//! The Redis Streams entries and outbox rows of each release.
+
+use std::time::Duration;
+
+use compat::queue::{HISTORY, Streams, connect, message, next, write_outbox, write_streams};
+use idem::queue::outbox::{self, Relay};
+use idem::queue::{History, Message, RedisStreams, RedisStreamsPublisher};
+use test_support::{Postgres, RedisServer};
+
+fn released() -> Streams {
+    serde_json::from_str(include_str!("../fixtures/3193f33/streams.json")).expect("JSON")
+}
+
+/// Later releases may add headers.
+#[track_caller]
+fn assert_carries(actual: &Message, sent: &Message) {
+    assert_eq!((&actual.id, &actual.key, &actual.payload), (&sent.id, &sent.key, &sent.payload));
+    assert!(actual.headers.iter().filter(|(name, _)| name == "tag").eq(&sent.headers));
+}
+
+#[tokio::test]
+async fn stream_entries_of_3193f33_are_retried_delivered_and_redriven() {
+    let (redis, Streams { streams, hashes }) = (RedisServer::start().expect("redis-server"), released());
+    let mut load = redis::pipe();
+    for (key, entries) in &streams {
+        for (id, fields) in entries {
+            load.cmd("XADD").arg((key, id, fields));
+        }
+    }
+    for (key, fields) in &hashes {
+        let (id, retry) = &fields[0];
+        // Make the retry due, whatever this machine's clock says.
+        load.cmd("HSET").arg((key, id, format!("1{}", retry.trim_start_matches(char::is_numeric))));
+        load.cmd("XGROUP").arg(("CREATE", "orders", "billing", id));
+        load.cmd("XCLAIM").arg(("orders", "billing", "idem-0", 0, id, "IDLE", 60_000, "FORCE"));
+    }
+    load.exec_async(&mut connect(&redis).await).await.unwrap();
+
+    let source = RedisStreams::new(connect(&redis).await, "orders", "billing").await.unwrap();
+    assert_eq!(source.redrive(10).await.unwrap(), 1);
+    let mut deliveries = [next(&source).await, next(&source).await, next(&source).await];
+    deliveries.sort_by_key(|delivery| delivery.message.id.clone());
+    for (delivery, id) in deliveries.iter().zip(["dead", "retried", "unread"]) {
+        assert_carries(&delivery.message, &message(id));
+    }
+    assert_eq!(Some(deliveries[1].history), History::parse(HISTORY));
+}
+
+#[tokio::test]
+async fn stream_keys_and_fields_of_3193f33_are_still_written() {
+    let (old, new) = (released(), write_streams(&RedisServer::start().expect("redis-server")).await);
+    for (key, entries) in &old.streams {
+        assert_eq!(new.streams[key].len(), entries.len(), "{key}");
+        for ((_, old), (_, new)) in entries.iter().zip(&new.streams[key]) {
+            for (name, value) in old {
+                let varies = ["idem-dead-fence", "idem-dead-error"].contains(&name.as_str());
+                assert!(new.iter().any(|field| field.0 == *name && (varies || field.1 == *value)), "{name}: {new:?}");
+            }
+        }
+    }
+    for key in old.hashes.keys() {
+        let (_, retry) = new.hashes[key].iter().find(|(id, _)| *id == new.streams["orders"][1].0).expect("the retry");
+        let (due, history) = retry.split_once(' ').expect(retry);
+        // That release ignores further fields of a history.
+        assert!(due.parse::<u64>().is_ok() && history.split(':').take(3).eq(HISTORY.split(':')), "{retry}");
+    }
+}
+
+#[tokio::test]
+async fn the_outbox_of_3193f33_works_before_and_after_the_schema_upgrade() {
+    let Some(server) = Postgres::start_or_skip(&["fsync=off"]) else { return };
+    for upgrade in ["", outbox::SCHEMA] {
+        let redis = RedisServer::start().expect("redis-server");
+        let pool = sqlx::PgPool::connect(&server.url()).await.unwrap();
+        let schema = concat!("DROP TABLE IF EXISTS idem_outbox;", include_str!("../fixtures/3193f33/outbox.sql"));
+        sqlx::raw_sql(schema).execute(&pool).await.unwrap();
+        let load = "INSERT INTO idem_outbox OVERRIDING USER VALUE
+                    SELECT * FROM json_populate_recordset(NULL::idem_outbox, $1::json)";
+        sqlx::query(load).bind(include_str!("../fixtures/3193f33/outbox.json")).execute(&pool).await.unwrap();
+        sqlx::raw_sql(upgrade).execute(&pool).await.unwrap();
+        write_outbox(&pool).await;
+
+        let source = RedisStreams::new(connect(&redis).await, "orders", "billing").await.unwrap();
+        let source = source.visibility_timeout(Duration::from_secs(3600));
+        let published = async {
+            let mut messages = Vec::new();
+            for _ in 0..4 {
+                messages.push(next(&source).await.message);
+            }
+            for sent in [message("full"), Message::new("").with_id("bare")] {
+                let copies = messages.iter().filter(|message| message.id == sent.id);
+                assert_eq!(copies.inspect(|copy| assert_carries(copy, &sent)).count(), 2);
+            }
+        };
+        Relay::new(pool, RedisStreamsPublisher::new(connect(&redis).await)).run(published).await.unwrap();
+    }
+}
