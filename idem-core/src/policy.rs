@@ -247,7 +247,7 @@ impl Policy {
     }
 
     /// Starts the body only once its claim has reached `level`. If it does not, the claim is released and the call fails
-    /// with [`NotDurable`](crate::ErrorKind::NotDurable). That claim still counts toward [`max_attempts`](Self::max_attempts).
+    /// with [`NotDurable`](crate::ErrorKind::NotDurable). That claim does not count toward [`max_attempts`](Self::max_attempts).
     #[must_use]
     pub const fn claim_durability(mut self, level: Durability) -> Self {
         self.claim_durability = level;

@@ -20,10 +20,14 @@ pub use release::{GivenUp, Release, ReleaseReply, release, release_without_memor
 pub use renew::{Renew, RenewReply, renew};
 pub use resolve::{Resolution, Resolve, ResolveReply, resolve};
 
-use crate::record::{Corrupt, Owner, Record, State};
+use crate::record::{Corrupt, Origin, Owner, Record, State};
 
 /// The minimum TTL of an unknown outcome in milliseconds, which gives an operator seven days to resolve it.
 pub const UNKNOWN_TTL: u64 = 7 * 86_400_000;
+
+/// The floor of a withdrawn takeover. It exceeds every TTL, so the lease has expired, and it marks the attempt as already
+/// subtracted from the count.
+const WITHDRAWN_FLOOR: u64 = 9_999_999_999_999;
 
 /// A stored record and its remaining TTL.
 #[derive(Debug, Clone, Copy)]
@@ -84,14 +88,18 @@ impl Stored<'_> {
     /// Whether the server has gone back in time, to before the record `later`, and nobody has claimed since: after a failover
     /// to a replica that had not received that one. For the owner of `later` the record is then as good as absent.
     ///
-    /// Not if a person freed it: attempts are then counted anew, and can't tell which record is the later one.
+    /// A count of zero usually means that an operator freed the record, so the counts cannot be compared. The exception is a
+    /// record under which nothing had a side effect, such as a withdrawn first claim.
     fn is_behind(&self, later: &Record) -> bool {
         let idle = match &self.record.state {
             State::InFlight(owner) => self.lease_left(owner) == Ok(0),
             State::Released(_) | State::Unknown(_) => true,
             State::Completed(_) | State::Failed(_) => false,
         };
-        idle && self.record.fence < later.fence && (1..later.attempt).contains(&self.record.attempt)
+        let Record { fence, attempt, state, .. } = self.record;
+        let is_comparable =
+            *attempt > 0 || matches!(state, State::Released(Owner { origin: Origin::AfterRejection, .. }));
+        idle && is_comparable && *fence < later.fence && *attempt < later.attempt
     }
 }
 

@@ -20,11 +20,11 @@ pub use trace::TraceContext;
 /// One identity's record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The digest of the arguments that the key is bound to. `None` after a rejection: the next claim binds its own.
+    /// The digest of the arguments that the key is bound to. `None` after a rejection or withdrawal: the next claim binds its own.
     pub fingerprint: Option<Fingerprint>,
     /// The fencing token of the latest claim.
     pub fence: Fence,
-    /// The number of claims since the record was created or an operator last freed it.
+    /// The number of claims, except withdrawn ones, since the record was created or an operator last freed it.
     pub attempt: u32,
     /// The state of the latest attempt.
     pub state: State,
@@ -72,7 +72,7 @@ pub struct Owner {
 pub enum Origin {
     /// There was no earlier attempt, or all earlier attempts reported their outcome.
     Fresh,
-    /// Like `Fresh`, but the previous attempt rejected its arguments.
+    /// Like `Fresh`, but the key was unbound, because earlier claims rejected their arguments or were withdrawn.
     AfterRejection,
     /// The previous attempt's lease expired, so its side effect may have happened.
     Takeover,

@@ -26,6 +26,7 @@ async fn start() -> Option<(Postgres, PgPool, PostgresStore)> {
 async fn it_keeps_every_promise_of_a_store() {
     let Some((_server, _, store)) = start().await else { return };
     conformance::all(&store).await;
+    conformance::withdraw::all(&store).await;
 }
 
 #[tokio::test]

@@ -13,7 +13,6 @@
 
 -- include record.lua
 
-local DIGITS = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
 local LAST_FENCE = 'Ezzzzzzzzzz'
 local LAST_ATTEMPT = 'zzz'
 
@@ -64,10 +63,10 @@ if raw then
   if state == 'C' or state == 'F' then
     return {'replay', raw}
   end
-  if state == 'I' and own then
+  if state == 'I' and own and string.sub(raw, 63, 75) ~= WITHDRAWN_FLOOR then
     return {'acquired', raw}
   end
-  if state == 'R' and own then
+  if state ~= 'U' and own then
     return 'stale'
   end
   if state == 'U' and (own or on_crash ~= 'recover') then

@@ -2,7 +2,11 @@
 -- Layout, counted from 1: version 1, state 2, codec 3, scheme 4, fence 5-15, attempt 16-18, fingerprint 19-40;
 -- unfinished records also: token 41-62, floor 63-75, origin 76. Numbers are digits that sort as the numbers do.
 -- States: I in flight, R released, U unknown, C completed, F failed; the last two are finished.
--- Origins: f fresh, n after a rejection, t takeover, a after a takeover, r recovering.
+-- Origins: f fresh, n after a rejection or withdrawal, t takeover, a after a takeover, r recovering.
+
+local DIGITS = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
+-- The floor of a withdrawn takeover: its lease has expired, and its attempt is no longer counted.
+local WITHDRAWN_FLOOR = '9999999999999'
 
 -- What is wrong with a stored value, as a word; nil where it is a record of format 1.
 local function damage(raw)
@@ -52,8 +56,8 @@ local function lease_left(key, raw)
 end
 
 -- Whether the server has gone back in time, to before the record `later`, and nobody has come since: after a failover
--- to a replica that had not seen that one. To the owner of that one the record is then as good as absent. Not if a
--- person freed it since its last claim: the attempts of before are not counted any more, so they cannot tell.
+-- to a replica that had not seen that one. To the owner of that one the record is then as good as absent. A count of
+-- zero cannot be compared, because an operator may have reset it, unless nothing under the record had a side effect.
 local function is_behind(key, raw, later)
   local state = string.sub(raw, 2, 2)
   local idle = state == 'R' or state == 'U'
@@ -61,7 +65,8 @@ local function is_behind(key, raw, later)
     local left = lease_left(key, raw)
     idle = left and left <= 0
   end
-  return idle and string.sub(raw, 16, 18) ~= '---' and below(string.sub(raw, 5, 15), string.sub(later, 5, 15))
+  local comparable = string.sub(raw, 16, 18) ~= '---' or (state == 'R' and string.sub(raw, 76) == 'n')
+  return idle and comparable and below(string.sub(raw, 5, 15), string.sub(later, 5, 15))
       and below(string.sub(raw, 16, 18), string.sub(later, 16, 18))
 end
 
@@ -88,7 +93,7 @@ local function translate_origin(raw)
   elseif origin == 'r' and state == 'I' and below(floor, '0000302399998') then
     origin = 'f'
   elseif origin == 't' and state == 'R' and string.find(floor, '^[0-9]+$') then
-    return '1I' .. string.sub(raw, 3, 62) .. '9999999999999t'
+    return '1I' .. string.sub(raw, 3, 62) .. WITHDRAWN_FLOOR .. 't'
   end
   return string.sub(raw, 1, 75) .. origin
 end

@@ -35,7 +35,7 @@ pub(crate) const GUARDS: &[(&str, Mutation, World)] = &[
     ("a renewal revives an unknown outcome", RenewRevivesUnknown, UNKNOWN_ENDS),
     ("a renewal is written over an unknown outcome", RenewOverUnknown, VANISHING_SKEWED),
     ("a renewal is written over a live claim", RenewOverLive, VANISHING_SKEWED),
-    ("a renewal over a crash forgets it", RestoreForgets, VANISHING_SKEWED),
+    ("a renewal over a crash forgets it", RestoreForgets, VANISHING_RETRYING),
     ("an earlier fence is enough to be written over", BehindByFenceAlone, FAILING_OVER_SKEWED),
     ("an earlier attempt is enough to be written over", BehindByAttemptAlone, THREE_FAILING_OVER),
     // complete
@@ -61,6 +61,9 @@ pub(crate) const GUARDS: &[(&str, Mutation, World)] = &[
     ("a rejected attempt opens what another may have done", RejectedOpensUnknown, REJECTING),
     ("a rejection erases the fingerprint of a failed attempt", RejectedOpensFailed, REJECTING),
     ("a failed attempt is bound no more", ReleasedOpens, THREE),
+    ("a withdrawn claim counts as an attempt", WithdrawalCounts, REPEATING),
+    ("a repeated withdrawal subtracts another attempt", WithdrawalRepeats, REPEATING),
+    ("a withdrawn claim leaves the key bound", WithdrawalStaysBound, REJECTING_REPEATING),
     ("without memory a takeover is forgotten", ShedsTakeover, MIXED_CRAMPED),
     ("without memory an unknown outcome is forgotten", ShedsUnknown, MIXED_CRAMPED),
     // resolve

@@ -197,6 +197,11 @@ fn three_workers_clocks_that_differ_and_a_record_that_is_lost() {
 }
 
 #[test]
+fn three_workers_clocks_that_differ_and_a_retry_that_is_lost() {
+    println!("{}", holds(VANISHING_RETRYING, 500_000));
+}
+
+#[test]
 fn two_workers_and_a_record_that_expires() {
     println!("{}", holds(EXPIRING, 260_000));
 }

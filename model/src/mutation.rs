@@ -63,6 +63,9 @@ pub(crate) enum Mutation {
     RejectedOpensUnknown,
     RejectedOpensFailed,
     ReleasedOpens,
+    WithdrawalCounts,
+    WithdrawalRepeats,
+    WithdrawalStaysBound,
     ShedsTakeover,
     ShedsUnknown,
     ResolveUncompared,
@@ -275,6 +278,13 @@ impl Mutation {
             }
             (M::RejectedOpensFailed, Reply::Released) if question.choice == REJECTED && before.origin == FRESH => {
                 (reply, Rec { fingerprint: OPEN, ..after })
+            }
+            (M::WithdrawalCounts, Reply::Released) => (reply, Rec { attempt: before.attempt, ..after }),
+            (M::WithdrawalRepeats, Reply::Released) if after == before => {
+                (reply, Rec { attempt: before.attempt - 1, ..after })
+            }
+            (M::WithdrawalStaysBound, Reply::Released) if question.verb == Verb::Retract => {
+                (reply, Rec { fingerprint: before.fingerprint, ..after })
             }
             (M::ShedsTakeover, Reply::Released) if question.is_cramped => (reply, Rec::NONE),
             _ => (reply, after),

@@ -7,7 +7,7 @@ use crate::state::{Kind, Rec};
 /// What has happened. Sets of workers are a bit each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Past {
-    /// The greatest fence and attempt that were granted.
+    /// The greatest fence and attempt that were granted. A withdrawn claim is not an attempt.
     pub(crate) fence: u8,
     pub(crate) attempt: u8,
     /// The greatest fence a body began under.
@@ -22,10 +22,8 @@ pub(crate) struct Past {
     /// Whose bodies began, and which of those attempts were then answered for: completed or released.
     pub(crate) began: u8,
     pub(crate) spoke: u8,
-    /// In worlds with rejections: whether an attempt failed in a way that may have left its side effect, and whether a claim was
-    /// released before its body began.
+    /// In worlds with rejections: whether an attempt failed in a way that may have left its side effect.
     pub(crate) has_failed: bool,
-    pub(crate) has_retracted: bool,
     /// Who was told by whom it asked that the effect is there.
     pub(crate) found: u8,
     /// Claims that nobody can know of any more: their record is lost, or was finished and is gone.
@@ -73,7 +71,6 @@ impl Past {
         began: 0,
         spoke: 0,
         has_failed: false,
-        has_retracted: false,
         found: 0,
         gone: 0,
         questioned: 0,
@@ -155,7 +152,7 @@ impl Hash for Past {
             known_questioned,
             losses,
         ]));
-        let releases = u8::from(self.has_failed) << 6 | u8::from(self.has_retracted) << 7;
+        let releases = u8::from(self.has_failed) << 6;
         hasher.write_u16(u16::from_le_bytes([self.resolutions | releases, self.forgettings]));
     }
 }

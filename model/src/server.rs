@@ -12,7 +12,7 @@ use crate::hash::Fast;
 use crate::mutation::Mutation;
 use crate::network::{FAILED, FINISHED, FORGET, GIVEN_UP, RUN_AGAIN, Request, Verb};
 use crate::replies::{ORIGINS, Reply, origin, small};
-use crate::state::{FOREVER, Kind, OPEN, Rec, Worker};
+use crate::state::{FOREVER, Kind, OPEN, Rec, WITHDRAWN, Worker};
 use crate::world::{TICK, World};
 
 /// Everything that a decision depends on.
@@ -63,6 +63,8 @@ pub(crate) const NOBODY: u8 = 3;
 pub(crate) const STRANGER: u8 = 4;
 /// Whose result a person's is.
 pub(crate) const PERSON: u8 = 5;
+/// How [`WITHDRAWN`] is stored.
+const WITHDRAWN_FLOOR: u64 = 9_999_999_999_999;
 
 impl Server {
     pub(crate) fn new(world: World, mutation: Option<Mutation>) -> Self {
@@ -173,7 +175,8 @@ impl Server {
 
     fn record(&self, shown: Rec) -> Option<Record> {
         let token = self.tokens[usize::from(shown.owner) % self.tokens.len()];
-        let claimed = Owner { token, floor: shown.floor.into(), origin: ORIGINS[usize::from(shown.origin)] };
+        let floor = if shown.floor == WITHDRAWN { WITHDRAWN_FLOOR } else { shown.floor.into() };
+        let claimed = Owner { token, floor, origin: ORIGINS[usize::from(shown.origin)] };
         let state = match shown.kind {
             Kind::None => return None,
             Kind::InFlight => RecordState::InFlight(claimed),
@@ -206,7 +209,10 @@ impl Server {
         let base = Rec { fence, attempt: small(record.attempt.into()), fingerprint: bound, ..Rec::NONE };
         let unfinished = |kind, claimed: &Owner| {
             let owner = self.tokens.iter().position(|token| *token == claimed.token).expect("a known token");
-            let floor = u16::try_from(claimed.floor).expect("a small floor");
+            let floor = match claimed.floor {
+                WITHDRAWN_FLOOR => WITHDRAWN,
+                floor => u16::try_from(floor).expect("a small floor"),
+            };
             Rec { kind, owner: small(owner as u64), floor, origin: origin(claimed.origin), ..base }
         };
         match &record.state {

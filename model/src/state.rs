@@ -41,6 +41,8 @@ pub(crate) struct Rec {
 
 /// The fingerprint of a record that is bound to none.
 pub(crate) const OPEN: u8 = 2;
+/// The floor of a withdrawn takeover.
+pub(crate) const WITHDRAWN: u16 = u16::MAX;
 /// The life of a record that outlives every world.
 pub(crate) const FOREVER: u8 = u8::MAX;
 

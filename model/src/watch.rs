@@ -4,7 +4,7 @@ use crate::network::{COMPLETED, FORGET, REJECTED, RELEASED, Request, UNKNOWN, Ve
 use crate::past::Loss;
 use crate::people;
 use crate::replies::Reply;
-use crate::state::{Kind, OPEN, Phase, Rec, State};
+use crate::state::{Kind, OPEN, Phase, Rec, State, WITHDRAWN};
 use crate::unknown;
 use crate::world::{TICK, World};
 
@@ -21,7 +21,7 @@ pub(crate) fn served(world: &World, before: Rec, request: Request, reply: Reply,
     let by_hand = request.verb == Verb::Resolve && request.choice >= FORGET;
     need(!before.kind.is_finished() || before == after || by_hand, "a finished record changed")?;
     // Through every loss: who writes over a record knows what is in it.
-    let counts_on = after.attempt >= before.attempt || request.verb == Verb::Resolve;
+    let counts_on = after.attempt >= before.attempt || matches!(request.verb, Verb::Resolve | Verb::Retract);
     let rises = after.fence >= before.fence && counts_on;
     need(rises || after.kind == Kind::None, "a record is replaced by an earlier one")?;
     match request.verb {
@@ -132,7 +132,7 @@ fn renewed(before: Rec, from: u8, reply: Reply, state: &mut State) -> Verdict {
             restored(before, from, state)?;
             // Its claim is known again.
             state.past.gone &= !(1 << from);
-            state.past.last = from + 1;
+            (state.past.last, state.past.let_go) = (from + 1, 0);
             Ok(())
         }
         Reply::Unknown => unfollowed(from, state),
@@ -177,6 +177,16 @@ fn released(world: &World, before: Rec, request: Request, reply: Reply, state: &
     } else if ran {
         past.spoke |= bit;
     }
+    // Without memory, a store may only be able to delete the record or end its lease.
+    let is_shed = state.record.kind == Kind::None || Rec { left: before.left, ..state.record } == before;
+    if !(ran || world.is_cramped && is_shed) {
+        let withdrawn = u8::from(before.floor != WITHDRAWN);
+        need(
+            state.record.attempt + withdrawn == before.attempt,
+            "a withdrawal does not subtract exactly its own attempt",
+        )?;
+        past.attempt = past.attempt.saturating_sub(withdrawn);
+    }
     match state.record.kind {
         // The attempt starts again and the fence rises by the clock only.
         Kind::None if world.is_cramped => past.lose(Loss::Shed),
@@ -184,13 +194,12 @@ fn released(world: &World, before: Rec, request: Request, reply: Reply, state: &
         _ => {}
     }
     let opens = state.record.fingerprint == OPEN && state.record.kind != Kind::None;
-    need(!opens || request.choice == REJECTED, "bound to no arguments any more")?;
+    let had_no_effect = !ran || request.choice == REJECTED;
+    need(!opens || had_no_effect, "bound to no arguments any more")?;
     need(!opens || past.open() == 0, "what may have been done is bound to no arguments any more")?;
     need(!opens || !past.has_failed, "a rejection erases the fingerprint of a failed attempt")?;
     past.has_failed |= world.rejects && ran && request.choice == RELEASED;
-    past.has_retracted |= world.rejects && !ran;
-    // A record doesn't distinguish a retracted claim from a failed one, so both keep the key bound.
-    let only_rejections = request.choice == REJECTED && !past.has_failed && !past.has_retracted;
+    let only_rejections = world.rejects && had_no_effect && !past.has_failed;
     let must_open = only_rejections && past.open() == 0 && !unknown::follows_takeover(before.origin);
     need(!must_open || opens || state.record.kind != Kind::Released, "nothing was done, and yet it is bound")?;
     if ran { unfollowed(request.from, state) } else { Ok(()) }

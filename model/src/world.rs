@@ -168,6 +168,8 @@ pub(crate) const VANISHING_SKEWED: World = World {
     pace: 2,
     ..THREE
 };
+/// The lost claim may be the retry of a failed attempt.
+pub(crate) const VANISHING_RETRYING: World = World { fails: true, unknown: false, ..VANISHING_SKEWED };
 pub(crate) const EXPIRING: World =
     World { expires: true, claims: 2, renews: 1, lease: 1, life: 3, pace: 4, ..World::LEAN };
 pub(crate) const THREE_EXPIRING: World = World { workers: 3, claims: 1, renews: 0, ..EXPIRING };

@@ -181,7 +181,7 @@ fn disturbance() -> impl Strategy<Value = Disturbance> {
         6 => (1_usize..8).prop_map(|by| Disturbance::GoesBack { by }),
         2 => Just(Disturbance::LosesItsExpiry),
         3 => Just(Disturbance::IsRelabelled { state: b'U', blank: None }),
-        5 => prop::sample::select(b"ftar".to_vec()).prop_map(|origin| Disturbance::IsWonAs { origin }),
+        5 => prop::sample::select(b"fntar".to_vec()).prop_map(|origin| Disturbance::IsWonAs { origin }),
         1 => Just(Disturbance::CountsToTheEnd),
         4 => (0_usize..3, -1_i8..=1, -1_i8..=1)
             .prop_map(|(of, fence, attempt)| Disturbance::IsAround { of, fence, attempt }),

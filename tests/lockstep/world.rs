@@ -220,7 +220,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
             Disturbance::LeaseEnds => {
                 // To just at the floor: the lease is over exactly there.
                 let Ok(Record { state: State::InFlight(owner), .. }) = record(&held) else { return };
-                held.left = Some(owner.floor.max(10_000));
+                held.left = Some(owner.floor.clamp(10_000, 2 * protocol::UNKNOWN_TTL));
             }
             Disturbance::Vanishes => return self.place.write(None),
             Disturbance::LosesItsExpiry => held.left = None,

@@ -62,7 +62,7 @@ async fn is_given_up_and_made_anew() {
             a.proxy.hold(Direction::ToClient, false);
         };
         let (claimed, ()) = tokio::join!(claimed, let_go);
-        assert_eq!(claimed.expect("executed"), (2, false), "nothing ran under the first claim: no takeover");
+        assert_eq!(claimed.expect("executed"), (1, false), "nothing ran under the first claim: no takeover");
         assert_eq!(runs.count(), 1);
         let claims = claims(&monitor);
         assert_eq!(claims.len(), 2, "{claims:?}");
@@ -193,6 +193,6 @@ async fn a_call_that_is_dropped_before_its_body_began_frees_its_key_at_once() {
     eventually("released", || value(&server, KEY).is_some_and(|record| record.starts_with(b"1R"))).await;
     assert!(dropped.elapsed() < LATE, "{:?}", dropped.elapsed());
     let next = follow(&engine(&server), 2).await;
-    assert_eq!((next.number(), next.is_takeover()), (2, false));
+    assert_eq!((next.number(), next.is_takeover()), (1, false));
     assert_eq!(runs.count(), 0);
 }

@@ -122,7 +122,7 @@ async fn a_call_dropped_at_any_poll_leaves_a_key_that_is_free_or_will_be() {
         }
     }
     // Times tell apart where the polls fell: never claimed, released, taken over, replayed.
-    assert!(stages.iter().any(|stage| matches!(stage, (1, false, 1 | 2))), "dropped before its body: {stages:?}");
+    assert!(stages.contains(&(1, false, 1)), "dropped before its body: {stages:?}");
     assert!(stages.contains(&(2, false, 2)), "dropped in its body: {stages:?}");
     assert!(stages.contains(&(1, true, 1)), "completed: {stages:?}");
 }

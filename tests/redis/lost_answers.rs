@@ -92,7 +92,7 @@ async fn a_claim_that_stays_unanswered_is_released() {
     proxy.hold(Direction::ToClient, false);
     // Long before the lease ends, and as nothing ran under it, it is no takeover.
     let began = Instant::now();
-    assert_eq!(until_it_runs(&other, "k").await, (2, false));
+    assert_eq!(until_it_runs(&other, "k").await, (1, false));
     assert!(began.elapsed() < LONG_LEASE / 2, "{:?}", began.elapsed());
     for key in ["a", "b", "c", "d", "e", "f"] {
         assert_eq!(call(&engine, key, &runs).await.expect("executed"), result_of(key));

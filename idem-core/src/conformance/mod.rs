@@ -17,6 +17,7 @@ mod intent;
 pub mod release;
 pub mod renew;
 pub mod resolve;
+pub mod withdraw;
 
 pub use intent::Intent;
 // The first release's names.
@@ -25,7 +26,7 @@ pub use self::{resolve as forget, resolve as settle};
 
 use crate::store::Store;
 
-/// Runs the whole suite.
+/// Runs the whole suite, except for the optional scenarios in [`withdraw`].
 ///
 /// # Panics
 ///

@@ -81,7 +81,7 @@ async fn nothing_is_held_under_which_nothing_ran(store: &impl Store) {
     let (claim, _) = intent.won(store).await;
     let release = Release { given_up: GivenUp::Unknown, ..intent.release(&claim, None) };
     assert_eq!(answered(store.release(&release).await), ReleaseReply::Released);
-    assert_eq!(granted(store.claim(&intent.claim()).await).origin, Origin::Fresh);
+    assert!(!granted(store.claim(&intent.claim()).await).origin.follows_takeover());
 }
 
 async fn a_late_owner_gives_up_what_was_recorded_as_unknown(store: &impl Store) {

@@ -6,7 +6,7 @@ use crate::fingerprint::Fingerprint;
 use crate::identity::Identity;
 use crate::record::{Corrupt, Ending, Fence, Kept, MAX_ATTEMPT, Origin, Owner, Record, State, Token};
 
-use super::{Step, Stored, UNKNOWN_TTL};
+use super::{Step, Stored, UNKNOWN_TTL, WITHDRAWN_FLOOR};
 
 /// The request of [`Store::claim`](crate::Store::claim).
 #[derive(Debug, Clone)]
@@ -157,6 +157,9 @@ pub fn recognise(record: &Record, request: &Claim) -> Option<ClaimReply> {
     }
     match &record.state {
         State::Completed(_) | State::Failed(_) => ClaimReply::of_finished(record),
+        State::InFlight(owner) if owner.token == request.token && owner.floor == WITHDRAWN_FLOOR => {
+            Some(ClaimReply::Stale)
+        }
         State::InFlight(owner) if owner.token == request.token => Grant::of(record).map(ClaimReply::Acquired),
         State::Released(owner) if owner.token == request.token => Some(ClaimReply::Stale),
         State::Unknown(owner) if owner.token == request.token || request.on_crash != OnCrash::Recover => {

@@ -3,7 +3,7 @@
 use crate::identity::Identity;
 use crate::record::{Corrupt, Fence, Origin, Owner, Record, State, Token};
 
-use super::{Claim, Step, Stored, UNKNOWN_TTL, Write};
+use super::{Claim, Step, Stored, UNKNOWN_TTL, WITHDRAWN_FLOOR, Write};
 
 /// The request of [`Store::release`](crate::Store::release).
 #[derive(Debug, Clone)]
@@ -13,7 +13,7 @@ pub struct Release {
     pub identity: Identity,
     /// The claim's token.
     pub token: Token,
-    /// The fencing token, or `None` if the body never started because the claim's reply was lost or late.
+    /// The fencing token, or `None` to [withdraw](Self::unused) a claim whose body never started.
     pub fence: Option<Fence>,
     /// The classification of the body's error. Ignored if the body never started.
     pub given_up: GivenUp,
@@ -48,7 +48,10 @@ pub enum ReleaseReply {
 }
 
 impl Release {
-    /// Creates the release request for a claim whose body never started.
+    /// Creates the request that withdraws a claim whose body never started.
+    ///
+    /// The claim does not count as an attempt, and the key is unbound if this claim bound it. An earlier crash or unknown
+    /// outcome stays visible to the next call.
     #[must_use]
     pub fn unused(claim: &Claim) -> Self {
         let (identity, token, ttl) = (claim.identity.clone(), claim.token, claim.ttl);
@@ -58,7 +61,7 @@ impl Release {
 
 impl Origin {
     /// Whether claim number `attempt` bound the key to its fingerprint, instead of inheriting the binding from an attempt that may
-    /// have had a side effect. Only such a claim can unbind the key by rejecting its arguments.
+    /// have had a side effect. Only such a claim can unbind the key by rejecting its arguments or withdrawing.
     pub(crate) const fn binds_key(self, attempt: u32) -> bool {
         matches!((self, attempt), (Self::Fresh, 1) | (Self::AfterRejection, _))
     }
@@ -77,37 +80,57 @@ pub fn release(stored: Option<Stored<'_>>, request: &Release) -> Step<ReleaseRep
     if owner.token != request.token || request.fence.is_some_and(|fence| fence != record.fence) {
         return Step::unchanged(ReleaseReply::Unchanged);
     }
-    let ran = request.fence.is_some();
-    if !ran && matches!(owner.origin, Origin::Takeover | Origin::Recovering) {
-        if let State::Unknown(_) = record.state {
-            return Step::unchanged(ReleaseReply::Unknown);
-        }
-        // The crash before it is still to be dealt with: the lease ends now, and the next call meets it here.
-        let over = State::InFlight(Owner { floor: request.ttl, ..*owner });
-        return Step::put(ReleaseReply::Released, Record { state: over, ..record.clone() }, request.ttl);
+    if request.fence.is_none() {
+        return withdraw(record, *owner, request.ttl);
     }
-    if ran && request.given_up == GivenUp::Unknown {
+    if request.given_up == GivenUp::Unknown {
         let unknown = Record { state: State::Unknown(*owner), ..record.clone() };
         return Step::put(ReleaseReply::Unknown, unknown, request.ttl.max(UNKNOWN_TTL));
     }
-    let origin = match request.given_up {
-        // An earlier attempt may have had its effect with these arguments. They stay.
-        _ if owner.origin.follows_takeover() => Origin::AfterTakeover,
-        GivenUp::Rejected if ran && owner.origin.binds_key(record.attempt) => Origin::AfterRejection,
-        _ => Origin::Fresh,
+    Step::put(ReleaseReply::Released, released(record, *owner, request.given_up == GivenUp::Rejected), request.ttl)
+}
+
+/// Undoes a claim under which nothing ran, except for its tokens.
+fn withdraw(record: &Record, owner: Owner, ttl: u64) -> Step<ReleaseReply> {
+    let attempt = record.attempt.saturating_sub(1);
+    if !matches!(owner.origin, Origin::Takeover | Origin::Recovering) {
+        return Step::put(ReleaseReply::Released, Record { attempt, ..released(record, owner, true) }, ttl);
+    }
+    // The next call must find the earlier crash, so the record keeps its state and only the lease ends.
+    let withdrawn = Owner { floor: WITHDRAWN_FLOOR, ..owner };
+    let (reply, state, ttl) = match record.state {
+        State::Unknown(_) => (ReleaseReply::Unknown, State::Unknown(withdrawn), ttl.max(UNKNOWN_TTL)),
+        _ => (ReleaseReply::Released, State::InFlight(withdrawn), ttl),
     };
-    let released = Record {
+    if owner == withdrawn {
+        return Step::unchanged(reply);
+    }
+    Step::put(reply, Record { attempt, state, ..*record }, ttl)
+}
+
+fn released(record: &Record, owner: Owner, had_no_effect: bool) -> Record {
+    let origin = if owner.origin.follows_takeover() {
+        // An earlier attempt may have had its side effect with these arguments, so the key stays bound.
+        Origin::AfterTakeover
+    } else if had_no_effect && owner.origin.binds_key(record.attempt) {
+        Origin::AfterRejection
+    } else {
+        Origin::Fresh
+    };
+    Record {
         fingerprint: record.fingerprint.filter(|_| origin != Origin::AfterRejection),
-        state: State::Released(Owner { origin, ..*owner }),
-        ..record.clone()
-    };
-    Step::put(ReleaseReply::Released, released, request.ttl)
+        state: State::Released(Owner { origin, ..owner }),
+        ..*record
+    }
 }
 
 /// Decides a release when the store is out of memory. Returns `None` if the request must be retried.
 ///
 /// The record is deleted, which frees the key but resets its attempt count and fingerprint. After a takeover, the lease
 /// is ended instead, so that the next call still finds a crash. Recording an unknown outcome requires memory.
+///
+/// A store that can still overwrite a record with one of the same size should use [`release`] for withdrawals, as the Redis
+/// store does.
 #[must_use]
 pub fn release_without_memory(stored: Option<Stored<'_>>, request: &Release) -> Option<Step<ReleaseReply>> {
     let step = release(stored, request);
@@ -119,6 +142,7 @@ pub fn release_without_memory(stored: Option<Stored<'_>>, request: &Release) -> 
             Write::Delete
         }
         (ReleaseReply::Released, State::InFlight(owner)) => Write::Extend { life: owner.floor },
+        (ReleaseReply::Unknown, _) if request.fence.is_none() => Write::Nothing,
         _ => return None,
     };
     Some(Step { write, ..step })

@@ -15,6 +15,12 @@ async fn the_memory_store_keeps_every_promise_of_a_store() {
     conformance::all(&MemoryStore::new()).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_withdrawn_claim_leaves_only_its_tokens() {
+    conformance::withdraw::all(&MemoryStore::new()).await;
+    conformance::withdraw::all(&CachedStore::new(MemoryStore::new(), 1 << 20, Duration::from_secs(60))).await;
+}
+
 #[tokio::test]
 async fn and_on_a_clock_that_nobody_paused() {
     conformance::all(&MemoryStore::new()).await;

@@ -74,10 +74,26 @@ async fn a_slow_confirmation_does_not_cost_the_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unconfirmed_claim_counts_as_an_attempt() {
-    let engine = Confirming::new(&[TIMES_OUT]).engine(DURABLE.max_attempts(NonZeroU32::MIN));
-    assert_eq!(must_not_run(&engine).await.unwrap_err().kind(), ErrorKind::NotDurable);
-    assert_eq!(must_not_run(&engine).await.unwrap_err().kind(), ErrorKind::Exhausted);
+async fn unconfirmed_claims_do_not_exhaust_a_key() {
+    let engine = Confirming::new(&[TIMES_OUT; 3]).engine(DURABLE.max_attempts(NonZeroU32::new(3).unwrap()));
+    for _ in 0..3 {
+        assert_eq!(must_not_run(&engine).await.unwrap_err().kind(), ErrorKind::NotDurable);
+    }
+    assert_eq!(run(&engine).await.unwrap().attempt(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejection_after_an_unconfirmed_claim_leaves_the_key_unbound() {
+    let engine = Confirming::new(&[TIMES_OUT]).engine(DURABLE);
+    let pay = async |amount: i32| {
+        let call = engine.operation("pay").key("order").fingerprint(&amount);
+        let call = call.errors(Errors::new().reject(|_: &Option<Error>| true));
+        let paid = call.run(async |_| if amount < 0 { Err(None) } else { Ok(amount) }).await;
+        paid.map_err(|error| error.map(|error| error.kind()))
+    };
+    assert_eq!(pay(-5).await, Err(Some(ErrorKind::NotDurable)));
+    assert_eq!(pay(-5).await, Err(None));
+    assert_eq!(pay(5).await, Ok(5));
 }
 
 #[tokio::test(start_paused = true)]

@@ -82,7 +82,7 @@ fn a_takeover_under_which_nothing_ran_leaves_its_crash_to_who_comes_next() {
     assert_eq!(late, Step { reply: ReleaseReply::Unknown, write: Write::Nothing });
 
     let mut limited = intent.claim();
-    limited.max_attempts = Some(2);
+    limited.max_attempts = Some(1);
     assert_eq!(protocol::claim(crashed, &limited), Step { reply: ClaimReply::Exhausted, write: Write::Nothing });
 }
 

@@ -52,7 +52,7 @@ async fn a_late_claim_that_cannot_be_released_is_no_conflict_with_itself() {
     let error = job(&engine).run(async |_| Ok::<_, Error>(())).await.expect_err("too late");
     assert!(matches!(error.kind(), ErrorKind::Store(_)), "{error:?}");
     sleep(PERIOD).await;
-    assert_eq!(runs_now(&engine).await, (2, false), "the outbox gave it up");
+    assert_eq!(runs_now(&engine).await, (1, false), "the outbox gave it up");
 }
 
 #[tokio::test(start_paused = true)]
@@ -169,7 +169,7 @@ async fn a_claim_that_was_answered_late_is_released_before_it_is_made_anew() {
         let store = Watched::new();
         trouble(&store.0.claims, &[Trouble::AnsweredLate(late)]);
         trouble(&store.0.releases, &[Trouble::DoneLate(LEASE / 10)]);
-        assert_eq!(runs_now(&store.engine(POLICY)).await, (2, false), "{late:?}");
+        assert_eq!(runs_now(&store.engine(POLICY)).await, (1, false), "{late:?}");
     }
 }
 
@@ -181,7 +181,7 @@ async fn a_call_dropped_while_it_gives_up_a_late_claim_frees_its_key() {
     trouble(&store.0.releases, &[Trouble::Unheard]);
     timeout(LEASE * 9 / 10, runs_now(&engine)).await.expect_err("its release is not heard");
     sleep(Duration::from_millis(1)).await;
-    assert_eq!(runs_now(&engine).await, (2, false));
+    assert_eq!(runs_now(&engine).await, (1, false));
 }
 
 #[tokio::test(start_paused = true)]
@@ -192,7 +192,7 @@ async fn a_call_dropped_before_its_body_is_released_again_and_again_until_the_st
     trouble(&store.0.releases, &[Trouble::Refused; 3]);
     timeout(PERIOD, runs_now(&engine)).await.expect_err("no answer yet");
     sleep(PERIOD / 10).await;
-    assert_eq!(runs_now(&engine).await, (2, false));
+    assert_eq!(runs_now(&engine).await, (1, false));
 }
 
 /// A body may end with next to nothing left of its lease, where it was not renewed.

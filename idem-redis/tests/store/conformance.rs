@@ -22,3 +22,9 @@ async fn a_store_that_only_uses_scripts_conforms() {
     let builder = RedisStoreBuilder::from_url(&server.url()).expect("a URL");
     conformance::all(&builder.scripts_only().build().expect("a store")).await;
 }
+
+#[tokio::test]
+async fn a_withdrawn_claim_leaves_only_its_tokens() {
+    let server = RedisServer::start().expect("a private redis-server");
+    conformance::withdraw::all(&RedisStore::from_url(&server.url()).expect("a URL")).await;
+}

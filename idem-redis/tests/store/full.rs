@@ -93,7 +93,25 @@ async fn a_takeover_is_not_forgotten_but_its_lease_ends() {
         assert_eq!(full.gives_up(&won, ran, given_up).await.expect("an answer"), ReleaseReply::Released);
         assert_eq!(full.status().await, Some(Status::Crashed), "{ran} {given_up:?}");
         let (_, next) = full.won(OnCrash::Rerun).await;
-        assert_eq!((next.attempt, next.origin), (3, Origin::Takeover));
+        assert_eq!((next.attempt, next.origin), (2 + u32::from(ran), Origin::Takeover));
+    }
+}
+
+#[tokio::test]
+async fn a_withdrawal_preserves_earlier_attempts() {
+    let full = Full::soon();
+    for (attempt, origin) in (1..).zip([Origin::AfterRejection, Origin::Fresh, Origin::Takeover, Origin::AfterTakeover])
+    {
+        let won = full.won(OnCrash::Rerun).await;
+        assert_eq!(full.gives_up(&won, false, GivenUp::Released).await.expect("withdrawn"), ReleaseReply::Released);
+        full.gives_up(&won, false, GivenUp::Released).await.expect("repeated");
+        let (claim, grant) = full.won(OnCrash::Rerun).await;
+        assert_eq!((grant.attempt, grant.origin), (attempt, origin));
+        if attempt == 2 {
+            full.end_lease();
+        } else {
+            full.store.release(&full.intent.release(&claim, Some(grant))).await.expect("released");
+        }
     }
 }
 
