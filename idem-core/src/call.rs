@@ -2,7 +2,9 @@
 
 pub(crate) mod attempt;
 mod claim;
+pub(crate) mod earlier;
 mod locations;
+mod prepare;
 mod record;
 mod replay;
 pub(crate) mod run;
@@ -14,27 +16,19 @@ use std::borrow::Cow;
 use std::fmt;
 use std::future::{Future, ready};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use self::attempt::Attempt;
-use self::claim::{Claiming, FormerFingerprint};
-use self::locations::{FirstRelease, Location, Parts};
+use self::earlier::Earlier;
 use self::replay::Answer;
 use self::run::Run;
-use self::span::CallSpan;
-use crate::clock;
 use crate::engine::{Engine, current};
-use crate::error::{Error, Failure};
 use crate::fingerprint::{Argument, Fingerprint, FingerprintBuilder, FingerprintError};
-use crate::identity::Identity;
 use crate::key::{IdempotencyKey, InvalidKey, Key, KeyOnly};
 use crate::outcome::Keepable;
-use crate::policy::{ConfigError, Policy, millis};
-use crate::protocol::{Claim, OnCrash};
-use crate::record::Token;
+use crate::policy::Policy;
 use crate::returns::{CarriesIdem, Errors, Reply, Returns, returns};
 use crate::site::Site;
 
@@ -85,7 +79,7 @@ impl Operation {
         self
     }
 
-    /// Replaces the engine's default policy for this operation.
+    /// Sets the policy. Start it from [`Policy::inherit`] to keep the engine's other settings.
     pub fn policy(mut self, policy: Policy) -> Self {
         self.policy = Some(policy);
         self
@@ -94,8 +88,10 @@ impl Operation {
     /// Sets the scope, typically a tenant. Equal keys in different scopes are independent. If the scope is missing or
     /// blank, the call fails with [`InvalidKey`](crate::ErrorKind::InvalidKey).
     pub fn scope<K: IdempotencyKey + ?Sized>(mut self, scope: &K) -> Self {
-        self.scope = Some(Key::of(scope));
-        self.first_scope = FirstRelease::text(scope).map(Box::new);
+        let text = Key::of(scope);
+        let may_have_changed = text.as_ref().is_ok_and(Key::may_have_changed);
+        self.first_scope = if may_have_changed { Key::encode(scope, true).ok().map(Box::new) } else { None };
+        self.scope = Some(text);
         self
     }
 
@@ -103,16 +99,12 @@ impl Operation {
     ///
     /// If the key is missing or blank, the call fails with [`InvalidKey`](crate::ErrorKind::InvalidKey). The [non-key
     /// fields](IdempotencyKey::fingerprint) of a custom key type become the default fingerprint.
-    pub fn key<K: IdempotencyKey + ?Sized>(self, key: &K) -> Call {
+    pub fn key<K: IdempotencyKey + ?Sized>(mut self, key: &K) -> Call {
+        self.engine = self.engine.or_else(current::current);
+        let earlier =
+            self.engine.as_ref().is_some_and(Engine::reads_first_release).then(|| Earlier::of_first_release(key));
         let arguments = Arguments::Listed(key.fingerprint(FingerprintBuilder::new()));
-        Call {
-            operation: self,
-            key: Key::of(key),
-            arguments,
-            former: None,
-            first_release: FirstRelease::of(key),
-            recovers: false,
-        }
+        Call { operation: self, key: Key::of(key), arguments, earlier, recovers: false }
     }
 
     /// [`key`](Self::key), without what it says beyond its text.
@@ -128,8 +120,7 @@ pub struct Call {
     operation: Operation,
     key: Result<Key, InvalidKey>,
     arguments: Arguments,
-    former: Option<FormerFingerprint>,
-    first_release: Option<Box<FirstRelease>>,
+    earlier: Option<Box<Earlier>>,
     /// Whether it can find out what became of a crashed attempt.
     recovers: bool,
 }
@@ -143,9 +134,6 @@ enum Arguments {
 
 /// What [`Call::begin`] is working on. Boxed: an annotated function's future has a pointer to all of it.
 pub(crate) type Beginning = Pin<Box<dyn Future<Output = Result<Box<Run>, Answer>> + Send>>;
-
-/// A checked call's policy, claim and old locations, and whether it has a key.
-type Prepared = (Policy, Claim, Box<[Location]>, bool);
 
 impl Call {
     /// Sets the scope. See [`Operation::scope`].
@@ -161,17 +149,9 @@ impl Call {
     /// such keys mismatches are detected only if you call this method.
     pub fn fingerprint<T: Serialize + ?Sized>(mut self, arguments: &T) -> Self {
         self.arguments = Arguments::Given(Fingerprint::of(arguments));
-        if let Some(first) = &mut self.first_release {
-            first.arguments = None;
+        if let Some(earlier) = &mut self.earlier {
+            earlier.first_arguments = None;
         }
-        self
-    }
-
-    /// Also accepts a record with the fingerprint that an earlier release computed for this call. `former` is only called after a
-    /// mismatch, and new records never get its result. Not public API.
-    #[doc(hidden)]
-    pub fn or_fingerprint(mut self, former: Arc<dyn Fn() -> Option<Fingerprint> + Send + Sync>) -> Self {
-        self.former = Some(former);
         self
     }
 
@@ -181,8 +161,8 @@ impl Call {
         if let Arguments::Listed(listed) = self.arguments {
             self.arguments = Arguments::Listed(argument.add_to(listed));
         }
-        if let Some(first) = &mut self.first_release {
-            first.arguments = first.arguments.take().map(|listed| argument.add_to(listed));
+        if let Some(earlier) = &mut self.earlier {
+            earlier.first_arguments = earlier.first_arguments.take().map(|listed| argument.add_to(listed));
         }
         self
     }
@@ -217,8 +197,8 @@ impl Call {
     ///
     /// # Errors
     ///
-    /// An error from the body is returned unchanged and releases the key. idem's own [`Error`]s are converted to the
-    /// body's error type; see [`Error::may_have_run`].
+    /// An error from the body is returned unchanged and releases the key. idem's own [`Error`](crate::Error)s are converted to the
+    /// body's error type; see [`Error::may_have_run`](crate::Error::may_have_run).
     ///
     /// # Panics
     ///
@@ -251,66 +231,10 @@ impl Call {
     /// Checks the call, then claims its key.
     pub(crate) fn begin<R, E>(self, returns: &Returns<R, E>) -> Beginning {
         // Outside of the future, which need not hold the call as well as what was made of it.
-        match self.check(returns.may_be_unknown()) {
+        match self.check(returns.may_be_unknown(), false) {
             Ok(claiming) => Box::pin(claiming.claim()),
             Err(error) => Box::pin(ready(Err(Answer::Refused(error)))),
         }
-    }
-
-    fn check(mut self, may_be_unknown: bool) -> Result<Claiming, Error> {
-        let name = self.operation.name.clone();
-        let Some(engine) = self.operation.engine.clone().or_else(current::current) else {
-            return Err(span::no_engine(name));
-        };
-        let former = self.former.take();
-        match self.prepare(&engine, may_be_unknown) {
-            Ok((policy, claim, old, has_key)) => Claiming::begin(engine, policy, claim, former, old, has_key),
-            Err(failure) => Err(CallSpan::begin(&engine, name, None).refuse(failure)),
-        }
-    }
-
-    fn prepare(self, engine: &Engine, may_be_unknown: bool) -> Result<Prepared, Failure> {
-        let Operation { name, site, scope, first_scope, policy, retention, lease, .. } = self.operation;
-        if let Some(site) = site {
-            engine.check_name(site).map_err(Failure::Name)?;
-        }
-        let mut policy = policy.unwrap_or(engine.settings().policy);
-        policy.retention = retention.unwrap_or(policy.retention);
-        policy.lease = lease.unwrap_or(policy.lease);
-        policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy)?;
-        let on_crash = match policy.on_crash {
-            _ if self.recovers => OnCrash::Recover,
-            OnCrash::Recover => return Err(Failure::Policy(ConfigError::NoRecover)),
-            chosen => chosen,
-        };
-        let has_key = !(policy.runs_without_key && self.key == Err(InvalidKey::Missing));
-        // Without a key it gets one like no other, so that it shares no downstream key either.
-        let key = if has_key { self.key } else { Key::of(&rand::random::<u128>()) }.map_err(Failure::InvalidKey)?;
-        let scope = scope.transpose().map_err(Failure::InvalidKey)?;
-        let fingerprint = match self.arguments {
-            Arguments::Listed(listed) => listed.finish(),
-            Arguments::Given(given) => given,
-        };
-        let claim = Claim {
-            identity: Identity::new(name, scope.as_ref(), &key),
-            fingerprint: fingerprint.map_err(Failure::InvalidArguments)?,
-            token: Token::random(),
-            proposed: clock::proposed_fence(),
-            lease: millis(policy.lease),
-            ttl: policy.unfinished_ttl(may_be_unknown || on_crash != OnCrash::Rerun),
-            on_crash,
-            max_attempts: policy.max_attempts.map(u32::from),
-        };
-        let old = if has_key && !engine.fallbacks().is_empty() {
-            let (scope, first_scope) = (scope.as_ref(), first_scope.as_deref());
-            Parts { scope, key: &key, first_scope, first_release: self.first_release }.locations(engine, &claim)
-        } else {
-            Box::default()
-        };
-        for location in &old {
-            policy.check_for(|level| location.engine.store().store().supports(level)).map_err(Failure::Policy)?;
-        }
-        Ok((policy, claim, old, has_key))
     }
 }
 

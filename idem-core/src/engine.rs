@@ -8,11 +8,13 @@ pub(crate) mod fallback;
 mod names;
 pub(crate) mod nesting;
 pub(crate) mod owned;
+mod places;
 mod preflight;
 pub(crate) mod renewer;
 pub(crate) mod resolve;
 pub(crate) mod sample;
 
+use std::any::TypeId;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::fmt;
@@ -25,6 +27,7 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use self::builder::{EngineBuilder, Settings};
+use self::confirm::Required;
 use self::deferred::MAX_UNSENT;
 use self::fallback::Source;
 use self::names::Names;
@@ -33,6 +36,7 @@ use crate::policy::Policy;
 use crate::site::{NameError, Site};
 use crate::store::client::Client;
 use crate::store::memory::MemoryStore;
+use crate::store::none::NoStore;
 use crate::store::{NotReady, Store};
 use crate::telemetry::instruments::Instrumentation;
 
@@ -57,6 +61,7 @@ pub struct Engine(Arc<Inner>);
 struct Inner {
     settings: Settings,
     store: Client,
+    required: Required,
     fallbacks: Vec<Source>,
     names: Names,
     renewers: Mutex<HashMap<runtime::Id, Renewer>>,
@@ -84,10 +89,17 @@ impl Engine {
         EngineBuilder::new(store)
     }
 
-    fn built(settings: Settings, store: Client, running: TaskTracker, fallbacks: Vec<Source>) -> Self {
+    fn built(
+        settings: Settings,
+        store: Client,
+        required: Required,
+        running: TaskTracker,
+        fallbacks: Vec<Source>,
+    ) -> Self {
         Self(Arc::new(Inner {
             settings,
             store,
+            required,
             names: Names::new(),
             renewers: Mutex::default(),
             running,
@@ -181,8 +193,7 @@ impl Engine {
         self.0.running.is_closed()
     }
 
-    /// Returns the default policy. Use it to override a single setting, as in
-    /// `engine.operation("report").policy(engine.policy().retention(WEEK))`.
+    /// Returns the default policy.
     #[must_use]
     pub fn policy(&self) -> Policy {
         self.settings().policy
@@ -198,6 +209,20 @@ impl Engine {
 
     pub(crate) fn fallbacks(&self) -> &[Source] {
         &self.0.fallbacks
+    }
+
+    pub(crate) fn reads_first_release(&self) -> bool {
+        self.fallbacks().iter().any(|source| source.rule.first_release.is_some())
+    }
+
+    /// Returns the engines of all stores that hold records, starting with the current one.
+    fn stores(&self) -> Vec<&Self> {
+        let mut all = self.old_engines();
+        // Without any store, requests still go to the placeholder, whose error explains the problem.
+        if all.is_empty() || self.store().store().type_of() != TypeId::of::<NoStore>() {
+            all.insert(0, self);
+        }
+        all
     }
 
     /// Returns the engines of the fallback stores.

@@ -174,6 +174,11 @@ impl Key {
         }
     }
 
+    /// Returns whether the first release may have written other text: for a nested key, or a date with a signed year.
+    pub(crate) fn may_have_changed(&self) -> bool {
+        self.0.split(SEPARATOR).any(|part| part.starts_with(OPEN) || part.starts_with(['+', '-']))
+    }
+
     /// Returns the escaped text used in the store.
     #[must_use]
     pub fn as_str(&self) -> &str {

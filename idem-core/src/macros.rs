@@ -9,9 +9,9 @@ use tracing::Instrument as _;
 use crate::call::run::Run;
 use crate::call::{Call, Operation, attempt};
 use crate::error::{Error, Failure};
-use crate::outcome::observer;
 use crate::store::Transaction;
 
+pub use crate::call::earlier::Alias;
 pub use crate::engine::current::{RuntimeEngine, carried, test_engine};
 pub use crate::fingerprint::{Argument, FingerprintBuilder};
 pub use crate::key::KeyOnly;
@@ -111,7 +111,7 @@ where
 
 /// Spawns `call` and propagates its panic. Yields `None` if the runtime shuts down first, which leaves the outcome unknown.
 pub(crate) fn spawn<F: Future<Output: Send> + Send + 'static>(call: F) -> impl Future<Output = Option<F::Output>> {
-    let task = tokio::spawn(observer::carried(attempt::enclosed(carried(call))).in_current_span());
+    let task = tokio::spawn(attempt::enclosed(None, attempt::enclosing(), carried(call)).in_current_span());
     async move {
         match task.await {
             Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),

@@ -77,6 +77,8 @@ metrics! {
         "Writes that did not reach their durability level.";
     UNPROTECTED: Counter = "idem_unprotected_total" ["operation"] Count,
         "Executions without deduplication during a store outage.";
+    FALLBACK_HITS: Counter = "idem_fallback_hits_total" ["operation"] Count,
+        "Calls whose record was in an old location.";
     UNDECODABLE: Counter = "idem_undecodable_total" ["operation"] Count,
         "Duplicates whose stored result could not be decoded.";
     STORE_ERRORS: Counter = "idem_store_errors_total" ["operation", "op", "kind"] Count,

@@ -1,7 +1,5 @@
 //! A result that can be kept, and how a call came to it: [`Outcome`].
 
-pub(crate) mod observer;
-
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 

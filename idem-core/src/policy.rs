@@ -1,15 +1,20 @@
 //! How an operation runs: how long claims hold and results stay, and what to do when something is in the way.
 
+mod getters;
+mod inherit;
+
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use self::inherit::{Named, Setting};
 use crate::durability::Durability;
 use crate::lease::Loss;
 use crate::protocol::{OnCrash, UNKNOWN_TTL};
 
 /// Configures an operation's lease, retention and failure handling.
 ///
-/// The engine has a default policy, which an operation can replace with its own.
+/// The engine has a default policy, which starts from [`Policy::new`]. An operation changes some of its settings with
+/// a policy that starts from [`Policy::inherit`].
 ///
 /// Setters are `const` and do not validate their input. A policy is validated by
 /// [`EngineBuilder::build`](crate::EngineBuilder::build), before a call runs (which then fails with
@@ -20,7 +25,7 @@ use crate::protocol::{OnCrash, UNKNOWN_TTL};
 /// use std::time::Duration;
 ///
 /// const CHARGES: Policy =
-///     Policy::new().lease(Duration::from_secs(10)).retention(Duration::from_secs(7 * 86_400)).valid();
+///     Policy::inherit().lease(Duration::from_secs(10)).retention(Duration::from_secs(7 * 86_400)).valid();
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
@@ -44,6 +49,7 @@ pub struct Policy {
     pub(crate) runs_without_key: bool,
     pub(crate) claim_durability: Durability,
     pub(crate) result_durability: Durability,
+    pub(crate) named: Named,
 }
 
 /// What a call does when another call with the same key is in flight.
@@ -87,6 +93,8 @@ impl Policy {
     pub const MAX_DURATION: Duration = Duration::from_secs(10 * 365 * 86_400);
 
     /// Creates the default policy: a 30 s lease, 24 h retention, and results of up to 1 MiB.
+    ///
+    /// As an operation's policy, this replaces all of the engine's settings. To keep them, use [`inherit`](Self::inherit).
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -107,6 +115,7 @@ impl Policy {
             runs_without_key: false,
             claim_durability: Durability::Acknowledged,
             result_durability: Durability::Acknowledged,
+            named: Named::NONE,
         }
     }
 
@@ -116,7 +125,7 @@ impl Policy {
     #[must_use]
     pub const fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
-        self
+        self.naming(Setting::Lease)
     }
 
     /// Sets how long a result is stored. A duplicate that arrives later runs again.
@@ -125,7 +134,7 @@ impl Policy {
     #[must_use]
     pub const fn retention(mut self, retention: Duration) -> Self {
         self.retention = retention;
-        self
+        self.naming(Setting::Retention)
     }
 
     /// Sets the maximum size of an encoded result, in bytes. A larger result is returned to the original caller, but
@@ -135,7 +144,7 @@ impl Policy {
     #[must_use]
     pub const fn max_result(mut self, bytes: usize) -> Self {
         self.max_result = bytes;
-        self
+        self.naming(Setting::MaxResult)
     }
 
     /// Compresses stored results, errors and HTTP responses that are larger than `bytes` with zstd. Off by default;
@@ -150,7 +159,7 @@ impl Policy {
     #[must_use]
     pub const fn compress_above(mut self, bytes: usize) -> Self {
         self.compress_above = bytes;
-        self
+        self.naming(Setting::CompressAbove)
     }
 
     /// [`max_result`](Self::max_result), as it was set.
@@ -165,7 +174,7 @@ impl Policy {
     #[must_use]
     pub const fn max_run(mut self, max_run: Duration) -> Self {
         self.max_run = Some(max_run);
-        self
+        self.naming(Setting::MaxRun)
     }
 
     /// Sets when a running body is cancelled. Default: [`Loss::Lost`], after another call has taken over.
@@ -175,7 +184,7 @@ impl Policy {
     #[must_use]
     pub const fn cancel_on(mut self, loss: Loss) -> Self {
         self.cancel_on = Some(loss);
-        self
+        self.naming(Setting::CancelOn)
     }
 
     /// Lets a body continue after losing its lease, which it can detect with [`Attempt::lost`](crate::Attempt::lost).
@@ -183,7 +192,7 @@ impl Policy {
     #[must_use]
     pub const fn never_cancel(mut self) -> Self {
         self.cancel_on = None;
-        self
+        self.naming(Setting::CancelOn)
     }
 
     /// Sets what a call does when it finds a crashed attempt. Default: [`Rerun`](OnCrash::Rerun). The policy of the
@@ -194,21 +203,21 @@ impl Policy {
     #[must_use]
     pub const fn on_crash(mut self, then: OnCrash) -> Self {
         self.on_crash = then;
-        self
+        self.naming(Setting::OnCrash)
     }
 
     /// Sets what a call does when its key is in flight. Default: [`Refuse`](OnConflict::Refuse).
     #[must_use]
     pub const fn on_conflict(mut self, then: OnConflict) -> Self {
         self.on_conflict = then;
-        self
+        self.naming(Setting::OnConflict)
     }
 
     /// Sets what a call does when the store is unavailable. Default: [`Refuse`](OnOutage::Refuse).
     #[must_use]
     pub const fn on_outage(mut self, then: OnOutage) -> Self {
         self.on_outage = then;
-        self
+        self.naming(Setting::OnOutage)
     }
 
     /// Sets what a call does when its result cannot be written to the store. Default: [`Return`](OnUnrecorded::Return).
@@ -216,7 +225,7 @@ impl Policy {
     #[must_use]
     pub const fn on_unrecorded(mut self, then: OnUnrecorded) -> Self {
         self.on_unrecorded = then;
-        self
+        self.naming(Setting::OnUnrecorded)
     }
 
     /// Limits the number of attempts per key. Further calls fail with [`Exhausted`](crate::ErrorKind::Exhausted).
@@ -224,7 +233,7 @@ impl Policy {
     #[must_use]
     pub const fn max_attempts(mut self, attempts: NonZeroU32) -> Self {
         self.max_attempts = Some(attempts);
-        self
+        self.naming(Setting::MaxAttempts)
     }
 
     /// Runs calls whose key is `None` without deduplication, instead of failing them with
@@ -234,7 +243,7 @@ impl Policy {
     #[must_use]
     pub const fn run_without_key(mut self) -> Self {
         self.runs_without_key = true;
-        self
+        self.naming(Setting::RunWithoutKey)
     }
 
     /// Sets both [`claim_durability`](Self::claim_durability) and [`result_durability`](Self::result_durability).
@@ -251,7 +260,7 @@ impl Policy {
     #[must_use]
     pub const fn claim_durability(mut self, level: Durability) -> Self {
         self.claim_durability = level;
-        self
+        self.naming(Setting::ClaimDurability)
     }
 
     /// Waits for results, replayed results and unknown outcomes to reach `level`. If a result does not,
@@ -259,7 +268,7 @@ impl Policy {
     #[must_use]
     pub const fn result_durability(mut self, level: Durability) -> Self {
         self.result_durability = level;
-        self
+        self.naming(Setting::ResultDurability)
     }
 
     pub(crate) const fn confirms_writes(&self) -> bool {
@@ -296,6 +305,8 @@ impl Policy {
             OnConflict::Refuse => Duration::ZERO,
         };
         let max_run = if let Some(max_run) = self.max_run { max_run } else { Duration::ZERO };
+        // An inherited lease is checked against the durability timeouts once it is known.
+        let lease = if self.named.inherits(Setting::Lease) { Self::MAX_DURATION } else { self.lease };
         if less(self.lease, Self::MIN_LEASE) || less(Self::MAX_DURATION, self.lease) {
             Err(ConfigError::Lease)
         } else if self.retention.is_zero()
@@ -307,7 +318,7 @@ impl Policy {
             Err(ConfigError::MaxRun)
         } else if less(Self::MAX_DURATION, wait) {
             Err(ConfigError::Wait)
-        } else if !self.claim_durability.is_valid_for(self.lease) || !self.result_durability.is_valid_for(self.lease) {
+        } else if !self.claim_durability.is_valid_for(lease) || !self.result_durability.is_valid_for(lease) {
             Err(ConfigError::Durability)
         } else {
             Ok(())
@@ -354,6 +365,8 @@ pub enum ConfigError {
     Durability,
     /// The store does not support the [`Durability`] level, or the call runs in a transaction.
     UnsupportedDurability,
+    /// [`Fallback::overlap`](crate::Fallback::overlap) does not name one old location for each operation.
+    Overlap,
 }
 
 impl ConfigError {
@@ -365,7 +378,12 @@ impl ConfigError {
             Self::Wait => "the `OnConflict::Wait` timeout must be at most ten years",
             Self::NoRecover => "on_crash is `Recover`, but the operation has no `recover`",
             Self::Transaction => "a call in a transaction does not support `OnConflict::Wait` or `max_attempts`",
-            Self::Fallback => "a fallback needs a different name, `store`, `before_tx` or `first_release`",
+            Self::Fallback => {
+                "a fallback needs a different name, `store`, `before_tx` or `first_release`, and `durability` needs a `store`"
+            }
+            Self::Overlap => {
+                "`overlap` allows one old store and one old name per operation, and neither `before_tx` nor `first_release`"
+            }
             Self::Durability => {
                 "a durability level needs a timeout between 1 ms and a quarter of the lease (25 s at most), \
                  and `replicas` must not be 0"

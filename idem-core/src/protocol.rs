@@ -8,6 +8,8 @@ mod claim;
 mod complete;
 mod confirm;
 mod inspect;
+#[doc(hidden)]
+pub mod locate;
 mod release;
 mod renew;
 mod resolve;

@@ -31,10 +31,11 @@ pub const SCHEMA: &str = include_str!("../schema.sql");
 /// Used by [`impl_transaction!`]. Not public API.
 #[doc(hidden)]
 pub mod __private {
+    pub use idem_core::protocol::locate::Finding;
     pub use idem_core::protocol::{Claim, ClaimReply, Complete, CompleteReply};
     pub use idem_core::store::{StoreError, Transaction};
 
-    pub use crate::transaction::{claim, complete, enter_call, finish_call, undo_call};
+    pub use crate::transaction::{claim, complete, enter_call, find_call, finish_call, lock_call, undo_call};
 
     pub type Result<T> = std::result::Result<T, StoreError>;
 }

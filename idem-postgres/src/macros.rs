@@ -19,6 +19,14 @@ macro_rules! impl_transaction {
                     __idem::complete::<$via, _>(self, request).await
                 }
 
+                async fn find_call(&mut self, request: &__idem::Claim) -> __idem::Result<__idem::Finding> {
+                    __idem::find_call::<$via, _>(self, request).await
+                }
+
+                async fn lock_call(&mut self, request: &__idem::Claim) -> __idem::Result<__idem::ClaimReply> {
+                    __idem::lock_call::<$via, _>(self, request).await
+                }
+
                 async fn enter_call(
                     &mut self,
                     request: &__idem::Claim,

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use idem_core::protocol::locate::Finding;
 use idem_core::protocol::{self, Claim, ClaimReply, Complete, CompleteReply, Stored};
 use idem_core::store::StoreError;
 
@@ -37,6 +38,17 @@ const COMPLETE: &str = "
         = ARRAY(SELECT name FROM pg_cursors WHERE name IN (encode($4, 'escape'), encode($5, 'escape')))
     RETURNING ''::bytea";
 
+const FIND: &str = "
+    SELECT int8send((extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint) || record
+    FROM idem_records WHERE identity = convert_from($1, 'UTF8')";
+
+/// Raises a serialization failure if the transaction's snapshot hides a committed record. Otherwise it may insert an
+/// empty, expired row.
+const PROBE: &str = "
+    INSERT INTO idem_records (identity, record, expires_at) SELECT convert_from($1, 'UTF8'), '', now()
+    WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
+    ON CONFLICT DO NOTHING RETURNING ''::bytea";
+
 /// Fails when it is evaluated. The subquery keeps the planner from evaluating the cast early.
 const UNFINISHED: &str = "SELECT (SELECT 'idem: cannot commit an unfinished call; retry in a new transaction')::int";
 
@@ -45,6 +57,28 @@ const UNIQUE_VIOLATION: &str = "23505";
 /// Names guards by nesting depth, which keeps the number of distinct statements in `pg_stat_statements` small.
 fn guard(depth: u32) -> String {
     format!("idem_call_{depth}")
+}
+
+/// Reads a record without locking its key.
+pub async fn find_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<Finding, StoreError> {
+    let rows = tx.query(FIND, &[request.identity.text().as_bytes()]).await.map_err(PostgresError::uncommitted)?;
+    Ok(match Fields::first(rows).row()?.as_ref().and_then(Row::live) {
+        Some(Ok((record, ttl))) => Finding::of(&protocol::inspect(Some(Stored { record: &record, left: Some(ttl) }))),
+        Some(Err(_)) => Finding::Blocked,
+        None => Finding::Absent,
+    })
+}
+
+/// Locks a key whose result may be stored under another name, where the primary key cannot reject a duplicate.
+pub async fn lock_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<ClaimReply, StoreError> {
+    let (reply, _) = decide(tx, request, "idem_unguarded").await?;
+    let identity = request.identity.text().as_bytes();
+    if let ClaimReply::Acquired(_) = reply
+        && !tx.query(PROBE, &[identity]).await.map_err(PostgresError::uncommitted)?.is_empty()
+    {
+        tx.query(SUPERSEDE, &[identity, b""]).await.map_err(PostgresError::uncommitted)?;
+    }
+    Ok(reply)
 }
 
 /// Claims a key, and opens the guard if the body may run.

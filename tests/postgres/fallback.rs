@@ -66,6 +66,27 @@ async fn a_duplicate_in_the_same_transaction_does_not_conflict_with_its_own_look
     }
 }
 
+#[tokio::test]
+async fn a_snapshot_does_not_hide_a_result_under_the_other_name() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let renamed = || Fallback::new().renamed("ship", "orders.ship");
+    let (overlapping, switched) = (with(&db, renamed().overlap()), with(&db, renamed()));
+    let begin = async || {
+        let mut tx = db.pool.begin_with("BEGIN ISOLATION LEVEL REPEATABLE READ").await.unwrap();
+        sqlx::query("SELECT 1").execute(&mut *tx).await.unwrap();
+        tx
+    };
+    for (order, first, second) in [("a", &overlapping, &switched), ("b", &switched, &overlapping)] {
+        let (mut winner, mut stale) = (begin().await, begin().await);
+        assert!(!ship_in(first, &mut winner, order).await.unwrap().is_replayed());
+        assert_eq!(ship_in(second, &mut stale, order).await.unwrap_err().kind(), idem::ErrorKind::InFlight);
+        winner.commit().await.unwrap();
+        assert!(ship_in(second, &mut stale, order).await.unwrap_err().is_retryable());
+        assert!(ship_in(second, &mut *begin().await, order).await.unwrap().is_replayed());
+    }
+    assert_eq!(db.number("SELECT count(*) FROM idem_records").await, 2);
+}
+
 #[cfg(feature = "redis")]
 mod from_redis {
     use idem::call::Errors;

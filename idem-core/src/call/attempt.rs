@@ -11,19 +11,30 @@ use crate::lease::Loss;
 use crate::record::Fence;
 
 tokio::task_local! {
-    static CURRENT: Attempt;
-    static DETACHED_FROM: Option<Nesting>;
+    static CURRENT: Context;
+}
+
+/// What encloses the running code.
+struct Context {
+    attempt: Option<Attempt>,
+    /// Replaces the attempt's nesting.
+    nesting: Option<Box<Nesting>>,
 }
 
 /// Returns the nesting of the call whose body is running, or that detached this task.
-pub(crate) fn enclosing() -> Option<Nesting> {
-    let current = CURRENT.try_with(|attempt| attempt.0.nesting.clone());
-    current.ok().or_else(|| DETACHED_FROM.try_with(Clone::clone).ok().flatten())
+pub(crate) fn enclosing() -> Nesting {
+    let nesting =
+        |context: &Context| context.nesting.as_deref().or_else(|| Some(&context.attempt.as_ref()?.0.nesting)).cloned();
+    CURRENT.try_with(nesting).ok().flatten().unwrap_or_default()
 }
 
-/// Keeps `call` nested in the running call when it moves to another task.
-pub(crate) fn enclosed<F: Future>(call: F) -> impl Future<Output = F::Output> {
-    DETACHED_FROM.scope(enclosing(), call)
+/// Runs `future` as part of `attempt`, with its calls in `nesting`.
+pub(crate) fn enclosed<F: Future>(
+    attempt: Option<Attempt>,
+    nesting: Nesting,
+    future: F,
+) -> impl Future<Output = F::Output> {
+    CURRENT.scope(Context { attempt, nesting: Some(nesting.into()) }, future)
 }
 
 /// Information about the running attempt: its number, fencing token and lease.
@@ -62,7 +73,7 @@ impl Attempt {
     /// Returns the current attempt, or `None` outside the body of an idempotent operation.
     #[must_use]
     pub fn try_current() -> Option<Self> {
-        CURRENT.try_with(Clone::clone).ok()
+        CURRENT.try_with(|context| context.attempt.clone()).ok().flatten()
     }
 
     /// Returns the identity with which to [inspect](crate::Engine::inspect), [resolve](crate::Engine::resolve) or
@@ -128,7 +139,7 @@ impl Attempt {
     #[must_use]
     pub fn downstream_key(&self, downstream: &str) -> String {
         let mut digest = blake3::Hasher::new_derive_key("idem 2026-11-30 downstream key");
-        digest.update(self.identity().text().as_bytes());
+        digest.update(self.0.continues.as_deref().unwrap_or(self.identity()).text().as_bytes());
         // In an identity's text there is no control character, so this is where it ends.
         digest.update(b"\0");
         digest.update(downstream.as_bytes());
@@ -166,7 +177,7 @@ impl Attempt {
 
     /// Calls `something` with this attempt as the current one.
     pub(crate) fn enter<T>(&self, something: impl FnOnce() -> T) -> T {
-        CURRENT.sync_scope(self.clone(), something)
+        CURRENT.sync_scope(Context { attempt: Some(self.clone()), nesting: None }, something)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::engine::deferred::Unsent;
 use crate::error::{Error, Failure};
 use crate::lease::Loss;
 use crate::metrics;
-use crate::outcome::{Answered, observer};
+use crate::outcome::Answered;
 use crate::policy::OnUnrecorded;
 use crate::protocol::{CompleteReply, GivenUp, ReleaseReply, Written};
 use crate::record::{Ending, Kept, Origin};
@@ -130,21 +130,22 @@ impl Run {
                 }
                 Ok(CompleteReply::Lost) => return Err(self.lost(Loss::Lost)),
             }
-            self.confirm("complete", Written::Result).await;
-            if self.is_unconfirmed {
+            if !self.confirm("complete", Written::Result).await {
                 self.apply_on_unrecorded(ending, request.kept)?;
             }
             Ok(is_kept)
         })
     }
 
-    /// Waits for the outcome that has been written to reach the policy's durability level.
-    async fn confirm(&mut self, op: &'static str, written: Written) {
+    /// Waits for the outcome that has been written to reach the policy's durability level. Returns `false` on failure.
+    async fn confirm(&mut self, op: &'static str, written: Written) -> bool {
         // The claim has ended, so there is no lease to renew during the wait.
         self.renewal = None;
         let write = (&self.claim.claim.identity, self.claim.grant.fence, written);
         let confirm = self.engine.confirm(op, write, self.claim.policy.result_durability, &self.claim.instruments);
-        self.is_unconfirmed = self.span.inside(pin!(confirm)).await.is_err();
+        let confirmed = self.span.inside(pin!(confirm)).await;
+        self.is_unconfirmed = !matches!(confirmed, Ok(true));
+        confirmed.is_ok()
     }
 
     fn kept(&self, encoded: Encoded) -> Kept {
@@ -251,7 +252,7 @@ impl Run {
             fence: Some(grant.fence),
             age: Duration::ZERO,
         };
-        observer::note(Some(answered));
+        self.span.notify(Some(answered));
         answered
     }
 

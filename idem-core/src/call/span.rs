@@ -11,10 +11,11 @@ use tracing::field::{Empty, display};
 use tracing::{Span, record_all};
 
 use crate::engine::Engine;
+use crate::engine::nesting::{Listener, Nesting};
 use crate::error::{Error, ErrorKind, Failure};
 use crate::identity::Identity;
 use crate::metrics;
-use crate::outcome::{Answered, observer};
+use crate::outcome::Answered;
 use crate::protocol::Grant;
 use crate::record::Fence;
 use crate::telemetry::instruments::{self, Instruments};
@@ -26,11 +27,17 @@ pub(crate) struct CallSpan {
     instruments: Arc<Instruments>,
     span: Span,
     has_ended: AtomicBool,
+    listener: Option<Listener>,
 }
 
 impl CallSpan {
     /// A call that begins, with its identity if it has a valid one.
-    pub(crate) fn begin(engine: &Engine, operation: Cow<'static, str>, identity: Option<Identity>) -> Self {
+    pub(crate) fn begin(
+        engine: &Engine,
+        operation: Cow<'static, str>,
+        identity: Option<Identity>,
+        nesting: &Nesting,
+    ) -> Self {
         let span = tracing::info_span!(
             "idem.call",
             operation = display(&operation),
@@ -40,7 +47,19 @@ impl CallSpan {
             outcome = Empty,
             age = Empty,
         );
-        Self { identity, instruments: engine.instrumentation().of(operation), span, has_ended: AtomicBool::new(false) }
+        Self {
+            identity,
+            instruments: engine.instrumentation().of(operation),
+            span,
+            has_ended: AtomicBool::new(false),
+            listener: nesting.listener.clone(),
+        }
+    }
+
+    pub(crate) fn notify(&self, answered: Option<Answered>) {
+        if let Some(listener) = &self.listener {
+            listener(answered);
+        }
     }
 
     /// Makes errors name `identity`, under which the fallback lookup found the call's record.
@@ -89,7 +108,7 @@ impl CallSpan {
 
     /// The end of a call that gets a kept result.
     pub(crate) fn replayed(&self, answered: &Answered, is_late: bool) {
-        observer::note(Some(*answered));
+        self.notify(Some(*answered));
         let age = answered.age.as_secs_f64();
         self.instruments.add_one(metrics::DUPLICATES_SUPPRESSED);
         self.instruments.record(metrics::DUPLICATE_AGE_SECONDS, age);
@@ -105,7 +124,7 @@ impl CallSpan {
 
     /// The end of a call that has no result.
     pub(crate) fn refuse(&self, failure: Failure) -> Error {
-        observer::note(None);
+        self.notify(None);
         let error = Error::new(self.instruments.operation().clone(), self.identity.clone(), failure);
         let (kind, operation, cause) = (error.kind(), self.operation(), error.source());
         let outcome = kind.as_str();

@@ -8,8 +8,8 @@ use super::Call;
 use super::attempt::Attempt;
 use super::run::Run;
 use crate::durability::Durability;
+use crate::engine::Engine;
 use crate::engine::builder::EngineBuilder;
-use crate::engine::{Engine, current};
 use crate::policy::{OnConflict, Policy};
 use crate::protocol::OnCrash;
 use crate::returns::{Reply, Returns, returns};
@@ -59,22 +59,20 @@ impl Call {
     }
 
     /// Checks the call, then claims its key in `tx`. `Err` is the call's answer.
-    pub(crate) async fn begin_in<Via, X, R, E>(mut self, returns: &Returns<R, E>, tx: &mut X) -> Result<Box<Run>, R>
+    pub(crate) async fn begin_in<Via, X, R, E>(self, returns: &Returns<R, E>, tx: &mut X) -> Result<Box<Run>, R>
     where
         X: Transaction<Via> + ?Sized,
     {
-        if let Some(engine) = self.operation.engine.take().or_else(current::current) {
-            warn_if_in_memory(&engine);
-            self.operation.policy.get_or_insert_with(|| inherited(engine.policy()));
-            self.operation.engine = Some(engine);
+        if let Some(engine) = &self.operation.engine {
+            warn_if_in_memory(engine);
         }
-        let claiming = self.check(false).map_err(returns.refuse)?;
+        let claiming = self.check(false, true).map_err(returns.refuse)?;
         claiming.claim_in(tx).await.map_err(|answer| answer.reply(returns))
     }
 }
 
 /// Resets the engine-wide defaults that apply only to calls on the store. In an operation's own policy they are errors.
-fn inherited(policy: Policy) -> Policy {
+pub(super) fn inherited(policy: Policy) -> Policy {
     let on_crash = if policy.on_crash == OnCrash::Recover { OnCrash::Refuse } else { policy.on_crash };
     Policy { on_conflict: OnConflict::Refuse, max_attempts: None, on_crash, ..policy }
         .durability(Durability::Acknowledged)

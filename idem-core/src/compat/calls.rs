@@ -2,14 +2,15 @@
 
 use std::future::Future;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::call::attempt::Attempt;
+use crate::call::attempt::{Attempt, enclosed, enclosing};
 use crate::call::run::Run;
 use crate::call::{Call, Judged, Recovering};
 use crate::error::{Error, Failure};
 use crate::macros::spawn;
-use crate::outcome::{Answered, Keepable, Outcome, observer};
+use crate::outcome::{Answered, Keepable, Outcome};
 use crate::record::Fence;
 use crate::returns::{CarriesIdem, Errors, Reply, Returns, returns};
 
@@ -24,7 +25,11 @@ pub fn attempt() -> Attempt {
 
 #[deprecated(note = "return an `Outcome` from the function")]
 pub async fn observe<F: Future>(call: F) -> (F::Output, Option<Seen>) {
-    observer::scope(call).await
+    let (sender, last) = tokio::sync::watch::channel(None);
+    let mut nesting = enclosing();
+    nesting.listener = Some(Arc::new(move |seen| _ = sender.send_replace(seen)));
+    let output = enclosed(Attempt::try_current(), nesting, call).await;
+    (output, *last.borrow())
 }
 
 #[doc(hidden)]

@@ -7,7 +7,8 @@ use std::time::Duration;
 use tokio_util::task::TaskTracker;
 
 use super::Engine;
-use super::fallback::{Fallback, Source};
+use super::confirm::Required;
+use super::fallback::{self, Fallback, Source};
 use crate::codec::Codec;
 use crate::policy::{ConfigError, Policy};
 use crate::store::client::Client;
@@ -52,9 +53,9 @@ impl EngineBuilder {
         }
     }
 
-    /// Sets the policy for operations that do not specify one. Default: [`Policy::new`].
+    /// Sets the policy that operations use or [inherit](Policy::inherit) from. Default: [`Policy::new`].
     pub fn policy(mut self, policy: Policy) -> Self {
-        self.settings.policy = policy;
+        self.settings.policy = policy.inherit_from(Policy::new());
         self
     }
 
@@ -120,9 +121,7 @@ impl EngineBuilder {
         if !(MIN_TIMEOUT..=MAX_TIMEOUT).contains(&self.store_timeout) {
             return Err(ConfigError::StoreTimeout);
         }
-        if !self.fallbacks.iter().all(Fallback::is_valid) {
-            return Err(ConfigError::Fallback);
-        }
+        fallback::check(&self.fallbacks, self.settings.policy)?;
         Ok(self.build_valid())
     }
 
@@ -130,11 +129,20 @@ impl EngineBuilder {
     pub(super) fn build_valid(self) -> Engine {
         // The engines of old stores share the tracker, so that a shutdown covers the calls that continue there.
         let running = TaskTracker::new();
-        let build = |store, fallbacks| {
-            Engine::built(self.settings.clone(), Client::new(store, self.store_timeout), running.clone(), fallbacks)
+        let build = |store, required, fallbacks| {
+            Engine::built(
+                self.settings.clone(),
+                Client::new(store, self.store_timeout),
+                required,
+                running.clone(),
+                fallbacks,
+            )
         };
-        let source = |Fallback { rule, store }| Source { rule, engine: store.map(|store| build(store, Vec::new())) };
-        build(self.store, self.fallbacks.into_iter().map(source).collect())
+        let source = |Fallback { rule, store, durability }| Source {
+            rule,
+            engine: store.map(|store| build(store, Required::of_old_store(durability), Vec::new())),
+        };
+        build(self.store, Required::Policy, self.fallbacks.into_iter().map(source).collect())
     }
 }
 

@@ -1,6 +1,8 @@
 //! Waits for a write to reach its durability level.
 
 use std::error::Error as _;
+use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::Engine;
 use crate::clock::Instant;
@@ -14,20 +16,64 @@ use crate::store::StoreError;
 use crate::store::client::Client;
 use crate::telemetry::instruments::Instruments;
 
+/// Which durability level a store has to provide.
+pub(super) enum Required {
+    /// The policy's.
+    Policy,
+    /// This one, where the policy asks for any.
+    Level(Durability),
+    /// The policy's, once the store has shown that it can. An old store may never have had replicas or an AOF.
+    OnceProven { is_proven: AtomicBool, warning: Once },
+}
+
+impl Required {
+    pub(super) fn of_old_store(level: Option<Durability>) -> Self {
+        level.map_or(Self::OnceProven { is_proven: false.into(), warning: Once::new() }, Self::Level)
+    }
+}
+
 impl Engine {
+    /// Returns the level that this store is asked for when a policy asks for `level`.
+    pub(super) fn level_for(&self, level: Durability) -> Durability {
+        match self.0.required {
+            Required::Level(own) if level != Durability::Acknowledged => own,
+            _ => level,
+        }
+    }
+
+    /// Returns whether a write to this store may stay below its level.
+    fn excuses(&self, op: &str, instruments: &Instruments) -> bool {
+        let Required::OnceProven { is_proven, warning } = &self.0.required else { return false };
+        if is_proven.load(Relaxed) {
+            return false;
+        }
+        instruments.not_durable(op);
+        warning.call_once(|| {
+            tracing::warn!(
+                "a fallback store does not reach the policy's durability level, so its records continue without it; \
+                 set `Fallback::durability` to the level that it provides"
+            );
+        });
+        true
+    }
+
     /// Confirms that what the attempt with `fence` has `written` is durable. A failure is counted under `op` and logged.
+    ///
+    /// Returns `false` if it is not durable, but the store is an old one that does not have to provide the level.
     pub(crate) async fn confirm(
         &self,
         op: &'static str,
         (identity, fence, written): (&Identity, Fence, Written),
         level: Durability,
         instruments: &Instruments,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
+        let level = self.level_for(level);
         if level == Durability::Acknowledged {
-            return Ok(());
+            return Ok(true);
         }
         // Boxed, so that calls at the default level do not pay for the size of this future.
-        let sending = Box::pin(self.send_confirm(Confirm::new(identity.clone(), fence, written, level), instruments));
+        let sending =
+            Box::pin(self.send_confirm(op, Confirm::new(identity.clone(), fence, written, level), instruments));
         sending.await.inspect_err(|failure| {
             instruments.not_durable(op);
             let (operation, fence, cause) = (identity.name(), fence.get(), failure.source());
@@ -45,11 +91,14 @@ impl Engine {
         })
     }
 
-    async fn send_confirm(&self, request: Confirm, instruments: &Instruments) -> Result<(), Failure> {
+    async fn send_confirm(&self, op: &str, request: Confirm, instruments: &Instruments) -> Result<bool, Failure> {
         let client = self.store();
         // A fallback lookup can lead to a store other than the one that the policy was checked against.
         if !client.store().supports(request.level) {
-            return Err(Failure::Policy(ConfigError::UnsupportedDurability));
+            return self
+                .excuses(op, instruments)
+                .then_some(false)
+                .ok_or(Failure::Policy(ConfigError::UnsupportedDurability));
         }
         // A store may have to finish the wait of earlier requests before it starts this one.
         let deadline = Instant::now() + 2 * request.level.timeout() + client.timeout();
@@ -63,7 +112,13 @@ impl Engine {
             reply = send().await;
         }
         let cause = match reply.inspect_err(|error| instruments.store_error("confirm", error.kind().as_str())) {
-            Ok(ConfirmReply::Durable) => return Ok(()),
+            Ok(ConfirmReply::Durable) => {
+                if let Required::OnceProven { is_proven, .. } = &self.0.required {
+                    is_proven.store(true, Relaxed);
+                }
+                return Ok(true);
+            }
+            Ok(ConfirmReply::NotYet) | Err(StoreError::Config(_)) if self.excuses(op, instruments) => return Ok(false),
             Ok(ConfirmReply::NotYet) => format!("timed out waiting for {:?}", request.level).into(),
             Ok(ConfirmReply::Changed) => "the record was lost or replaced before it could be confirmed".into(),
             Err(error @ StoreError::Config(_)) => return Err(Failure::Setup(error)),

@@ -1,10 +1,11 @@
-//! Configuration of the fallback lookup. `call/claim/fallback.rs` performs it.
+//! Configuration of the fallback lookup. `places.rs` combines the fallbacks of an engine.
 
 use std::borrow::Cow;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use super::Engine;
+use crate::durability::Durability;
+use crate::policy::{ConfigError, Policy};
 use crate::record::Fence;
 use crate::store::{AnyStore, Store};
 
@@ -15,7 +16,7 @@ use crate::store::{AnyStore, Store};
 /// unknown outcome stays unknown, and a retry continues there with the same [downstream key](crate::Attempt::downstream_key).
 /// All other calls use the new location. Records are never copied.
 ///
-/// The setters combine to describe one old location. Add a separate fallback for each additional location.
+/// Add one fallback for each migration. Calls look under every old name in every old store.
 ///
 /// ```
 /// use idem_core::{Engine, Fallback, MemoryStore};
@@ -28,25 +29,28 @@ use crate::store::{AnyStore, Store};
 /// # Ok::<_, idem_core::ConfigError>(())
 /// ```
 ///
-/// # Overlapping deployments
+/// # Rolling deploys
 ///
-/// The two locations are not updated atomically, and old processes never check the new one. While old and new processes both
-/// accept calls, a key can therefore run once in each location. Stop the old processes from accepting calls first.
+/// A process without the fallback never checks the new location, so deploy in three steps: add the fallback with
+/// [`overlap`](Self::overlap), remove `overlap`, and remove the fallback once the old records have expired. Processes of
+/// consecutive steps can run side by side.
 #[derive(Debug, Default)]
 #[must_use = "a fallback has no effect until it is passed to `EngineBuilder::fallback`"]
 pub struct Fallback {
     pub(super) rule: Rule,
     pub(super) store: Option<Box<dyn AnyStore>>,
+    pub(super) durability: Option<Durability>,
 }
 
 /// Which calls a fallback applies to, and how their identities differed.
 #[derive(Debug, Default)]
 pub(crate) struct Rule {
     /// Current operation names. Empty means all operations.
-    operations: Vec<Cow<'static, str>>,
+    pub(super) operations: Vec<Cow<'static, str>>,
     /// Pairs of old and current operation names.
-    renames: Vec<(Cow<'static, str>, Cow<'static, str>)>,
+    pub(super) renames: Vec<(Cow<'static, str>, Cow<'static, str>)>,
     pub(crate) before_tx: bool,
+    pub(super) overlaps: bool,
     /// Records with a lower fencing token may use the first release's key text and fingerprints.
     pub(crate) first_release: Option<Fence>,
 }
@@ -56,14 +60,6 @@ pub(crate) struct Source {
     pub(crate) rule: Rule,
     /// The engine for the old store, if the store changed.
     pub(crate) engine: Option<Engine>,
-}
-
-/// A call encodes its key before it knows its engine, so only a process-wide flag can spare it the second encoding.
-static READS_FIRST_RELEASE: AtomicBool = AtomicBool::new(false);
-
-/// Returns whether any engine may need the first release's encodings.
-pub(crate) fn reads_first_release() -> bool {
-    READS_FIRST_RELEASE.load(Ordering::Relaxed)
 }
 
 impl Fallback {
@@ -80,7 +76,8 @@ impl Fallback {
 
     /// Looks for records of the operation `to` under its previous name, `from`.
     ///
-    /// Like [`operation`](Self::operation), this restricts the fallback to the operations that it names, and can be repeated.
+    /// Call it once for each renamed operation. Together with [`store`](Self::store), `from` is the name in that store, and
+    /// other operations are looked up there under their current names.
     pub fn renamed(mut self, from: impl Into<Cow<'static, str>>, to: impl Into<Cow<'static, str>>) -> Self {
         self.rule.renames.push((from.into(), to.into()));
         self
@@ -89,6 +86,25 @@ impl Fallback {
     /// Looks in `store`, such as another server or another key prefix. The store must remain writable.
     pub fn store(mut self, store: impl Store) -> Self {
         self.store = Some(Box::new(store));
+        self
+    }
+
+    /// Keeps claiming new keys in the old location, so that processes without this fallback can run side by side with
+    /// this one. Records in the new location are honored too.
+    ///
+    /// Remove this call once every process has the fallback. It cannot be combined with [`before_tx`](Self::before_tx) or
+    /// [`first_release`](Self::first_release).
+    pub fn overlap(mut self) -> Self {
+        self.rule.overlaps = true;
+        self
+    }
+
+    /// Sets the level that the old [`store`](Self::store) provides. It replaces any level that a policy asks for.
+    ///
+    /// By default, calls wait there for the policy's level. Until the store has reached it once, they continue after
+    /// the timeout, and [`Outcome::is_durable`](crate::Outcome::is_durable) is `false`.
+    pub fn durability(mut self, level: Durability) -> Self {
+        self.durability = Some(level);
         self
     }
 
@@ -104,31 +120,43 @@ impl Fallback {
     /// That release could encode different keys as the same text, so only records claimed before `upgraded_at` are used. Choose a
     /// fixed time shortly after its last process stopped. Calls whose encoding did not change send no additional request.
     pub fn first_release(mut self, upgraded_at: SystemTime) -> Self {
-        READS_FIRST_RELEASE.store(true, Ordering::Relaxed);
         let micros = upgraded_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros();
         self.rule.first_release = Some(Fence::new(u64::try_from(micros).unwrap_or(u64::MAX)));
         self
     }
 
     /// Returns whether the old location differs from the current one for every operation that the fallback names.
-    pub(super) fn is_valid(&self) -> bool {
-        let Rule { operations, renames, before_tx, first_release } = &self.rule;
+    fn is_valid(&self) -> bool {
+        let Rule { operations, renames, before_tx, first_release, .. } = &self.rule;
         let moved = self.store.is_some() || *before_tx || first_release.is_some();
         let renamed = !renames.is_empty()
             && renames.iter().all(|(from, to)| from != to)
             && operations.iter().all(|name| renames.iter().any(|(_, to)| to == name));
-        moved || renamed
+        (moved || renamed) && (self.durability.is_none() || self.store.is_some())
     }
 }
 
-impl Rule {
-    /// Returns the names under which to look for records of the operation `name`.
-    pub(crate) fn old_names(&self, name: Cow<'static, str>) -> Vec<Cow<'static, str>> {
-        let mut names: Vec<_> =
-            self.renames.iter().filter(|(_, to)| *to == name).map(|(from, _)| from.clone()).collect();
-        if self.operations.contains(&name) || (self.operations.is_empty() && self.renames.is_empty()) {
-            names.push(name);
+/// Validates the fallbacks of an engine with `policy`.
+pub(super) fn check(fallbacks: &[Fallback], policy: Policy) -> Result<(), ConfigError> {
+    for fallback in fallbacks {
+        if !fallback.is_valid() {
+            return Err(ConfigError::Fallback);
         }
-        names
+        if let (Some(store), Some(level)) = (&fallback.store, fallback.durability) {
+            policy.durability(level).check_for(|level| store.supports(level))?;
+        }
     }
+    let overlapping = || fallbacks.iter().filter(|fallback| fallback.rule.overlaps);
+    let renames: Vec<_> = overlapping().flat_map(|fallback| &fallback.rule.renames).collect();
+    let moves: Vec<_> = overlapping().filter(|fallback| fallback.store.is_some()).map(|it| &it.rule).collect();
+    let is_ambiguous = any_pair(&renames, |a, b| (a.1 == b.1 && a.0 != b.0) || a.1 == b.0)
+        || any_pair(&moves, |a, b| a.operations.is_empty() || a.operations.iter().any(|name| b.covers(name)));
+    if is_ambiguous || overlapping().any(|fallback| fallback.rule.before_tx || fallback.rule.first_release.is_some()) {
+        return Err(ConfigError::Overlap);
+    }
+    Ok(())
+}
+
+fn any_pair<T>(items: &[T], conflict: impl Fn(&T, &T) -> bool) -> bool {
+    items.iter().enumerate().any(|(at, a)| items[..at].iter().any(|b| conflict(a, b) || conflict(b, a)))
 }

@@ -1,25 +1,35 @@
 //! Tracks the calls that enclose a call, so that graceful shutdown admits the steps of a running one.
 
-use super::Engine;
+use std::sync::Arc;
 
-/// The engines of a call and of the calls that enclose it.
-#[derive(Clone)]
+use super::Engine;
+use crate::outcome::Answered;
+
+/// Receives how each call ended.
+pub(crate) type Listener = Arc<dyn Fn(Option<Answered>) + Send + Sync>;
+
+/// What a call inherits from the calls that enclose it.
+#[derive(Clone, Default)]
 pub(crate) struct Nesting {
-    engine: u64,
+    engine: Option<u64>,
     /// The other engines of enclosing calls. With a single engine this never allocates.
     others: Vec<u64>,
     /// Whether a call on the same engine encloses this one.
     pub(crate) is_step: bool,
+    pub(crate) listener: Option<Listener>,
 }
 
 impl Nesting {
-    pub(crate) fn new(engine: &Engine, outer: Option<Self>) -> Self {
+    /// Returns the nesting of a call on `engine` inside this one.
+    pub(crate) fn enter(mut self, engine: &Engine) -> Self {
         let engine = engine.id();
-        let Some(mut outer) = outer else { return Self { engine, others: Vec::new(), is_step: false } };
-        let is_step = outer.engine == engine || outer.others.contains(&engine);
-        if outer.engine != engine && !outer.others.contains(&outer.engine) {
-            outer.others.push(outer.engine);
+        self.is_step = self.engine == Some(engine) || self.others.contains(&engine);
+        if let Some(outer) = self.engine.replace(engine)
+            && outer != engine
+            && !self.others.contains(&outer)
+        {
+            self.others.push(outer);
         }
-        Self { engine, others: outer.others, is_step }
+        self
     }
 }

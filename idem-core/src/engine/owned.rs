@@ -9,6 +9,7 @@ use tracing::Id;
 use super::Engine;
 use super::nesting::Nesting;
 use crate::clock::{Instant, Moment};
+use crate::identity::Identity;
 use crate::lease::Lease;
 use crate::metrics;
 use crate::policy::{Policy, millis};
@@ -21,6 +22,8 @@ use crate::telemetry::instruments::Instruments;
 /// A claim that this process owns.
 pub(crate) struct OwnedClaim {
     pub(crate) claim: Claim,
+    /// The identity of the key's earlier attempts, if the claim has another one.
+    pub(crate) continues: Option<Box<Identity>>,
     pub(crate) grant: Grant,
     pub(crate) policy: Policy,
     pub(crate) lease: Lease,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Engine;
+use super::fallback::Source;
 use crate::durability::Durability;
 use crate::policy::Policy;
 use crate::preflight::{Fault, Grade, Preflight};
@@ -14,6 +15,9 @@ const LIMIT: Duration = Duration::from_secs(10);
 impl Engine {
     /// Reports whether records survive full memory, a server crash, a host crash and a failover under the engine's
     /// policy, and which settings to change. This includes the checks of [`ready`](Self::ready).
+    ///
+    /// An old store counts toward the grades during an [overlap](crate::Fallback::overlap). Afterwards it takes no new
+    /// keys, and its risks are warnings.
     ///
     /// ```no_run
     /// use idem_core::preflight::Fault;
@@ -42,8 +46,33 @@ impl Engine {
     ///
     /// Also returns [`NotReady`] if the policy is invalid or the store does not support its durability level.
     pub async fn preflight_for(&self, policy: Policy) -> Result<Preflight, NotReady> {
+        let policy = policy.inherit_from(self.policy());
         policy.check_for(|level| self.store().store().supports(level)).map_err(Cause::from)?;
         self.ready().await?;
+        let mut report = self.grade_policy(policy).await?;
+        for Source { rule, engine } in self.fallbacks() {
+            let Some(engine) = engine else { continue };
+            let old = engine.grade_policy(policy).await.unwrap_or_else(|cause| {
+                let mut unknown = Preflight::new();
+                unknown.warn(format!("the checks failed: {cause}"));
+                unknown
+            });
+            for &fault in Fault::ALL {
+                let (grade, reason) = (old.grade(fault), old.reason(fault));
+                if rule.overlaps && grade > report.grade(fault) {
+                    report.report(fault, grade, format!("in the fallback store, {reason}"));
+                } else if grade != Grade::Survives {
+                    report.warn(format!("fallback store: {fault}: {grade}: {reason}"));
+                }
+            }
+            for warning in old.warnings() {
+                report.warn(format!("fallback store: {warning}"));
+            }
+        }
+        Ok(report)
+    }
+
+    async fn grade_policy(&self, policy: Policy) -> Result<Preflight, Cause> {
         let results = self.grade(policy.result_durability).await?;
         if policy.claim_durability == policy.result_durability {
             return Ok(results);
@@ -61,6 +90,8 @@ impl Engine {
     }
 
     async fn grade(&self, level: Durability) -> Result<Preflight, Cause> {
+        let level =
+            Some(self.level_for(level)).filter(|level| self.store().store().supports(*level)).unwrap_or_default();
         let limit = LIMIT + 2 * level.timeout();
         let report = tokio::time::timeout(limit, self.store().store().preflight(level)).await;
         report.map_err(|_| format!("the store did not finish the preflight checks within {limit:?}"))?

@@ -1,9 +1,10 @@
 //! The administrative API: inspecting, resolving and forgetting records.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::time::Duration;
 
-use futures_util::stream::{self, BoxStream, TryStreamExt as _};
+use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 
 use super::Engine;
 use crate::durability::Durability;
@@ -11,9 +12,10 @@ use crate::error::{Error, Failure};
 use crate::identity::Identity;
 use crate::outcome::Keepable;
 use crate::policy::{Policy, millis};
+use crate::protocol::locate::Finding;
 use crate::protocol::{Cursor, InspectReply, Inspection, List, Page, Resolution, Resolve, ResolveReply, Written};
 use crate::record::{Ending, Fence};
-use crate::store::{Answer, AnyStore, StoreError};
+use crate::store::{Answer, AnyStore};
 
 impl Engine {
     /// Returns the status, attempt count, fencing token and TTL of a record.
@@ -22,9 +24,18 @@ impl Engine {
     ///
     /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
     pub async fn inspect(&self, identity: &Identity) -> Result<InspectReply, Error> {
-        self.ask("inspect", identity, self.store().timeout(), InspectReply::Absent, |store| store.inspect(identity))
-            .await
-            .map(|(reply, _)| reply)
+        let mut deciding = InspectReply::Absent;
+        for engine in self.stores() {
+            let reply = engine.ask("inspect", identity, self.store().timeout(), |store| store.inspect(identity)).await;
+            match reply {
+                Ok(reply) if deciding == InspectReply::Absent || Finding::of(&reply) > Finding::of(&deciding) => {
+                    deciding = reply;
+                }
+                Err(error) if deciding == InspectReply::Absent => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(deciding)
     }
 
     /// Resolves an unknown outcome after you have determined what happened.
@@ -72,8 +83,8 @@ impl Engine {
 
     /// Lists the attempts of the operation `name` that have an unknown outcome and started more than `older_than` ago.
     ///
-    /// This scans the whole store in small pages. It returns every record that is unresolved throughout the scan, or an
-    /// error. Records that change meanwhile may be missing, and a record may appear twice.
+    /// This scans the whole store in small pages, and then the old names and stores of any [fallback](crate::Fallback).
+    /// It fails if a scan is incomplete. Records that change meanwhile may be missing, and a record may appear twice.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -115,7 +126,22 @@ impl Engine {
         name: impl Into<Cow<'static, str>>,
         older_than: Duration,
     ) -> BoxStream<'static, Result<(Identity, Inspection), Error>> {
-        let first = Some((self.clone(), name.into(), None));
+        let (name, stores, mut seen) = (name.into(), self.stores(), HashSet::new());
+        let scans = self.places(&name, name.clone(), false).into_iter().filter_map(|place| {
+            let engine = stores.iter().find(|store| place.engine.is_some_and(|engine| engine.id() == store.id()))?;
+            seen.insert((engine.id(), place.name.clone())).then(|| engine.unresolved_here(place.name, older_than))
+        });
+        // The stream ends with its first error.
+        let all = stream::iter(scans.collect::<Vec<_>>()).flatten();
+        Box::pin(stream::try_unfold(all, |mut all| async { Ok(all.try_next().await?.map(|found| (found, all))) }))
+    }
+
+    fn unresolved_here(
+        &self,
+        name: Cow<'static, str>,
+        older_than: Duration,
+    ) -> BoxStream<'static, Result<(Identity, Inspection), Error>> {
+        let first = Some((self.clone(), name, None));
         let pages = stream::try_unfold(first, move |next| async move {
             let Some((engine, name, from)) = next else { return Ok::<_, Error>(None) };
             let page = engine.page(name.clone(), from).await?;
@@ -140,31 +166,16 @@ impl Engine {
     }
 
     /// Sends a request about `identity`, and once more if its answer is missing: the second one finds what the first one did.
-    /// While the reply is `absent`, the request goes to the next fallback store. Also returns the engine that replied.
-    async fn ask<'a, R: PartialEq>(
+    async fn ask<'a, R>(
         &'a self,
         verb: &'static str,
         identity: &Identity,
         limit: Duration,
-        absent: R,
         request: impl Fn(&'a dyn AnyStore) -> Answer<'a, R>,
-    ) -> Result<(R, &'a Self), Error> {
+    ) -> Result<R, Error> {
         let instruments = self.instrumentation().of(identity.shared_name());
-        let (mut answer, mut holder) = (self.store().ask(verb, 2, limit, &instruments, &request).await, self);
-        let is_absent = |answer: &Result<R, _>| answer.as_ref().is_ok_and(|reply| *reply == absent);
-        // An engine for transactions only has no store, which it reports as a configuration error.
-        if is_absent(&answer) || matches!(answer, Err(StoreError::Config(_))) {
-            for old in self.old_engines() {
-                let found = old.store().ask(verb, 2, limit, &instruments, &request).await;
-                if !is_absent(&found) {
-                    (answer, holder) = (found, old);
-                    break;
-                }
-            }
-        }
-        answer
-            .map(|reply| (reply, holder))
-            .map_err(|error| Error::new(identity.shared_name(), Some(identity.clone()), Failure::NoAnswer(error)))
+        let reply = self.store().ask(verb, 2, limit, &instruments, request).await;
+        reply.map_err(|error| Error::new(identity.shared_name(), Some(identity.clone()), Failure::NoAnswer(error)))
     }
 }
 
@@ -257,11 +268,15 @@ impl Resolving<'_> {
             _ => (0, engine.settings().policy.unfinished_ttl(true).max(millis(retention))),
         };
         let request = Resolve { identity: identity.clone(), fence, resolution, ttl };
-        engine
-            .ask("resolve", identity, engine.store().timeout_for(bytes), ResolveReply::Absent, |store| {
-                store.resolve(&request)
-            })
-            .await
-            .map(|(reply, holder)| (reply, holder.clone()))
+        let (limit, mut unmatched) = (engine.store().timeout_for(bytes), ResolveReply::Absent);
+        // During a migration, the fencing token tells which store's record is meant.
+        for holder in engine.stores() {
+            match holder.ask("resolve", identity, limit, |store| store.resolve(&request)).await? {
+                ResolveReply::Absent => {}
+                ResolveReply::Changed => unmatched = ResolveReply::Changed,
+                reply => return Ok((reply, holder.clone())),
+            }
+        }
+        Ok((unmatched, engine.clone()))
     }
 }

@@ -19,8 +19,8 @@ impl Engine {
     /// [`MOST_ATTEMPTS`] gauges every `interval` (at least one second). It stops when the sampler or the engine is
     /// dropped.
     ///
-    /// Each sample scans the whole store in small batches with pauses in between, so one sampler per store is enough.
-    /// Records that change during the scan may be missed or counted twice.
+    /// Each sample scans the store and any fallback stores in small batches with pauses in between, so one sampler per
+    /// store is enough. Records that change during the scan may be missed or counted twice.
     ///
     /// # Panics
     ///
@@ -33,7 +33,13 @@ impl Engine {
     /// # }
     /// ```
     pub fn sample(&self, interval: Duration) -> Sampler {
-        Sampler(tokio::spawn(sample(self.downgrade(), interval.max(SHORTEST_INTERVAL))).abort_handle())
+        Sampler(
+            tokio::spawn(sample(
+                self.stores().into_iter().map(Self::downgrade).collect(),
+                interval.max(SHORTEST_INTERVAL),
+            ))
+            .abort_handle(),
+        )
     }
 }
 
@@ -54,39 +60,49 @@ const SHORTEST_REST: Duration = Duration::from_millis(10);
 const REST_AFTER_FAILURE: Duration = Duration::from_secs(1);
 const TRIES_MORE: u32 = 3;
 
-async fn sample(engine: WeakEngine, interval: Duration) {
+async fn sample(stores: Vec<WeakEngine>, interval: Duration) {
     let mut counted = HashMap::new();
-    let (mut from, mut in_vain, mut is_known_blind) = (None, 0, false);
+    let mut failing = vec![false; stores.len()];
+    loop {
+        for (store, is_failing) in stores.iter().zip(&mut failing) {
+            let Some(()) = scan(store, &mut counted, is_failing).await else { return };
+        }
+        // An old store that has been shut down must not freeze the gauges of the current one.
+        if failing[0] {
+            for counted in counted.values_mut() {
+                *counted = Counted::default();
+            }
+        } else {
+            report(&mut counted);
+        }
+        tokio::time::sleep(interval).await;
+    }
+}
+
+/// Counts the records of one store, or sets `is_failing`. Returns `None` once the engine is gone.
+async fn scan(engine: &WeakEngine, counted: &mut HashMap<String, Counted>, is_failing: &mut bool) -> Option<()> {
+    let (mut from, mut failures) = (None, 0);
     loop {
         let asked = Instant::now();
-        let Some(answer) = page(&engine, from, asked).await else { return };
-        let rest = match answer {
+        let rest = match page(engine, from, asked).await? {
             Ok(page) => {
                 for found in &page.found {
-                    add(&mut counted, found);
+                    add(counted, found);
                 }
-                (from, in_vain) = (page.next, 0);
-                if from.is_some() {
-                    asked.elapsed().max(SHORTEST_REST)
-                } else {
-                    report(&mut counted);
-                    is_known_blind = false;
-                    interval
+                (from, failures) = (page.next, 0);
+                if from.is_none() {
+                    *is_failing = false;
+                    return Some(());
                 }
+                asked.elapsed().max(SHORTEST_REST)
             }
             Err(error) => {
-                tell(&error, std::mem::replace(&mut is_known_blind, true));
-                in_vain += 1;
-                if in_vain > TRIES_MORE {
-                    // The counts so far are only a part.
-                    for counted in counted.values_mut() {
-                        *counted = Counted::default();
-                    }
-                    (from, in_vain) = (None, 0);
-                    interval
-                } else {
-                    REST_AFTER_FAILURE
+                tell(&error, std::mem::replace(is_failing, true));
+                failures += 1;
+                if failures > TRIES_MORE {
+                    return Some(());
                 }
+                REST_AFTER_FAILURE
             }
         };
         tokio::time::sleep(rest).await;

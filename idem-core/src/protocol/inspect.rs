@@ -24,6 +24,8 @@ pub struct Inspection {
     pub attempt: u32,
     /// The remaining TTL, or `None` if the record has no expiry.
     pub expires_in: Option<Duration>,
+    /// Whether the key is bound to a fingerprint.
+    pub(crate) is_bound: bool,
 }
 
 /// The reply to [`Store::inspect`](crate::Store::inspect).
@@ -152,5 +154,6 @@ pub fn inspect(stored: Option<Stored<'_>>) -> InspectReply {
         fence: record.fence,
         attempt: record.attempt,
         expires_in,
+        is_bound: record.fingerprint.is_some(),
     })
 }

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 
+use crate::protocol::locate::Finding;
 use crate::protocol::{Claim, ClaimReply, Complete, CompleteReply};
 
 use super::StoreError;
@@ -34,6 +35,18 @@ pub trait Transaction<Via>: Send {
     ///
     /// Returns a [`StoreError`] if the record cannot be written for another reason.
     fn complete(&mut self, request: &Complete) -> impl Future<Output = Result<CompleteReply, StoreError>> + Send;
+
+    /// Looks up the record of a claim, if possible without locking it. Not public API.
+    #[doc(hidden)]
+    fn find_call(&mut self, request: &Claim) -> impl Future<Output = Result<Finding, StoreError>> + Send {
+        async { self.claim(request).await.map(|reply| Finding::of_claim(&reply)) }
+    }
+
+    /// Decides a claim that may never be completed, and leaves its record unchanged. Not public API.
+    #[doc(hidden)]
+    fn lock_call(&mut self, request: &Claim) -> impl Future<Output = Result<ClaimReply, StoreError>> + Send {
+        self.claim(request)
+    }
 
     /// Claims for a body that is nested in `depth` others. An acquired claim may block the commit until `finish_call` or
     /// `undo_call` succeeds. Not public API.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, Once, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, SharedString, counter, gauge, histogram, with_recorder};
@@ -46,6 +46,8 @@ pub(crate) struct Instruments {
     in_flight: Gauge,
     store: Arc<StoreTimes>,
     warned_of_store: Mutex<Option<Instant>>,
+    /// Guards the warning about a policy that weakens the engine's.
+    pub(crate) weak_policy: Once,
 }
 
 /// How long the verbs of a store take.
@@ -132,6 +134,7 @@ impl Instruments {
             in_flight: gauge!(IN_FLIGHT, "operation" => label.clone()),
             store,
             warned_of_store: Mutex::default(),
+            weak_policy: Once::new(),
             operation,
         }
     }

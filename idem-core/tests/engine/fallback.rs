@@ -1,5 +1,7 @@
 //! The fallback lookup. `tests/compat` covers it with records that the first release wrote.
 
+mod phases;
+
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
@@ -21,6 +23,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Default)]
 struct Shared {
     records: Arc<MemoryStore>,
+    latency: Duration,
     requests: Arc<AtomicU32>,
     is_misconfigured: Arc<AtomicBool>,
     is_down: Arc<AtomicBool>,
@@ -34,6 +37,9 @@ impl RecordStore for Shared {
         identity: &Identity,
         decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
     ) -> Result<R, StoreError> {
+        if !self.latency.is_zero() {
+            sleep(self.latency).await;
+        }
         self.requests.fetch_add(1, Relaxed);
         if self.is_misconfigured.load(Relaxed) {
             return Err(StoreError::Config("no schema".into()));
@@ -188,7 +194,7 @@ async fn an_outage_of_the_old_store_follows_the_outage_policy() {
 #[tokio::test(start_paused = true)]
 async fn only_affected_calls_send_an_additional_request() {
     for (fallback, requests) in [
-        (Fallback::new().renamed("charge", "pay"), 3),
+        (Fallback::new().renamed("charge", "pay"), 4),
         (Fallback::new().renamed("send", "mail"), 2),
         (Fallback::new().first_release(SystemTime::now()), 2),
         (Fallback::new().before_tx(), 2),
@@ -273,12 +279,11 @@ async fn a_resolution_is_confirmed_in_the_store_that_holds_the_record() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_old_store_must_support_the_durability_level() {
-    let engine =
-        Engine::builder(MemoryStore::new()).fallback(Fallback::new().store(Shared::default())).build().unwrap();
-    let durable = engine.operation("pay").policy(Policy::new().durability(DURABLE));
-    assert_eq!(run(durable.key("k"), 1).await, Err(ErrorKind::Config));
+#[test]
+fn the_old_store_must_support_its_own_durability_level() {
+    let built = |fallback: Fallback| Engine::builder(MemoryStore::new()).fallback(fallback.durability(DURABLE)).build();
+    assert_eq!(built(Fallback::new().store(Shared::default())).err(), Some(ConfigError::UnsupportedDurability));
+    assert_eq!(built(Fallback::new().renamed("charge", "pay")).err(), Some(ConfigError::Fallback));
 }
 
 #[tokio::test(start_paused = true)]

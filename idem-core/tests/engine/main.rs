@@ -13,6 +13,7 @@ mod fingerprint;
 mod fingerprint_golden;
 mod followed;
 mod identities;
+mod inheritance;
 mod observe;
 mod outage;
 mod protocol;

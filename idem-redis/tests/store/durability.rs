@@ -1,6 +1,7 @@
 //! Durability levels and preflight. `WAIT` differs between server versions, so the server matrix runs these too.
 
 mod failover;
+mod fallback;
 mod fsynced;
 mod preflight;
 mod replicated;

@@ -4,23 +4,31 @@
 
 use std::pin::pin;
 
-use super::{Claiming, Unanswered, Won};
+use super::locate::Lookup;
+use super::{Claiming, Target, Won};
+use crate::engine::Engine;
 use crate::error::Failure;
 use crate::lease::Lease;
 use crate::policy::OnUnrecorded;
-use crate::protocol::{Claim, Grant, Release, Written};
+use crate::protocol::{Claim, Grant, Written};
 use crate::record::Ending;
 
 impl Claiming {
-    pub(super) async fn confirm(&self, won: &mut Won) -> Result<(), Failure> {
+    pub(super) async fn confirm(&self, at: usize, won: &mut Won) -> Result<(), Failure> {
+        let Target { engine, identity, .. } = self
+            .locations
+            .as_ref()
+            .map_or(self.current(), |locations| self.target(&locations.all[at], &Lookup::ABSENT));
         match won {
-            Won::Claim(claim, grant, lease) => self.span.inside(pin!(self.confirm_claim(claim, *grant, lease))).await,
+            Won::Claim(claim, grant, lease) => {
+                self.span.inside(pin!(self.confirm_claim(engine, claim, *grant, lease))).await
+            }
             Won::Replay { replay, is_confirmed } => {
-                let write = (&self.claim.identity, replay.fence, Written::Result);
-                let confirm =
-                    self.engine.confirm("replay", write, self.policy.result_durability, self.span.instruments());
-                *is_confirmed = self.span.inside(pin!(confirm)).await.is_ok();
-                if !*is_confirmed
+                let write = (identity, replay.fence, Written::Result);
+                let confirm = engine.confirm("replay", write, self.policy.result_durability, self.span.instruments());
+                let confirmed = self.span.inside(pin!(confirm)).await;
+                *is_confirmed = matches!(confirmed, Ok(true));
+                if confirmed.is_err()
                     && replay.ending == Ending::Completed
                     && self.policy.on_unrecorded == OnUnrecorded::Fail
                 {
@@ -32,23 +40,25 @@ impl Claiming {
         }
     }
 
-    async fn confirm_claim(&self, claim: &Claim, grant: Grant, lease: &Lease) -> Result<(), Failure> {
+    async fn confirm_claim(&self, engine: &Engine, claim: &Claim, grant: Grant, lease: &Lease) -> Result<(), Failure> {
         let instruments = self.span.instruments();
         let write = (&claim.identity, grant.fence, Written::Claim(claim.token));
         // Releases the claim if the call is dropped while it waits.
-        let mut guard = Unanswered { call: self, claim, may_have_won: true };
-        let confirmed = self.engine.confirm("claim", write, self.policy.claim_durability, instruments).await;
-        guard.may_have_won = false;
+        let unused = self.unused(engine, claim);
+        let confirmed = engine.confirm("claim", write, self.policy.claim_durability, instruments).await;
         let failure = match confirmed {
-            Ok(()) if lease.is_worth_starting() => return Ok(()),
-            Ok(()) => {
+            Ok(_) if lease.is_worth_starting() => {
+                unused.keep();
+                return Ok(());
+            }
+            Ok(_) => {
                 instruments.not_durable("claim");
                 Failure::NotDurable("confirming the claim took most of its lease".into())
             }
             Err(failure) => failure,
         };
         // A failed release is retried in the background.
-        let _ = self.give_up(claim, Release::unused(claim)).await;
+        let _ = unused.withdraw(claim.ttl).await;
         Err(failure)
     }
 }

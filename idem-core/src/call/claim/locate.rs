@@ -1,0 +1,179 @@
+//! Finds the target of a call that has several locations, and claims there. `protocol/locate.rs` has the rule.
+
+use futures_util::future::join_all;
+
+use super::{Claiming, FIRST_PAUSE, Target, Won};
+use crate::call::locations::{Location, Locations};
+use crate::clock::Instant;
+use crate::error::Failure;
+use crate::metrics;
+use crate::policy::OnOutage;
+use crate::protocol::locate::{Finding, locate};
+use crate::protocol::{Claim, Grant, InspectReply, Inspection, Renew, RenewReply};
+use crate::store::{Answer, AnyStore};
+
+/// A call reports a conflict after it has withdrawn this many claims in a row.
+const MAX_WITHDRAWALS: u32 = 4;
+
+/// What a call knows about one location.
+pub(super) enum Lookup {
+    Found(Finding, Option<Inspection>),
+    Failed(Failure),
+    /// The record belongs to an unrelated call.
+    Unrelated,
+}
+
+impl Lookup {
+    pub(super) const ABSENT: Self = Self::Found(Finding::Absent, None);
+
+    pub(super) fn finding(&self) -> Finding {
+        match self {
+            Self::Found(finding, _) => *finding,
+            Self::Failed(_) => Finding::Unreachable,
+            Self::Unrelated => Finding::Absent,
+        }
+    }
+
+    pub(super) fn record(&self) -> Option<Inspection> {
+        if let Self::Found(_, record) = self { *record } else { None }
+    }
+
+    fn failure(&self) -> Option<&Failure> {
+        if let Self::Failed(failure) = self { Some(failure) } else { None }
+    }
+}
+
+impl Claiming {
+    /// Claims in the location that decides the key, and returns its index with the result.
+    pub(super) async fn locate_and_claim(&self, locations: &Locations) -> (usize, Result<Won, Failure>) {
+        let (mut lookups, home) = (locations.all.iter().map(|_| Lookup::ABSENT).collect::<Vec<_>>(), locations.home);
+        let mut withdrawals = 0;
+        while withdrawals < MAX_WITHDRAWALS {
+            let began = Instant::now();
+            // If no other location has a record, the claim itself is the lookup at home.
+            self.refresh(locations, &mut lookups, |at| at != home, None).await;
+            if lookups.iter().any(|lookup| lookup.finding() != Finding::Absent) {
+                self.refresh(locations, &mut lookups, |at| at == home, None).await;
+            }
+            let Some(at) = self.choose(&lookups, home, self.policy.on_outage) else {
+                return (home, Err(self.blame(lookups)));
+            };
+            let (target, found) = (self.target(&locations.all[at], &lookups[at]), lookups[at].finding());
+            match self.try_once(target, Instant::now()).await {
+                Ok(Won::Claim(claim, grant, lease)) => {
+                    let unused = self.unused(target.engine, &claim);
+                    lookups[at] = Lookup::Found(found.before(grant), None);
+                    self.refresh(locations, &mut lookups, |other| other != at, Some((&claim, grant))).await;
+                    let is_target = self.choose(&lookups, home, self.policy.on_outage) == Some(at);
+                    if is_target && lease.is_worth_starting() {
+                        unused.keep();
+                        self.report_outage(&lookups);
+                        return (at, Ok(Won::Claim(claim, grant, lease)));
+                    }
+                    if let Err(failure) = unused.withdraw(claim.ttl).await {
+                        lookups[at] = Lookup::Failed(failure);
+                    }
+                    withdrawals += 1;
+                    // The other call may have withdrawn too. Jitter lets one of the two go first.
+                    let pause = began.elapsed().clamp(FIRST_PAUSE / 5, FIRST_PAUSE * 4) * withdrawals;
+                    tokio::time::sleep(pause.mul_f64(rand::random())).await;
+                }
+                Err(Failure::Mismatch) if locations.all[at].is_shared => lookups[at] = Lookup::Unrelated,
+                Err(failure) if self.tolerates(&failure) && found < Finding::Blocked => {
+                    lookups[at] = Lookup::Failed(failure);
+                }
+                // The call is known to be a duplicate, so it must not run unprotected.
+                Err(Failure::Store(error)) if found >= Finding::Blocked => return (at, Err(Failure::NoAnswer(error))),
+                result => return (at, result),
+            }
+        }
+        (home, Err(Failure::InFlight { retry_after: FIRST_PAUSE }))
+    }
+
+    pub(super) fn choose(&self, lookups: &[Lookup], home: usize, on_outage: OnOutage) -> Option<usize> {
+        let fails_open = on_outage == OnOutage::RunUnprotected
+            && lookups.iter().filter_map(Lookup::failure).all(|failure| self.tolerates(failure));
+        locate(&lookups.iter().map(Lookup::finding).collect::<Vec<_>>(), home, fails_open)
+    }
+
+    /// Returns the failure that prevented a choice, preferring one that the outage policy does not tolerate.
+    pub(super) fn blame(&self, lookups: Vec<Lookup>) -> Failure {
+        let failure = |lookup| if let Lookup::Failed(failure) = lookup { Some(failure) } else { None };
+        let worst = lookups.into_iter().filter_map(failure).min_by_key(|failure| self.tolerates(failure));
+        worst.expect("only a failed lookup prevents a choice")
+    }
+
+    pub(super) fn target<'a>(&'a self, location: &'a Location, lookup: &Lookup) -> Target<'a> {
+        Target {
+            engine: location.engine.as_ref().unwrap_or(&self.engine),
+            identity: &location.identity,
+            // A token from the clock would move the record past the cutoff, where no call looks.
+            follows: location.cutoff.and(lookup.record()).map(|record| record.fence),
+        }
+    }
+
+    /// Looks up the `selected` locations concurrently, except for those that have failed or are unrelated.
+    async fn refresh(
+        &self,
+        locations: &Locations,
+        lookups: &mut [Lookup],
+        selected: impl Fn(usize) -> bool,
+        held: Option<(&Claim, Grant)>,
+    ) {
+        let mut pending = Vec::new();
+        for (at, (lookup, location)) in lookups.iter_mut().zip(&locations.all).enumerate() {
+            if selected(at) && matches!(lookup, Lookup::Found(..)) {
+                pending
+                    .push(async move { *lookup = self.look_up(location, held).await.unwrap_or_else(Lookup::Failed) });
+            }
+        }
+        join_all(pending).await;
+    }
+
+    /// Reads a location in a store. The call's own `held` claim does not count.
+    pub(super) async fn look_up(&self, location: &Location, held: Option<(&Claim, Grant)>) -> Result<Lookup, Failure> {
+        let reply = self.ask(location, "inspect", |store| store.inspect(&location.identity)).await?;
+        let InspectReply::Known(record) = reply else { return Ok(Lookup::Found(Finding::of(&reply), None)) };
+        if location.cutoff.is_some_and(|cutoff| record.fence >= cutoff) {
+            return Ok(Lookup::ABSENT);
+        }
+        // Two stores may share their records. Only the owner token can tell, because two hosts' clocks can agree.
+        if let Some((claim, grant)) = held
+            && (record.fence, &location.identity) == (grant.fence, &claim.identity)
+        {
+            let is_own = Renew { ttl: 0, ..Renew::of(claim.clone(), grant, false) };
+            if self.ask(location, "renew", |store| store.renew(&is_own)).await? == RenewReply::Renewed {
+                return Ok(Lookup::ABSENT);
+            }
+        }
+        Ok(Lookup::Found(Finding::of(&reply), Some(record)))
+    }
+
+    async fn ask<'a, R>(
+        &'a self,
+        location: &'a Location,
+        verb: &'static str,
+        request: impl Fn(&'a dyn AnyStore) -> Answer<'a, R>,
+    ) -> Result<R, Failure> {
+        let store = location.engine.as_ref().unwrap_or(&self.engine).store();
+        store.ask(verb, 2, store.timeout() / 2, self.span.instruments(), request).await.map_err(Failure::Store)
+    }
+
+    fn report_outage(&self, lookups: &[Lookup]) {
+        if lookups.iter().any(|lookup| lookup.failure().is_some()) {
+            self.span.instruments().add_one(metrics::UNPROTECTED);
+            let operation = self.claim.identity.name();
+            tracing::warn!(operation, "one store of a migration is unavailable; ignoring its records");
+        }
+    }
+
+    /// Counts a call that the location `at` decided, if that is an old one.
+    pub(super) fn report_hit(&self, at: usize) {
+        let Some(locations) = self.locations.as_ref().filter(|_| at > 0) else { return };
+        self.span.instruments().add_one(metrics::FALLBACK_HITS);
+        if at != locations.home {
+            let operation = self.claim.identity.name();
+            tracing::info!(parent: self.span.span(), operation, "the fallback lookup found a record");
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Claims in the caller's transaction.
+
+use std::pin::pin;
+
+use super::locate::Lookup;
+use super::{Claiming, Won};
+use crate::call::locations::{Location, Locations};
+use crate::call::replay::Answer;
+use crate::call::run::Run;
+use crate::clock::{Instant, Moment};
+use crate::error::Failure;
+use crate::lease::Lease;
+use crate::policy::{ConfigError, OnConflict, OnOutage, Policy, millis};
+use crate::protocol::locate::Finding;
+use crate::protocol::{Claim, ClaimReply};
+use crate::record::Origin;
+use crate::store::Transaction;
+use crate::store::transaction::depth;
+
+impl Claiming {
+    /// Claims in `tx`. The claim holds until that ends, so there is no lease to renew.
+    pub(crate) async fn claim_in<Via, X: Transaction<Via> + ?Sized>(self, tx: &mut X) -> Result<Box<Run>, Answer> {
+        // A transaction that waits holds up others, and one that is rolled back leaves no attempt to count.
+        let (at, won) = if self.policy.on_conflict != OnConflict::Refuse || self.policy.max_attempts.is_some() {
+            (0, Err(Failure::Policy(ConfigError::Transaction)))
+        } else if self.policy.confirms_writes() {
+            (0, Err(Failure::Policy(ConfigError::UnsupportedDurability)))
+        } else if !self.span.has_identity() {
+            (0, Ok(Won::Unprotected))
+        } else if let Some(locations) = self.several_locations() {
+            self.span.inside(Box::pin(self.locate_and_enter(tx, locations)).as_mut()).await
+        } else {
+            (0, self.span.inside(pin!(enter(tx, self.claim.clone(), false))).await)
+        };
+        self.own(at, won)
+    }
+
+    async fn locate_and_enter<Via, X: Transaction<Via> + ?Sized>(
+        &self,
+        tx: &mut X,
+        locations: &Locations,
+    ) -> (usize, Result<Won, Failure>) {
+        let mut lookups = Vec::new();
+        for location in &locations.all {
+            let lookup = match location.engine {
+                Some(_) => self.look_up(location, None).await.unwrap_or_else(Lookup::Failed),
+                None => match tx.find_call(&self.claim_at(location)).await {
+                    Ok(finding) => Lookup::Found(finding, None),
+                    Err(error) => return (0, Err(Failure::CannotCommit(error))),
+                },
+            };
+            lookups.push(lookup);
+        }
+        match self.choose(&lookups, locations.home, OnOutage::Refuse) {
+            Some(at) => (at, self.enter_at(tx, locations, &locations.all[at], &lookups[at]).await),
+            None => (0, Err(self.blame(lookups))),
+        }
+    }
+
+    /// Lets the record at `chosen` decide. If that is in a store and allows a retry, the retry is recorded in `tx`.
+    async fn enter_at<Via, X: Transaction<Via> + ?Sized>(
+        &self,
+        tx: &mut X,
+        locations: &Locations,
+        chosen: &Location,
+        lookup: &Lookup,
+    ) -> Result<Won, Failure> {
+        let mut follows_crash = false;
+        if let Some(engine) = &chosen.engine {
+            // A claim applies the fingerprint check and the crash policy, and fences off a late owner.
+            let (claim, grant) = match self.try_once(self.target(chosen, lookup), Instant::now()).await? {
+                Won::Claim(claim, grant, _) => (claim, grant),
+                replay => return Ok(replay),
+            };
+            // The transaction may roll back, so the old record must keep its meaning and its TTL.
+            let ttl = lookup.record().and_then(|record| record.expires_in).map_or(claim.ttl, millis);
+            self.unused(engine, &claim).withdraw(ttl.max(1)).await?;
+            follows_crash = grant.origin.follows_takeover();
+        }
+        // Other calls cannot look up an uncommitted claim, so each call locks all of its names, in the same order. A
+        // record that ends the call goes first, so that replays do not conflict with each other.
+        let mut locks: Vec<_> = locations.all.iter().rev().filter(|location| location.engine.is_none()).collect();
+        if locks.len() == 1 {
+            locks.clear();
+        } else if chosen.engine.is_none() && lookup.finding() >= Finding::Blocked {
+            locks.insert(0, chosen);
+        }
+        for location in locks {
+            match tx.lock_call(&self.claim_at(location)).await.map_err(Failure::CannotCommit)? {
+                ClaimReply::Acquired(grant) => follows_crash |= grant.origin.follows_takeover(),
+                reply => return Won::without_claim(reply, self.claim.lease),
+            }
+        }
+        let recorded = if chosen.engine.is_none() { chosen } else { &locations.all[locations.home] };
+        enter(tx, self.claim_at(recorded), follows_crash).await
+    }
+
+    fn claim_at(&self, location: &Location) -> Claim {
+        Claim { identity: location.identity.clone(), ..self.claim.clone() }
+    }
+}
+
+async fn enter<Via, X: Transaction<Via> + ?Sized>(
+    tx: &mut X,
+    claim: Claim,
+    follows_crash: bool,
+) -> Result<Won, Failure> {
+    match tx.enter_call(&claim, depth()).await.map_err(Failure::CannotCommit)? {
+        ClaimReply::Acquired(mut grant) => {
+            if follows_crash && !grant.origin.follows_takeover() {
+                grant.origin = Origin::Takeover;
+            }
+            Ok(Won::Claim(claim, grant, Lease::since(Moment::now(), millis(Policy::MAX_DURATION))))
+        }
+        reply => Won::without_claim(reply, claim.lease),
+    }
+}

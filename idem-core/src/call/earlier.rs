@@ -1,0 +1,82 @@
+//! The other names and encodings under which a call's record may be stored.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::Call;
+use crate::fingerprint::{Fingerprint, FingerprintBuilder};
+use crate::key::{IdempotencyKey, Key};
+
+/// Computes a fingerprint that an earlier release gave a call. It is called only after a mismatch.
+pub(super) type FormerFingerprint = Arc<dyn Fn() -> Option<Fingerprint> + Send + Sync>;
+
+/// Another name or scope of a call. Parts that are not set are the call's own. Not public API.
+#[derive(Debug, Clone, Default)]
+#[must_use]
+pub struct Alias {
+    pub(super) name: Option<Cow<'static, str>>,
+    #[expect(clippy::option_option, reason = "an alias can keep, replace or remove the scope")]
+    pub(super) scope: Option<Option<Key>>,
+    pub(super) overlaps: bool,
+    pub(super) is_shared: bool,
+}
+
+impl Alias {
+    /// Sets the operation name.
+    pub fn name(self, name: impl Into<Cow<'static, str>>) -> Self {
+        Self { name: Some(name.into()), ..self }
+    }
+
+    /// Sets the scope.
+    pub fn scope(self, scope: Option<&Key>) -> Self {
+        Self { scope: Some(scope.cloned()), ..self }
+    }
+
+    /// Claims new keys here, like [`Fallback::overlap`](crate::Fallback::overlap).
+    pub fn overlap(self) -> Self {
+        Self { overlaps: true, ..self }
+    }
+
+    /// Ignores a record with a different fingerprint, because unrelated calls use this location too.
+    pub fn shared(self) -> Self {
+        Self { is_shared: true, ..self }
+    }
+}
+
+/// What a call knows about its earlier forms. Most calls have none.
+#[derive(Default)]
+pub(super) struct Earlier {
+    pub(super) aliases: Vec<Alias>,
+    pub(super) fingerprints: Vec<FormerFingerprint>,
+    /// The key as the first release wrote it, if that may differ.
+    pub(super) first_key: Option<Key>,
+    /// The first release's fingerprint so far. `None` if it was given as one value, whose encoding has not changed.
+    pub(super) first_arguments: Option<FingerprintBuilder>,
+}
+
+impl Earlier {
+    pub(super) fn of_first_release<K: IdempotencyKey + ?Sized>(key: &K) -> Box<Self> {
+        Box::new(Self {
+            first_key: Key::encode(key, true).ok(),
+            first_arguments: Some(key.fingerprint(FingerprintBuilder::first_release())),
+            ..Self::default()
+        })
+    }
+}
+
+impl Call {
+    /// Also looks for the record under `alias`. Not public API.
+    #[doc(hidden)]
+    pub fn alias(mut self, alias: Alias) -> Self {
+        self.earlier.get_or_insert_default().aliases.push(alias);
+        self
+    }
+
+    /// Also accepts a record with the fingerprint that an earlier release computed for this call. `former` is only called after a
+    /// mismatch, and new records never get its result. Not public API.
+    #[doc(hidden)]
+    pub fn or_fingerprint(mut self, former: Arc<dyn Fn() -> Option<Fingerprint> + Send + Sync>) -> Self {
+        self.earlier.get_or_insert_default().fingerprints.push(former);
+        self
+    }
+}

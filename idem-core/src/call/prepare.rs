@@ -1,0 +1,94 @@
+//! Validates a call, and determines its policy, claim and locations.
+
+use super::claim::Claiming;
+use super::locations::{Locations, Parts};
+use super::span::{self, CallSpan};
+use super::{Arguments, Call, attempt, transaction};
+use crate::clock;
+use crate::engine::Engine;
+use crate::error::{Error, Failure};
+use crate::identity::Identity;
+use crate::key::{InvalidKey, Key};
+use crate::policy::{ConfigError, Policy, millis};
+use crate::protocol::{Claim, OnCrash};
+use crate::record::Token;
+
+/// A valid call.
+pub(super) struct Prepared {
+    pub(super) policy: Policy,
+    pub(super) claim: Claim,
+    /// `None` without fallbacks and earlier forms.
+    pub(super) locations: Option<Box<Locations>>,
+    pub(super) has_key: bool,
+}
+
+impl Call {
+    pub(super) fn check(mut self, may_be_unknown: bool, in_tx: bool) -> Result<Claiming, Error> {
+        let name = self.operation.name.clone();
+        let Some(engine) = self.operation.engine.take() else { return Err(span::no_engine(name)) };
+        let nesting = attempt::enclosing().enter(&engine);
+        match self.prepare(&engine, may_be_unknown, in_tx) {
+            Ok(prepared) => Claiming::begin(engine, prepared, nesting),
+            Err(failure) => Err(CallSpan::begin(&engine, name, None, &nesting).refuse(failure)),
+        }
+    }
+
+    fn prepare(self, engine: &Engine, may_be_unknown: bool, in_tx: bool) -> Result<Prepared, Failure> {
+        if let Some(site) = self.operation.site {
+            engine.check_name(site).map_err(Failure::Name)?;
+        }
+        let policy = self.effective_policy(engine, in_tx).map_err(Failure::Policy)?;
+        let has_key = !(policy.runs_without_key && self.key == Err(InvalidKey::Missing));
+        // A random key keeps calls without one from sharing a downstream key.
+        let key = if has_key { self.key } else { Key::of(&rand::random::<u128>()) }.map_err(Failure::InvalidKey)?;
+        let scope = self.operation.scope.transpose().map_err(Failure::InvalidKey)?;
+        let fingerprint = match self.arguments {
+            Arguments::Listed(listed) => listed.finish(),
+            Arguments::Given(given) => given,
+        };
+        let claim = Claim {
+            identity: Identity::new(self.operation.name, scope.as_ref(), &key),
+            fingerprint: fingerprint.map_err(Failure::InvalidArguments)?,
+            token: Token::random(),
+            proposed: clock::proposed_fence(),
+            lease: millis(policy.lease),
+            ttl: policy.unfinished_ttl(may_be_unknown || policy.on_crash != OnCrash::Rerun),
+            on_crash: policy.on_crash,
+            max_attempts: policy.max_attempts.map(u32::from),
+        };
+        let locations = (has_key && (self.earlier.is_some() || !engine.fallbacks().is_empty())).then(|| {
+            let (scope, first_scope) = (scope.as_ref(), self.operation.first_scope.as_deref());
+            let parts = Parts { identity: &claim.identity, scope, first_scope, key: &key, in_tx };
+            Box::new(Locations::new(engine, &parts, *self.earlier.unwrap_or_default()))
+        });
+        Ok(Prepared { policy, claim, locations, has_key })
+    }
+
+    fn effective_policy(&self, engine: &Engine, in_tx: bool) -> Result<Policy, ConfigError> {
+        let base = if in_tx { transaction::inherited(engine.policy()) } else { engine.policy() };
+        let mut policy = self.operation.policy.map_or(base, |own| own.inherit_from(base));
+        if let Some(retention) = self.operation.retention {
+            policy = policy.retention(retention);
+        }
+        if let Some(lease) = self.operation.lease {
+            policy = policy.lease(lease);
+        }
+        policy.check_for(|level| engine.store().store().supports(level))?;
+        if self.recovers {
+            policy = policy.on_crash(OnCrash::Recover);
+        } else if policy.on_crash == OnCrash::Recover {
+            return Err(ConfigError::NoRecover);
+        }
+        if self.operation.policy.is_some() && policy.weakens(&base).next().is_some() {
+            engine.instrumentation().of(self.operation.name.clone()).weak_policy.call_once(|| {
+                tracing::warn!(
+                    operation = &*self.operation.name,
+                    settings = policy.weakens(&base).collect::<Vec<_>>().join(", "),
+                    "the operation's policy resets settings of the engine to weaker defaults; \
+                     start it from `Policy::inherit()`, or set them explicitly"
+                );
+            });
+        }
+        Ok(policy)
+    }
+}

@@ -1,0 +1,104 @@
+//! Combines an engine's fallbacks into the stores and names that may hold an operation's records.
+
+use std::borrow::Cow;
+
+use super::Engine;
+use super::fallback::{Rule, Source};
+use crate::record::Fence;
+
+type Name = Cow<'static, str>;
+
+/// A store and an operation name.
+#[derive(Clone)]
+pub(crate) struct Place<'a> {
+    /// The engine on that store, or `None` for the call's transaction.
+    pub(crate) engine: Option<&'a Engine>,
+    pub(crate) name: Name,
+    /// If set, the place holds the first release's encodings, in records with a lower fencing token.
+    pub(crate) cutoff: Option<Fence>,
+    /// Whether new keys go here.
+    pub(crate) is_home: bool,
+}
+
+impl Engine {
+    /// Returns the places of `name`, which is `operation` or an alias of it. The current place comes first, and a place
+    /// may appear twice.
+    pub(crate) fn places(&self, operation: &str, name: Name, in_tx: bool) -> Vec<Place<'_>> {
+        let names = self.names(name, in_tx);
+        let applies =
+            |source: &&Source| source.rule.covers(operation) || names.iter().any(|name| source.rule.covers(name));
+        let sources = || self.fallbacks().iter().filter(applies);
+        let overlapping = || sources().filter(|source| source.rule.overlaps);
+        let home_name = overlapping().find_map(|source| source.rule.renamed_to(&names[0]).next()).unwrap_or(&names[0]);
+        // A transaction stores its own records, whichever store the engine is moving from.
+        let own = (!in_tx).then_some(self);
+        let home = own.map(|own| overlapping().find_map(|source| source.engine.as_ref()).unwrap_or(own).id());
+        let place = |engine: Option<_>, name: &Name| {
+            let is_home = engine.map(Self::id) == home && name == home_name;
+            Place { engine, name: name.clone(), cutoff: None, is_home }
+        };
+
+        let mut places: Vec<_> = names.iter().map(|name| place(own, name)).collect();
+        for Source { rule, engine } in sources() {
+            if let Some(store) = engine.as_ref().or(rule.before_tx.then_some(self)) {
+                let there = names.iter().flat_map(|name| rule.names_of(name));
+                places.extend(there.map(|name| place(Some(store), name)));
+            }
+        }
+        for Source { rule, engine } in sources().filter(|source| source.rule.first_release.is_some()) {
+            // The first release had no transactions.
+            let is_there = |store: &Self| engine.as_ref().is_none_or(|old| old.id() == store.id());
+            let same = places.iter().filter(|place| place.cutoff.is_none() && place.engine.is_some_and(is_there));
+            let first = same.flat_map(|place| {
+                // It removed `r#` from default names, but not from explicit ones.
+                [place.name.clone(), place.name.replace("::r#", "::").into()].map(|name| Place {
+                    engine: place.engine,
+                    name,
+                    cutoff: rule.first_release,
+                    is_home: false,
+                })
+            });
+            places.extend(first.collect::<Vec<_>>());
+        }
+        places
+    }
+
+    /// Returns `name`, followed by the names that it has had in the current store or in transactions.
+    fn names(&self, name: Name, in_tx: bool) -> Vec<Name> {
+        let (mut names, mut next) = (vec![name], 0);
+        while let Some(name) = names.get(next).cloned() {
+            for Source { rule, engine } in self.fallbacks() {
+                let is_here = |old: &&Name| engine.is_none() || (in_tx && !rule.reuses(old));
+                for old in rule.renamed_to(&name).filter(is_here) {
+                    if !names.contains(old) {
+                        names.push(old.clone());
+                    }
+                }
+            }
+            next += 1;
+        }
+        names
+    }
+}
+
+impl Rule {
+    pub(super) fn covers(&self, name: &str) -> bool {
+        self.operations.is_empty()
+            || self.operations.iter().any(|operation| operation == name)
+            || self.renames.iter().any(|(_, to)| to == name)
+    }
+
+    fn renamed_to<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Name> {
+        self.renames.iter().filter(move |(_, to)| to == name).map(|(from, _)| from)
+    }
+
+    /// Whether `name` passes from one operation to another.
+    fn reuses(&self, name: &str) -> bool {
+        self.renames.iter().any(|(from, _)| from == name) && self.renamed_to(name).next().is_some()
+    }
+
+    /// Returns the names that the operation `name` had in this rule's store.
+    fn names_of<'a>(&'a self, name: &'a Name) -> impl Iterator<Item = &'a Name> {
+        self.renamed_to(name).chain((!self.reuses(name)).then_some(name))
+    }
+}

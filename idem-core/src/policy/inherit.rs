@@ -1,0 +1,122 @@
+//! Policies that change some settings and inherit the rest.
+
+use super::{OnUnrecorded, Policy};
+use crate::durability::Durability;
+use crate::lease::Loss;
+use crate::protocol::OnCrash;
+
+#[derive(Clone, Copy)]
+pub(super) enum Setting {
+    Lease,
+    Retention,
+    MaxResult,
+    #[cfg(feature = "compression")]
+    CompressAbove,
+    MaxRun,
+    CancelOn,
+    OnCrash,
+    OnConflict,
+    OnOutage,
+    OnUnrecorded,
+    MaxAttempts,
+    RunWithoutKey,
+    ClaimDurability,
+    ResultDurability,
+}
+
+/// The settings whose setters have been called.
+#[derive(Debug, Clone, Copy, Eq)]
+pub(crate) struct Named {
+    settings: u16,
+    inherits_others: bool,
+}
+
+impl Named {
+    pub(super) const NONE: Self = Self { settings: 0, inherits_others: false };
+
+    const fn has(self, setting: Setting) -> bool {
+        self.settings & (1 << setting as u16) != 0
+    }
+
+    pub(super) const fn inherits(self, setting: Setting) -> bool {
+        self.inherits_others && !self.has(setting)
+    }
+}
+
+/// Policies that inherit nothing are equal if their values are.
+impl PartialEq for Named {
+    fn eq(&self, other: &Self) -> bool {
+        self.inherits_others.then_some(self.settings) == other.inherits_others.then_some(other.settings)
+    }
+}
+
+impl Policy {
+    /// Creates a policy that takes every setting from the engine, except for those that you set.
+    ///
+    /// Use this for operations and HTTP layers, and [`new`](Self::new) for the engine.
+    ///
+    /// ```
+    /// use idem_core::{OnCrash, Policy};
+    /// use std::time::Duration;
+    ///
+    /// const WEEK: Duration = Duration::from_secs(7 * 86_400);
+    /// const PAYOUTS: Policy = Policy::inherit().on_crash(OnCrash::Refuse);
+    ///
+    /// let effective = PAYOUTS.inherit_from(Policy::new().retention(WEEK));
+    /// assert_eq!((effective.get_on_crash(), effective.get_retention()), (OnCrash::Refuse, WEEK));
+    /// ```
+    #[must_use]
+    pub const fn inherit() -> Self {
+        Self { named: Named { inherits_others: true, ..Named::NONE }, ..Self::new() }
+    }
+
+    /// Returns the policy that applies on an engine whose policy is `base`. A policy that started from
+    /// [`new`](Self::new) inherits nothing, and is returned unchanged.
+    #[must_use]
+    pub const fn inherit_from(mut self, base: Self) -> Self {
+        macro_rules! inherit {
+            ($($setting:ident: $field:ident),*) => {$(
+                if self.named.inherits(Setting::$setting) {
+                    self.$field = base.$field;
+                }
+            )*};
+        }
+        if !self.named.inherits_others {
+            return self;
+        }
+        inherit!(Lease: lease, Retention: retention, MaxResult: max_result, MaxRun: max_run, MaxAttempts: max_attempts);
+        inherit!(OnCrash: on_crash, OnConflict: on_conflict, OnOutage: on_outage, OnUnrecorded: on_unrecorded);
+        inherit!(CancelOn: cancel_on, CancelOn: runs_on_lost, RunWithoutKey: runs_without_key);
+        inherit!(ClaimDurability: claim_durability, ResultDurability: result_durability);
+        #[cfg(feature = "compression")]
+        inherit!(CompressAbove: compress_above);
+        if self.release_retention.is_none() {
+            self.release_retention = base.release_retention;
+        }
+        self.named = Named { settings: self.named.settings | base.named.settings, ..base.named };
+        self
+    }
+
+    pub(super) const fn naming(mut self, setting: Setting) -> Self {
+        self.named.settings |= 1 << setting as u16;
+        self
+    }
+
+    /// Returns the settings that this policy never named, and whose defaults protect less than `base` does.
+    pub(crate) fn weakens(&self, base: &Self) -> impl Iterator<Item = &'static str> {
+        let waits = |level| level != Durability::Acknowledged;
+        let settings = [
+            (Setting::Lease, "lease", self.lease < base.lease),
+            (Setting::Retention, "retention", self.retention < base.retention),
+            (Setting::MaxResult, "max_result", self.max_result < base.max_result),
+            (Setting::MaxRun, "max_run", base.max_run.is_some()),
+            (Setting::MaxAttempts, "max_attempts", base.max_attempts.is_some()),
+            (Setting::CancelOn, "cancel_on", base.cancel_on == Some(Loss::Expired)),
+            (Setting::OnCrash, "on_crash", base.on_crash != OnCrash::Rerun),
+            (Setting::OnUnrecorded, "on_unrecorded", base.on_unrecorded == OnUnrecorded::Fail),
+            (Setting::ClaimDurability, "claim_durability", waits(base.claim_durability)),
+            (Setting::ResultDurability, "result_durability", waits(base.result_durability)),
+        ];
+        settings.into_iter().filter(|(setting, _, is_weaker)| *is_weaker && !self.named.has(*setting)).map(|it| it.1)
+    }
+}

@@ -1,0 +1,86 @@
+//! `locate`: choose which of a key's locations decides its claim. Not public API.
+//!
+//! A call with several locations applies [`locate`] twice. It first picks a target from its lookups. If it wins the
+//! claim there, it looks the other locations up again, and runs only if the target is still the choice. Of two calls that
+//! claim in different locations, the later one therefore sees the earlier one and withdraws.
+
+use super::{ClaimReply, Grant, InspectReply, Status};
+use crate::record::Origin;
+
+/// What a location holds, ordered by how much it restricts running the body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Finding {
+    /// The lookup failed.
+    Unreachable,
+    /// Nothing has run here.
+    Absent,
+    /// An attempt failed.
+    Released,
+    /// An attempt's lease has expired.
+    Crashed,
+    /// The outcome is unknown, or the record is unreadable.
+    Blocked,
+    /// An attempt is in flight.
+    Running,
+    /// There is a stored result.
+    Finished,
+}
+
+impl Finding {
+    /// Classifies the reply to a lookup.
+    #[must_use]
+    pub fn of(reply: &InspectReply) -> Self {
+        match reply {
+            InspectReply::Absent => Self::Absent,
+            InspectReply::Corrupt(_) => Self::Blocked,
+            InspectReply::Known(known) => match known.status {
+                Status::Released if known.attempt == 0 && !known.is_bound => Self::Absent,
+                Status::Released => Self::Released,
+                Status::Crashed => Self::Crashed,
+                Status::Unknown => Self::Blocked,
+                Status::InFlight { .. } => Self::Running,
+                Status::Completed | Status::Failed => Self::Finished,
+            },
+        }
+    }
+
+    /// Updates a lookup with what the location held just before it granted a claim.
+    #[must_use]
+    pub fn before(self, grant: Grant) -> Self {
+        match grant.origin {
+            Origin::Recovering => Self::Blocked,
+            Origin::Takeover => Self::Crashed,
+            // An operator who frees a key resets its attempt count.
+            Origin::Fresh if self == Self::Released => Self::Released,
+            Origin::Fresh | Origin::AfterRejection if grant.attempt == 1 => Self::Absent,
+            Origin::Fresh | Origin::AfterRejection | Origin::AfterTakeover => Self::Released,
+        }
+    }
+
+    /// Classifies the reply to a claim, for a transaction that has no other way to read.
+    pub(crate) fn of_claim(reply: &ClaimReply) -> Self {
+        match reply {
+            ClaimReply::Acquired(grant) => Self::Absent.before(*grant),
+            ClaimReply::Replay(_) => Self::Finished,
+            ClaimReply::InFlight { .. } => Self::Running,
+            _ => Self::Blocked,
+        }
+    }
+}
+
+/// Returns the index of the location to claim in, or `None` if an unreachable one prevents a choice.
+///
+/// The first finding is the current location's. The most restrictive record decides, and the first one wins a tie. A key
+/// without a record goes to `home`. With `fails_open`, unreachable locations are ignored.
+#[must_use]
+pub fn locate(findings: &[Finding], home: usize, fails_open: bool) -> Option<usize> {
+    let highest = *findings.iter().max()?;
+    if highest < Finding::Running && !fails_open && findings.contains(&Finding::Unreachable) {
+        None
+    } else if highest > Finding::Absent {
+        findings.iter().position(|finding| *finding == highest)
+    } else {
+        [home, 0].into_iter().find(|at| findings.get(*at) == Some(&Finding::Absent))
+    }
+}
