@@ -7,6 +7,7 @@ mod events;
 mod explore;
 mod guards;
 mod hash;
+mod migration;
 mod mutation;
 mod network;
 mod past;

@@ -16,7 +16,7 @@ pub(crate) struct Args {
     #[arg(long)]
     seed: Option<u64>,
     /// The setups to run, separated by commas: redis, redis-aof, sentinel, sentinel-replicated, cluster,
-    /// cluster-replicated, postgres, tx [default: all]
+    /// cluster-replicated, postgres, tx, migration [default: all]
     #[arg(long, value_delimiter = ',')]
     setup: Vec<String>,
     /// Calls per second and setup, up to 1000 [default: 40]

@@ -38,6 +38,8 @@ pub(super) enum Anomaly {
     LostClaim,
     /// A result was reported as stored, but the body ran again or another result replaced it.
     LostResult,
+    /// A side effect repeated under a different identity, and therefore with a different downstream key.
+    Relocated,
     /// A call returned a result that no body of its key had produced.
     WrongReplay,
     UnexpectedError,
@@ -59,6 +61,7 @@ struct Execution {
     worker: usize,
     fence: u64,
     takeover: bool,
+    identity: String,
     called: Time,
     effect: Time,
     finished: Option<Time>,
@@ -93,6 +96,10 @@ impl History {
             let executions = self.executions(events);
             let invalid = events.iter().filter_map(|event| invalid_reply(event, &executions));
             findings.extend(invalid.map(|anomaly| Finding { key, anomaly, cause: None }));
+            if let Some(moved) = executions.iter().find(|execution| execution.identity != executions[0].identity) {
+                let cause = self.abandoned_claim(events, &executions[0], moved).map(|fault| fault.kind);
+                findings.push(Finding { key, anomaly: Anomaly::Relocated, cause });
+            }
             for (index, first) in executions.iter().enumerate() {
                 if let Some((anomaly, fault)) = self.explain(first, &executions[index + 1..]) {
                     // Transactions have no exceptions.
@@ -109,12 +116,15 @@ impl History {
         let first =
             |matches: &dyn Fn(&Event) -> bool| events.iter().filter(|event| matches(event)).map(|event| event.at).min();
         let execution = |event: &Event| {
-            let Event { at, worker, call, step: Step::Effect { fence, takeover, .. } } = *event else { return None };
+            let Event { at, worker, call, step: Step::Effect { fence, takeover, ref identity } } = *event else {
+                return None;
+            };
             self.committed.as_ref().is_none_or(|committed| committed.contains(&call.number)).then(|| Execution {
                 call,
                 worker,
                 fence,
                 takeover,
+                identity: identity.clone(),
                 called: first(&|event| event.call == call).unwrap_or(at),
                 effect: at,
                 finished: first(&|event| event.call == call && event.step == Step::Finished),
@@ -152,6 +162,19 @@ impl History {
         Some((Anomaly::LostClaim, lost_claim(first).or_else(reversed)))
     }
 
+    /// Finds a fault that could keep a call that raced with `first` from withdrawing the claim that `moved` took over.
+    fn abandoned_claim(&self, events: &[Event], first: &Execution, moved: &Execution) -> Option<&Fault> {
+        let raced = |event: &&Event| {
+            event.step == Step::Called && event.at <= first.effect && ![first.call, moved.call].contains(&event.call)
+        };
+        events.iter().filter(raced).filter(|_| moved.takeover).find_map(|loser| {
+            let returned =
+                events.iter().find(|event| event.call == loser.call && matches!(event.step, Step::Returned(_)));
+            let until = returned.map_or(moved.effect, |event| event.at);
+            self.faults.iter().find(|fault| fault.reaches(loser.worker, None) && interrupts(fault, loser.at, until))
+        })
+    }
+
     fn lost_result(&self, of: &Execution, noticed: Time) -> Option<&Fault> {
         self.loss(of, of.finished?, of.stored?, noticed)
     }
@@ -169,8 +192,7 @@ impl History {
     /// Finds a fault that could keep a running call from renewing its lease or storing its result.
     fn interruption(&self, of: &Execution, taken_over: Time) -> Option<&Fault> {
         let until = of.returned.map_or(taken_over, |returned| returned.min(taken_over));
-        self.reaching(of)
-            .find(|fault| fault.harm != Harm::None && fault.start <= until && of.called <= fault.end + RECONNECT)
+        self.reaching(of).find(|fault| interrupts(fault, of.called, until))
     }
 
     fn reaching(&self, execution: &Execution) -> impl Iterator<Item = &Fault> + use<'_> {
@@ -198,6 +220,10 @@ impl History {
         lines.sort_by_key(|(at, _)| *at);
         lines.into_iter().map(|(at, line)| format!("{:>8} ms  {line}", (at - origin) / 1000)).collect()
     }
+}
+
+fn interrupts(fault: &Fault, from: Time, until: Time) -> bool {
+    fault.harm != Harm::None && fault.start <= until && from <= fault.end + RECONNECT
 }
 
 fn invalid_reply(event: &Event, executions: &[Execution]) -> Option<Anomaly> {

@@ -1,6 +1,7 @@
 //! The servers of a run, and the faults that all topologies share.
 
 pub(super) mod cluster;
+pub(super) mod migration;
 pub(super) mod postgres;
 pub(super) mod sentinel;
 pub(super) mod single;

@@ -9,6 +9,7 @@ mod fault;
 mod fleet;
 mod journal;
 mod load;
+mod rollout;
 mod run;
 pub(crate) mod service;
 mod setup;

@@ -10,6 +10,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::check::{Anomaly, Finding, History};
 use super::deployment::cluster::Cluster;
+use super::deployment::migration::Migration;
 use super::deployment::postgres::Postgres;
 use super::deployment::sentinel::Sentinel;
 use super::deployment::{Deployment, Round, single::Single};
@@ -76,6 +77,7 @@ impl Run {
             Setup::Sentinel | Setup::SentinelReplicated => Box::new(Sentinel::start()?),
             Setup::Cluster | Setup::ClusterReplicated => Box::new(Cluster::start()?),
             Setup::Postgres | Setup::Tx => Box::new(Postgres::start(self.setup == Setup::Tx)?),
+            Setup::Migration => Box::new(Migration::start()?),
         })
     }
 

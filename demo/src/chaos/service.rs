@@ -21,6 +21,7 @@ use tokio::sync::Semaphore;
 use tower::ServiceExt;
 
 use super::journal::{CallId, Entry, Event, LEASE, Reply, Step, Writer, now};
+use super::rollout;
 use super::setup::Setup;
 use crate::error::Error;
 use crate::wire::{Report, tell};
@@ -105,6 +106,12 @@ async fn charge(service: &Service, key: u32, job: Job) -> Result<Outcome<CallId>
     Ok(service.body(job).await?.into())
 }
 
+/// Replaces [`charge`] after the first phase of a migration.
+#[idempotent(name = "chaos.pay", key = key, engine = engine, skip(engine, service, job))]
+async fn pay(engine: &Engine, service: &Service, key: u32, job: Job) -> Result<Outcome<CallId>, CallError> {
+    Ok(service.body(job).await?.into())
+}
+
 #[idempotent(name = "chaos.book", key = key, tx = tx, skip(service, job))]
 async fn book(tx: &mut PgConnection, service: &Service, key: u32, job: Job) -> Result<Outcome<CallId>, CallError> {
     sqlx::query("INSERT INTO effects VALUES ($1)").bind(i64::from(job.0.number)).execute(tx).await?;
@@ -165,33 +172,38 @@ fn classify(kind: &str, details: String) -> Reply {
     }
 }
 
-/// Builds the engine and, for `tx`, the application's pool.
-fn connect(Args { setup, urls, .. }: &Args) -> Result<(Engine, Option<PgPool>), axum::BoxError> {
+/// Builds the engine, or one for each phase of a migration, and, for `tx`, the application's pool.
+fn connect(Args { setup, urls, .. }: &Args) -> Result<(Vec<Engine>, Option<PgPool>), axum::BoxError> {
     let lease = Duration::from_micros(LEASE.unsigned_abs());
+    let policy = Policy::new().lease(lease).durability(setup.durability());
     let pool = || PgPoolOptions::new().max_connections(POOL_SIZE.into()).connect_lazy(&urls[0]);
     let builder = match setup {
         Setup::Postgres | Setup::Tx => Engine::builder(PostgresStore::new(&pool()?)),
         Setup::Sentinel | Setup::SentinelReplicated => {
             Engine::builder(RedisStore::from_sentinels(urls, &format!("redis://{MASTER_NAME}"))?)
         }
+        Setup::Migration => return Ok((rollout::engines(&urls[0], &urls[urls.len() - 1], policy)?, None)),
         _ => Engine::builder(RedisStore::from_url(&urls[0])?),
     };
-    let engine = builder.policy(Policy::new().lease(lease).durability(setup.durability())).build()?;
-    Ok((engine, (*setup == Setup::Tx).then(pool).transpose()?))
+    Ok((vec![builder.policy(policy).build()?], (*setup == Setup::Tx).then(pool).transpose()?))
 }
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(args: &Args) -> Result<(), Error> {
-    let (engine, pool) = connect(args).map_err(Error::Setup)?;
+    let (engines, pool) = connect(args).map_err(Error::Setup)?;
     let service = Arc::new(Service {
         worker: args.worker,
         journal: Writer::open(&args.journal)?,
         transactions: Semaphore::new(POOL_SIZE.into()),
     });
-    // With this policy, a 200 response means that the result is stored at the durability level.
-    let layer = IdempotencyLayer::shared(&engine).policy(engine.policy().on_unrecorded(OnUnrecorded::Fail));
-    let router = Router::new().route("/charges", post(handle).layer(layer)).with_state(Arc::clone(&service));
-    idem::install(engine).map_err(Error::setup)?;
+    let router = |(phase, engine): (usize, &Engine)| {
+        // With this policy, a 200 response means that the result is stored at the durability level.
+        let layer = IdempotencyLayer::shared(engine).policy(engine.policy().on_unrecorded(OnUnrecorded::Fail));
+        let layer = if args.setup == Setup::Migration { layer.name(rollout::HTTP_NAMES[phase.min(1)]) } else { layer };
+        Router::new().route("/charges", post(handle).layer(layer)).with_state(Arc::clone(&service))
+    };
+    let routers: Vec<Router> = engines.iter().enumerate().map(router).collect();
+    idem::install(engines[0].clone()).map_err(Error::setup)?;
     tokio::spawn(Arc::clone(&service).report_stalls());
     tell(&Report::Ready);
 
@@ -199,10 +211,13 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
     while let Some(line) = lines.next_line().await? {
         let job @ Job(call, _) = serde_json::from_str(&line)?;
         service.log(call, Step::Called);
-        let (callee, router, pool) = (Arc::clone(&service), router.clone(), pool.clone());
+        let phase = if args.setup == Setup::Migration { rollout::phase(args.worker, call.key, now()) } else { 0 };
+        let (engine, router) = (engines[phase].clone(), routers[phase].clone());
+        let (callee, pool) = (Arc::clone(&service), pool.clone());
         let task = tokio::spawn(async move {
             match pool {
                 Some(pool) => reply(transact(&pool, &callee, job).await),
+                None if call.key % 2 == 0 && phase > 0 => reply(pay(&engine, &callee, call.key, job).await),
                 None if call.key % 2 == 0 => reply(charge(&callee, call.key, job).await),
                 None => request(router, job).await.unwrap_or_else(|error| Reply::Unexpected(error.to_string())),
             }

@@ -18,6 +18,7 @@ pub(super) enum Setup {
     ClusterReplicated,
     Postgres,
     Tx,
+    Migration,
 }
 
 impl Setup {

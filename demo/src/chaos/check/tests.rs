@@ -128,3 +128,14 @@ fn a_timeline_interleaves_calls_and_faults() {
     assert_eq!(timeline[2], "    1000 ms  -- Partition (worker 0) starts");
     assert_eq!(timeline[4], "    3000 ms  worker 0, call 0: Finished");
 }
+
+#[test]
+fn a_changed_identity_needs_a_fault_that_interrupted_the_loser_of_a_race() {
+    let mut moved = runs(1, 13, Some(13), true);
+    moved[1].step = Step::Effect { fence: 1, takeover: true, identity: "renamed".into() };
+    for (called, reach, explained) in [(10, Reach::All, true), (11, Reach::All, false), (10, Reach::Worker(0), false)] {
+        let calls = [runs(0, 10, None, false), vec![event(2, called, Step::Called)], moved.clone()];
+        let found = check(Setup::Migration, &calls, fault(Harm::Interrupts, reach, 10));
+        assert_eq!(found, [(Anomaly::Relocated, explained), (Anomaly::Takeover, true)]);
+    }
+}
