@@ -13,6 +13,12 @@ mod payments;
 mod rabbitmq;
 #[cfg(feature = "redis-streams")]
 mod redis_streams;
+#[cfg(feature = "rdkafka")]
+#[path = "../../../tests/compat/brokers/kafka.rs"]
+mod released_kafka;
+#[cfg(feature = "lapin")]
+#[path = "../../../tests/compat/brokers/rabbitmq.rs"]
+mod released_rabbitmq;
 mod rules;
 #[cfg(any(feature = "lapin", feature = "rdkafka", feature = "redis-streams"))]
 mod suite;

@@ -14,7 +14,7 @@ use test_support::RabbitMqServer;
 use crate::suite::{Broker, Ledger, consumer, numbers, shared_tests};
 use crate::{AppError, until};
 
-static SERVER: LazyLock<RabbitMqServer> = LazyLock::new(|| RabbitMqServer::start().unwrap());
+pub(crate) static SERVER: LazyLock<RabbitMqServer> = LazyLock::new(|| RabbitMqServer::start().unwrap());
 
 pub(crate) struct Rabbit {
     connection: Arc<Connection>,

@@ -1,0 +1,86 @@
+//! The RabbitMQ queue names and headers of each release. `idem-queue` runs these tests with its `lapin` feature.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use idem_queue::{Delivery, History, Message, Publisher, RabbitMq, RabbitMqPublisher, Reason, Source};
+use lapin::options::{BasicGetOptions, BasicPublishOptions, QueueDeclareOptions};
+use lapin::types::{AMQPValue, FieldTable};
+use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
+
+use crate::rabbitmq::SERVER;
+use crate::until;
+
+const HISTORY: &str = "2:3:1700000000000";
+
+fn text(value: &str) -> AMQPValue {
+    AMQPValue::LongString(value.as_bytes().into())
+}
+
+async fn next<S: Source>(source: &S) -> Delivery<S::Receipt> {
+    let mut delivery = None;
+    until(async || {
+        delivery = source.receive(1).await.unwrap().pop();
+        delivery.is_some()
+    })
+    .await;
+    delivery.unwrap()
+}
+
+/// Takes a message whose publish was confirmed, and returns its headers.
+async fn take(channel: &Channel, queue: &str) -> FieldTable {
+    let got = channel.basic_get(queue.into(), BasicGetOptions { no_ack: true }).await.unwrap().expect(queue).delivery;
+    assert_eq!((got.properties.message_id(), &got.data[..]), (&Some("id".into()), &b"5"[..]));
+    let headers = got.properties.headers().clone().unwrap();
+    assert_eq!(headers.inner()["idem-key"], text("customer"));
+    headers
+}
+
+#[tokio::test]
+async fn queues_and_headers_of_3193f33_are_read_and_written() {
+    let connection = Arc::new(Connection::connect(&SERVER.url(), ConnectionProperties::default()).await.unwrap());
+    let channel = connection.create_channel().await.unwrap();
+    let mut source = RabbitMq::new(connection.clone(), "released").await.unwrap();
+    let message = Message::new("5").with_id("id").with_key("customer");
+    let publisher = RabbitMqPublisher::new(connection.clone(), "");
+    publisher.publish("released", std::slice::from_ref(&message)).await.unwrap();
+    let mut headers = take(&channel, "released").await;
+
+    let tiers = [250, 1_000, 4_000, 16_000, 64_000, 256_000, 1_024_000, 4_096_000];
+    let cc = AMQPValue::FieldArray(vec![text("nowhere")].into());
+    headers.insert("CC".into(), cc.clone());
+    headers.insert("idem-history".into(), text(HISTORY));
+    let sent = BasicProperties::default().with_headers(headers).with_message_id("id".into());
+    let sent = sent.with_expiration("600000".into()).with_user_id("guest".into());
+    for _ in tiers {
+        let options = BasicPublishOptions::default();
+        channel.basic_publish("".into(), "released".into(), options, b"5", sent.clone()).await.unwrap();
+    }
+    source.start(1).await.unwrap();
+    for tier in tiers.into_iter().rev() {
+        let delivery = next(&source).await;
+        assert_eq!((&delivery.message.id, &delivery.message.key), (&message.id, &message.key));
+        assert_eq!(Some(delivery.history), History::parse(HISTORY));
+        source.dead_letter(&delivery, &Reason::unparsable("detail")).await.unwrap();
+        source.retry(&delivery, Duration::from_millis(tier * 3 / 4)).await.unwrap();
+        let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
+        channel.queue_declare(format!("released.retry.{tier}").into(), passive, FieldTable::default()).await.unwrap();
+    }
+
+    let retry = take(&channel, "released.retry.4096000").await;
+    let history = retry.inner()["idem-history"].as_long_string().unwrap().to_string();
+    assert!(history.split(':').take(3).eq(HISTORY.split(':')), "{history}");
+    let dead = take(&channel, "released.dead").await;
+    assert_eq!(dead.inner()["idem-cc"], cc);
+    for (name, value) in [
+        ("idem-routing-key", "released"),
+        ("idem-expiration", "600000"),
+        ("idem-user-id", "guest"),
+        ("idem-dead-reason", "unparsable"),
+        ("idem-dead-error", "detail"),
+        ("idem-dead-may-have-run", "false"),
+    ] {
+        assert_eq!(dead.inner()[name], text(value), "{name}");
+    }
+    assert!(source.redrive(1).await.is_ok_and(|moved| moved == 1));
+}
