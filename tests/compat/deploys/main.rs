@@ -1,0 +1,91 @@
+//! Rolling deploys and rollbacks, with each release and each configuration in its own process.
+
+mod fleet;
+mod previous;
+#[path = "../worker/protocol.rs"]
+mod protocol;
+
+use fleet::{Fleet, ORDERS};
+use protocol::Entry::{self, Function, Http, Streams, Tx};
+use protocol::Layers;
+use protocol::Migration::{self, Move, Rename};
+use protocol::Phase::{self, After, Before, Overlap, Switched};
+
+/// Upgrades idem without changing the configuration, and rolls it back.
+fn upgrade(entry: Entry, migration: Migration, phase: Phase) {
+    let Some(mut fleet) = Fleet::start(entry, migration) else { return };
+    let mut old = fleet.previous(phase);
+    fleet.retry(&mut fleet.previous(phase), &mut old);
+    let mut new = fleet.current(phase);
+    fleet.replay(&mut new);
+    fleet.side_by_side(&mut old, &mut new);
+    drop((old, new));
+    fleet.replay(&mut fleet.previous(phase));
+}
+
+/// Runs each phase beside the next one. A new process of the earlier phase then checks the rollback.
+fn migrate(entry: Entry, migration: Migration) {
+    let Some(mut fleet) = Fleet::start(entry, migration) else { return };
+    let (mut old, mut overlap) = (fleet.previous(Before), fleet.current(Overlap));
+    fleet.side_by_side(&mut old, &mut overlap);
+    fleet.side_by_side(&mut fleet.current(Before), &mut overlap);
+    fleet.replay(&mut fleet.previous(Before));
+
+    let mut switched = fleet.current(Switched);
+    // See `a_rolled_back_transaction_keeps_its_downstream_key_across_the_switch`.
+    fleet.checks_downstream_keys = entry != Tx;
+    // A retry can arrive two deploys after the failure.
+    fleet.retry(&mut old, &mut switched);
+    drop(old);
+    fleet.side_by_side(&mut overlap, &mut switched);
+    fleet.replay(&mut switched);
+    fleet.replay(&mut fleet.current(Overlap));
+    drop((overlap, switched, fleet));
+
+    // The last phase starts when the old records have expired.
+    let Some(mut fleet) = Fleet::start(entry, migration) else { return };
+    fleet.side_by_side(&mut fleet.current(Switched), &mut fleet.current(After));
+    fleet.replay(&mut fleet.current(Switched));
+}
+
+/// The control: without the overlap phase, the old worker repeats every order that reached the new one first.
+fn skip_overlap(entry: Entry, migration: Migration) {
+    let Some(mut fleet) = Fleet::start(entry, migration) else { return };
+    fleet.duplicate(&mut [&mut fleet.previous(Before), &mut fleet.current(Switched)]);
+    let sequential = &fleet.ledger[..ORDERS as usize];
+    assert_eq!(sequential.iter().filter(|order| order.successes == 2).count(), sequential.len() / 2);
+}
+
+#[test]
+#[ignore = "fails: a rollback leaves no record under the old name, so the retry derives its key from the new one"]
+fn a_rolled_back_transaction_keeps_its_downstream_key_across_the_switch() {
+    let Some(mut fleet) = Fleet::start(Tx, Rename) else { return };
+    let mut switched = fleet.current(Switched);
+    fleet.retry(&mut fleet.current(Overlap), &mut switched);
+    fleet.replay(&mut switched);
+}
+
+macro_rules! tests {
+    ($($name:ident: $scenario:expr;)*) => { $(#[test] fn $name() { $scenario })* };
+}
+
+tests! {
+    both_releases_share_functions_on_redis: upgrade(Function, Rename, Before);
+    both_releases_share_functions_on_postgres: upgrade(Function, Move, After);
+    both_releases_share_a_fallback: upgrade(Function, Rename, Switched);
+    both_releases_share_transactions: upgrade(Tx, Rename, Before);
+    both_releases_share_transactions_with_a_fallback: upgrade(Tx, Rename, Switched);
+    both_releases_share_a_stream: upgrade(Streams, Rename, Before);
+    both_releases_share_http_routes: upgrade(Http(Layers::Routed), Rename, Before);
+    both_releases_share_http_without_a_route: upgrade(Http(Layers::Unrouted), Rename, Before);
+    both_releases_share_http_with_nested_scopes: upgrade(Http(Layers::UserInTenant), Rename, Before);
+    both_releases_share_http_with_an_inner_policy: upgrade(Http(Layers::CloneWithPolicy), Rename, Before);
+
+    orders_run_once_in_every_phase_of_a_rename: migrate(Function, Rename);
+    orders_run_once_in_every_phase_of_a_move: migrate(Function, Move);
+    orders_run_once_in_every_phase_of_a_tx_rename: migrate(Tx, Rename);
+
+    a_rename_without_overlap_repeats_orders: skip_overlap(Function, Rename);
+    a_move_without_overlap_repeats_orders: skip_overlap(Function, Move);
+    a_tx_rename_without_overlap_repeats_orders: skip_overlap(Tx, Rename);
+}

@@ -1,0 +1,65 @@
+//! The lines of JSON between a test and a worker: one `Config`, then any number of `Batch`es, each followed by a `Report`.
+
+use serde::{Deserialize, Serialize};
+
+/// How orders reach the side effect.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Entry {
+    Function,
+    Tx,
+    Streams,
+    Http(Layers),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Layers {
+    Routed,
+    Unrouted,
+    UserInTenant,
+    CloneWithPolicy,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Migration {
+    /// From `pay` to `charge`.
+    Rename,
+    /// From Redis to Postgres.
+    Move,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Phase {
+    /// Only the old location is configured.
+    Before,
+    /// New keys still go to the old location.
+    Overlap,
+    /// New keys go to the new location.
+    Switched,
+    /// Only the new location is configured.
+    After,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Config {
+    pub(crate) entry: Entry,
+    pub(crate) migration: Migration,
+    pub(crate) phase: Phase,
+    pub(crate) redis: String,
+    pub(crate) postgres: Option<String>,
+}
+
+/// Orders to handle concurrently.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Batch {
+    pub(crate) orders: Vec<u32>,
+    /// Whether each body returns an error.
+    pub(crate) fails: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// The order and downstream key of each body that ran.
+    pub(crate) attempts: Vec<(u32, String)>,
+    /// The order and result of each successful call.
+    pub(crate) receipts: Vec<(u32, String)>,
+}
