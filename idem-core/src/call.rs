@@ -11,6 +11,7 @@ pub(crate) mod run;
 mod span;
 mod transaction;
 mod waking;
+pub(crate) mod withdrawal;
 
 use std::borrow::Cow;
 use std::fmt;

@@ -12,6 +12,7 @@ use crate::error::{Error, Failure};
 use crate::store::Transaction;
 
 pub use crate::call::earlier::Alias;
+pub use crate::call::withdrawal::Withdrawn;
 pub use crate::engine::current::{RuntimeEngine, carried, test_engine};
 pub use crate::fingerprint::{Argument, FingerprintBuilder};
 pub use crate::key::KeyOnly;

@@ -1,48 +1,32 @@
 //! Everything before the claim: checks the key, finds the scope, and fingerprints the request.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use http::request::Parts;
 use http::{HeaderValue, Response};
 use http_body::Body as _;
-use idem_core::{Call, Error, ErrorKind, Key, Operation};
+use idem_core::{Attempt, Error, ErrorKind, Operation};
 
 use crate::body::{self, Body};
 use crate::config::Config;
-use crate::fingerprint::{Comparison, former};
 use crate::key::parse_key;
+use crate::nesting::{Hold, Level, Protection, Withdrawals};
 use crate::problem::Problem;
-use crate::request;
+use crate::request::Routing;
+use crate::target::{Address, Target};
 
 const SHORTEST_SHARED_KEY: usize = 16;
 
-/// A layer's hold on a request. Layers further in find it in the request's extensions.
-pub(crate) struct Protection {
-    pub(crate) config: Arc<Config>,
-    /// The scopes of the enclosing layers, then that of this one. A shared layer has an empty scope.
-    scopes: Vec<String>,
-    is_delegated: AtomicBool,
-}
-
-impl Protection {
-    /// Whether an inner layer has taken over. This one must not store the response then, because a replay would bypass that layer.
-    pub(crate) fn is_delegated(&self) -> bool {
-        self.is_delegated.load(Relaxed)
-    }
-}
-
 pub(crate) enum Admission {
-    Protect(Box<Call>, Arc<Protection>, Body),
-    /// An enclosing layer already does everything that this one would.
-    Forward(Body),
+    Protect(Box<Target>, Withdrawals, Arc<Protection>, Body),
+    /// An enclosing layer holds the record, and applies this layer's options.
+    Forward(Attempt, Arc<Protection>, Body),
     /// The scope function rejected the request with this response.
     Deny(Response<Body>),
 }
 
 pub(crate) fn operation(config: &Config, parts: &Parts) -> Operation {
-    let name = config.name.clone().unwrap_or_else(|| request::operation(parts));
-    config.engine.operation(name).policy(config.policy())
+    config.engine.operation(Routing::of(config, parts).name()).policy(config.policy())
 }
 
 /// Admits a request that has a key or requires one.
@@ -50,9 +34,9 @@ pub(crate) async fn admit(config: Arc<Config>, parts: &Parts, body: Body) -> Res
     let outer = parts.extensions.get::<Arc<Protection>>();
     let admission = prepare(&config, outer.map(Arc::as_ref), parts, body).await;
     if let Some(outer) = outer
-        && !matches!(admission, Ok(Admission::Forward(_)))
+        && !matches!(admission, Ok(Admission::Forward(..)))
     {
-        outer.is_delegated.store(true, Relaxed);
+        outer.hold.delegate();
     }
     if admission.as_ref().is_err_and(|problem| problem.code() == ErrorKind::InvalidKey.as_str()) {
         // The engine fails a blank key under every policy, which counts the request as `invalid_key`.
@@ -77,10 +61,13 @@ async fn prepare(
             ErrorKind::Config
         })?),
     };
-    let call = operation(&config, parts).key(&key(&config, parts)?);
-    let (mut call, scope) = match &config.scope {
-        None => (call, None),
-        Some(scope) => match scope(parts, call).await {
+    let key = key(&config, parts, config.scope.is_some() || outer.is_some_and(Protection::is_scoped))?;
+    let routing = Routing::of(&config, parts);
+    let name = routing.name();
+    let operation = config.engine.operation(name.clone());
+    let (operation, scope) = match &config.scope {
+        None => (operation, None),
+        Some(scope) => match (scope.apply)(parts, operation).await {
             Ok((_, None)) => {
                 tracing::warn!("a request with an idempotency key has no scope: authenticate it outside the layer");
                 return Err(Problem::no_scope());
@@ -93,34 +80,39 @@ async fn prepare(
         return Err(Problem::too_large());
     }
     let body = body::read(body, config.max_request).await.map_err(Problem::unreadable)?;
-    let mut scopes = vec![scope.as_ref().map_or("", Key::as_str).to_owned()];
-    if let Some(outer) = outer {
-        // Middleware between the layers can change what the same scope function returns.
-        if own.stores_like(&outer.config) && (scope.is_none() || outer.scopes.ends_with(&scopes)) {
-            return Ok(Admission::Forward(body.into()));
-        }
-        // A user ID may be unique only within its tenant, so every enclosing scope counts.
-        scopes = [&outer.scopes[..], &scopes].concat();
-        call = call.scope(&("nested", &scopes));
+    let level = Level::new(own, scope.as_ref(), outer);
+    if !level.joins {
+        routing.warn_if_unrouted();
     }
-    let digest = config.comparison.as_deref().unwrap_or(&Comparison::default()).digest(parts, &body.data);
-    let digest = digest.map_err(|error| {
-        tracing::error!(%error, "the value returned by `compare_with` could not be serialized");
-        ErrorKind::Config
-    })?;
-    // This is text and the former fingerprint is a map, so a new record never matches the former one.
-    let call =
-        call.fingerprint(digest.to_hex().as_str()).or_fingerprint(Arc::new(former::lazy(parts, body.data.clone())));
-    let protection = Protection { config, scopes, is_delegated: false.into() };
-    Ok(Admission::Protect(call.into(), protection.into(), body.into()))
+    let mut address = Address { operation, key, names: routing.aliases(&name), scopes: Vec::new() };
+    if let Some(outer) = outer {
+        address = outer.enclose(address, own, &level, scope);
+    }
+    let target = Box::new(Target::new(address, &config, parts, &body.data)?);
+    let mut levels: Vec<_> = outer.iter().flat_map(|outer| &outer.levels).cloned().collect();
+    if let Some(Protection { hold, config: enclosing, .. }) = outer {
+        config.warn_of_overrides(&hold.owner, level.joins);
+        if !level.joins {
+            hold.delegate();
+            hold.withdraw().await;
+        } else if let Some(attempt) = parts.extensions.get::<Attempt>()
+            && let Some(attempt) = Box::pin(hold.join(&config, &target, attempt.clone())).await?
+        {
+            let config = if level.is_counted { config } else { Arc::clone(enclosing) };
+            levels.push(level);
+            let protection = Protection { config, hold: Arc::clone(hold), levels };
+            return Ok(Admission::Forward(attempt, protection.into(), body.into()));
+        }
+    }
+    levels.push(level.counted());
+    let (hold, withdrawals) = Hold::new(Arc::clone(&config), name);
+    Ok(Admission::Protect(target, withdrawals, Protection { config, hold, levels }.into(), body.into()))
 }
 
-fn key(config: &Config, parts: &Parts) -> Result<String, Problem> {
+fn key(config: &Config, parts: &Parts, is_scoped: bool) -> Result<String, Problem> {
     let detail = match parse_key(parts.headers.get_all(&config.header).iter().map(HeaderValue::as_bytes))? {
         None => "This endpoint requires an idempotency key, such as a UUID. Send the same key with every retry.",
-        Some(key) if config.scope.is_none() && key.len() < SHORTEST_SHARED_KEY => {
-            "The key must have at least 16 characters."
-        }
+        Some(key) if !is_scoped && key.len() < SHORTEST_SHARED_KEY => "The key must have at least 16 characters.",
         Some(key) if !config.key_checks.iter().all(|accepts| accepts(&key)) => {
             "The key does not have the format that this service requires."
         }

@@ -1,26 +1,48 @@
 //! The options of a layer, and how the options of nested layers combine.
 
+use std::any::TypeId;
 use std::borrow::Cow;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use futures_util::future::BoxFuture;
 use http::request::Parts;
-use http::{HeaderName, Method, Response, StatusCode};
-use idem_core::{Call, Engine, Key, OnConflict, OnOutage, Policy};
+use http::{HeaderName, Method, Response, StatusCode, Uri};
+use idem_core::{Engine, Key, OnConflict, OnCrash, OnOutage, Operation, Policy};
 
 use crate::body::Body;
 use crate::fingerprint::Comparison;
 use crate::problem::Problem;
 use crate::verdict::Verdict;
 
-/// Applies the request's scope to a call and returns that scope too, or rejects the request.
-pub(crate) type Scope = dyn Fn(&Parts, Call) -> BoxFuture<'static, Result<Scoped, Response<Body>>> + Send + Sync;
-pub(crate) type Scoped = (Call, Option<Key>);
+/// Applies the request's scope to an operation and returns that scope too, or rejects the request.
+pub(crate) type ApplyScope =
+    dyn Fn(&Parts, Operation) -> BoxFuture<'static, Result<Scoped, Response<Body>>> + Send + Sync;
+pub(crate) type Scoped = (Operation, Option<Key>);
+pub(crate) type Route = dyn Fn(&Parts) -> (Option<&str>, Option<&Uri>) + Send + Sync;
 pub(crate) type Render = dyn Fn(Problem, &Parts) -> Response<Body> + Send + Sync;
 type Predicate<T> = Arc<dyn Fn(&T) -> bool + Send + Sync>;
 
+pub(crate) struct Scope {
+    pub(crate) apply: Box<ApplyScope>,
+    /// The type of the user's function if it captures nothing, so that all of its instances are the same function.
+    pub(crate) stateless: Option<TypeId>,
+}
+
+/// The warnings that a layer and its clones have logged.
+pub(crate) struct Warnings {
+    pub(crate) no_route: Once,
+    overrides: [Once; 6],
+}
+
+impl Default for Warnings {
+    fn default() -> Self {
+        Self { no_route: Once::new(), overrides: [const { Once::new() }; 6] }
+    }
+}
+
 #[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent options")]
 pub(crate) struct Config {
     pub(crate) engine: Engine,
     /// `None` if all clients share their keys.
@@ -31,10 +53,13 @@ pub(crate) struct Config {
     pub(crate) is_required: bool,
     pub(crate) key_checks: Vec<Predicate<str>>,
     pub(crate) max_request: usize,
+    pub(crate) warnings: Arc<Warnings>,
     // An inner layer inherits the remaining options unless it sets them. Clones of a layer share these pointers.
     pub(crate) storage: Option<Arc<Storage>>,
     pub(crate) comparison: Option<Arc<Comparison>>,
     pub(crate) render: Option<Arc<Render>>,
+    pub(crate) route: Option<Arc<Route>>,
+    pub(crate) overlaps: bool,
     pub(crate) cancels: bool,
     pub(crate) keeps_engine: bool,
 }
@@ -49,7 +74,8 @@ pub(crate) struct Storage {
 
 impl Config {
     pub(crate) fn policy(&self) -> Policy {
-        self.storage.as_ref().and_then(|storage| storage.policy).unwrap_or_else(|| self.engine.policy())
+        let base = self.engine.policy();
+        self.storage.as_ref().and_then(|storage| storage.policy).map_or(base, |policy| policy.inherit_from(base))
     }
 
     pub(crate) fn verdict(&self) -> fn(StatusCode) -> Verdict {
@@ -60,12 +86,25 @@ impl Config {
         self.storage.iter().flat_map(|storage| &storage.omitted).any(|omits| omits(name))
     }
 
-    /// Whether `outer` stores responses the way this layer would. This compares the scope functions, because their results can be
-    /// equal by coincidence: user 1 of tenant 1.
-    pub(crate) fn stores_like(&self, outer: &Self) -> bool {
+    /// Whether this layer adds nothing to the scope of `outer`. This compares the functions, because their results can be equal by
+    /// coincidence: user 1 of tenant 1.
+    pub(crate) fn scopes_like(&self, outer: &Self) -> bool {
+        let stateless = |config: &Self| config.scope.as_ref()?.stateless;
+        inherits(self.scope.as_ref(), outer.scope.as_ref())
+            || stateless(self).is_some_and(|own| Some(own) == stateless(outer))
+    }
+
+    /// Whether this layer finds its store, name, scope and key as `outer` does.
+    pub(crate) fn locates_like(&self, outer: &Self) -> bool {
         self.engine.id() == outer.engine.id()
             && self.header == outer.header
             && (self.name.is_none() || self.name == outer.name)
+            && self.scopes_like(outer)
+    }
+
+    /// Whether release 3193f33 lets this layer use the record of `outer`.
+    pub(crate) fn stores_like(&self, outer: &Self) -> bool {
+        self.locates_like(outer)
             && inherits(self.scope.as_ref(), outer.scope.as_ref())
             && inherits(self.storage.as_ref(), outer.storage.as_ref())
     }
@@ -73,27 +112,63 @@ impl Config {
     /// Combines these options with those of an enclosing layer. Fails with the name of an option that `outer` would defeat,
     /// because it handles the request first.
     pub(crate) fn inside(&self, outer: &Self) -> Result<Self, &'static str> {
+        let base = self.engine.policy();
         let storage = match (&self.storage, &outer.storage) {
             (Some(own), Some(outer)) if !Arc::ptr_eq(own, outer) => Some(Arc::new(Storage {
-                policy: own.policy.or(outer.policy),
+                policy: own
+                    .policy
+                    .map(|own| own.inherit_from(outer.policy.map_or(base, |outer| outer.inherit_from(base))))
+                    .or(outer.policy),
                 verdict: own.verdict.or(outer.verdict),
                 omitted: [&own.omitted[..], &outer.omitted[..]].concat(),
             })),
             (own, outer) => own.as_ref().or(outer.as_ref()).cloned(),
         };
         let Self { comparison, render, cancels, keeps_engine, .. } = outer.clone();
-        let combined = Self { storage, comparison, render, cancels, keeps_engine, ..self.clone() };
-        let waits = |config: &Self| config.policy() != config.policy().on_conflict(OnConflict::Refuse);
-        let fails_open = |config: &Self| config.policy() != config.policy().on_outage(OnOutage::Refuse);
+        let (route, overlaps) =
+            (self.route.as_ref().or(outer.route.as_ref()).cloned(), self.overlaps || outer.overlaps);
+        let combined = Self { storage, comparison, render, route, overlaps, cancels, keeps_engine, ..self.clone() };
         let defeated = [
             ("compare_*", !inherits(self.comparison.as_ref(), outer.comparison.as_ref())),
             ("render_errors", !inherits(self.render.as_ref(), outer.render.as_ref())),
             ("cancel_on_disconnect", self.cancels && !cancels),
             ("keep_current_engine", self.keeps_engine && !keeps_engine),
-            ("OnConflict::Wait", waits(&combined) && !waits(outer)),
-            ("OnOutage::RunUnprotected", fails_open(&combined) && !fails_open(outer)),
         ];
         defeated.into_iter().find(|(_, is_defeated)| *is_defeated).map_or(Ok(combined), |(option, _)| Err(option))
+    }
+
+    /// Warns of the options that can't take full effect because `outer` claims first. `joins` is set if they use one record.
+    pub(crate) fn warn_of_overrides(&self, outer: &Self, joins: bool) {
+        let (own, first) = (self.policy(), outer.policy());
+        let wait = |policy: Policy| match policy.get_on_conflict() {
+            OnConflict::Wait(limit) => Some(limit),
+            _ => None,
+        };
+        let attempts = |policy: Policy| policy.get_max_attempts().map_or(u32::MAX, u32::from);
+        let overrides = [
+            ("OnConflict::Wait", wait(own) > wait(first) && (joins || wait(first).is_none())),
+            (
+                "OnOutage::RunUnprotected",
+                own.get_on_outage() != OnOutage::Refuse && first.get_on_outage() == OnOutage::Refuse,
+            ),
+            (
+                "OnCrash::Rerun",
+                joins && own.get_on_crash() == OnCrash::Rerun && first.get_on_crash() == OnCrash::Refuse,
+            ),
+            ("max_attempts", joins && attempts(own) > attempts(first)),
+            ("route", joins && self.route.is_some() && outer.route.is_none()),
+            ("overlap", joins && self.overlaps && !outer.overlaps),
+        ];
+        for ((option, is_overridden), warning) in overrides.into_iter().zip(&self.warnings.overrides) {
+            if is_overridden {
+                warning.call_once(|| {
+                    tracing::warn!(
+                        option,
+                        "an outer idempotency layer claims the key first and lacks this option: set it there too"
+                    );
+                });
+            }
+        }
     }
 }
 

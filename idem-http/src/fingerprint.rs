@@ -12,12 +12,11 @@ mod url;
 use std::sync::Arc;
 
 use http::request::Parts;
-use http::{HeaderName, header};
+use http::{HeaderName, Uri, header};
 use idem_core::{Fingerprint, FingerprintError};
 
 use self::canonical::Canonical;
 use crate::media::MediaType;
-use crate::request;
 
 /// Headers that determine what the bytes of the body mean. Their values are case-insensitive.
 static CONTENT_HEADERS: [HeaderName; 3] =
@@ -42,17 +41,16 @@ pub(crate) enum Content {
 }
 
 impl Comparison {
-    pub(crate) fn digest(&self, parts: &Parts, body: &[u8]) -> Result<blake3::Hash, FingerprintError> {
+    pub(crate) fn digest(&self, parts: &Parts, uri: &Uri, body: &[u8]) -> Result<blake3::Hash, FingerprintError> {
         let mut out = Canonical::default();
         for name in &self.headers {
-            write_header(&mut out, parts, name);
+            write_header(&mut out, parts, uri, name);
         }
         let selected = match &self.content {
             Content::Everything => None,
             Content::Selected(select) => select(parts, body).transpose()?,
             Content::Nothing => return Ok(out.digest()),
         };
-        let uri = request::uri(parts);
         out.atom(b'M', parts.method.as_str().as_bytes());
         url::write_path(&mut out, uri.path());
         if let Some(selected) = selected {
@@ -61,24 +59,24 @@ impl Comparison {
         }
         url::write_form(&mut out, uri.query().unwrap_or_default().as_bytes());
         for name in &CONTENT_HEADERS {
-            write_header(&mut out, parts, name);
+            write_header(&mut out, parts, uri, name);
         }
         let mut types = parts.headers.get_all(header::CONTENT_TYPE).iter();
         let only_type = types.next().filter(|_| types.next().is_none());
         if let Some(media_type) = only_type.and_then(|value| MediaType::parse(value.as_bytes())) {
             write_body(&mut out, &media_type, body);
         } else {
-            write_header(&mut out, parts, &header::CONTENT_TYPE);
+            write_header(&mut out, parts, uri, &header::CONTENT_TYPE);
             out.opaque(body);
         }
         Ok(out.digest())
     }
 }
 
-fn write_header(out: &mut Canonical, parts: &Parts, name: &HeaderName) {
+fn write_header(out: &mut Canonical, parts: &Parts, uri: &Uri, name: &HeaderName) {
     if name == header::HOST {
         // HTTP/2 carries the host in the URI.
-        let authority = request::uri(parts).authority().map(|authority| authority.as_str().as_bytes());
+        let authority = uri.authority().map(|authority| authority.as_str().as_bytes());
         let host = authority.or_else(|| Some(parts.headers.get(name)?.as_bytes()));
         return out.atom(b'A', &host.unwrap_or_default().to_ascii_lowercase());
     }

@@ -1,5 +1,6 @@
 //! The layer and its options: [`IdempotencyLayer`].
 
+use std::any::TypeId;
 use std::borrow::Cow;
 use std::fmt;
 use std::future::ready;
@@ -7,14 +8,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderName, Method, Response, StatusCode};
+use http::{HeaderName, Method, Response, StatusCode, Uri};
 use http_body::Body as HttpBody;
-use idem_core::{Call, Engine, Fingerprint, IdempotencyKey, Key, Policy};
+use idem_core::{Engine, Fingerprint, IdempotencyKey, Key, Operation, Policy};
 use serde::Serialize;
 use tower_layer::Layer;
 
 use crate::body::{Body, BoxError};
-use crate::config::{Config, Scope, Scoped, Storage};
+use crate::config::{ApplyScope, Config, Scope, Scoped, Storage};
 use crate::fingerprint::{Comparison, Content};
 use crate::problem::Problem;
 use crate::service::Idempotency;
@@ -31,8 +32,12 @@ use crate::verdict::Verdict;
 #[derive(Clone)]
 pub struct IdempotencyLayer(Arc<Config>);
 
-fn scoped(call: Call, scope: &impl IdempotencyKey) -> Scoped {
-    (call.scope(scope), Key::of(scope).ok())
+fn scoped(operation: Operation, scope: &impl IdempotencyKey) -> Scoped {
+    (operation.scope(scope), Key::of(scope).ok())
+}
+
+fn stateless<F: 'static>(_: &F) -> Option<TypeId> {
+    (size_of::<F>() == 0).then(TypeId::of::<F>)
 }
 
 impl IdempotencyLayer {
@@ -50,7 +55,10 @@ impl IdempotencyLayer {
         engine: &Engine,
         scope: impl Fn(&Parts) -> Option<K> + Send + Sync + 'static,
     ) -> Self {
-        Self::of(engine, Some(Arc::new(move |parts, call| Box::pin(ready(Ok(scoped(call, &scope(parts))))))))
+        let stateless = stateless(&scope);
+        let apply: Box<ApplyScope> =
+            Box::new(move |parts, operation| Box::pin(ready(Ok(scoped(operation, &scope(parts))))));
+        Self::of(engine, Some(Arc::new(Scope { apply, stateless })))
     }
 
     /// Creates a layer that finds the scope asynchronously, for example with an axum extractor.
@@ -64,16 +72,17 @@ impl IdempotencyLayer {
         K: IdempotencyKey,
         B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        let scope: Arc<Scope> = Arc::new(move |parts, call| {
+        let stateless = stateless(&scope);
+        let apply: Box<ApplyScope> = Box::new(move |parts, operation| {
             let scope = scope(parts.clone());
             Box::pin(async move {
                 match scope.await {
-                    Ok(scope) => Ok(scoped(call, &scope)),
+                    Ok(scope) => Ok(scoped(operation, &scope)),
                     Err(response) => Err(response.map(Body::new)),
                 }
             })
         });
-        Self::of(engine, Some(scope))
+        Self::of(engine, Some(Arc::new(Scope { apply, stateless })))
     }
 
     /// Creates a layer for a service that doesn't distinguish clients.
@@ -94,9 +103,12 @@ impl IdempotencyLayer {
             is_required: false,
             key_checks: Vec::new(),
             max_request: 2 << 20,
+            warnings: Arc::default(),
             storage: None,
             comparison: None,
             render: None,
+            route: None,
+            overlaps: false,
             cancels: false,
             keeps_engine: false,
         }))
@@ -125,11 +137,41 @@ impl IdempotencyLayer {
 
     /// Sets the operation name. Records are stored under it, so keep it stable.
     ///
-    /// With the `axum` feature, the default is the method and the route, such as `POST/orders/*/capture`. Without the feature or
-    /// without a route, it is `http`.
+    /// The default is the method and the route, such as `POST/orders/*/capture`, or `http` without a route. An unnamed layer that
+    /// sees a route looks under both names, which costs extra reads. It stores new keys under the route if the `axum` feature or
+    /// [`route`](Self::route) is set.
     #[must_use]
     pub fn name(self, name: impl Into<Cow<'static, str>>) -> Self {
         self.with(|config| config.name = Some(name.into()))
+    }
+
+    /// Supplies the matched route and the original URI, for routers other than axum 0.8.
+    ///
+    /// The route is a pattern such as `/orders/{id}` or `/orders/:id`. Never return the path, because the engine retains every
+    /// operation name. The URI includes any prefix that a nested router has stripped. With axum 0.7:
+    ///
+    /// ```
+    /// # use axum07 as axum;
+    /// use axum::extract::{MatchedPath, OriginalUri};
+    /// # let layer = idem_http::IdempotencyLayer::shared(&idem_core::Engine::in_memory());
+    ///
+    /// let layer = layer.route(|r| (r.extensions.get().map(MatchedPath::as_str), r.extensions.get().map(|OriginalUri(uri)| uri)));
+    /// ```
+    ///
+    /// To add this in a rolling deploy, see [`overlap`](Self::overlap).
+    #[must_use]
+    pub fn route(self, find: impl Fn(&Parts) -> (Option<&str>, Option<&Uri>) + Send + Sync + 'static) -> Self {
+        self.with(|config| config.route = Some(Arc::new(find)))
+    }
+
+    /// Stores new keys as a layer that sees no route does, while still finding the records of one that sees it.
+    ///
+    /// Set this for the deploy that adds [`route`](Self::route) or moves the layer into a router, so that old instances find the
+    /// records of new ones. Remove it in a later deploy. Until then, the default name is `http`, and new fingerprints ignore the URI
+    /// from `route`.
+    #[must_use]
+    pub fn overlap(self) -> Self {
+        self.with(|config| config.overlaps = true)
     }
 
     /// Sets the methods to protect. The default is `POST` and `PATCH`. Other requests pass through.
@@ -159,7 +201,7 @@ impl IdempotencyLayer {
     }
 
     /// Sets the lease, the retention, the response size limit and the handling of conflicts and crashes. The default is the
-    /// engine's policy.
+    /// policy of the enclosing layer or the engine. Start from [`Policy::inherit`] to change only some of its settings.
     #[must_use]
     pub fn policy(self, policy: Policy) -> Self {
         self.with_storage(|storage| storage.policy = Some(policy))

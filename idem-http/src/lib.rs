@@ -54,6 +54,7 @@ mod grpc;
 mod key;
 mod layer;
 mod media;
+mod nesting;
 mod problem;
 mod recording;
 mod relay;
@@ -61,6 +62,7 @@ mod replay;
 mod request;
 mod response;
 mod service;
+mod target;
 mod verdict;
 
 #[cfg(feature = "axum")]

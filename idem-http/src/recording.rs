@@ -63,7 +63,7 @@ pub(crate) async fn record(config: &Config, response: Response<Body>, relay: &mu
         }
     }
     let (parts, body) = response.into_parts();
-    let (exact, max) = (body.size_hint().exact(), config.policy().largest_result());
+    let (exact, max) = (body.size_hint().exact(), config.policy().get_max_result());
     let length = exact.or_else(|| parts.headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok());
     let mut reader = Reader { body, length, max, status, ..Reader::default() };
     let mut end = reader.read_ready().await;

@@ -6,23 +6,26 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, Either, TryFutureExt as _, select};
+use futures_util::future::{BoxFuture, Either, TryFutureExt as _, maybe_done, select};
 use http::request::Parts;
 use http::{Request, Response, header};
 use http_body::{Body as HttpBody, Frame};
-use idem_core::macros::{carried, returns};
-use idem_core::{Attempt, Call, Error, ErrorKind, Errors, with_engine};
+use idem_core::macros::{Withdrawn, carried, returns};
+use idem_core::{Attempt, Error, ErrorKind, Errors, with_engine};
+use tokio::sync::oneshot;
 use tower_service::Service;
 
-use crate::admission::{self, Admission, Protection};
+use crate::admission::{self, Admission};
 use crate::body::{Body, BoxError};
 use crate::config::{Config, Render};
 use crate::detach::Detachable;
 use crate::grpc::{self, Protocol};
+use crate::nesting::{Hold, Protection, Withdrawals};
 use crate::problem::Problem;
 use crate::recording::{Recorded, record};
 use crate::relay::Relay;
 use crate::replay::{Accepted, replay};
+use crate::target::Target;
 use crate::verdict::Verdict;
 
 /// A service wrapped by an [`IdempotencyLayer`](crate::IdempotencyLayer).
@@ -128,9 +131,13 @@ async fn without_key<E>(config: Arc<Config>, handler: Handler<E>, request: Reque
 async fn with_key<E: Send + 'static>(config: Arc<Config>, mut handler: Handler<E>, request: Request<Body>) -> Reply<E> {
     let (mut parts, body) = request.into_parts();
     let client = Client::new(&config, &parts);
-    let (call, protection, body) = match admission::admit(config, &parts, body).await {
-        Ok(Admission::Protect(call, protection, body)) => (call, protection, body),
-        Ok(Admission::Forward(body)) => return handler(Request::from_parts(parts, body)).await,
+    let (target, withdrawals, protection, body) = match admission::admit(config, &parts, body).await {
+        Ok(Admission::Protect(target, withdrawals, protection, body)) => (target, withdrawals, protection, body),
+        Ok(Admission::Forward(attempt, protection, body)) => {
+            parts.extensions.insert(attempt);
+            parts.extensions.insert(protection);
+            return handler(Request::from_parts(parts, body)).await;
+        }
         Ok(Admission::Deny(response)) => return Ok(response),
         Err(problem) => return Ok(client.problem(&problem)),
     };
@@ -138,7 +145,7 @@ async fn with_key<E: Send + 'static>(config: Arc<Config>, mut handler: Handler<E
     let (request, cancels) = (Request::from_parts(parts, body), protection.config.cancels);
     let (mut relay, head) = Relay::new();
     let running = Box::pin(async move {
-        let ended = run(call, &protection, handler, request, &mut relay).await;
+        let ended = run(&target, &protection.hold, withdrawals, handler, request, &mut relay).await;
         client.deliver(&protection.config, ended, relay)
     });
     let mut running = Detachable::new(Box::pin(carried(running)), cancels);
@@ -152,28 +159,55 @@ async fn with_key<E: Send + 'static>(config: Arc<Config>, mut handler: Handler<E
     Ok(head.expect("a call without a reply has opened the relay"))
 }
 
-/// Claims the key, runs the handler and stores its response.
+/// Claims the key, runs the handler and stores its response. An inner layer can have the claim withdrawn or replaced on the way.
 async fn run<E>(
-    call: Box<Call>,
-    protection: &Protection,
+    target: &Target,
+    hold: &Hold,
+    mut withdrawals: Withdrawals,
     handler: Handler<E>,
     request: Request<Body>,
     relay: &mut Relay,
 ) -> Result<Recorded, Unstored<E>> {
-    let attempt = pin!(async {
-        let response = handle(&protection.config, handler, request).await.map_err(Unstored::Service)?;
-        let (verdict, recorded) = if protection.is_delegated() {
-            (Verdict::Reject, Recorded::unread(response))
-        } else if Attempt::current().is_protected() {
-            record(&protection.config, response, relay).await
-        } else {
-            (Verdict::Keep, Recorded::unread(response))
-        };
-        if verdict == Verdict::Keep { Ok(recorded) } else { Err(Unstored::Response(verdict, recorded.into())) }
-    });
     let mut returns = returns();
     returns.errors = Unstored::ERRORS;
-    call.run_pinned(&returns, attempt).await
+    let mut handling = pin!(maybe_done(handle(&hold.owner, handler, request)));
+    let mut waiting: Option<oneshot::Sender<Attempt>> = None;
+    let mut previous: Option<Withdrawn> = None;
+    let withdrawn = loop {
+        let attempt = pin!(async {
+            if let Some(inner) = waiting.take() {
+                let _ = inner.send(Attempt::current());
+            }
+            if let Either::Right((inner, _)) = select(handling.as_mut(), pin!(withdrawals.recv())).await {
+                waiting = inner;
+            }
+            if hold.is_delegated() {
+                return None;
+            }
+            let reply = handling.as_mut().take_output()?;
+            withdrawals.close();
+            Some(judge(&hold.options(), reply, relay).await)
+        });
+        let running = target.call(hold.options().policy()).run_or_withdraw(&returns, attempt, previous.take());
+        match running.await {
+            Ok(ended) => return ended,
+            Err(withdrawn) if hold.is_delegated() => break withdrawn,
+            Err(withdrawn) => previous = Some(withdrawn),
+        }
+    };
+    drop((waiting, withdrawals));
+    withdrawn.finish(handling.as_mut()).await;
+    handling.take_output().expect("the handler has finished").map(Recorded::unread).map_err(Unstored::Service)
+}
+
+/// Decides whether the handler's reply is stored, and reads it if so.
+async fn judge<E>(config: &Config, reply: Reply<E>, relay: &mut Relay) -> Result<Recorded, Unstored<E>> {
+    let response = reply.map_err(Unstored::Service)?;
+    if !Attempt::current().is_protected() {
+        return Ok(Recorded::unread(response));
+    }
+    let (verdict, recorded) = record(config, response, relay).await;
+    if verdict == Verdict::Keep { Ok(recorded) } else { Err(Unstored::Response(verdict, recorded.into())) }
 }
 
 /// What the layer needs in order to respond once the handler has consumed the request.

@@ -113,7 +113,7 @@ impl Run {
     }
 
     /// The future's own end, or the loss that cancels it.
-    async fn until_lost<R, F: Future<Output = R>>(&self, mut future: Pin<&mut F>) -> Result<R, Loss> {
+    pub(super) async fn until_lost<R, F: Future<Output = R>>(&self, mut future: Pin<&mut F>) -> Result<R, Loss> {
         let _running = self.claim.instruments.running();
         let attempt = Attempt::new(Arc::clone(&self.claim));
         let mut loss = pin!(self.loss());
@@ -151,6 +151,16 @@ impl Run {
         if is_done { Poll::Pending } else { loss.poll(cx) }
     }
 
+    /// Hands an unanswered write to the background.
+    pub(super) fn send_unsent(&mut self) {
+        if let Some(unsent) = self.unsent.take() {
+            // A claim under which nothing ran is not renewed any more.
+            let renewal = self.renewal.take().filter(|_| !matches!(unsent, Unsent::Retract(..)));
+            let until = self.claim.lease.sure_until();
+            self.engine.send_later(unsent, until, &self.renewer, (renewal, self.running.clone()));
+        }
+    }
+
     /// Waits for a loss that cancels a body.
     async fn loss(&self) -> Loss {
         match self.claim.policy.cancel_on {
@@ -168,11 +178,6 @@ fn poll_apart<F: Future>(future: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::O
 
 impl Drop for Run {
     fn drop(&mut self) {
-        if let Some(unsent) = self.unsent.take() {
-            // A claim under which nothing ran is not renewed any more.
-            let renewal = self.renewal.take().filter(|_| !matches!(unsent, Unsent::Retract(..)));
-            let until = self.claim.lease.sure_until();
-            self.engine.send_later(unsent, until, &self.renewer, (renewal, self.running.clone()));
-        }
+        self.send_unsent();
     }
 }

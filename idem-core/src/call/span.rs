@@ -97,6 +97,11 @@ impl CallSpan {
         }
     }
 
+    /// Ends a lookup, which does not count as a call.
+    pub(crate) fn end_uncounted(&self) {
+        self.has_ended.store(true, Ordering::Relaxed);
+    }
+
     /// Counts the end, unless it was counted before.
     fn count_end(&self, outcome: &'static str) -> bool {
         let is_first = !self.has_ended.swap(true, Ordering::Relaxed);

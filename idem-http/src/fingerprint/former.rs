@@ -7,13 +7,10 @@ use idem_core::Fingerprint;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-use crate::request;
-
 const MAX_JSON: usize = 64 << 10;
 
 /// Returns a function that computes the fingerprint on demand.
-pub(crate) fn lazy(parts: &Parts, body: Bytes) -> impl Fn() -> Option<Fingerprint> + use<> {
-    let uri = if cfg!(feature = "axum") { request::uri(parts) } else { &parts.uri }.clone();
+pub(crate) fn lazy(parts: &Parts, uri: Uri, body: Bytes) -> impl Fn() -> Option<Fingerprint> + use<> {
     let (method, content_type) = (parts.method.clone(), parts.headers.get(header::CONTENT_TYPE).cloned());
     move || Fingerprint::of(&Compared::new(&method, &uri, content_type.as_ref(), &body)).ok()
 }

@@ -3,6 +3,7 @@
 mod clients;
 mod comparison;
 mod crashes;
+mod deploys;
 mod direct;
 mod grpc;
 mod grpc_status;
@@ -14,6 +15,7 @@ mod properties;
 mod recipes;
 mod requests;
 mod responses;
+mod routes;
 mod scenarios;
 mod secrets;
 mod stores;

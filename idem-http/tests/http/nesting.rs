@@ -5,12 +5,12 @@ use std::time::Duration;
 use axum::Router;
 use http::{Request, StatusCode};
 use idem::http::{IdempotencyLayer, Problem, Verdict};
-use idem::{Attempt, Engine, ErrorKind, OnConflict, Policy, idempotent, with_engine};
+use idem::{Attempt, Engine, ErrorKind, Policy, idempotent, with_engine};
 
 use crate::direct::{app, call, counter, matches, post, shared};
 use crate::support::{LONG, on_both};
 
-fn per(header: &'static str, engine: &Engine) -> IdempotencyLayer {
+pub(crate) fn per(header: &'static str, engine: &Engine) -> IdempotencyLayer {
     IdempotencyLayer::new(engine, move |request| Some(request.headers.get(header)?.to_str().ok()?.to_owned()))
 }
 
@@ -54,15 +54,15 @@ async fn the_options_of_an_inner_layer_apply() {
     let outer = shared();
     let inner = outer.clone().verdict(|_| Verdict::Keep).policy(Policy::new().retention(LONG)).max_request(3);
     let app = app(|run| (StatusCode::BAD_GATEWAY, run.to_string())).layer(inner).layer(outer);
-    assert_eq!((call(&app, post("/"), "").await.text(), call(&app, post("/"), "").await.text()), ("1", "1"));
     call(&app, post("/"), "long").await.assert_problem(413, "too_large");
+    assert_eq!((call(&app, post("/"), "").await.text(), call(&app, post("/"), "").await.text()), ("1", "1"));
     tokio::time::sleep(2 * LONG).await;
     assert_eq!(call(&app, post("/"), "").await.text(), "2");
 }
 
 #[tokio::test]
 async fn an_option_that_the_outer_layer_defeats_is_an_error() {
-    let app = counter().layer(shared().policy(Policy::new().on_conflict(OnConflict::Wait(LONG)))).layer(shared());
+    let app = counter().layer(shared().compare_nothing()).layer(shared());
     call(&app, post("/"), "").await.assert_problem(500, "config");
 }
 

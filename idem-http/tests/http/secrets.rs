@@ -3,9 +3,10 @@
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
-use idem::Engine;
+use idem::{Engine, OnOutage, Policy};
 use tracing_subscriber::filter::LevelFilter;
 
+use crate::direct::{app, call, post, shared};
 use crate::support::{protected, send};
 
 /// What was logged.
@@ -54,4 +55,23 @@ async fn no_log_line_and_no_problem_shows_a_key_a_scope_or_a_payload() {
     for told in logged.into_iter().chain(problems.iter().map(String::as_str)) {
         assert!(!told.contains("mark"), "{told}");
     }
+}
+
+#[tokio::test]
+async fn a_missing_route_and_an_overridden_option_are_logged_once() {
+    let log = Log::default();
+    let writer = log.clone();
+    // With a single subscriber, tracing caches the interest of whichever thread reaches a callsite first.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let _logging =
+        tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(move || writer.clone()).finish());
+    let outer = shared();
+    let inner = outer.clone().policy(Policy::inherit().on_outage(OnOutage::RunUnprotected));
+    let failing = app(|_| http::StatusCode::BAD_GATEWAY);
+    let (nested, named) = (failing.clone().layer(inner).layer(outer), failing.layer(shared().name("api")));
+    for app in [&nested, &nested, &named] {
+        assert_eq!(call(app, post("/"), "").await.status, 502);
+    }
+    let logged = String::from_utf8(log.0.lock().expect("no panic under it").clone()).expect("text");
+    assert_eq!(["sees no route", "RunUnprotected"].map(|text| logged.matches(text).count()), [1, 1], "{logged}");
 }

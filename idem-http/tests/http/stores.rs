@@ -1,11 +1,13 @@
 //! What requests cost in Redis, and what happens without it.
 
+use axum::Router;
 use idem::Policy;
+use idem::http::IdempotencyLayer;
 use serde_json::json;
 use test_support::Monitor;
 use tokio::task::JoinSet;
 
-use crate::support::{engine, layer, protected, redis, routes, send, serve};
+use crate::support::{Shop, engine, layer, protected, redis, routes, send, serve};
 
 #[tokio::test]
 async fn of_many_requests_at_once_one_runs() {
@@ -24,8 +26,22 @@ async fn of_many_requests_at_once_one_runs() {
 
 #[tokio::test]
 async fn a_request_costs_two_commands_and_a_repeat_one() {
+    assert_commands(|layer| routes().route_layer(layer.name("shop")), 2, 1).await;
+}
+
+#[tokio::test]
+async fn default_names_and_inner_layers_cost_a_few_more_commands() {
+    assert_commands(|layer| routes().route_layer(layer), 4, 2).await;
+    // Another policy adds a release, and two commands to claim the released record.
+    for (policy, first) in [(Policy::inherit(), 3), (Policy::inherit().max_result(999), 6)] {
+        let nested = |layer: IdempotencyLayer| routes().route_layer(layer.clone().policy(policy)).route_layer(layer);
+        assert_commands(|layer| nested(layer.name("shop")), first, 1).await;
+    }
+}
+
+async fn assert_commands(mount: impl Fn(IdempotencyLayer) -> Router<Shop>, first: usize, duplicate: usize) {
     let server = redis();
-    let service = protected(&engine(&server, Policy::new())).await;
+    let service = serve(mount(layer(&engine(&server, Policy::new())))).await;
     // Until there are connections, and the server knows the scripts.
     for key in ["a", "b", "c"] {
         assert_eq!(service.charge(key, 5).await.status, 201);
@@ -33,9 +49,9 @@ async fn a_request_costs_two_commands_and_a_repeat_one() {
     let monitor = Monitor::start(&server).expect("a monitor");
     let commands = || monitor.take().expect("commands").len();
     service.charge("k", 5).await;
-    assert_eq!(commands(), 2);
+    assert_eq!(commands(), first);
     assert!(service.charge("k", 5).await.is_replay());
-    assert_eq!(commands(), 1);
+    assert_eq!(commands(), duplicate);
     let without_key = service.client.post(format!("{}/charges", service.url)).json(&json!({"cents": 5}));
     assert_eq!((send(without_key).await.status, commands()), (201, 0));
 }

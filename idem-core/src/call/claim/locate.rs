@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use super::{Claiming, FIRST_PAUSE, Target, Won};
 use crate::call::locations::{Location, Locations};
 use crate::clock::Instant;
-use crate::error::Failure;
+use crate::error::{Error, Failure};
 use crate::metrics;
 use crate::policy::OnOutage;
 use crate::protocol::locate::{Finding, locate};
@@ -88,6 +88,18 @@ impl Claiming {
             }
         }
         (home, Err(Failure::InFlight { retry_after: FIRST_PAUSE }))
+    }
+
+    /// Returns whether any location has a record. The outage policy applies to failed lookups.
+    pub(crate) async fn has_record(self) -> Result<bool, Error> {
+        let locations = self.locations.iter().flat_map(|locations| &locations.all);
+        let lookups = join_all(locations.map(|location| self.look_up(location, None))).await;
+        let is_found = lookups.iter().flatten().any(|lookup| lookup.finding() > Finding::Absent);
+        if !is_found && let Some(failure) = lookups.into_iter().filter_map(Result::err).find(|it| !self.tolerates(it)) {
+            return Err(self.span.refuse(failure));
+        }
+        self.span.end_uncounted();
+        Ok(is_found)
     }
 
     pub(super) fn choose(&self, lookups: &[Lookup], home: usize, on_outage: OnOutage) -> Option<usize> {

@@ -1,0 +1,76 @@
+//! Where a request's record may be, and the fingerprints that it may have.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::request::Parts;
+use idem_core::macros::Alias;
+use idem_core::{Call, ErrorKind, Fingerprint, Key, Operation, Policy};
+
+use crate::config::Config;
+use crate::fingerprint::{Comparison, former};
+use crate::problem::Problem;
+use crate::request::Routing;
+
+type LazyFingerprint = Arc<dyn Fn() -> Option<Fingerprint> + Send + Sync>;
+
+/// The locations of a record. New keys are claimed with the name and the scope of `operation`.
+pub(crate) struct Address {
+    pub(crate) operation: Operation,
+    pub(crate) key: String,
+    /// Other names, and whether other routes may use each one.
+    pub(crate) names: Vec<(Cow<'static, str>, bool)>,
+    pub(crate) scopes: Vec<Option<Key>>,
+}
+
+impl Address {
+    fn call(&self, policy: Policy) -> Call {
+        let mut call = self.operation.clone().policy(policy).key(&self.key);
+        for scope in &self.scopes {
+            call = call.alias(Alias::default().scope(scope.as_ref()));
+        }
+        for (name, is_shared) in &self.names {
+            let alias = || if *is_shared { Alias::default().shared() } else { Alias::default() }.name(name.clone());
+            call = call.alias(alias());
+            for scope in &self.scopes {
+                call = call.alias(alias().scope(scope.as_ref()));
+            }
+        }
+        call
+    }
+}
+
+/// Everything needed to claim a request's key.
+pub(crate) struct Target {
+    address: Address,
+    digest: blake3::Hash,
+    earlier: Vec<LazyFingerprint>,
+}
+
+impl Target {
+    pub(crate) fn new(address: Address, config: &Config, parts: &Parts, body: &Bytes) -> Result<Self, Problem> {
+        let (uri, others) = Routing::of(config, parts).uris();
+        let digest = config.comparison.as_deref().unwrap_or(&Comparison::default()).digest(parts, uri, body);
+        let digest = digest.map_err(|error| {
+            tracing::error!(%error, "the value returned by `compare_with` could not be serialized");
+            ErrorKind::Config
+        })?;
+        // A digest is text and the former fingerprint is a map, so a new record never matches the former one.
+        let mut earlier: Vec<LazyFingerprint> = vec![Arc::new(former::lazy(parts, uri.clone(), body.clone()))];
+        for uri in others {
+            earlier.push(Arc::new(former::lazy(parts, uri.clone(), body.clone())));
+            let comparison = config.comparison.clone().unwrap_or_default();
+            let (parts, uri, body) = (parts.clone(), uri.clone(), body.clone());
+            earlier.push(Arc::new(move || {
+                Fingerprint::of(comparison.digest(&parts, &uri, &body).ok()?.to_hex().as_str()).ok()
+            }));
+        }
+        Ok(Self { address, digest, earlier })
+    }
+
+    pub(crate) fn call(&self, policy: Policy) -> Call {
+        let call = self.address.call(policy).fingerprint(self.digest.to_hex().as_str());
+        self.earlier.iter().cloned().fold(call, Call::or_fingerprint)
+    }
+}
