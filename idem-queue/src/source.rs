@@ -17,12 +17,18 @@ pub struct Delivery<R> {
     pub history: History,
     /// What the source needs to settle the message.
     pub receipt: R,
+    /// How many deliveries ended without being settled since `history` was stored. The default is 0.
+    ///
+    /// The consumer uses this to find a message that crashes the process.
+    pub crashes: u32,
+    /// Whether this group has certainly never received the message before, not even before a redrive. The default is `false`.
+    pub is_first: bool,
 }
 
 impl<R> Delivery<R> {
     /// Creates a delivery.
     pub fn new(message: Message, history: History, receipt: R) -> Self {
-        Self { message, history, receipt }
+        Self { message, history, receipt, crashes: 0, is_first: false }
     }
 }
 
