@@ -18,7 +18,11 @@ async fn main() -> anyhow::Result<()> {
         Some(url) => url,
         None => server.insert(test_support::RedisServer::start()?).url(),
     };
-    let connection = redis::Client::open(url)?.get_multiplexed_async_connection().await?;
-    RedisStreamsPublisher::new(connection.clone()).publish("idem-example", &payments::samples()).await?;
-    payments::consume(RedisStreams::new(connection, "idem-example", "billing").await?).await
+    let client = redis::Client::open(url)?;
+    let connect = move || {
+        let client = client.clone();
+        async move { client.get_multiplexed_async_connection().await }
+    };
+    RedisStreamsPublisher::connect(connect.clone()).await?.publish("idem-example", &payments::samples()).await?;
+    payments::consume(RedisStreams::connect(connect, "idem-example", "billing").await?).await
 }

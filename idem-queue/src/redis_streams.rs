@@ -1,26 +1,30 @@
 //! The Redis Streams adapter.
 
 mod entry;
+mod group;
 pub(crate) mod publisher;
 mod reconnect;
 
 use std::collections::HashSet;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::error::Error as StdError;
+use std::fmt;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use std::{fmt, mem};
 
 use redis::aio::ConnectionLike;
-use redis::{Cmd, FromRedisValue, Script, ToRedisArgs, Value, cmd};
-use tokio::time::{Instant, sleep};
+use redis::{Value, cmd};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::disposition::Reason;
 use crate::error::{QueueError, require};
 use crate::source::{Delivery, Source};
-use entry::Entry;
-use reconnect::with_retries;
+use entry::{Entry, Lane, PAYLOAD_FIELD, check_payload_field, position};
+use group::Group;
+use reconnect::{Failure, Link, lock};
 
-static SCRIPT: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("redis_streams/group.lua")));
-
+/// How long a request waits for a new connection, and so delays a shutdown.
+const PATIENCE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CLAIM_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,62 +36,101 @@ const FIRST_CURSOR: &str = "-";
 /// become headers. Dead letters go to the stream `<stream>:<group>:dead`. On Redis Cluster, the stream's name needs a
 /// hash tag.
 ///
-/// The adapter sends no blocking commands, so the connection can be shared. It retries connection errors for 30
-/// seconds, which lets a `ConnectionManager` or `ClusterConnection` reconnect.
+/// The adapter sends no blocking commands, so the connection can be shared.
 pub struct RedisStreams<C> {
-    connection: C,
-    stream: String,
-    group: String,
-    consumer: String,
-    visibility: Duration,
+    group: Group<C>,
+    payload_field: String,
     polling: tokio::sync::Mutex<Polling>,
-    in_flight: Arc<Mutex<HashSet<String>>>,
-    /// Entries to acknowledge in one command with the next `receive`, `extend` or `close`.
-    acks: Mutex<Vec<String>>,
+    in_flight: InFlight,
 }
 
+/// The ids of the entries that are being handled, by lane.
+type InFlight = Arc<Mutex<[HashSet<String>; 2]>>;
+
 struct Polling {
+    /// The position of the scan for pending entries.
+    lane: Lane,
     cursor: String,
     next_claim: Instant,
     /// Claims alternate with reads, so that neither retries nor new entries starve.
     has_just_claimed: bool,
     interval: Duration,
+    /// The link's count of interruptions when the group was last known to exist.
+    joined_at: Option<u64>,
+    /// The last entry whose delivery Redis may have forgotten in a restart or failover.
+    horizon: Option<(u64, u64)>,
 }
 
 /// An entry that is being handled.
 pub struct Receipt {
     entry: Entry,
+    is_claimed: bool,
     requested_at: Instant,
-    in_flight: Arc<Mutex<HashSet<String>>>,
+    in_flight: InFlight,
 }
 
 impl Drop for Receipt {
     fn drop(&mut self) {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.entry.id);
+        lock(&self.in_flight)[self.entry.lane as usize].remove(&self.entry.id);
     }
 }
 
 impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
+    /// Creates a source that calls `connect` whenever it needs a new connection.
+    ///
+    /// The source retries indefinitely, with backoff and a warning, while Redis is unreachable, silent or read-only.
+    /// That includes startup: this function does not wait for an outage to end. It creates the stream and the group
+    /// whenever they are missing, and a new group starts at the beginning of the stream.
+    ///
+    /// # Errors
+    ///
+    /// Fails if Redis rejects the credentials, denies access, or has a key of another type under the stream's name.
+    /// If Redis is down, the consumer returns such an error once it has connected.
+    pub async fn connect<F, E>(
+        connect: impl Fn() -> F + Send + Sync + 'static,
+        stream: &str,
+        group: &str,
+    ) -> Result<Self, QueueError>
+    where
+        F: Future<Output = Result<C, E>> + Send + 'static,
+        E: Into<Box<dyn StdError + Send + Sync>>,
+    {
+        Self::open(Link::reconnecting(connect, PATIENCE), stream, group).await
+    }
+
     /// Creates the stream and the group if they don't exist. A new group starts at the beginning of the stream.
+    ///
+    /// Connection errors are retried for 30 seconds, which lets a `ConnectionManager` or `ClusterConnection` recover,
+    /// and then stop the consumer. Use [`connect`](Self::connect) to outlast any outage.
     pub async fn new(connection: C, stream: &str, group: &str) -> Result<Self, QueueError> {
+        Self::open(Link::fixed(connection), stream, group).await
+    }
+
+    async fn open(link: Link<C>, stream: &str, group: &str) -> Result<Self, QueueError> {
         require(!stream.is_empty() && !group.is_empty(), "the stream and group names must not be empty")?;
         let source = Self {
-            connection,
-            stream: stream.to_owned(),
-            group: group.to_owned(),
-            consumer: format!("idem-{:016x}", rand::random::<u64>()),
-            visibility: Duration::from_secs(30),
+            group: Group::new(link, stream, group),
+            payload_field: PAYLOAD_FIELD.to_owned(),
             polling: tokio::sync::Mutex::new(Polling {
+                lane: Lane::Shared,
                 cursor: FIRST_CURSOR.to_owned(),
                 next_claim: Instant::now(),
                 has_just_claimed: false,
                 interval: MIN_POLL_INTERVAL,
+                joined_at: None,
+                horizon: None,
             }),
             in_flight: Arc::default(),
-            acks: Mutex::default(),
         };
-        source.script::<()>("create", None::<&str>).await?;
+        source.join(&mut *source.polling.lock().await).await.or_else(Failure::tolerate)?;
         Ok(source)
+    }
+
+    /// Sets the entry field that holds the payload. The default is `payload`, and names that start with `idem-` are reserved.
+    #[must_use]
+    pub fn payload_field(mut self, name: impl Into<String>) -> Self {
+        self.payload_field = name.into();
+        self
     }
 
     /// Sets how long a crashed consumer's entries stay hidden from the rest of the group, from 100 ms to 24 hours.
@@ -96,68 +139,79 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
     /// It does not limit how long a handler can run.
     #[must_use]
     pub fn visibility_timeout(mut self, timeout: Duration) -> Self {
-        self.visibility = timeout;
+        self.group.visibility = timeout;
         self
     }
 
-    /// Moves up to `limit` of the current dead letters back to the stream, and returns how many it moved.
+    /// Returns up to `limit` of the current dead letters to this group, and reports how many it moved.
     ///
-    /// Every group on the stream receives them again. Cancellation can duplicate a message but cannot lose one.
+    /// They wait in the stream `<stream>:<group>:redriven`, so other groups don't receive them, and trimming the
+    /// original stream does not affect them. Cancellation can duplicate a message but cannot lose one.
     pub async fn redrive(&self, limit: usize) -> Result<usize, QueueError> {
-        let dead = self.key("dead");
-        let count = limit.min(self.query(cmd("XLEN").arg(&dead)).await?);
-        for moved in 0..count {
-            let oldest = self.query(cmd("XRANGE").arg((&dead, "-", "+", "COUNT", 1))).await?;
-            let Some(entry) = Entry::parse_list(oldest)?.pop() else { return Ok(moved) };
-            self.query::<()>(&entry.copy_to(&self.stream)).await?;
-            self.query::<()>(cmd("XDEL").arg((&dead, &entry.id))).await?;
+        self.group.redrive(limit).await.map_err(Failure::into_error)
+    }
+
+    fn is_joined(&self, polling: &Polling) -> bool {
+        polling.joined_at == Some(self.group.link.interruptions())
+    }
+
+    /// Runs at startup and after each interruption, in which Redis may have lost data.
+    async fn join(&self, polling: &mut Polling) -> Result<(), Failure> {
+        let interruptions = self.group.link.interruptions();
+        if polling.joined_at.is_none() || self.group.link.reconnects() {
+            let created: Option<String> = self.group.script(Lane::Shared, "create", None::<&str>).await?;
+            if created.is_some() && polling.joined_at.is_some() {
+                tracing::warn!(
+                    queue = self.name(),
+                    "the consumer group was lost; reading the stream from its beginning"
+                );
+            }
         }
-        Ok(count)
-    }
-
-    fn key(&self, suffix: &str) -> String {
-        format!("{}:{}:{suffix}", self.stream, self.group)
-    }
-
-    async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, QueueError> {
-        with_retries(|| async { command.query_async(&mut self.connection.clone()).await }).await
-    }
-
-    async fn script<T: FromRedisValue>(&self, action: &str, arguments: impl ToRedisArgs) -> Result<T, QueueError> {
-        let mut call = SCRIPT.key(&self.stream);
-        call.key(self.key("retries"));
-        call.arg((action, &self.group, &self.consumer, self.visibility.as_millis().to_string())).arg(arguments);
-        Box::pin(with_retries(|| async { call.invoke_async(&mut self.connection.clone()).await })).await
-    }
-
-    async fn flush_acks(&self) -> Result<(), QueueError> {
-        let ids = mem::take(&mut *self.acks.lock().unwrap_or_else(PoisonError::into_inner));
-        if ids.is_empty() {
-            return Ok(());
+        if interruptions > 0 {
+            let last: String = self.group.script(Lane::Shared, "last", None::<&str>).await?;
+            polling.horizon = position(&last);
         }
-        self.query(cmd("XACK").arg((&self.stream, &self.group, ids))).await
+        polling.joined_at = Some(interruptions);
+        Ok(())
     }
 
-    /// Takes over retries that are due and the entries of crashed consumers.
-    async fn claim(&self, polling: &mut Polling, max: usize) -> Result<Vec<Entry>, QueueError> {
-        let (cursor, entries, trimmed): (String, Value, u64) = self.script("claim", (&polling.cursor, max)).await?;
+    async fn fetch(&self, polling: &mut Polling, max: usize, now: Instant) -> Result<Vec<Entry>, Failure> {
+        if !self.is_joined(polling) {
+            self.join(polling).await?;
+        }
+        self.group.flush_deferred().await?;
+        let should_claim = !polling.has_just_claimed && polling.next_claim <= now;
+        polling.has_just_claimed = should_claim;
+        let fetch = async { if should_claim { self.claim(polling, max).await } else { self.read(polling, max).await } };
+        Ok(tokio::try_join!(biased; self.group.flush_acks(), fetch)?.1)
+    }
+
+    /// Takes over retries that are due, redriven messages and the entries of crashed consumers.
+    async fn claim(&self, polling: &mut Polling, max: usize) -> Result<Vec<Entry>, Failure> {
+        let lane = polling.lane;
+        let (cursor, entries, trimmed, has_redriven): (String, Value, u64, bool) =
+            self.group.script(lane, "claim", (&polling.cursor, max)).await?;
         if trimmed > 0 {
             tracing::error!(
-                queue = self.stream,
+                queue = self.group.stream,
                 trimmed,
                 "entries were deleted from the stream before they were acknowledged"
             );
         }
-        if cursor == FIRST_CURSOR {
+        if cursor == FIRST_CURSOR && lane == Lane::Shared && has_redriven {
+            polling.lane = Lane::Redriven;
+        } else if cursor == FIRST_CURSOR {
+            polling.lane = Lane::Shared;
             polling.next_claim = Instant::now() + CLAIM_INTERVAL;
         }
         polling.cursor = cursor;
-        Entry::parse_list(entries)
+        Ok(Entry::parse_list(entries, lane)?)
     }
 
-    async fn read(&self, polling: &mut Polling, max: usize) -> Result<Vec<Entry>, QueueError> {
-        let arguments = ("GROUP", &self.group, &self.consumer, "COUNT", max, "STREAMS", &self.stream, ">");
-        let entries = Entry::parse_read(self.query(cmd("XREADGROUP").arg(arguments)).await?)?;
+    async fn read(&self, polling: &mut Polling, max: usize) -> Result<Vec<Entry>, Failure> {
+        let arguments =
+            ("GROUP", &self.group.name, &self.group.consumer, "COUNT", max, "STREAMS", &self.group.stream, ">");
+        let entries = Entry::parse_read(self.group.query(cmd("XREADGROUP").arg(arguments)).await?)?;
         if !entries.is_empty() {
             polling.interval = MIN_POLL_INTERVAL;
         } else if polling.cursor == FIRST_CURSOR {
@@ -171,13 +225,15 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
 impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
     type Receipt = Receipt;
 
+    #[expect(clippy::misnamed_getters, reason = "a source is named after its stream, not its group")]
     fn name(&self) -> &str {
-        &self.stream
+        &self.group.stream
     }
 
     async fn start(&mut self, _concurrency: u16) -> Result<(), QueueError> {
+        check_payload_field(&self.payload_field)?;
         let allowed = Duration::from_millis(100)..=Duration::from_secs(24 * 3600);
-        require(allowed.contains(&self.visibility), "`visibility_timeout` must be between 100 ms and 24 hours")
+        require(allowed.contains(&self.group.visibility), "`visibility_timeout` must be between 100 ms and 24 hours")
     }
 
     async fn receive(&self, max: usize) -> Result<Vec<Delivery<Receipt>>, QueueError> {
@@ -185,60 +241,76 @@ impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
         require(max > 0, "`receive` requires a maximum of at least 1")?;
         let mut polling = self.polling.lock().await;
         let requested_at = Instant::now();
-        let should_claim = !polling.has_just_claimed && polling.next_claim <= requested_at;
-        polling.has_just_claimed = should_claim;
-        let fetch = async {
-            if should_claim { self.claim(&mut polling, max).await } else { self.read(&mut polling, max).await }
-        };
-        let ((), entries) = tokio::try_join!(biased; self.flush_acks(), fetch)?;
+        let entries = self.fetch(&mut polling, max, requested_at).await.or_else(Failure::tolerate)?;
+        let is_joined = self.is_joined(&polling);
         // After a stall, a claim can return entries that this consumer is still handling.
-        let is_new =
-            |entry: &Entry| self.in_flight.lock().unwrap_or_else(PoisonError::into_inner).insert(entry.id.clone());
-        let deliveries = entries.into_iter().filter(is_new).map(|entry| {
-            let (message, history) = (entry.message(), entry.history.unwrap_or_default());
-            Delivery::new(message, history, Receipt { entry, requested_at, in_flight: Arc::clone(&self.in_flight) })
+        let is_new = |entry: &Entry| lock(&self.in_flight)[entry.lane as usize].insert(entry.id.clone());
+        let deliveries = entries.into_iter().filter(is_new).map(|mut entry| {
+            let (message, history, crashes) = (entry.message(&self.payload_field), entry.history.take(), entry.crashes);
+            let is_claimed = history.is_some();
+            let is_first =
+                !is_claimed && is_joined && (polling.horizon.is_none() || position(&entry.id) > polling.horizon);
+            let receipt = Receipt { entry, is_claimed, requested_at, in_flight: Arc::clone(&self.in_flight) };
+            Delivery { crashes, is_first, ..Delivery::new(message, history.unwrap_or_default(), receipt) }
         });
         Ok(deliveries.collect())
     }
 
     async fn ack(&self, delivery: &Delivery<Receipt>) -> Result<(), QueueError> {
-        let Receipt { entry, requested_at, .. } = &delivery.receipt;
+        let Receipt { entry, is_claimed, requested_at, .. } = &delivery.receipt;
         // Such an entry has no stored history to delete, and is far from being redelivered.
-        if entry.history.is_none() && requested_at.elapsed() < self.visibility / 3 {
-            self.acks.lock().unwrap_or_else(PoisonError::into_inner).push(entry.id.clone());
+        if !is_claimed && requested_at.elapsed() < self.group.visibility / 3 {
+            self.group.ack_later(entry.id.clone());
             Ok(())
         } else {
-            self.script("ack", &entry.id).await
+            self.group.settle(entry.lane, "ack", vec![entry.id.clone()]).await
         }
     }
 
     async fn retry(&self, delivery: &Delivery<Receipt>, delay: Duration) -> Result<(), QueueError> {
-        let arguments = (&delivery.receipt.entry.id, delay.as_millis().to_string(), delivery.history.to_string());
-        self.script("retry", arguments).await
+        let entry = &delivery.receipt.entry;
+        let arguments = vec![entry.id.clone(), delay.as_millis().to_string(), delivery.history.to_string()];
+        self.group.settle(entry.lane, "retry", arguments).await
     }
 
     async fn dead_letter(&self, delivery: &Delivery<Receipt>, reason: &Reason) -> Result<(), QueueError> {
-        self.query(delivery.receipt.entry.copy_to(&self.key("dead")).arg(reason.headers())).await
+        let entry = &delivery.receipt.entry;
+        let mut copy = entry.copy(&self.group.stream_of(entry.lane), &self.group.key("dead"));
+        copy.arg(("idem-dead-group", &self.group.name)).arg(reason.headers());
+        self.group.query(&copy).await.map_err(Failure::into_error)
     }
 
     fn extend_interval(&self) -> Option<Duration> {
-        Some(self.visibility / 3)
+        Some(self.group.visibility / 3)
     }
 
     async fn extend(&self, delivery: &Delivery<Receipt>) -> Result<(), QueueError> {
-        self.flush_acks().await?;
-        self.script("extend", &delivery.receipt.entry.id).await
+        let entry = &delivery.receipt.entry;
+        self.group.flush().await.map_err(Failure::into_error)?;
+        self.group.script(entry.lane, "extend", &entry.id).await.map_err(Failure::into_error)
     }
 
     async fn close(&mut self) -> Result<(), QueueError> {
-        self.flush_acks().await?;
-        self.script("leave", None::<&str>).await
+        let leave = async {
+            self.group.flush().await?;
+            self.group.script(Lane::Shared, "leave", None::<&str>).await
+        };
+        if !self.group.link.reconnects() {
+            return leave.await.map_err(Failure::into_error);
+        }
+        if !matches!(timeout(CLOSE_TIMEOUT, leave).await, Ok(Ok(()))) {
+            tracing::warn!(queue = self.name(), "failed to leave the group; unsettled entries will be redelivered");
+        }
+        Ok(())
     }
 }
 
 impl<C> fmt::Debug for RedisStreams<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RedisStreams").field("stream", &self.stream).field("group", &self.group).finish_non_exhaustive()
+        f.debug_struct("RedisStreams")
+            .field("stream", &self.group.stream)
+            .field("group", &self.group.name)
+            .finish_non_exhaustive()
     }
 }
 

@@ -4,17 +4,29 @@ use bytes::Bytes;
 use redis::{Cmd, Value};
 
 use crate::disposition::Reason;
-use crate::error::QueueError;
+use crate::error::{QueueError, require};
 use crate::history::History;
 use crate::message::{ID_HEADER, KEY_HEADER, Message};
 
-const PAYLOAD_FIELD: &str = "payload";
+pub(super) const PAYLOAD_FIELD: &str = "payload";
+const ORIGIN_FIELD: &str = "idem-dead-origin";
+
+/// One of the two streams that a group consumes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lane {
+    /// The stream that producers write and all groups read.
+    Shared,
+    /// The group's own stream of redriven messages. Making the original entry pending again would not survive a trim.
+    Redriven,
+}
 
 pub(super) struct Entry {
+    pub(super) lane: Lane,
     pub(super) id: String,
     fields: Vec<(Bytes, Bytes)>,
     /// `None` on the first delivery.
     pub(super) history: Option<History>,
+    pub(super) crashes: u32,
 }
 
 impl Entry {
@@ -24,14 +36,14 @@ impl Entry {
             Value::Map(mut streams) => streams.pop().map(|(_, entries)| entries),
             other => array(other)?.pop().map(array).transpose()?.and_then(|mut stream| stream.pop()),
         };
-        Self::parse_list(entries.unwrap_or(Value::Nil))
+        Self::parse_list(entries.unwrap_or(Value::Nil), Lane::Shared)
     }
 
-    pub(super) fn parse_list(entries: Value) -> Result<Vec<Self>, QueueError> {
-        array(entries)?.into_iter().map(Self::parse).collect()
+    pub(super) fn parse_list(entries: Value, lane: Lane) -> Result<Vec<Self>, QueueError> {
+        array(entries)?.into_iter().map(|entry| Self::parse(entry, lane)).collect()
     }
 
-    fn parse(entry: Value) -> Result<Self, QueueError> {
+    fn parse(entry: Value, lane: Lane) -> Result<Self, QueueError> {
         let mut parts = array(entry)?.into_iter();
         let (id, flat) = parts.next().zip(parts.next()).ok_or_else(malformed)?;
         let mut flat = array(flat)?.into_iter();
@@ -40,38 +52,54 @@ impl Entry {
             fields.push((bytes(name)?.into(), bytes(value)?.into()));
         }
         let history = parts.next().map(text).transpose()?.map(|text| History::parse(&text).unwrap_or_default());
-        Ok(Self { id: text(id)?, fields, history })
+        let crashes = if let Some(Value::Int(count)) = parts.next() { count.try_into().unwrap_or(u32::MAX) } else { 0 };
+        Ok(Self { lane, id: text(id)?, fields, history, crashes })
     }
 
-    pub(super) fn message(&self) -> Message {
+    pub(super) fn message(&self, payload_field: &str) -> Message {
         let (mut message, mut payload) = (Message::default(), None);
         for (name, value) in &self.fields {
             match &*String::from_utf8_lossy(name) {
-                PAYLOAD_FIELD if payload.is_none() => payload = Some(value.clone()),
+                name if name == payload_field && payload.is_none() => payload = Some(value.clone()),
                 // A lossy conversion could give two messages the same id.
                 ID_HEADER if message.id.is_none() => message.id = String::from_utf8(value.to_vec()).ok(),
                 KEY_HEADER if message.key.is_none() => message.key = Some(value.clone()),
+                ORIGIN_FIELD if self.lane == Lane::Redriven => {}
                 name => message.headers.push((name.to_owned(), value.clone())),
             }
         }
         Message { payload: payload.unwrap_or_default(), ..message }
     }
 
-    /// Builds an `XADD` of the original fields, without the reason of an earlier dead letter.
-    pub(super) fn copy_to(&self, stream: &str) -> Cmd {
+    /// Builds an `XADD` of the original fields and their origin, without the reason of an earlier dead letter.
+    pub(super) fn copy(&self, from: &str, to: &str) -> Cmd {
         let mut command = redis::cmd("XADD");
-        command.arg(stream).arg("*");
+        command.arg(to).arg("*");
         for (name, value) in self.fields.iter().filter(|(name, _)| !name.starts_with(Reason::HEADER_PREFIX.as_bytes()))
         {
             command.arg(&name[..]).arg(&value[..]);
         }
+        match self.fields.iter().find(|(name, _)| self.lane == Lane::Redriven && name == ORIGIN_FIELD) {
+            Some((_, origin)) => command.arg(ORIGIN_FIELD).arg(&origin[..]),
+            None => command.arg(ORIGIN_FIELD).arg(format!("{from}/{}", self.id)),
+        };
         command
     }
 }
 
-pub(super) fn xadd(stream: &str, message: &Message) -> Cmd {
+/// Parses an entry id, for comparisons.
+pub(super) fn position(id: &str) -> Option<(u64, u64)> {
+    let (millis, sequence) = id.split_once('-')?;
+    millis.parse().ok().zip(sequence.parse().ok())
+}
+
+pub(super) fn check_payload_field(name: &str) -> Result<(), QueueError> {
+    require(!name.starts_with("idem-"), "`payload_field` must not start with `idem-`")
+}
+
+pub(super) fn xadd(stream: &str, payload_field: &str, message: &Message) -> Cmd {
     let mut command = redis::cmd("XADD");
-    command.arg(stream).arg("*").arg(PAYLOAD_FIELD).arg(&message.payload[..]);
+    command.arg(stream).arg("*").arg(payload_field).arg(&message.payload[..]);
     command.arg(message.id.as_deref().map(|id| (ID_HEADER, id)));
     command.arg(message.key.as_deref().map(|key| (KEY_HEADER, key)));
     for (name, value) in &message.headers {

@@ -1,7 +1,11 @@
 -- The operations on a consumer group that must be atomic.
--- `retries` maps an entry id to "<Unix time in ms when the retry is due> <history>".
+-- `retries` maps an entry id to "<Unix time in ms when the retry is due> <history>". The time is 0 once the retry has
+-- been delivered. The hash also has the field `redriven` while the group's stream of redriven messages needs polling.
 local stream, retries = KEYS[1], KEYS[2]
 local action, group, consumer, visibility = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
+local is_redriven = ARGV[5] == '1'
+-- The two streams can have an id in common.
+local prefix = is_redriven and 'redriven:' or ''
 
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -19,7 +23,10 @@ end
 
 local function ack(id)
   redis.call('XACK', stream, group, id)
-  redis.call('HDEL', retries, id)
+  redis.call('HDEL', retries, prefix .. id)
+  if is_redriven then
+    redis.call('XDEL', stream, id)
+  end
 end
 
 -- XCLAIM silently drops a trimmed entry, so such entries are left for `claim` to report.
@@ -36,6 +43,21 @@ function actions.create()
   end
 end
 
+-- Returns the id of the newest entry, or the highest possible id if the ACL denies the command.
+function actions.last()
+  local newest = redis.pcall('XREVRANGE', stream, '+', '-', 'COUNT', 1)
+  return newest.err and '18446744073709551615-0' or newest[1] and newest[1][1] or '0-0'
+end
+
+-- Makes newly redriven entries claimable.
+function actions.release()
+  local unread = redis.call('XREADGROUP', 'GROUP', group, consumer, 'STREAMS', stream, '>')
+  for _, entry in ipairs(unread and unread[1][2] or {}) do
+    redis.call('XCLAIM', stream, group, consumer, 0, entry[1], 'TIME', 1, 'RETRYCOUNT', 0, 'JUSTID')
+  end
+  redis.call('HSET', retries, 'redriven', 1)
+end
+
 function actions.extend(id)
   if owns(id) and read(id) then
     hide(id, visibility)
@@ -46,29 +68,37 @@ function actions.retry(id, delay, history)
   if owns(id) and read(id) then
     -- XCLAIM comes first because Redis lets a script that has already written continue when memory is full.
     hide(id, tonumber(delay))
-    redis.call('HSET', retries, id, string.format('%.0f %s', now + delay, history))
+    redis.call('HSET', retries, prefix .. id, string.format('%.0f %s', now + delay, history))
   end
 end
 
--- Returns the next cursor, the claimed entries, and the number of pending entries that were trimmed.
+-- Returns the next cursor, the claimed entries, the number of pending entries that were trimmed, and whether the group
+-- has redriven messages.
 function actions.claim(cursor, count)
   local pending = redis.call('XPENDING', stream, group, 'IDLE', visibility, cursor, '+', count)
   local claimed, trimmed = {}, 0
   for _, item in ipairs(pending) do
-    local id = item[1]
+    local id, owner, deliveries = item[1], item[2], item[4]
     local entry = read(id)
-    local due, history = (redis.call('HGET', retries, id) or ''):match('^(%d+) (.*)$')
+    local due, history = (redis.call('HGET', retries, prefix .. id) or ''):match('^(%d+) (.*)$')
     if not entry then
       ack(id)
       trimmed = trimmed + 1
     elseif due and tonumber(due) > now then
       hide(id, due - now)
     else
-      hide(id, visibility)
-      claimed[#claimed + 1] = { id, entry[2], history or '' }
+      -- A retry restarts the count, and a consumer that claims its own entry has not crashed.
+      local is_retry = due and due ~= '0'
+      local crashes = is_retry and 0 or math.max(deliveries - (owner == consumer and 1 or 0), 0)
+      redis.call('XCLAIM', stream, group, consumer, 0, id, 'RETRYCOUNT', crashes + 1, 'JUSTID')
+      if is_retry then
+        redis.call('HSET', retries, prefix .. id, '0 ' .. history)
+      end
+      claimed[#claimed + 1] = { id, entry[2], history or '', crashes }
     end
   end
-  return { #pending == tonumber(count) and '(' .. pending[#pending][1] or '-', claimed, trimmed }
+  local next_cursor = #pending == tonumber(count) and '(' .. pending[#pending][1] or '-'
+  return { next_cursor, claimed, trimmed, redis.call('HGET', retries, 'redriven') and 1 or 0 }
 end
 
 -- Removes this consumer and crashed ones. Deleting a consumer that has pending entries would lose them.
@@ -82,4 +112,12 @@ function actions.leave()
   end
 end
 
-return actions[action](unpack(ARGV, 5))
+if is_redriven then
+  actions.create()
+end
+local reply = actions[action](unpack(ARGV, 6))
+if is_redriven and #redis.call('XPENDING', stream, group, '-', '+', 1) == 0 then
+  redis.call('HDEL', retries, 'redriven')
+  actions.leave()
+end
+return reply

@@ -1,48 +1,120 @@
 //! Publishes to Redis Streams.
 
+use std::error::Error as StdError;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
 
 use redis::aio::ConnectionLike;
+use redis::{RedisError, RedisResult};
 use tokio::time::Instant;
 
-use super::entry::xadd;
-use super::reconnect::{RECOVERY_LIMIT, is_transient};
+use super::entry::{PAYLOAD_FIELD, check_payload_field, xadd};
+use super::reconnect::{Failure, Link, RECOVERY_LIMIT, is_outage, lock};
 use crate::error::QueueError;
 use crate::message::Message;
 use crate::source::Publisher;
 
+/// How long `publish` waits for a new connection.
+const PATIENCE: Duration = Duration::from_secs(5);
+
 /// Appends messages to the stream that the destination names. It never trims a stream.
+///
+/// A batch is one transaction, so no message overtakes one that failed. If the server or its ACL does not allow
+/// `MULTI`, messages are sent one at a time.
 pub struct RedisStreamsPublisher<C> {
-    connection: C,
+    link: Link<C>,
+    payload_field: String,
+    allows_transactions: OnceLock<bool>,
     failing_since: Mutex<Option<Instant>>,
 }
 
 impl<C> RedisStreamsPublisher<C> {
     /// Creates a publisher over any cloneable async connection of the `redis` crate.
+    ///
+    /// It counts as closed after 30 seconds of connection errors. Use [`connect`](Self::connect) to outlast any outage.
     pub fn new(connection: C) -> Self {
-        Self { connection, failing_since: Mutex::new(None) }
+        Self::over(Link::fixed(connection))
     }
+
+    fn over(link: Link<C>) -> Self {
+        let payload_field = PAYLOAD_FIELD.to_owned();
+        Self { link, payload_field, allows_transactions: OnceLock::new(), failing_since: Mutex::new(None) }
+    }
+
+    /// Sets the entry field that holds the payload. The default is `payload`, and names that start with `idem-` are reserved.
+    #[must_use]
+    pub fn payload_field(mut self, name: impl Into<String>) -> Self {
+        self.payload_field = name.into();
+        self
+    }
+}
+
+impl<C: ConnectionLike + Clone + Send + Sync> RedisStreamsPublisher<C> {
+    /// Creates a publisher that calls `connect` whenever it needs a new connection, with backoff and a warning.
+    ///
+    /// During an outage, `publish` fails after waiting up to five seconds for a connection. The publisher never closes,
+    /// so a relay keeps retrying.
+    ///
+    /// # Errors
+    ///
+    /// Fails if Redis rejects the credentials, but not if it is down.
+    pub async fn connect<F, E>(connect: impl Fn() -> F + Send + Sync + 'static) -> Result<Self, QueueError>
+    where
+        F: Future<Output = Result<C, E>> + Send + 'static,
+        E: Into<Box<dyn StdError + Send + Sync>>,
+    {
+        let link = Link::reconnecting(connect, PATIENCE);
+        link.send(|_| async { Ok(()) }).await.or_else(Failure::tolerate)?;
+        Ok(Self::over(link))
+    }
+
+    /// Probes with an empty transaction, because Redis executes the commands that follow a rejected `MULTI`.
+    async fn allows_transactions(&self, connection: &mut C) -> RedisResult<bool> {
+        if let Some(known) = self.allows_transactions.get() {
+            return Ok(*known);
+        }
+        match redis::pipe().cmd("MULTI").cmd("EXEC").exec_async(connection).await.map_err(first_error) {
+            Err(error) if is_outage(&error) => Err(error),
+            result => Ok(*self.allows_transactions.get_or_init(|| result.is_ok())),
+        }
+    }
+
+    async fn append(&self, mut connection: C, stream: &str, messages: &[Message]) -> RedisResult<()> {
+        if messages.len() > 1 && self.allows_transactions(&mut connection).await? {
+            let mut pipeline = redis::pipe();
+            for message in messages {
+                pipeline.add_command(xadd(stream, &self.payload_field, message));
+            }
+            return pipeline.atomic().exec_async(&mut connection).await.map_err(first_error);
+        }
+        for message in messages {
+            xadd(stream, &self.payload_field, message).exec_async(&mut connection).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the reason why a transaction was aborted.
+fn first_error(error: RedisError) -> RedisError {
+    let first = error.clone().into_server_errors().and_then(|errors| errors.first().cloned());
+    first.map_or(error, |(_, first)| first.into())
 }
 
 impl<C: ConnectionLike + Clone + Send + Sync> Publisher for RedisStreamsPublisher<C> {
     async fn publish(&self, destination: &str, messages: &[Message]) -> Result<(), QueueError> {
+        check_payload_field(&self.payload_field)?;
         if messages.is_empty() {
             return Ok(());
         }
-        let mut pipeline = redis::pipe();
-        for message in messages {
-            pipeline.add_command(xadd(destination, message));
-        }
-        let result = pipeline.exec_async(&mut self.connection.clone()).await;
-        let mut since = self.failing_since.lock().unwrap_or_else(PoisonError::into_inner);
-        *since = result.as_ref().is_err_and(is_transient).then(|| since.unwrap_or_else(Instant::now));
-        result.map_err(QueueError::client)
+        let result = self.link.send(|connection| self.append(connection, destination, messages)).await;
+        let mut since = lock(&self.failing_since);
+        *since = matches!(result, Err(Failure::Outage(_))).then(|| since.unwrap_or_else(Instant::now));
+        result.map_err(Failure::into_error)
     }
 
     fn is_closed(&self) -> bool {
-        let since = self.failing_since.lock().unwrap_or_else(PoisonError::into_inner);
-        since.is_some_and(|since| since.elapsed() > RECOVERY_LIMIT)
+        !self.link.reconnects() && lock(&self.failing_since).is_some_and(|since| since.elapsed() > RECOVERY_LIMIT)
     }
 }
 

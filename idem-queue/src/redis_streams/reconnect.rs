@@ -1,32 +1,242 @@
-//! Gives the user's connection time to recover.
+//! Replaces a failed connection, or gives the user's connection time to recover.
 
+use std::error::Error as StdError;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use redis::{RedisError, RedisResult, RetryMethod};
-use tokio::time::{Instant, sleep};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
+use redis::{ErrorKind, RedisError, RedisResult, RetryMethod};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::backoff::Backoff;
 use crate::error::QueueError;
 
+pub(super) type BoxError = Box<dyn StdError + Send + Sync>;
+type Attempt<C> = BoxFuture<'static, Result<C, BoxError>>;
+
 /// Not every connection type reconnects, so errors that last this long are reported to the caller.
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
-const BACKOFF: Backoff = Backoff { initial: Duration::from_millis(50), max: Duration::from_secs(1) };
+/// Shorter than the relay's timeout, which would otherwise cancel each request before it detects a silent connection.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// A replica accepts connections too, so only one that has lasted this long resets the backoff.
+const STABLE_AFTER: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff { initial: Duration::from_millis(50), max: Duration::from_secs(2) };
 
-pub(super) fn is_transient(error: &RedisError) -> bool {
+pub(super) enum Failure {
+    /// A later request may succeed.
+    Outage(QueueError),
+    Fatal(QueueError),
+}
+
+impl From<QueueError> for Failure {
+    fn from(error: QueueError) -> Self {
+        Self::Fatal(error)
+    }
+}
+
+impl From<RedisError> for Failure {
+    fn from(error: RedisError) -> Self {
+        let variant = if is_transient(&error) { Self::Outage } else { Self::Fatal };
+        variant(QueueError::client(error))
+    }
+}
+
+impl Failure {
+    pub(super) fn into_error(self) -> QueueError {
+        let (Self::Outage(error) | Self::Fatal(error)) = self;
+        error
+    }
+
+    /// Turns an outage into an empty result.
+    pub(super) fn tolerate<T: Default>(self) -> Result<T, QueueError> {
+        if let Self::Fatal(error) = self { Err(error) } else { Ok(T::default()) }
+    }
+}
+
+fn is_transient(error: &RedisError) -> bool {
     !matches!(error.retry_method(), RetryMethod::NoRetry | RetryMethod::AskRedirect | RetryMethod::MovedRedirect)
 }
 
-pub(super) async fn with_retries<T, F: Future<Output = RedisResult<T>>>(
-    request: impl Fn() -> F,
-) -> Result<T, QueueError> {
-    let (mut retries, mut since) = (0, None);
-    loop {
-        match request().await {
-            Err(error) if is_transient(&error) && since.get_or_insert_with(Instant::now).elapsed() < RECOVERY_LIMIT => {
-            }
-            result => return result.map_err(QueueError::client),
-        }
-        sleep(BACKOFF.delay(retries)).await;
-        retries += 1;
+/// Returns whether time or a new connection, possibly to another server, can fix the error.
+pub(super) fn is_outage(error: &RedisError) -> bool {
+    const CODES: [&str; 6] = ["BUSY", "MASTERDOWN", "MISCONF", "NOGROUP", "NOREPLICAS", "READONLY"];
+    is_transient(error)
+        || error.is_io_error()
+        || CODES.iter().any(|code| has_code(error, code))
+        || error.detail().is_some_and(|detail| detail.starts_with("max number of clients"))
+}
+
+/// Redis 6.2 reports the code of a command that failed in a script only as text.
+fn has_code(error: &RedisError, code: &str) -> bool {
+    error.code() == Some(code) || error.detail().is_some_and(|text| text.split([' ', '-']).any(|word| word == code))
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+/// The path of all requests to Redis.
+pub(super) struct Link<C> {
+    connection: Connection<C>,
+    interruptions: AtomicU64,
+}
+
+enum Connection<C> {
+    Fixed(C),
+    Replaceable(AssertUnwindSafe<Box<Connector<C>>>),
+}
+
+impl<C> Link<C> {
+    pub(super) fn fixed(connection: C) -> Self {
+        Self { connection: Connection::Fixed(connection), interruptions: AtomicU64::new(0) }
     }
+
+    /// Each request waits up to `patience` for a connection.
+    pub(super) fn reconnecting<F, E>(connect: impl Fn() -> F + Send + Sync + 'static, patience: Duration) -> Self
+    where
+        F: Future<Output = Result<C, E>> + Send + 'static,
+        E: Into<BoxError>,
+    {
+        let connect = move || {
+            let attempt = timeout(CONNECT_TIMEOUT, connect());
+            async move { attempt.await?.map_err(Into::into) }.boxed()
+        };
+        let state = State { current: None, connected_at: None, failures: 0, next_attempt: Instant::now() };
+        let connector = Connector { connect: Box::new(connect), patience, attempt: None.into(), state: state.into() };
+        Self { connection: Connection::Replaceable(AssertUnwindSafe(connector.into())), interruptions: 0.into() }
+    }
+
+    pub(super) fn reconnects(&self) -> bool {
+        matches!(self.connection, Connection::Replaceable(_))
+    }
+
+    /// Returns a number that changes whenever the server may have restarted or failed over.
+    pub(super) fn interruptions(&self) -> u64 {
+        self.interruptions.load(Ordering::Relaxed)
+    }
+}
+
+impl<C: Clone> Link<C> {
+    /// Sends a request at most once.
+    pub(super) async fn send<T, F>(&self, request: impl FnOnce(C) -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = RedisResult<T>>,
+    {
+        let result = match &self.connection {
+            Connection::Fixed(connection) => request(connection.clone()).err_into().await,
+            Connection::Replaceable(connector) => connector.send(request).await,
+        };
+        if matches!(result, Err(Failure::Outage(_))) {
+            self.interruptions.fetch_add(1, Ordering::Relaxed);
+        }
+        result
+    }
+
+    /// Like `send`, but retries on a connection that cannot be replaced, where a long outage is fatal.
+    pub(super) async fn request<T, F>(&self, request: impl Fn(C) -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = RedisResult<T>>,
+    {
+        let (mut retries, mut since) = (0, None);
+        loop {
+            match self.send(&request).await {
+                Err(Failure::Outage(error)) if !self.reconnects() => {
+                    if since.get_or_insert_with(Instant::now).elapsed() >= RECOVERY_LIMIT {
+                        return Err(Failure::Fatal(error));
+                    }
+                }
+                result => return result,
+            }
+            sleep(BACKOFF.delay(retries)).await;
+            retries += 1;
+        }
+    }
+}
+
+struct Connector<C> {
+    connect: Box<dyn Fn() -> Attempt<C> + Send + Sync>,
+    patience: Duration,
+    /// Outlives the request that started it, so that a slow handshake can finish.
+    attempt: tokio::sync::Mutex<Option<Attempt<C>>>,
+    state: Mutex<State<C>>,
+}
+
+struct State<C> {
+    current: Option<Arc<C>>,
+    connected_at: Option<Instant>,
+    failures: u32,
+    next_attempt: Instant,
+}
+
+impl<C> State<C> {
+    fn back_off(&mut self, error: &BoxError) {
+        // The connect function's error may quote a URL with its password.
+        let text = error.to_string();
+        let words = text.split(' ').map(|word| if word.contains('@') || word.contains(":/") { "<url>" } else { word });
+        let error = words.collect::<Vec<_>>().join(" ");
+        tracing::warn!(error, "Redis Streams is unavailable; reconnecting");
+        self.next_attempt = Instant::now() + BACKOFF.delay(self.failures);
+        self.failures = self.failures.saturating_add(1);
+    }
+}
+
+impl<C: Clone> Connector<C> {
+    async fn send<T, F: Future<Output = RedisResult<T>>>(&self, request: impl FnOnce(C) -> F) -> Result<T, Failure> {
+        let connection = match self.current() {
+            Some(connection) => connection,
+            None => Box::pin(timeout(self.patience, self.reconnect()))
+                .await
+                .map_err(|_| Failure::Outage(QueueError::client("not connected to Redis")))??,
+        };
+        let error: BoxError = match timeout(RESPONSE_TIMEOUT, request(C::clone(&connection))).await {
+            Ok(Err(error)) if is_outage(&error) => error.into(),
+            Ok(result) => return Ok(result?),
+            Err(_) => "Redis did not reply in time".into(),
+        };
+        let mut state = lock(&self.state);
+        if state.current.take_if(|current| Arc::ptr_eq(current, &connection)).is_some() {
+            if state.connected_at.is_some_and(|at| at.elapsed() > STABLE_AFTER) {
+                state.failures = 0;
+            }
+            state.back_off(&error);
+        }
+        Err(Failure::Outage(QueueError::Client(error)))
+    }
+
+    fn current(&self) -> Option<Arc<C>> {
+        lock(&self.state).current.clone()
+    }
+
+    async fn reconnect(&self) -> Result<Arc<C>, QueueError> {
+        let mut attempt = self.attempt.lock().await;
+        loop {
+            if let Some(connection) = self.current() {
+                return Ok(connection);
+            }
+            let next_attempt = lock(&self.state).next_attempt;
+            sleep_until(next_attempt).await;
+            let result = attempt.get_or_insert_with(&self.connect).await;
+            *attempt = None;
+            let mut state = lock(&self.state);
+            match result {
+                Ok(connection) => (state.current, state.connected_at) = (Some(connection.into()), Some(Instant::now())),
+                // Credentials that worked before may be in the middle of a rotation.
+                Err(error) if state.connected_at.is_none() && is_misconfigured(&*error) => {
+                    return Err(QueueError::Client(error));
+                }
+                Err(error) => state.back_off(&error),
+            }
+        }
+    }
+}
+
+fn is_misconfigured(error: &(dyn StdError + 'static)) -> bool {
+    error.downcast_ref::<RedisError>().is_some_and(|error| {
+        matches!(error.kind(), ErrorKind::AuthenticationFailed | ErrorKind::InvalidClientConfig)
+            || ["NOAUTH", "WRONGPASS"].iter().any(|code| has_code(error, code))
+    }) || error.source().is_some_and(is_misconfigured)
 }

@@ -1,5 +1,8 @@
 //! The Redis Streams adapter on a real server.
 
+mod deliveries;
+mod outages;
+
 use idem_queue::{
     Delivery, History, Message, Publisher, QueueError, RedisStreams, RedisStreamsPublisher, Source, json,
 };

@@ -10,7 +10,8 @@ use crate::protocol::Batch;
 const IS_DRAINED: &str = "
     local group = redis.call('XINFO', 'GROUPS', KEYS[1])[1]
     local pending, last_delivered = group[6], group[8]
-    return pending == 0 and #redis.call('XRANGE', KEYS[1], '(' .. last_delivered, '+') == 0";
+    return pending + redis.call('XLEN', KEYS[1] .. ':billing:redriven') == 0
+        and #redis.call('XRANGE', KEYS[1], '(' .. last_delivered, '+') == 0";
 
 /// Publishes the batch and drains the stream. A failing batch leaves retries and dead letters for the next worker.
 pub(crate) async fn handle(url: &str, is_renamed: bool, batch: &Batch) -> Result<(), Failure> {

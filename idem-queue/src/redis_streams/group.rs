@@ -1,0 +1,138 @@
+//! Sends one consumer's requests, and keeps its settlements until Redis has confirmed them.
+
+use std::mem;
+use std::sync::{LazyLock, Mutex};
+use std::time::Duration;
+
+use redis::aio::ConnectionLike;
+use redis::{Cmd, FromRedisValue, Script, ToRedisArgs, cmd};
+
+use super::entry::{Entry, Lane};
+use super::reconnect::{Failure, Link, lock};
+use crate::error::QueueError;
+
+static SCRIPT: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("group.lua")));
+
+pub(super) struct Group<C> {
+    pub(super) link: Link<C>,
+    pub(super) stream: String,
+    pub(super) name: String,
+    pub(super) consumer: String,
+    pub(super) visibility: Duration,
+    /// Entries to acknowledge in one command with the next `receive`, `extend` or `close`.
+    acks: Mutex<Vec<String>>,
+    /// Settlements that an outage interrupted. Nothing is received before they are sent, which bounds their number.
+    deferred: Mutex<Vec<(Lane, &'static str, Vec<String>)>>,
+}
+
+/// Items taken from a buffer, which return to it if their request fails or is cancelled.
+struct Unconfirmed<'a, T> {
+    items: Vec<T>,
+    buffer: &'a Mutex<Vec<T>>,
+}
+
+impl<'a, T> Unconfirmed<'a, T> {
+    fn take(buffer: &'a Mutex<Vec<T>>) -> Self {
+        Self { items: mem::take(&mut lock(buffer)), buffer }
+    }
+}
+
+impl<T> Drop for Unconfirmed<'_, T> {
+    fn drop(&mut self) {
+        if !self.items.is_empty() {
+            lock(self.buffer).append(&mut self.items);
+        }
+    }
+}
+
+impl<C: ConnectionLike + Clone + Send + Sync> Group<C> {
+    pub(super) fn new(link: Link<C>, stream: &str, name: &str) -> Self {
+        Self {
+            link,
+            stream: stream.to_owned(),
+            name: name.to_owned(),
+            consumer: format!("idem-{:016x}", rand::random::<u64>()),
+            visibility: Duration::from_secs(30),
+            acks: Mutex::default(),
+            deferred: Mutex::default(),
+        }
+    }
+
+    pub(super) fn key(&self, suffix: &str) -> String {
+        format!("{}:{}:{suffix}", self.stream, self.name)
+    }
+
+    pub(super) fn stream_of(&self, lane: Lane) -> String {
+        if lane == Lane::Redriven { self.key("redriven") } else { self.stream.clone() }
+    }
+
+    pub(super) async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Failure> {
+        self.link.request(|mut connection| async move { command.query_async(&mut connection).await }).await
+    }
+
+    pub(super) async fn script<T: FromRedisValue>(
+        &self,
+        lane: Lane,
+        action: &str,
+        arguments: impl ToRedisArgs,
+    ) -> Result<T, Failure> {
+        let mut call = SCRIPT.key(self.stream_of(lane));
+        call.key(self.key("retries"));
+        call.arg((action, &self.name, &self.consumer, self.visibility.as_millis().to_string(), lane == Lane::Redriven));
+        let call = &*call.arg(arguments);
+        Box::pin(self.link.request(|mut connection| async move { call.invoke_async(&mut connection).await })).await
+    }
+
+    pub(super) fn ack_later(&self, id: String) {
+        lock(&self.acks).push(id);
+    }
+
+    pub(super) async fn settle(
+        &self,
+        lane: Lane,
+        action: &'static str,
+        arguments: Vec<String>,
+    ) -> Result<(), QueueError> {
+        let result = self.script(lane, action, &arguments).await;
+        if matches!(result, Err(Failure::Outage(_))) {
+            lock(&self.deferred).push((lane, action, arguments));
+        }
+        result.or_else(Failure::tolerate)
+    }
+
+    pub(super) async fn flush_acks(&self) -> Result<(), Failure> {
+        let mut ids = Unconfirmed::take(&self.acks);
+        if !ids.items.is_empty() {
+            self.query::<()>(cmd("XACK").arg((&self.stream, &self.name, &ids.items))).await?;
+            ids.items.clear();
+        }
+        Ok(())
+    }
+
+    pub(super) async fn flush_deferred(&self) -> Result<(), Failure> {
+        let mut deferred = Unconfirmed::take(&self.deferred);
+        while let Some((lane, action, arguments)) = deferred.items.last() {
+            self.script::<()>(*lane, action, arguments).await?;
+            deferred.items.pop();
+        }
+        Ok(())
+    }
+
+    pub(super) async fn flush(&self) -> Result<(), Failure> {
+        self.flush_acks().await?;
+        self.flush_deferred().await
+    }
+
+    pub(super) async fn redrive(&self, limit: usize) -> Result<usize, Failure> {
+        let (dead, redriven) = (self.key("dead"), self.stream_of(Lane::Redriven));
+        let count = limit.min(self.query(cmd("XLEN").arg(&dead)).await?);
+        for moved in 0..count {
+            let oldest = self.query(cmd("XRANGE").arg((&dead, "-", "+", "COUNT", 1))).await?;
+            let Some(entry) = Entry::parse_list(oldest, Lane::Redriven)?.pop() else { return Ok(moved) };
+            self.query::<()>(&entry.copy(&dead, &redriven)).await?;
+            self.script::<()>(Lane::Redriven, "release", None::<&str>).await?;
+            self.query::<()>(cmd("XDEL").arg((&dead, &entry.id))).await?;
+        }
+        Ok(count)
+    }
+}
