@@ -3,7 +3,10 @@
 //! [`enqueue`] inserts a message in the caller's transaction, so the message exists only if that transaction commits.
 //! A [`Relay`] then publishes it at least once, always with the same id, which consumers use as the idempotency key.
 
+mod plan;
+mod publish;
 mod relay;
+mod rows;
 
 use sqlx::PgConnection;
 
@@ -19,7 +22,7 @@ const INSERT: &str = "
 
 /// Adds `message` to the outbox in the transaction `tx`, and returns its id. A message without an id gets a UUID.
 ///
-/// `destination` is the stream, topic or routing key.
+/// `destination` is the stream, topic or routing key. Messages with the same destination and key are published in order.
 ///
 /// # Errors
 ///
@@ -37,7 +40,9 @@ pub async fn enqueue(tx: &mut PgConnection, destination: &str, message: &Message
     {
         return Err(sqlx::Error::Encode("an outbox destination, id or header name must be 1 to 255 bytes long".into()));
     }
+    // Every outbox statement is unnamed, because pgbouncer can give each transaction a different server connection.
     sqlx::query_scalar(INSERT)
+        .persistent(false)
         .bind(destination)
         .bind(message.id.as_deref())
         .bind(message.key.as_deref())

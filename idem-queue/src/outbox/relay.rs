@@ -1,23 +1,21 @@
 //! Moves committed rows from the outbox to a broker.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::join_all;
 use idem_core::metrics::{OUTBOX_OLDEST_SECONDS, describe_metrics};
-use sqlx::postgres::PgRow;
-use sqlx::{PgPool, Row};
+use sqlx::PgPool;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::plan::{Lane, MAX_ROWS, Plan};
+use super::publish::{Report, publish};
+use super::rows;
 use crate::backoff::Backoff;
 use crate::error::{QueueError, require};
-use crate::message::Message;
 use crate::source::Publisher;
 
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits a whole round, in case the database stops responding.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Applies while the database or the broker is down. Each row also has its own backoff.
@@ -29,21 +27,13 @@ const ELECT: &str = "
     SELECT pg_try_advisory_xact_lock(1768187245, 'idem_outbox'::regclass::oid::int),
            (SELECT extract(epoch FROM clock_timestamp() - created_at)::float8 FROM idem_outbox ORDER BY id LIMIT 1),
            set_config('idle_in_transaction_session_timeout', '30s', true)";
-/// Ids commit out of order, so the scan always starts at the beginning. New rows sort first and failed rows take turns;
-/// in id order, a backlog for one broken destination would fill every round.
-const SELECT: &str = "
-    SELECT id, destination, message_id, key, payload, header_names, header_values, failures
-    FROM idem_outbox WHERE retry_at <= now() ORDER BY retry_at, id LIMIT 100 FOR UPDATE SKIP LOCKED";
-const DELETE: &str = "DELETE FROM idem_outbox WHERE id = ANY ($1)";
-const POSTPONE: &str = "
-    UPDATE idem_outbox
-    SET failures = failures + 1, retry_at = clock_timestamp() + make_interval(secs => $2), last_error = $3
-    WHERE id = ANY ($1)";
 
 /// Publishes the rows of the outbox, and deletes each one after the broker has confirmed it.
 ///
-/// Any number of relays can run; an advisory lock lets one publish at a time. Committed rows for one destination are
-/// published in insertion order, except that later rows overtake a row that failed. A row is never discarded.
+/// Any number of relays can run; an advisory lock lets one publish at a time. A row is never discarded.
+///
+/// Rows with the same destination and [key](crate::Message::key) are published in insertion order, provided that they
+/// also commit in that order. A row that fails holds back the later rows of its key, but no other rows.
 #[must_use = "a relay does nothing until `run` is awaited"]
 pub struct Relay<P> {
     pool: PgPool,
@@ -51,19 +41,34 @@ pub struct Relay<P> {
     poll_interval: Duration,
 }
 
-/// Rows that succeed or fail together.
-#[derive(Default)]
-struct Batch {
-    destination: String,
-    failures: u32,
-    ids: Vec<i64>,
-    messages: Vec<Message>,
-}
-
 enum Round {
     Idle,
-    Published,
+    Busy,
+    /// Some rows could not be published, and have been postponed.
+    Postponed(QueueError),
+    /// The transaction failed.
     Failed(QueueError),
+}
+
+/// Keeps failing rows from using more than half of the relay's time.
+struct Retries {
+    not_before: Instant,
+    failed_rounds: u32,
+    /// Starts at one and doubles, or a row that closes the publisher would fail the same rows after every restart.
+    max_rows: usize,
+}
+
+impl Retries {
+    fn record(&mut self, report: &Report, duration: Duration) {
+        self.max_rows = MAX_ROWS.min(self.max_rows * 2);
+        if !report.published.is_empty() {
+            self.failed_rounds = 0;
+        }
+        if !report.failed.is_empty() || report.published.is_empty() {
+            self.not_before = Instant::now() + duration.max(OUTAGE_BACKOFF.delay(self.failed_rounds));
+            self.failed_rounds = self.failed_rounds.saturating_add(1);
+        }
+    }
 }
 
 impl<P: Publisher> Relay<P> {
@@ -83,7 +88,7 @@ impl<P: Publisher> Relay<P> {
     /// # Errors
     ///
     /// Fails if the table is missing or inaccessible, or if the pool or the publisher is closed. Other errors are
-    /// logged and retried.
+    /// logged and retried, as is a panic in the publisher.
     ///
     /// # Cancellation
     ///
@@ -94,8 +99,12 @@ impl<P: Publisher> Relay<P> {
         let mut shutdown = pin!(shutdown.map(drop));
         let mut age = Age { seconds: 0.0, measured_at: Instant::now() };
         let mut failures = 0_u32;
+        let mut plan = Plan::default();
+        // New rows go first, in case a failing row stopped the previous relay.
+        let mut retries =
+            Retries { not_before: Instant::now() + Backoff::DEFAULT.initial, failed_rounds: 0, max_rows: 1 };
         loop {
-            let round = match timeout(ROUND_TIMEOUT, Box::pin(self.round(&mut age))).await {
+            let round = match timeout(ROUND_TIMEOUT, Box::pin(self.round(&mut age, &mut plan, &mut retries))).await {
                 Ok(Ok(round)) => round,
                 Ok(Err(error)) if is_fatal(&error) => return Err(QueueError::client(error)),
                 Ok(Err(error)) => Round::Failed(QueueError::client(error)),
@@ -107,10 +116,16 @@ impl<P: Publisher> Relay<P> {
             let delay;
             (delay, failures) = match round {
                 Round::Idle => (self.poll_interval, 0),
-                Round::Published => (Duration::ZERO, 0),
-                Round::Failed(error) if self.publisher.is_closed() => return Err(error),
+                Round::Busy => (Duration::ZERO, 0),
+                Round::Postponed(error) if self.publisher.is_closed() => return Err(error),
+                Round::Postponed(error) => {
+                    tracing::warn!(%error, "the outbox relay could not publish some rows and will retry them");
+                    (Duration::ZERO, 0)
+                }
                 Round::Failed(error) => {
-                    tracing::warn!(%error, "the outbox relay published nothing and will retry");
+                    // The plan has moved past rows that may still be unpublished.
+                    plan = Plan::default();
+                    tracing::warn!(%error, "the outbox relay's transaction failed and will be retried");
                     (OUTAGE_BACKOFF.delay(failures), failures.saturating_add(1))
                 }
             };
@@ -122,37 +137,34 @@ impl<P: Publisher> Relay<P> {
         }
     }
 
-    async fn round(&self, age: &mut Age) -> Result<Round, sqlx::Error> {
+    async fn round(&self, age: &mut Age, plan: &mut Plan, retries: &mut Retries) -> Result<Round, sqlx::Error> {
         let mut tx = self.pool.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
-        let (is_elected, oldest): (bool, Option<f64>) = sqlx::query_as(ELECT).fetch_one(&mut *tx).await?;
+        let (is_elected, oldest): (bool, Option<f64>) =
+            sqlx::query_as(ELECT).persistent(false).fetch_one(&mut *tx).await?;
         *age = Age { seconds: oldest.unwrap_or(0.0), measured_at: Instant::now() };
         let mut round = Round::Idle;
         if is_elected && oldest.is_some() {
-            let batches = group(sqlx::query(SELECT).fetch_all(&mut *tx).await?)?;
-            let results = join_all(batches.iter().map(|batch| self.publish(batch))).await;
-            let mut published = Vec::new();
-            for (batch, result) in batches.into_iter().zip(results) {
-                if let Err(error) = result {
-                    let delay = Backoff::DEFAULT.delay(batch.failures).as_secs_f64();
-                    let text = error.to_string().replace('\0', "");
-                    sqlx::query(POSTPONE).bind(batch.ids).bind(delay).bind(text).execute(&mut *tx).await?;
-                    round = Round::Failed(error);
-                } else {
-                    published.extend(batch.ids);
+            plan.refresh(&mut tx).await?;
+            let start = Instant::now();
+            let is_retry = plan.has(Lane::Retry) && start >= retries.not_before;
+            let (lane, max_rows) = if is_retry { (Lane::Retry, retries.max_rows) } else { (Lane::New, MAX_ROWS) };
+            if plan.has(lane) {
+                let mut report = publish(&self.publisher, plan.next(&mut tx, lane, max_rows).await?).await;
+                rows::settle(&mut tx, &report.published, &report.failed).await?;
+                if is_retry {
+                    retries.record(&report, start.elapsed());
                 }
-            }
-            if !published.is_empty() {
-                sqlx::query(DELETE).bind(published).execute(&mut *tx).await?;
-                round = Round::Published;
+                plan.block(report.blocked);
+                plan.restore(lane, &report.remaining);
+                if let Some(failure) = report.failed.pop() {
+                    round = Round::Postponed(failure.error);
+                } else if !report.published.is_empty() || plan.has(Lane::New) {
+                    round = Round::Busy;
+                }
             }
         }
         tx.commit().await?;
         Ok(round)
-    }
-
-    async fn publish(&self, batch: &Batch) -> Result<(), QueueError> {
-        let confirmed = timeout(PUBLISH_TIMEOUT, self.publisher.publish(&batch.destination, &batch.messages)).await;
-        confirmed.unwrap_or_else(|_| Err(QueueError::client("the broker did not confirm the publish in time")))
     }
 }
 
@@ -160,27 +172,6 @@ impl<P: Publisher> Relay<P> {
 struct Age {
     seconds: f64,
     measured_at: Instant,
-}
-
-/// Groups new rows by destination. A row that has failed is published alone, so that it cannot fail others again.
-fn group(rows: Vec<PgRow>) -> Result<Vec<Batch>, sqlx::Error> {
-    let mut batches = BTreeMap::new();
-    for row in rows {
-        let (id, destination): (i64, String) = (row.try_get("id")?, row.try_get("destination")?);
-        let failures = row.try_get::<i32, _>("failures")?.unsigned_abs();
-        let (names, values): (Vec<String>, Vec<Vec<u8>>) =
-            (row.try_get("header_names")?, row.try_get("header_values")?);
-        let batch = batches.entry((if failures > 0 { id } else { i64::MAX }, destination.clone()));
-        let batch = batch.or_insert_with(|| Batch { destination, failures, ..Batch::default() });
-        batch.ids.push(id);
-        batch.messages.push(Message {
-            id: row.try_get("message_id")?,
-            key: row.try_get::<Option<Vec<u8>>, _>("key")?.map(Into::into),
-            payload: row.try_get::<Vec<u8>, _>("payload")?.into(),
-            headers: names.into_iter().zip(values.into_iter().map(Into::into)).collect(),
-        });
-    }
-    Ok(batches.into_values().collect())
 }
 
 fn is_fatal(error: &sqlx::Error) -> bool {

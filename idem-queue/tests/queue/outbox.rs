@@ -1,5 +1,8 @@
 //! The outbox on a real Postgres, relayed to Redis Streams.
 
+mod order;
+mod rows;
+
 use std::cell::Cell;
 use std::future::pending;
 
@@ -40,12 +43,32 @@ impl Outbox {
         sqlx::query_scalar("SELECT count(*) FROM idem_outbox").fetch_one(&self.pool).await.unwrap()
     }
 
+    async fn execute(&self, sql: &str) {
+        sqlx::raw_sql(sql).execute(&self.pool).await.unwrap();
+    }
+
+    /// Relays to `publish` until at most `left` rows remain.
+    async fn relay_to(&self, left: i64, publish: impl Fn(&[Message]) -> bool + Send + Sync) {
+        let relay = Relay::new(self.pool.clone(), Scripted(publish));
+        relay.run(until(async || self.rows().await <= left)).await.unwrap();
+    }
+
     fn relay(&self) -> Relay<impl Publisher + use<>> {
         Relay::new(self.pool.clone(), RedisStreamsPublisher::new(self.broker.connection.clone()))
     }
 
     async fn drain(&self) {
         self.relay().run(until(async || self.rows().await == 0)).await.unwrap();
+    }
+}
+
+/// Confirms a batch if the function returns `true`.
+struct Scripted<F>(F);
+
+impl<F: Fn(&[Message]) -> bool + Send + Sync> Publisher for Scripted<F> {
+    async fn publish(&self, _: &str, messages: &[Message]) -> Result<(), QueueError> {
+        tokio::task::yield_now().await;
+        if self.0(messages) { Ok(()) } else { Err(QueueError::client("rejected")) }
     }
 }
 

@@ -1,0 +1,72 @@
+//! Publishes the rows of one round.
+//!
+//! A broker can reject one message of a batch and accept the next, so a row is sent only after the previous row of its
+//! key has been confirmed.
+
+use std::collections::{BTreeMap, HashSet};
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use tokio::time::{Instant, timeout};
+
+use super::rows::{Failure, OrderKey, Row};
+use crate::error::QueueError;
+use crate::source::Publisher;
+
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
+/// No publish starts later than this, so that the round ends before its transaction times out.
+const LAST_START: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) published: Vec<i64>,
+    pub(super) failed: Vec<Failure>,
+    /// The keys of the rows that failed.
+    pub(super) blocked: HashSet<OrderKey>,
+    /// The rows that were left when the round ended, in order.
+    pub(super) remaining: Vec<i64>,
+}
+
+pub(super) async fn publish(publisher: &impl Publisher, mut rows: Vec<Row>) -> Report {
+    let (mut report, start) = (Report::default(), Instant::now());
+    while !rows.is_empty() && start.elapsed() < LAST_START {
+        let batches = take_batches(&mut rows);
+        let results = join_all(batches.iter().map(|batch| send(publisher, batch))).await;
+        for (batch, result) in batches.iter().zip(results) {
+            let ids = batch.iter().map(|row| row.id);
+            if let Err(error) = result {
+                report.blocked.extend(batch.iter().filter_map(|row| row.key));
+                report.failed.push(Failure { ids: ids.collect(), earlier: batch[0].failures, error });
+            } else {
+                report.published.extend(ids);
+            }
+        }
+        rows.retain(|row| row.key.is_none_or(|key| !report.blocked.contains(&key)));
+    }
+    report.remaining = rows.iter().map(|row| row.id).collect();
+    report
+}
+
+/// Takes the rows up to the first repeated key, and groups them by destination. A row that has failed is published
+/// alone, so that it cannot fail others again.
+fn take_batches(rows: &mut Vec<Row>) -> Vec<Vec<Row>> {
+    let mut keys = HashSet::new();
+    let count = rows.iter().take_while(|row| row.key.is_none_or(|key| keys.insert(key))).count();
+    let mut batches = BTreeMap::<_, Vec<_>>::new();
+    for row in rows.drain(..count) {
+        batches.entry(((row.failures > 0).then_some(row.id), row.destination.clone())).or_default().push(row);
+    }
+    batches.into_values().collect()
+}
+
+async fn send(publisher: &impl Publisher, batch: &[Row]) -> Result<(), QueueError> {
+    let messages: Vec<_> = batch.iter().map(|row| row.message.clone()).collect();
+    let confirmed = AssertUnwindSafe(async { publisher.publish(&batch[0].destination, &messages).await });
+    match timeout(PUBLISH_TIMEOUT, confirmed.catch_unwind()).await {
+        Ok(Ok(result)) => result,
+        Ok(Err(_)) => Err(QueueError::client("the publisher panicked")),
+        Err(_) => Err(QueueError::client("the broker did not confirm the publish in time")),
+    }
+}

@@ -1,0 +1,92 @@
+//! Reads and settles outbox rows by id.
+
+use std::collections::HashMap;
+
+use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, Row as _};
+
+use crate::backoff::Backoff;
+use crate::error::QueueError;
+use crate::message::Message;
+
+const STATES: &str = "
+    SELECT id, sha256(sha256(key) || textsend(destination)), retry_at <= now(),
+           (SELECT coalesce(sum(octet_length(name) + octet_length(value)), 0)
+            FROM unnest(header_names, header_values) header (name, value))
+           + octet_length(payload) + coalesce(octet_length(key), 0)
+    FROM idem_outbox WHERE id = ANY ($1)";
+/// sqlx only decodes arrays that start at index 1, as a slice does.
+const LOCK: &str = "
+    SELECT id, destination, message_id, key, payload, header_names[:], header_values[:], failures
+    FROM idem_outbox WHERE id = ANY ($1) FOR UPDATE SKIP LOCKED";
+const DELETE: &str = "DELETE FROM idem_outbox WHERE id = ANY ($1)";
+const POSTPONE: &str = "
+    UPDATE idem_outbox
+    SET failures = failures + 1, retry_at = clock_timestamp() + make_interval(secs => $2), last_error = $3
+    WHERE id = ANY ($1)";
+
+/// A digest of a destination and a key. Rows that share it are published in order.
+pub(super) type OrderKey = [u8; 32];
+
+/// What decides whether a row joins a round.
+pub(super) struct State {
+    pub(super) key: Option<OrderKey>,
+    pub(super) is_due: bool,
+    pub(super) bytes: i64,
+}
+
+pub(super) struct Row {
+    pub(super) id: i64,
+    pub(super) key: Option<OrderKey>,
+    pub(super) destination: String,
+    pub(super) failures: u32,
+    pub(super) message: Message,
+}
+
+/// Rows that failed together, each after `earlier` failures.
+pub(super) struct Failure {
+    pub(super) ids: Vec<i64>,
+    pub(super) earlier: u32,
+    pub(super) error: QueueError,
+}
+
+pub(super) async fn states(tx: &mut PgConnection, ids: &[i64]) -> Result<HashMap<i64, State>, sqlx::Error> {
+    let rows = sqlx::query_as(STATES).persistent(false).bind(ids).fetch_all(tx).await?;
+    Ok(rows.into_iter().map(|(id, key, is_due, bytes)| (id, State { key, is_due, bytes })).collect())
+}
+
+/// Locks the rows that no other transaction has locked, and returns them without their [`OrderKey`].
+pub(super) async fn lock(tx: &mut PgConnection, ids: Vec<i64>) -> Result<HashMap<i64, Row>, sqlx::Error> {
+    if ids.is_empty() {
+        return Ok(HashMap::new());
+    }
+    let rows = sqlx::query(LOCK).persistent(false).bind(ids).fetch_all(tx).await?;
+    rows.iter().map(|row| decode(row).map(|row| (row.id, row))).collect()
+}
+
+pub(super) async fn settle(tx: &mut PgConnection, published: &[i64], failed: &[Failure]) -> Result<(), sqlx::Error> {
+    for Failure { ids, earlier, error } in failed {
+        let (delay, text) = (Backoff::DEFAULT.delay(*earlier).as_secs_f64(), error.to_string().replace('\0', ""));
+        sqlx::query(POSTPONE).persistent(false).bind(ids).bind(delay).bind(text).execute(&mut *tx).await?;
+    }
+    if !published.is_empty() {
+        sqlx::query(DELETE).persistent(false).bind(published).execute(tx).await?;
+    }
+    Ok(())
+}
+
+fn decode(row: &PgRow) -> Result<Row, sqlx::Error> {
+    let (names, values): (Vec<String>, Vec<Vec<u8>>) = (row.try_get("header_names")?, row.try_get("header_values")?);
+    Ok(Row {
+        id: row.try_get("id")?,
+        key: None,
+        destination: row.try_get("destination")?,
+        failures: row.try_get::<i32, _>("failures")?.unsigned_abs(),
+        message: Message {
+            id: row.try_get("message_id")?,
+            key: row.try_get::<Option<Vec<u8>>, _>("key")?.map(Into::into),
+            payload: row.try_get::<Vec<u8>, _>("payload")?.into(),
+            headers: names.into_iter().zip(values.into_iter().map(Into::into)).collect(),
+        },
+    })
+}
