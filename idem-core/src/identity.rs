@@ -45,6 +45,20 @@ impl Identity {
         }
         text.push(SEPARATOR);
         text.push_str(key.as_str());
+        Self::bounded(name, text, after_name)
+    }
+
+    /// Returns the same scope and key under `name`, or `None` if only their digest is known.
+    pub(crate) fn renamed(&self, name: Cow<'static, str>) -> Option<Self> {
+        if name == self.name {
+            return Some(self.clone());
+        }
+        let (_, rest) = self.text.split_once(SEPARATOR).filter(|(_, rest)| !rest.starts_with(DIGEST_MARK))?;
+        let prefix = Self::prefix_of(&name);
+        Some(Self::bounded(name, format!("{prefix}{rest}"), prefix.len()))
+    }
+
+    fn bounded(name: Cow<'static, str>, mut text: String, after_name: usize) -> Self {
         if text.len() > Self::MAX_TEXT {
             let digest = blake3::hash(text.as_bytes());
             text.truncate(after_name);

@@ -96,6 +96,12 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         async { Ok(ConfirmReply::NotYet) }
     }
 
+    /// Returns whether a claim would be replayed without a request. Not public API.
+    #[doc(hidden)]
+    fn has_cached_result(&self, _request: &Claim) -> bool {
+        false
+    }
+
     /// Grades the deployment for calls at `level`, for [`Engine::preflight`](crate::Engine::preflight). By default,
     /// every grade is unknown.
     fn preflight(&self, level: Durability) -> impl Future<Output = Result<Preflight, Cause>> + Send {
@@ -181,6 +187,7 @@ macro_rules! any_store {
             fn set_timeout(&mut self, timeout: Duration);
             fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), Cause>> + Send + '_>>;
             fn supports(&self, level: Durability) -> bool;
+            fn has_cached_result(&self, request: &Claim) -> bool;
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>>;
             $(fn $verb<'a>(&'a self, request: &'a $request) -> Answer<'a, $reply>;)*
         }
@@ -200,6 +207,10 @@ macro_rules! any_store {
 
             fn supports(&self, level: Durability) -> bool {
                 Store::supports(self, level)
+            }
+
+            fn has_cached_result(&self, request: &Claim) -> bool {
+                Store::has_cached_result(self, request)
             }
 
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>> {

@@ -10,7 +10,7 @@ use idem_core::{Attempt, Error, ErrorKind, Operation};
 use crate::body::{self, Body};
 use crate::config::Config;
 use crate::key::parse_key;
-use crate::nesting::{Hold, Level, Protection, Withdrawals};
+use crate::nesting::{Hold, Inbox, Level, Protection};
 use crate::problem::Problem;
 use crate::request::Routing;
 use crate::target::{Address, Target};
@@ -18,7 +18,7 @@ use crate::target::{Address, Target};
 const SHORTEST_SHARED_KEY: usize = 16;
 
 pub(crate) enum Admission {
-    Protect(Box<Target>, Withdrawals, Arc<Protection>, Body),
+    Protect(Box<Target>, Inbox, Arc<Protection>, Body),
     /// An enclosing layer holds the record, and applies this layer's options.
     Forward(Attempt, Arc<Protection>, Body),
     /// The scope function rejected the request with this response.
@@ -105,8 +105,8 @@ async fn prepare(
         }
     }
     levels.push(level.counted());
-    let (hold, withdrawals) = Hold::new(Arc::clone(&config), name);
-    Ok(Admission::Protect(target, withdrawals, Protection { config, hold, levels }.into(), body.into()))
+    let (hold, inbox) = Hold::new(Arc::clone(&config), name);
+    Ok(Admission::Protect(target, inbox, Protection { config, hold, levels }.into(), body.into()))
 }
 
 fn key(config: &Config, parts: &Parts, is_scoped: bool) -> Result<String, Problem> {

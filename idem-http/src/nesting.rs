@@ -3,19 +3,26 @@
 //! The outer layer claims first, because it can't know that there is an inner one. An inner layer with the same name, scope and key
 //! joins that record, and the outer layer applies its options. Any other takes over, and the outer layer withdraws its claim.
 
+pub(crate) mod joined;
+
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use idem_core::{Attempt, ErrorKind, Key};
+use idem_core::{Attempt, ErrorKind, Key, OnCrash};
 use tokio::sync::{mpsc, oneshot};
 
+use self::joined::Interruption;
 use crate::config::Config;
 use crate::problem::Problem;
 use crate::target::{Address, Target};
 
-/// Requests from inner layers to withdraw the claim. Each gets the new attempt if the key is claimed again.
-pub(crate) type Withdrawals = mpsc::UnboundedReceiver<oneshot::Sender<Attempt>>;
+/// What the owner of a record receives from the layers inside it.
+pub(crate) struct Inbox {
+    /// Requests to withdraw the claim. Each gets the new attempt if the key is claimed again.
+    pub(crate) withdrawals: mpsc::UnboundedReceiver<oneshot::Sender<Attempt>>,
+    pub(crate) interruptions: mpsc::UnboundedReceiver<Interruption>,
+}
 
 /// A layer's hold on a record.
 pub(crate) struct Hold {
@@ -24,14 +31,36 @@ pub(crate) struct Hold {
     /// The options of the innermost layer that has joined.
     options: Mutex<Arc<Config>>,
     is_delegated: AtomicBool,
+    is_interrupted: AtomicBool,
+    interruptions: mpsc::UnboundedSender<Interruption>,
     withdrawals: mpsc::UnboundedSender<oneshot::Sender<Attempt>>,
 }
 
 impl Hold {
-    pub(crate) fn new(owner: Arc<Config>, name: Cow<'static, str>) -> (Arc<Self>, Withdrawals) {
-        let (withdrawals, receiver) = mpsc::unbounded_channel();
-        let options = Mutex::new(Arc::clone(&owner));
-        (Arc::new(Self { owner, name, options, is_delegated: false.into(), withdrawals }), receiver)
+    pub(crate) fn new(owner: Arc<Config>, name: Cow<'static, str>) -> (Arc<Self>, Inbox) {
+        let (withdrawals, interruptions) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let hold = Self {
+            options: Mutex::new(Arc::clone(&owner)),
+            owner,
+            name,
+            is_delegated: false.into(),
+            is_interrupted: false.into(),
+            interruptions: interruptions.0,
+            withdrawals: withdrawals.0,
+        };
+        (Arc::new(hold), Inbox { withdrawals: withdrawals.1, interruptions: interruptions.1 })
+    }
+
+    /// Whether the owner may have taken over a crash that an inner layer refuses, in a request that never reached that layer.
+    /// An operator who frees the key resets the attempt number.
+    pub(crate) fn has_skipped_crash(&self, attempt: &Attempt) -> bool {
+        let refuses = |config: &Config| config.policy().get_on_crash() == OnCrash::Refuse;
+        attempt.is_takeover() && attempt.number() > 1 && refuses(&self.options()) && !refuses(&self.owner)
+    }
+
+    /// Whether a handler has started under this claim and did not finish.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.is_interrupted.load(Relaxed)
     }
 
     pub(crate) fn options(&self) -> Arc<Config> {

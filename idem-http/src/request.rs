@@ -97,7 +97,9 @@ impl<'a> Routing<'a> {
     pub(crate) fn uris(&self) -> (&'a Uri, Vec<&'a Uri>) {
         let known = self.parts.extensions.get().map_or(&self.parts.uri, |OriginalUri(uri)| uri);
         let current = self.supplied_uri.filter(|_| !self.config.overlaps).unwrap_or(known);
-        let all = self.supplied_uri.into_iter().chain([known, &self.parts.uri]);
+        // Under a name that several routes use, the stripped URI can be the full URI of another route.
+        let accepts_stripped = self.config.route.is_some() || (self.config.name.is_none() && self.name() != UNROUTED);
+        let all = self.supplied_uri.into_iter().chain([known]).chain(accepts_stripped.then_some(&self.parts.uri));
         let mut others: Vec<_> = all.filter(|uri| *uri != current).collect();
         others.dedup();
         (current, others)

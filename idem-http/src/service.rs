@@ -1,5 +1,6 @@
 //! The path of one request through the layer: [`Idempotency`].
 
+use std::future::pending;
 use std::mem;
 use std::pin::pin;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use crate::body::{Body, BoxError};
 use crate::config::{Config, Render};
 use crate::detach::Detachable;
 use crate::grpc::{self, Protocol};
-use crate::nesting::{Hold, Protection, Withdrawals};
+use crate::nesting::joined::{Interruption, Joined};
+use crate::nesting::{Hold, Inbox, Protection};
 use crate::problem::Problem;
 use crate::recording::{Recorded, record};
 use crate::relay::Relay;
@@ -104,8 +106,11 @@ async fn handle<E>(config: &Config, mut handler: Handler<E>, mut request: Reques
     if let Some(attempt) = Attempt::try_current() {
         request.extensions_mut().insert(attempt);
     }
-    let reply = handler(request);
-    if config.keeps_engine { reply.await } else { with_engine(config.engine.clone(), reply).await }
+    on_engine(config, handler(request)).await
+}
+
+async fn on_engine<F: Future>(config: &Config, handler: F) -> F::Output {
+    if config.keeps_engine { handler.await } else { with_engine(config.engine.clone(), handler).await }
 }
 
 /// Runs the handler in place. The engine only counts the request and provides an unprotected [`Attempt`].
@@ -131,12 +136,21 @@ async fn without_key<E>(config: Arc<Config>, handler: Handler<E>, request: Reque
 async fn with_key<E: Send + 'static>(config: Arc<Config>, mut handler: Handler<E>, request: Request<Body>) -> Reply<E> {
     let (mut parts, body) = request.into_parts();
     let client = Client::new(&config, &parts);
-    let (target, withdrawals, protection, body) = match admission::admit(config, &parts, body).await {
-        Ok(Admission::Protect(target, withdrawals, protection, body)) => (target, withdrawals, protection, body),
+    let (target, inbox, protection, body) = match admission::admit(config, &parts, body).await {
+        Ok(Admission::Protect(target, inbox, protection, body)) => (target, inbox, protection, body),
         Ok(Admission::Forward(attempt, protection, body)) => {
+            let hold = Arc::clone(&protection.hold);
+            if hold.is_interrupted() {
+                return Ok(client.problem(&ErrorKind::InFlight.into()));
+            }
+            if hold.has_skipped_crash(&attempt) {
+                let mut response = client.problem(&ErrorKind::UnknownOutcome.into());
+                response.extensions_mut().insert(Verdict::Unknown);
+                return Ok(response);
+            }
             parts.extensions.insert(attempt);
             parts.extensions.insert(protection);
-            return handler(Request::from_parts(parts, body)).await;
+            return Joined::new(hold, handler(Request::from_parts(parts, body))).await;
         }
         Ok(Admission::Deny(response)) => return Ok(response),
         Err(problem) => return Ok(client.problem(&problem)),
@@ -144,36 +158,46 @@ async fn with_key<E: Send + 'static>(config: Arc<Config>, mut handler: Handler<E
     parts.extensions.insert(Arc::clone(&protection));
     let (request, cancels) = (Request::from_parts(parts, body), protection.config.cancels);
     let (mut relay, head) = Relay::new();
+    let (early, early_reply) = oneshot::channel();
     let running = Box::pin(async move {
-        let ended = run(&target, &protection.hold, withdrawals, handler, request, &mut relay).await;
+        let ended = run(&target, &protection.hold, inbox, handler, request, (&mut relay, early)).await;
         client.deliver(&protection.config, ended, relay)
     });
     let mut running = Detachable::new(Box::pin(carried(running)), cancels);
-    let head = match select(&mut running, head).await {
+    let mut unfinished = pin!(async {
+        tokio::select! {
+            biased;
+            Ok(reply) = early_reply => reply,
+            head = head => Ok(head.expect("a call without a reply has opened the relay")),
+        }
+    });
+    let reply = match select(&mut running, unfinished.as_mut()).await {
         Either::Left((Some(reply), _)) => return reply,
-        Either::Left((None, head)) => head.await,
-        Either::Right((head, _)) => head,
+        Either::Left((None, _)) => unfinished.await,
+        Either::Right((reply, _)) => reply,
     };
-    // The response is streaming, and its recording must not depend on the client reading it.
+    // The recording must not depend on the client reading a streaming response, or waiting for an interrupted handler.
     running.detach();
-    Ok(head.expect("a call without a reply has opened the relay"))
+    reply
 }
 
 /// Claims the key, runs the handler and stores its response. An inner layer can have the claim withdrawn or replaced on the way.
 async fn run<E>(
     target: &Target,
     hold: &Hold,
-    mut withdrawals: Withdrawals,
+    Inbox { mut withdrawals, mut interruptions }: Inbox,
     handler: Handler<E>,
     request: Request<Body>,
-    relay: &mut Relay,
+    (relay, early): (&mut Relay, oneshot::Sender<Reply<E>>),
 ) -> Result<Recorded, Unstored<E>> {
     let mut returns = returns();
     returns.errors = Unstored::ERRORS;
     let mut handling = pin!(maybe_done(handle(&hold.owner, handler, request)));
     let mut waiting: Option<oneshot::Sender<Attempt>> = None;
     let mut previous: Option<Withdrawn> = None;
+    let mut early = Some(early);
     let withdrawn = loop {
+        let (crash, crashed) = oneshot::channel();
         let attempt = pin!(async {
             if let Some(inner) = waiting.take() {
                 let _ = inner.send(Attempt::current());
@@ -184,12 +208,35 @@ async fn run<E>(
             if hold.is_delegated() {
                 return None;
             }
-            let reply = handling.as_mut().take_output()?;
+            let mut reply = handling.as_mut().take_output()?;
             withdrawals.close();
+            match interruptions.try_recv() {
+                Ok(Interruption::Dropped(rest)) => {
+                    let _ = early.take()?.send(reply);
+                    let Some(response) = on_engine(&hold.owner, rest).await else {
+                        return Some(Err(Unstored::Response(
+                            Verdict::Release,
+                            Recorded::unread(Response::default()).into(),
+                        )));
+                    };
+                    reply = Ok(response);
+                }
+                Ok(Interruption::Crashed) => {
+                    let _ = crash.send(reply);
+                    return pending().await;
+                }
+                Err(_) => {}
+            }
             Some(judge(&hold.options(), reply, relay).await)
         });
         let running = target.call(hold.options().policy()).run_or_withdraw(&returns, attempt, previous.take());
-        match running.await {
+        let ended = tokio::select! {
+            biased;
+            ended = running => ended,
+            // Dropping the call leaves its lease to expire.
+            Ok(reply) = crashed => return reply.map(Recorded::unread).map_err(Unstored::Service),
+        };
+        match ended {
             Ok(ended) => return ended,
             Err(withdrawn) if hold.is_delegated() => break withdrawn,
             Err(withdrawn) => previous = Some(withdrawn),

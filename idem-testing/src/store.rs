@@ -109,6 +109,10 @@ impl<S: Store> Store for FaultyStore<S> {
         self.inner.set_timeout(timeout);
     }
 
+    fn has_cached_result(&self, request: &Claim) -> bool {
+        self.inner.has_cached_result(request)
+    }
+
     fn supports(&self, level: Durability) -> bool {
         self.inner.supports(level)
     }

@@ -1,8 +1,8 @@
 //! Waits for a write to reach its durability level.
 
+use std::collections::HashSet;
 use std::error::Error as _;
-use std::sync::Once;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, Once, PoisonError};
 
 use super::Engine;
 use crate::clock::Instant;
@@ -23,12 +23,12 @@ pub(super) enum Required {
     /// This one, where the policy asks for any.
     Level(Durability),
     /// The policy's, once the store has shown that it can. An old store may never have had replicas or an AOF.
-    OnceProven { is_proven: AtomicBool, warning: Once },
+    OnceProven { proven: Mutex<HashSet<Durability>>, warning: Once },
 }
 
 impl Required {
     pub(super) fn of_old_store(level: Option<Durability>) -> Self {
-        level.map_or(Self::OnceProven { is_proven: false.into(), warning: Once::new() }, Self::Level)
+        level.map_or(Self::OnceProven { proven: Mutex::default(), warning: Once::new() }, Self::Level)
     }
 }
 
@@ -42,9 +42,9 @@ impl Engine {
     }
 
     /// Returns whether a write to this store may stay below its level.
-    fn excuses(&self, op: &str, instruments: &Instruments) -> bool {
-        let Required::OnceProven { is_proven, warning } = &self.0.required else { return false };
-        if is_proven.load(Relaxed) {
+    fn excuses(&self, op: &str, level: Durability, instruments: &Instruments) -> bool {
+        let Required::OnceProven { proven, warning } = &self.0.required else { return false };
+        if proven.lock().unwrap_or_else(PoisonError::into_inner).contains(&level) {
             return false;
         }
         instruments.not_durable(op);
@@ -96,7 +96,7 @@ impl Engine {
         // A fallback lookup can lead to a store other than the one that the policy was checked against.
         if !client.store().supports(request.level) {
             return self
-                .excuses(op, instruments)
+                .excuses(op, request.level, instruments)
                 .then_some(false)
                 .ok_or(Failure::Policy(ConfigError::UnsupportedDurability));
         }
@@ -113,12 +113,14 @@ impl Engine {
         }
         let cause = match reply.inspect_err(|error| instruments.store_error("confirm", error.kind().as_str())) {
             Ok(ConfirmReply::Durable) => {
-                if let Required::OnceProven { is_proven, .. } = &self.0.required {
-                    is_proven.store(true, Relaxed);
+                if let Required::OnceProven { proven, .. } = &self.0.required {
+                    proven.lock().unwrap_or_else(PoisonError::into_inner).insert(request.level);
                 }
                 return Ok(true);
             }
-            Ok(ConfirmReply::NotYet) | Err(StoreError::Config(_)) if self.excuses(op, instruments) => return Ok(false),
+            Ok(ConfirmReply::NotYet) | Err(StoreError::Config(_)) if self.excuses(op, request.level, instruments) => {
+                return Ok(false);
+            }
             Ok(ConfirmReply::NotYet) => format!("timed out waiting for {:?}", request.level).into(),
             Ok(ConfirmReply::Changed) => "the record was lost or replaced before it could be confirmed".into(),
             Err(error @ StoreError::Config(_)) => return Err(Failure::Setup(error)),

@@ -1,9 +1,11 @@
 //! Combines an engine's fallbacks into the stores and names that may hold an operation's records.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 use super::Engine;
 use super::fallback::{Rule, Source};
+use crate::identity::Identity;
 use crate::record::Fence;
 
 type Name = Cow<'static, str>;
@@ -24,9 +26,11 @@ impl Engine {
     /// Returns the places of `name`, which is `operation` or an alias of it. The current place comes first, and a place
     /// may appear twice.
     pub(crate) fn places(&self, operation: &str, name: Name, in_tx: bool) -> Vec<Place<'_>> {
-        let names = self.names(name, in_tx);
-        let applies =
-            |source: &&Source| source.rule.covers(operation) || names.iter().any(|name| source.rule.covers(name));
+        let names = self.names(name.clone(), in_tx);
+        let in_old_stores = self.names(name, true);
+        let applies = |source: &&Source| {
+            source.rule.covers(operation) || in_old_stores.iter().any(|name| source.rule.covers(name))
+        };
         let sources = || self.fallbacks().iter().filter(applies);
         let overlapping = || sources().filter(|source| source.rule.overlaps);
         let home_name = overlapping().find_map(|source| source.rule.renamed_to(&names[0]).next()).unwrap_or(&names[0]);
@@ -41,7 +45,9 @@ impl Engine {
         let mut places: Vec<_> = names.iter().map(|name| place(own, name)).collect();
         for Source { rule, engine } in sources() {
             if let Some(store) = engine.as_ref().or(rule.before_tx.then_some(self)) {
-                let there = names.iter().flat_map(|name| rule.names_of(name));
+                // A name that this migration frees may belong to another operation now.
+                let is_freed = engine.is_some() && rule.frees(&names[0]);
+                let there = rule.renamed_to(&names[0]).chain(&in_old_stores[usize::from(is_freed)..]);
                 places.extend(there.map(|name| place(Some(store), name)));
             }
         }
@@ -63,12 +69,31 @@ impl Engine {
         places
     }
 
-    /// Returns `name`, followed by the names that it has had in the current store or in transactions.
-    fn names(&self, name: Name, in_tx: bool) -> Vec<Name> {
+    /// Returns each store and name that may hold records of the operation `name`, for the administrative API.
+    pub(super) fn holders(&self, name: &Name) -> Vec<(&Self, Name)> {
+        let (stores, mut seen) = (self.stores(), HashSet::new());
+        let places =
+            self.places(name, name.clone(), false).into_iter().filter_map(|place| Some((place.engine?, place.name)));
+        // `name` may itself be an old name, taken from an error or a listing.
+        let all = stores.iter().map(|store| (*store, name.clone())).chain(places);
+        all.filter(|(engine, name)| {
+            stores.iter().any(|store| store.id() == engine.id()) && seen.insert((engine.id(), name.clone()))
+        })
+        .collect()
+    }
+
+    /// Returns the records that `identity` may refer to.
+    pub(super) fn records_of(&self, identity: &Identity) -> Vec<(&Self, Identity)> {
+        let holders = self.holders(&identity.shared_name()).into_iter();
+        holders.filter_map(|(engine, name)| Some((engine, identity.renamed(name)?))).collect()
+    }
+
+    /// Returns `name`, followed by the names that it has had in the current store, or `anywhere`.
+    fn names(&self, name: Name, anywhere: bool) -> Vec<Name> {
         let (mut names, mut next) = (vec![name], 0);
         while let Some(name) = names.get(next).cloned() {
             for Source { rule, engine } in self.fallbacks() {
-                let is_here = |old: &&Name| engine.is_none() || (in_tx && !rule.reuses(old));
+                let is_here = |old: &&Name| engine.is_none() || (anywhere && !rule.reuses(old));
                 for old in rule.renamed_to(&name).filter(is_here) {
                     if !names.contains(old) {
                         names.push(old.clone());
@@ -92,13 +117,13 @@ impl Rule {
         self.renames.iter().filter(move |(_, to)| to == name).map(|(from, _)| from)
     }
 
-    /// Whether `name` passes from one operation to another.
-    fn reuses(&self, name: &str) -> bool {
-        self.renames.iter().any(|(from, _)| from == name) && self.renamed_to(name).next().is_some()
+    /// Whether the records under `name` belong only to operations that have other names now.
+    fn frees(&self, name: &str) -> bool {
+        self.renames.iter().any(|(from, _)| from == name) && !self.operations.iter().any(|operation| operation == name)
     }
 
-    /// Returns the names that the operation `name` had in this rule's store.
-    fn names_of<'a>(&'a self, name: &'a Name) -> impl Iterator<Item = &'a Name> {
-        self.renamed_to(name).chain((!self.reuses(name)).then_some(name))
+    /// Whether `name` passes from one operation to another.
+    fn reuses(&self, name: &str) -> bool {
+        self.frees(name) && self.renamed_to(name).next().is_some()
     }
 }

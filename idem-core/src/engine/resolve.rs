@@ -1,7 +1,6 @@
 //! The administrative API: inspecting, resolving and forgetting records.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
@@ -25,7 +24,7 @@ impl Engine {
     /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
     pub async fn inspect(&self, identity: &Identity) -> Result<InspectReply, Error> {
         let mut deciding = InspectReply::Absent;
-        for engine in self.stores() {
+        for (engine, identity) in &self.records_of(identity) {
             let reply = engine.ask("inspect", identity, self.store().timeout(), |store| store.inspect(identity)).await;
             match reply {
                 Ok(reply) if deciding == InspectReply::Absent || Finding::of(&reply) > Finding::of(&deciding) => {
@@ -126,11 +125,8 @@ impl Engine {
         name: impl Into<Cow<'static, str>>,
         older_than: Duration,
     ) -> BoxStream<'static, Result<(Identity, Inspection), Error>> {
-        let (name, stores, mut seen) = (name.into(), self.stores(), HashSet::new());
-        let scans = self.places(&name, name.clone(), false).into_iter().filter_map(|place| {
-            let engine = stores.iter().find(|store| place.engine.is_some_and(|engine| engine.id() == store.id()))?;
-            seen.insert((engine.id(), place.name.clone())).then(|| engine.unresolved_here(place.name, older_than))
-        });
+        let scans =
+            self.holders(&name.into()).into_iter().map(|(engine, name)| engine.unresolved_here(name, older_than));
         // The stream ends with its first error.
         let all = stream::iter(scans.collect::<Vec<_>>()).flatten();
         Box::pin(stream::try_unfold(all, |mut all| async { Ok(all.try_next().await?.map(|found| (found, all))) }))
@@ -245,11 +241,11 @@ impl Resolving<'_> {
         // No lease limits this wait.
         let policy = Policy::new().lease(Policy::MAX_DURATION).durability(durability);
         policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy).map_err(error)?;
-        let (reply, holder) = self.request(Resolution::Finished(ending, kept)).await?;
+        let (reply, holder, stored) = self.request(Resolution::Finished(ending, kept)).await?;
         if reply == ResolveReply::Resolved {
             let instruments = engine.instrumentation().of(identity.shared_name());
             holder
-                .confirm("resolve", (identity, fence, Written::Result), durability, &instruments)
+                .confirm("resolve", (&stored, fence, Written::Result), durability, &instruments)
                 .await
                 .map_err(error)?;
         }
@@ -257,26 +253,27 @@ impl Resolving<'_> {
     }
 
     async fn send(self, resolution: Resolution) -> Result<ResolveReply, Error> {
-        self.request(resolution).await.map(|(reply, _)| reply)
+        self.request(resolution).await.map(|(reply, ..)| reply)
     }
 
-    async fn request(&self, resolution: Resolution) -> Result<(ResolveReply, Engine), Error> {
+    async fn request(&self, resolution: Resolution) -> Result<(ResolveReply, Engine, Identity), Error> {
         let Self { engine, identity, fence, retention, .. } = *self;
         let (bytes, ttl) = match &resolution {
             Resolution::Finished(_, kept) => (kept.payload.len(), millis(retention)),
             // A crash is remembered for as long as without a person.
             _ => (0, engine.settings().policy.unfinished_ttl(true).max(millis(retention))),
         };
-        let request = Resolve { identity: identity.clone(), fence, resolution, ttl };
+        let mut request = Resolve { identity: identity.clone(), fence, resolution, ttl };
         let (limit, mut unmatched) = (engine.store().timeout_for(bytes), ResolveReply::Absent);
-        // During a migration, the fencing token tells which store's record is meant.
-        for holder in engine.stores() {
+        // During a migration, the fencing token tells which record is meant.
+        for (holder, stored) in engine.records_of(identity) {
+            request.identity = stored;
             match holder.ask("resolve", identity, limit, |store| store.resolve(&request)).await? {
                 ResolveReply::Absent => {}
                 ResolveReply::Changed => unmatched = ResolveReply::Changed,
-                reply => return Ok((reply, holder.clone())),
+                reply => return Ok((reply, holder.clone(), request.identity)),
             }
         }
-        Ok((unmatched, engine.clone()))
+        Ok((unmatched, engine.clone(), request.identity))
     }
 }

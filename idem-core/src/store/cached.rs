@@ -187,6 +187,10 @@ impl<S: Store> Store for CachedStore<S> {
         self.store.ready().await
     }
 
+    fn has_cached_result(&self, request: &Claim) -> bool {
+        matches!(self.known(request), Some(ClaimReply::Replay(_)))
+    }
+
     async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
         if let Some(reply) = self.known(request) {
             return Ok(reply);

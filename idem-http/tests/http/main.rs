@@ -1,5 +1,6 @@
 //! Real servers and clients around the layer, on the store in memory and on private Redis servers.
 
+mod between;
 mod clients;
 mod comparison;
 mod crashes;

@@ -76,9 +76,10 @@ async fn nested_routers_of_axum_07_share_no_response() {
 #[tokio::test]
 async fn records_written_without_a_route_replay_after_upgrading_axum() {
     for path in PATHS {
-        for layer in [shared(), shared().name("api")] {
+        let (unnamed, named) = (shared(), shared().name("api"));
+        for (old, new) in [(unnamed.clone(), unnamed), (named.clone(), routed(&named))] {
             let versions = Versions::default();
-            assert_runs_once(path, [&versions.axum07(layer.clone()), &versions.axum08(layer)]).await;
+            assert_runs_once(path, [&versions.axum07(old), &versions.axum08(new)]).await;
         }
     }
 }
@@ -136,4 +137,13 @@ async fn a_layer_that_sees_a_route_finds_the_records_of_every_mounting() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn a_nested_route_does_not_replay_another_route_with_the_same_name() {
+    let layer = shared().name("api");
+    let router = |text: &'static str| Router::new().route("/", axum::routing::post(text)).layer(layer.clone());
+    let app = router("charge").nest("/refunds", router("refund"));
+    assert_eq!(call(&app, post("/"), "").await.text(), "charge");
+    call(&app, post("/refunds"), "").await.assert_problem(422, "mismatch");
 }

@@ -50,10 +50,14 @@ impl Claiming {
         let mut withdrawals = 0;
         while withdrawals < MAX_WITHDRAWALS {
             let began = Instant::now();
-            // If no other location has a record, the claim itself is the lookup at home.
-            self.refresh(locations, &mut lookups, |at| at != home, None).await;
-            if lookups.iter().any(|lookup| lookup.finding() != Finding::Absent) {
-                self.refresh(locations, &mut lookups, |at| at == home, None).await;
+            if self.engine.store().store().has_cached_result(&self.claim) && lookups[0].failure().is_none() {
+                lookups[0] = Lookup::Found(Finding::Finished, None);
+            } else {
+                // If no other location has a record, the claim itself is the lookup at home.
+                self.refresh(locations, &mut lookups, |at| at != home, None).await;
+                if lookups.iter().any(|lookup| lookup.finding() != Finding::Absent) {
+                    self.refresh(locations, &mut lookups, |at| at == home, None).await;
+                }
             }
             let Some(at) = self.choose(&lookups, home, self.policy.on_outage) else {
                 return (home, Err(self.blame(lookups)));

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use idem_core::metrics::{FALLBACK_HITS, RECORDS};
 use idem_core::preflight::{Fault, Grade};
-use idem_core::protocol::ResolveReply;
+use idem_core::protocol::{InspectReply, ResolveReply};
 use idem_core::{
-    Attempt, ConfigError, Durability, Engine, Error, ErrorKind, Errors, Fallback, OnConflict, OnUnrecorded, Outcome,
-    Policy,
+    Attempt, ConfigError, Durability, Engine, Error, ErrorKind, Errors, Fallback, Identity, OnConflict, OnUnrecorded,
+    Outcome, Policy,
 };
 use metrics_util::debugging::DebuggingRecorder;
 use tokio::time::sleep;
@@ -194,4 +194,52 @@ async fn preflight_grades_an_old_store_while_it_takes_new_keys_and_warns_afterwa
     let report = replicated(weak()).preflight().await.unwrap();
     assert_eq!(report.grade(Fault::Failover), Grade::Survives);
     assert!(report.to_string().contains("warning: fallback store: failover: loses"), "{report}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_store_proves_each_level_separately() {
+    let old = Confirming::new(&[Wait::Succeeds, Wait::Succeeds, TIMES_OUT, TIMES_OUT]);
+    let engine = replicated(Fallback::new().store(old).overlap());
+    assert_eq!(run(pay(&engine, "a"), 1).await, Ok(1));
+    let stronger = Policy::inherit().durability(Durability::Replicated { replicas: 2, timeout: SECOND });
+    assert_eq!(run(engine.operation("pay").policy(stronger).key("b"), 2).await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn renames_and_moves_chain_in_any_combination() {
+    let old = Shared::default();
+    assert_eq!(run(old.engine().operation("bill").key("k"), 1).await, Ok(1));
+    let (there, elsewhere) = (|| Fallback::new().store(old.clone()), || Fallback::new().store(Shared::default()));
+    for (first, second) in [
+        (Fallback::new().renamed("bill", "charge"), there().renamed("charge", "pay")),
+        (there().renamed("bill", "charge"), elsewhere().renamed("charge", "pay")),
+        (there(), elsewhere().renamed("bill", "pay")),
+    ] {
+        let engine = Engine::builder(Shared::default()).fallback(first).fallback(second).build().unwrap();
+        assert_eq!(run(pay(&engine, "k"), 2).await, Ok(1));
+    }
+    let reused = Shared::default().with(there().renamed("bill", "legacy")).operation("bill");
+    assert_eq!(run(reused.key("k"), 2).await, Ok(2), "a freed name starts without records");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_resolves_an_old_record_by_its_current_name() {
+    let store = Shared::default();
+    fail(store.engine().operation("charge").key("k"), Errors::new().unknown(|_| true)).await;
+    let (engine, current) =
+        (store.with(Fallback::new().renamed("charge", "pay")), Identity::from_text("pay::k").unwrap());
+    let Ok(InspectReply::Known(known)) = engine.inspect(&current).await else { panic!("no record") };
+    assert_eq!(engine.resolve(&current, known.fence).completed(&7).await, Ok(ResolveReply::Resolved));
+    assert_eq!(run(pay(&engine, "k"), 1).await, Ok(7));
+}
+
+#[cfg(feature = "cache")]
+#[tokio::test(start_paused = true)]
+async fn a_cached_result_needs_no_lookup() {
+    let store = Shared::default();
+    let cached = idem_core::CachedStore::new(store.clone(), 1 << 20, 60 * SECOND);
+    let engine = Engine::builder(cached).fallback(Fallback::new().renamed("charge", "pay")).build().unwrap();
+    assert_eq!(run(pay(&engine, "k"), 1).await, Ok(1));
+    store.is_down.store(true, std::sync::atomic::Ordering::Relaxed);
+    assert_eq!(run(pay(&engine, "k"), 2).await, Ok(1));
 }
