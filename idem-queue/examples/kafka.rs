@@ -23,6 +23,6 @@ async fn main() -> anyhow::Result<()> {
     };
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", servers);
-    KafkaPublisher::new(config.create()?).publish("idem-example", &payments::samples()).await?;
+    KafkaPublisher::connect(&config)?.publish("idem-example", &payments::samples()).await?;
     payments::consume(Kafka::new(config.set("group.id", "idem-example"), "idem-example")?).await
 }

@@ -1,30 +1,36 @@
 //! The Kafka adapter.
 
+mod checkpoint;
+mod client;
 mod context;
 mod partitions;
 mod poller;
 pub(crate) mod publisher;
 mod record;
 mod redrive;
+mod route;
+mod settings;
 
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, iter};
 
+use futures_util::future::join_all;
 use rdkafka::client::DefaultClientContext;
-use rdkafka::consumer::Consumer;
-use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
+use rdkafka::consumer::{Consumer, StreamConsumer};
+use rdkafka::{ClientConfig, ClientContext, Offset};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::disposition::Reason;
-use crate::error::{QueueError, require};
+use crate::error::QueueError;
 use crate::source::{Delivery, Source};
+use client::{Client, detach};
 use context::Context;
-use partitions::{Receipt, Shared};
-use poller::{Client, Poller};
+use partitions::{Checkpoint, Receipt, Shared};
+use poller::Poller;
 use publisher::{KafkaPublisher, check_topic};
+use route::Route;
 
 /// Also the resolution of retry delays.
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
@@ -32,13 +38,12 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Consumes a Kafka topic as a member of a consumer group.
 ///
 /// Partitions are handled concurrently, and the records of each partition in order, so a retry delays the records
-/// behind it. An offset is stored only after its record has been handled or dead-lettered. Failure counts are held in
-/// memory and restart after a rebalance.
+/// behind it. An offset is stored only after its record has been handled or dead-lettered. The client reconnects by
+/// itself, and authentication and authorization errors stop the consumer only at startup.
 pub struct Kafka<C: ClientContext + 'static = DefaultClientContext> {
     config: ClientConfig,
     context: Arc<C>,
-    topic: String,
-    dead_topic: String,
+    route: Route,
     publisher: KafkaPublisher<Context<C>>,
     shared: Arc<Shared>,
     poller: Option<Poller<C>>,
@@ -63,63 +68,88 @@ impl<C: ClientContext + 'static> Kafka<C> {
     /// Like [`new`](Kafka::new), but sends logs, statistics, errors and OAuth token requests to `context`.
     pub fn with_context(config: &ClientConfig, topic: &str, context: C) -> Result<Self, QueueError> {
         check_topic(topic)?;
-        let (config, context) = (complete(config)?, Arc::new(context));
+        let (config, context) = (settings::for_source(config)?, Arc::new(context));
         let mut producer_config = config.clone();
         if config.get("message.max.bytes").is_none() {
             // Leave the limit to the broker. A record that the client refuses to dead-letter blocks its partition.
             producer_config.set("message.max.bytes", "1000000000");
         }
-        let producer =
-            producer_config.create_with_context(Context::new(&context, Arc::default())).map_err(QueueError::client)?;
-        Ok(Self {
-            config,
-            context,
+        let user = Arc::clone(&context);
+        let publisher = KafkaPublisher::replaceable(move || {
+            producer_config.create_with_context(Context::new(&user, Arc::default()))
+        })?;
+        let route = Route {
+            group: config.get("group.id").unwrap_or_default().to_owned(),
             topic: topic.to_owned(),
             dead_topic: format!("{topic}.dead"),
-            publisher: KafkaPublisher::new(producer),
-            shared: Arc::default(),
-            poller: None,
-        })
+            redrive_topic: None,
+        };
+        Ok(Self { config, context, route, publisher, shared: Arc::default(), poller: None })
     }
 
     /// Sets the dead-letter topic, which you must create. The default is `<topic>.dead`.
     #[must_use]
     pub fn dead_letter_topic(mut self, topic: &str) -> Self {
-        topic.clone_into(&mut self.dead_topic);
+        topic.clone_into(&mut self.route.dead_topic);
         self
     }
 
-    /// Copies up to `limit` of the current dead letters back to the topic, and returns how many it copied.
+    /// Also consumes `topic`, which you must create for this source and group alone, and redrives to it.
     ///
-    /// Every group on the topic receives them again. Progress is committed for the group `<group.id>.redrive`.
+    /// Use this if other clients read the main topic, since only this adapter skips the records that were redriven for
+    /// another group.
+    #[must_use]
+    pub fn redrive_topic(mut self, topic: &str) -> Self {
+        self.route.redrive_topic = Some(topic.to_owned());
+        self
+    }
+
+    /// Copies up to `limit` of this group's current dead letters back, and returns how many it copied.
+    ///
+    /// The copies go to the [`redrive_topic`](Self::redrive_topic) or else to the main topic, addressed to this group.
+    /// Dead letters that name no group are included. Progress is committed for the group `<group.id>.redrive`.
     /// Cancellation can duplicate a message but cannot lose one.
     pub async fn redrive(&self, limit: usize) -> Result<usize, QueueError> {
-        self.check_dead_topic()?;
+        self.route.check()?;
         let mut config = self.config.clone();
         config
-            .set("group.id", format!("{}.redrive", self.config.get("group.id").unwrap_or_default()))
+            .set("group.id", format!("{}.redrive", self.route.group))
             .remove("group.instance.id")
             .set("enable.auto.commit", "false")
             .set("enable.partition.eof", "true")
             .set("auto.offset.reset", "earliest");
-        let (context, topic) = (Context::new(&self.context, Arc::default()), self.dead_topic.clone());
+        let (context, route) = (Context::new(&self.context, Arc::default()), self.route.clone());
         let (sender, mut records) = mpsc::channel(1);
-        let reader = spawn_blocking(move || {
-            redrive::drain(&config.create_with_context(context)?, &topic, limit, |record| {
+        let reader = detach(move || {
+            redrive::drain(&config.create_with_context(context)?, &route, limit, |topic, record| {
                 let (confirm, confirmed) = oneshot::channel();
-                sender.blocking_send((record, confirm)).is_ok() && confirmed.blocking_recv().is_ok()
+                sender.blocking_send((topic, record, confirm)).is_ok() && confirmed.blocking_recv().is_ok()
             })
         });
-        while let Some((record, confirm)) = records.recv().await {
-            self.publisher.send(&self.topic, &[record]).await?;
+        while let Some((topic, record, confirm)) = records.recv().await {
+            self.publisher.send(&topic, &[record]).await?;
             let _ = confirm.send(());
         }
         reader.await.map_err(QueueError::client)?.map_err(QueueError::client)
     }
 
-    fn check_dead_topic(&self) -> Result<(), QueueError> {
-        require(self.dead_topic != self.topic, "the dead-letter topic must differ from the consumed topic")?;
-        check_topic(&self.dead_topic)
+    fn client(&self) -> Option<Arc<Client<C>>> {
+        self.poller.as_ref()?.client.upgrade()
+    }
+
+    /// Moves past a record, and stores the offset for the next automatic commit.
+    fn advance(&self, client: &Client<C>, receipt: &Receipt) -> Result<(), QueueError> {
+        let mut next = receipt.partition.to_list();
+        next.set_all_offsets(Offset::Offset(receipt.offset + 1)).map_err(QueueError::client)?;
+        // Hold the lock so that no rebalance can happen between the ownership check and the store.
+        let mut partitions = self.shared.lock();
+        if partitions.ack(receipt)
+            && let Err(error) = client.store_offsets(&next)
+        {
+            tracing::warn!(queue = self.route.topic, %error, "failed to store a Kafka offset; the record may be redelivered");
+        }
+        self.shared.changed.notify_one();
+        Ok(())
     }
 
     fn available(&self, max: usize) -> Result<Vec<Delivery<Receipt>>, QueueError> {
@@ -133,66 +163,33 @@ impl<C: ClientContext + 'static> Kafka<C> {
     }
 }
 
-/// Adds the adapter's defaults, and rejects settings that would lose records or never commit them.
-fn complete(config: &ClientConfig) -> Result<ClientConfig, QueueError> {
-    require(config.get("group.id").is_some_and(|group| !group.is_empty()), "`group.id` is required")?;
-    let mut config = config.clone();
-    let defaults: [(&[&str], &str); 3] = [
-        (&["enable.auto.offset.store"], "false"),
-        (&["auto.offset.reset"], "earliest"),
-        (&["message.timeout.ms", "delivery.timeout.ms"], "30000"),
-    ];
-    for (aliases, value) in defaults {
-        if aliases.iter().all(|name| config.get(name).is_none()) {
-            config.set(aliases[0], value);
-        }
-    }
-    // librdkafka normalizes aliases and spellings. Its error includes the rejected value, which may be a password.
-    let native = config.create_native_config().map_err(|error| match error {
-        rdkafka::error::KafkaError::ClientConfig(_, _, name, _) => QueueError::client(format!(
-            "the Kafka setting {name:?} is unknown, unsupported by this build, or has an invalid value"
-        )),
-        _ => QueueError::Config("a Kafka setting contains a NUL byte"),
-    })?;
-    let has = |name, expected| native.get(name).is_ok_and(|value| value.trim_end_matches('\0') == expected);
-    require(
-        has("enable.auto.offset.store", "false"),
-        "`enable.auto.offset.store` must be false, or unhandled records are committed",
-    )?;
-    require(
-        has("enable.auto.commit", "true"),
-        "`enable.auto.commit` must be true; only handled records are committed",
-    )?;
-    require(
-        config.get("auto.commit.interval.ms").is_none_or(|millis| millis.trim().parse() != Ok(0_u32)),
-        "`auto.commit.interval.ms` must be positive, or offsets are not committed while the consumer runs",
-    )?;
-    require(
-        config.get("transactional.id").is_none(),
-        "`transactional.id` must not be set, or dead letters cannot be written",
-    )?;
-    require(has("request.required.acks", "-1"), "`acks` must be `all`, or dead letters can be lost")?;
-    Ok(config)
-}
-
 impl<C: ClientContext + 'static> Source for Kafka<C> {
     type Receipt = Receipt;
 
     fn name(&self) -> &str {
-        &self.topic
+        &self.route.topic
     }
 
     async fn start(&mut self, _concurrency: u16) -> Result<(), QueueError> {
-        self.check_dead_topic()?;
+        self.route.check()?;
         let context = Context::new(&self.context, Arc::clone(&self.shared));
-        let client: Client<C> = self.config.create_with_context(context).map_err(QueueError::client)?;
-        client.subscribe(&[&self.topic]).map_err(QueueError::client)?;
-        self.poller = Some(Poller::spawn(client, self.topic.clone()));
+        let client: StreamConsumer<_> = self.config.create_with_context(context).map_err(QueueError::client)?;
+        client.subscribe(&self.route.subscription()).map_err(QueueError::client)?;
+        self.poller = Some(Poller::spawn(client, self.route.topic.clone(), settings::uses_oauth(&self.config)));
         Ok(())
     }
 
     async fn receive(&self, max: usize) -> Result<Vec<Delivery<Receipt>>, QueueError> {
-        let deliveries = self.available(max)?;
+        let mut deliveries = self.available(max)?;
+        if let Some(client) = self.client() {
+            for skipped in deliveries.extract_if(.., |delivery| self.route.is_for_another_group(&delivery.receipt)) {
+                self.advance(&client, &skipped.receipt)?;
+            }
+            let watched = deliveries.iter_mut().filter(|delivery| delivery.receipt.is_watched);
+            join_all(watched.map(|delivery| checkpoint::begin(&client, delivery))).await;
+            // A rebalance may have happened in the meantime.
+            deliveries.retain(|delivery| self.shared.lock().is_current(&delivery.receipt));
+        }
         if deliveries.is_empty() {
             let _ = timeout(RECEIVE_TIMEOUT, self.shared.changed.notified()).await;
         }
@@ -200,22 +197,16 @@ impl<C: ClientContext + 'static> Source for Kafka<C> {
     }
 
     async fn ack(&self, delivery: &Delivery<Receipt>) -> Result<(), QueueError> {
-        let Some(client) = self.poller.as_ref().and_then(|poller| poller.client.upgrade()) else { return Ok(()) };
-        let (receipt, mut next) = (&delivery.receipt, TopicPartitionList::new());
-        next.add_partition_offset(&self.topic, receipt.partition, Offset::Offset(receipt.offset + 1))
-            .map_err(QueueError::client)?;
-        // Hold the lock so that no rebalance can happen between the ownership check and the store.
-        let mut partitions = self.shared.lock();
-        if partitions.ack(receipt)
-            && let Err(error) = client.store_offsets(&next)
-        {
-            tracing::warn!(queue = self.topic, %error, "failed to store a Kafka offset; the record may be redelivered");
-        }
-        self.shared.changed.notify_one();
-        Ok(())
+        let Some(client) = self.client() else { return Ok(()) };
+        let next = Checkpoint { offset: delivery.receipt.offset + 1, ..Checkpoint::default() };
+        checkpoint::settle(&client, &delivery.receipt, next).await;
+        self.advance(&client, &delivery.receipt)
     }
 
     async fn retry(&self, delivery: &Delivery<Receipt>, delay: Duration) -> Result<(), QueueError> {
+        let Some(client) = self.client() else { return Ok(()) };
+        let same = Checkpoint { offset: delivery.receipt.offset, crashes: 0, history: delivery.history };
+        checkpoint::settle(&client, &delivery.receipt, same).await;
         self.shared.lock().retry(delivery, delay);
         Ok(())
     }
@@ -225,7 +216,7 @@ impl<C: ClientContext + 'static> Source for Kafka<C> {
             // The partition's new owner receives the record and decides for itself.
             return Ok(());
         }
-        self.publisher.send(&self.dead_topic, &[delivery.receipt.record.clone().with_reason(Some(reason))]).await
+        self.publisher.send(&self.route.dead_topic, &[self.route.dead_letter(&delivery.receipt, reason)]).await
     }
 
     async fn close(&mut self) -> Result<(), QueueError> {
@@ -236,6 +227,6 @@ impl<C: ClientContext + 'static> Source for Kafka<C> {
 
 impl<C: ClientContext + 'static> fmt::Debug for Kafka<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Kafka").field("topic", &self.topic).finish_non_exhaustive()
+        f.debug_struct("Kafka").field("topic", &self.route.topic).finish_non_exhaustive()
     }
 }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use rdkafka::client::OAuthToken;
 use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{ClientContext, TopicPartitionList};
+use tokio::time::Instant;
 
-use super::partitions::Shared;
+use super::partitions::{PartitionId, Shared};
 
 pub(super) struct Context<C> {
     user: Arc<C>,
@@ -44,12 +45,19 @@ impl<C: ClientContext> ClientContext for Context<C> {
 
 impl<C: ClientContext> ConsumerContext for Context<C> {
     fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
+        if matches!(rebalance, Rebalance::Assign(_)) {
+            self.shared.lock().joined_at.get_or_insert_with(Instant::now);
+        }
         let Rebalance::Revoke(revoked) = rebalance else { return };
         if revoked.count() == 0 {
             return;
         }
         for element in revoked.elements() {
-            self.shared.lock().revoke(element.partition());
+            let partition = PartitionId::new(element.topic(), element.partition());
+            let Some(handover) = self.shared.lock().revoke(&partition) else { continue };
+            // librdkafka completes outstanding commits before it gives up the partition.
+            let queued = handover.to_list(&partition).and_then(|list| consumer.commit(&list, CommitMode::Async));
+            self.commit_callback(queued, revoked);
         }
         // A partition would otherwise still be paused when it is assigned again.
         if let Err(error) = consumer.resume(revoked) {

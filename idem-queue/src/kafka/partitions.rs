@@ -2,10 +2,11 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rdkafka::error::KafkaError;
+use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::{Offset, TopicPartitionList};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -16,6 +17,49 @@ use crate::source::Delivery;
 /// A partition is paused at this size and resumed at half of it. Pausing discards what librdkafka has prefetched, so a
 /// much smaller buffer would fetch most records several times.
 const BUFFER_BYTES: usize = 2 << 20;
+/// How long every record is watched after a possible crash.
+const WATCH_PERIOD: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct PartitionId {
+    pub(super) topic: Arc<str>,
+    pub(super) index: i32,
+}
+
+impl PartitionId {
+    pub(super) fn new(topic: &str, index: i32) -> Self {
+        Self { topic: topic.into(), index }
+    }
+
+    pub(super) fn to_list(&self) -> TopicPartitionList {
+        let mut list = TopicPartitionList::new();
+        list.add_partition(&self.topic, self.index);
+        list
+    }
+}
+
+/// A committed offset and the state of the record there, which is stored as the metadata `idem <crashes> <history>`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Checkpoint {
+    pub(super) offset: i64,
+    pub(super) crashes: u32,
+    pub(super) history: History,
+}
+
+impl Checkpoint {
+    pub(super) fn parse(offset: i64, metadata: &str) -> Option<Self> {
+        let (crashes, history) = metadata.strip_prefix("idem ")?.split_once(' ')?;
+        Some(Self { offset, crashes: crashes.parse().ok()?, history: History::parse(history)? })
+    }
+
+    pub(super) fn to_list(self, partition: &PartitionId) -> KafkaResult<TopicPartitionList> {
+        let mut list = TopicPartitionList::new();
+        let mut element = list.add_partition(&partition.topic, partition.index);
+        element.set_offset(Offset::Offset(self.offset))?;
+        element.set_metadata(format!("idem {} {}", self.crashes, self.history));
+        Ok(list)
+    }
+}
 
 /// The state shared by the source, the polling task and the rebalance callback.
 #[derive(Default)]
@@ -33,8 +77,10 @@ impl Shared {
 
 #[derive(Default)]
 pub(super) struct Partitions {
-    assigned: HashMap<i32, Partition>,
+    assigned: HashMap<PartitionId, Partition>,
     last_ticket: u64,
+    /// When the first assignment arrived.
+    pub(super) joined_at: Option<Instant>,
     pub(super) fatal: Option<KafkaError>,
 }
 
@@ -49,19 +95,27 @@ struct Partition {
     is_busy: bool,
     history: History,
     retry_at: Option<Instant>,
+    /// Records are watched until then. `None` until the assignment's first record is delivered to a handler.
+    watch_until: Option<Instant>,
+    /// What to commit if the partition is revoked before a watched record is acknowledged.
+    handover: Option<Checkpoint>,
 }
 
 /// A record that is being handled.
 pub struct Receipt {
-    pub(super) partition: i32,
+    pub(super) partition: PartitionId,
     pub(super) offset: i64,
     pub(super) record: Record,
+    /// Whether the previous owner's checkpoint still has to be read.
+    pub(super) opens_assignment: bool,
+    /// Whether the delivery and its result are committed as checkpoints.
+    pub(super) is_watched: bool,
     ticket: u64,
 }
 
 impl Partitions {
     /// Buffers a record and returns whether its partition must now be paused.
-    pub(super) fn push(&mut self, partition: i32, offset: i64, record: Record) -> bool {
+    pub(super) fn push(&mut self, partition: PartitionId, offset: i64, record: Record) -> bool {
         let partition = self.assigned.entry(partition).or_default();
         partition.bytes += record.size();
         partition.records.push_back((offset, record));
@@ -71,19 +125,25 @@ impl Partitions {
     }
 
     /// Returns the paused partitions that have room again, and marks them as resumed.
-    pub(super) fn take_resumable(&mut self) -> Vec<i32> {
+    pub(super) fn take_resumable(&mut self) -> Vec<PartitionId> {
         let mut resumable = Vec::new();
-        for (&id, partition) in &mut self.assigned {
+        for (id, partition) in &mut self.assigned {
             if partition.is_paused && partition.bytes <= BUFFER_BYTES / 2 {
                 partition.is_paused = false;
-                resumable.push(id);
+                resumable.push(id.clone());
             }
         }
         resumable
     }
 
-    pub(super) fn revoke(&mut self, partition: i32) {
-        self.assigned.remove(&partition);
+    /// Returns the checkpoint that withdraws a crash which was counted in advance.
+    pub(super) fn revoke(&mut self, partition: &PartitionId) -> Option<Checkpoint> {
+        self.assigned.remove(partition)?.handover
+    }
+
+    /// Leaves the unsettled deliveries counted as crashes.
+    pub(super) fn abandon(&mut self) {
+        self.assigned.clear();
     }
 
     /// Delivers from the ready partition that was served least recently.
@@ -92,12 +152,33 @@ impl Partitions {
         let ready = self.assigned.iter_mut().filter(|(_, partition)| {
             !partition.is_busy && !partition.records.is_empty() && partition.retry_at.is_none_or(|at| at <= now)
         });
-        let (&id, partition) = ready.min_by_key(|(_, partition)| partition.ticket)?;
+        let (id, partition) = ready.min_by_key(|(_, partition)| partition.ticket)?;
         let (offset, record) = partition.records.front()?.clone();
         self.last_ticket += 1;
         (partition.ticket, partition.is_busy, partition.retry_at) = (self.last_ticket, true, None);
-        let receipt = Receipt { partition: id, offset, record, ticket: self.last_ticket };
+        let opens_assignment = partition.watch_until.is_none();
+        // A record stays watched through its retries.
+        let is_watched = partition.handover.is_some() || partition.watch_until.is_none_or(|until| now < until);
+        let receipt =
+            Receipt { partition: id.clone(), offset, record, opens_assignment, is_watched, ticket: self.last_ticket };
         Some(Delivery::new(receipt.record.message(), partition.history, receipt))
+    }
+
+    /// Starts to watch a delivery, given the previous owner's checkpoint if one was just read.
+    pub(super) fn watch(&mut self, delivery: &mut Delivery<Receipt>, found: Option<Checkpoint>) {
+        let Some(partition) = self.current(&delivery.receipt) else { return };
+        let offset = delivery.receipt.offset;
+        partition.watch_until.get_or_insert(Instant::now() + found.map_or(Duration::ZERO, |_| WATCH_PERIOD));
+        if let Some(found) = found.filter(|found| found.offset == offset) {
+            (delivery.crashes, delivery.history) = (found.crashes, found.history);
+        }
+        partition.handover = Some(Checkpoint { offset, crashes: delivery.crashes, history: delivery.history });
+    }
+
+    pub(super) fn set_handover(&mut self, receipt: &Receipt, checkpoint: Checkpoint) {
+        if let Some(partition) = self.current(receipt) {
+            partition.handover = Some(checkpoint);
+        }
     }
 
     pub(super) fn is_current(&mut self, receipt: &Receipt) -> bool {
@@ -109,7 +190,7 @@ impl Partitions {
         let Some(partition) = self.current(receipt) else { return false };
         partition.records.pop_front();
         partition.bytes -= receipt.record.size();
-        (partition.is_busy, partition.history) = (false, History::default());
+        (partition.is_busy, partition.history, partition.handover) = (false, History::default(), None);
         true
     }
 
@@ -140,6 +221,10 @@ mod tests {
     use super::*;
     use crate::message::Message;
 
+    fn id() -> PartitionId {
+        PartitionId::new("q", 3)
+    }
+
     fn record(bytes: usize) -> Record {
         Record::from_message(&Message::new(vec![0; bytes]))
     }
@@ -147,10 +232,10 @@ mod tests {
     #[test]
     fn a_late_result_is_ignored_even_if_the_partition_is_assigned_again() {
         let mut partitions = Partitions::default();
-        partitions.push(0, 7, record(1));
+        partitions.push(id(), 7, record(1));
         let late = partitions.deliver().unwrap();
-        partitions.revoke(0);
-        partitions.push(0, 5, record(1));
+        partitions.revoke(&id());
+        partitions.push(id(), 5, record(1));
         let current = partitions.deliver().unwrap();
         assert!(!partitions.ack(&late.receipt));
         partitions.retry(&late, Duration::ZERO);
@@ -161,10 +246,10 @@ mod tests {
     #[test]
     fn a_full_partition_is_paused_until_it_drains() {
         let mut partitions = Partitions::default();
-        assert!(partitions.push(3, 0, record(BUFFER_BYTES)));
+        assert!(partitions.push(id(), 0, record(BUFFER_BYTES)));
         let delivery = partitions.deliver().unwrap();
         assert!(partitions.take_resumable().is_empty());
         partitions.ack(&delivery.receipt);
-        assert_eq!(partitions.take_resumable(), [3]);
+        assert_eq!(partitions.take_resumable(), [id()]);
     }
 }

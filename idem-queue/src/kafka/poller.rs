@@ -5,40 +5,44 @@ use std::time::Duration;
 
 use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::{ClientContext, Message, TopicPartitionList};
+use rdkafka::{ClientContext, Message};
 use tokio::sync::oneshot;
-use tokio::task::{JoinError, JoinHandle, coop, spawn_blocking};
+use tokio::task::{JoinHandle, coop};
 use tokio::time::interval;
 
+use super::client::Client;
 use super::context::Context;
+use super::partitions::PartitionId;
 use super::record::Record;
 use crate::error::QueueError;
 
 const RESUME_INTERVAL: Duration = Duration::from_millis(50);
-
-pub(super) type Client<C> = StreamConsumer<Context<C>>;
+/// Startup ends with the first record, or this long after joining the group, since only a fetch checks read access.
+const STARTUP_PERIOD: Duration = Duration::from_secs(10);
 
 /// Owns the client. Dropping the poller closes the client in the background.
-pub(super) struct Poller<C: ClientContext> {
+pub(super) struct Poller<C: ClientContext + 'static> {
     pub(super) client: Weak<Client<C>>,
     stop: oneshot::Sender<()>,
-    task: JoinHandle<Result<(), JoinError>>,
+    task: JoinHandle<()>,
+    closed: oneshot::Receiver<()>,
 }
 
 impl<C: ClientContext + 'static> Poller<C> {
-    pub(super) fn spawn(client: Client<C>, topic: String) -> Self {
+    pub(super) fn spawn(consumer: StreamConsumer<Context<C>>, topic: String, uses_oauth: bool) -> Self {
+        let (client, closed) = Client::new(consumer);
         let client = Arc::new(client);
         let weak = Arc::downgrade(&client);
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(async move {
             tokio::select! {
-                _ = stopped => {}
-                result = poll(&client, &topic) => client.context().shared.lock().fatal = result.err(),
+                request = stopped => if request.is_err() {
+                    client.context().shared.lock().abandon();
+                },
+                result = poll(&client, &topic, uses_oauth) => client.context().shared.lock().fatal = result.err(),
             }
-            // Dropping the client blocks while it commits the stored offsets and leaves the group.
-            spawn_blocking(move || drop(client)).await
         });
-        Self { client: weak, stop, task }
+        Self { client: weak, stop, task, closed }
     }
 
     pub(super) fn has_stopped(&self) -> bool {
@@ -46,36 +50,42 @@ impl<C: ClientContext + 'static> Poller<C> {
     }
 
     pub(super) async fn close(self) -> Result<(), QueueError> {
-        drop(self.stop);
-        self.task.await.and_then(|closed| closed).map_err(QueueError::client)
+        let _ = self.stop.send(());
+        let _ = self.closed.await;
+        self.task.await.map_err(QueueError::client)
     }
 }
 
 /// Runs until a fatal error. Rebalance callbacks run inside `recv`, so they cannot race with a pause or a resume.
-async fn poll<C: ClientContext + 'static>(client: &Client<C>, topic: &str) -> KafkaResult<()> {
+async fn poll<C: ClientContext + 'static>(client: &Client<C>, topic: &str, uses_oauth: bool) -> KafkaResult<()> {
     let shared = &client.context().shared;
-    let list = |partition| {
-        let mut list = TopicPartitionList::new();
-        list.add_partition(topic, partition);
-        list
+    let is_misconfigured = |error: &KafkaError| {
+        // A token endpoint that is down looks the same as wrong credentials.
+        let may_be_outage = uses_oauth && error.rdkafka_error_code() == Some(RDKafkaErrorCode::Authentication);
+        is_access_error(error)
+            && !may_be_outage
+            && shared.lock().joined_at.is_none_or(|at| at.elapsed() < STARTUP_PERIOD)
     };
+    let mut has_received = false;
     let mut ticks = interval(RESUME_INTERVAL);
     loop {
         coop::consume_budget().await;
         tokio::select! {
             _ = ticks.tick() => {
                 let resumable = shared.lock().take_resumable();
-                resumable.into_iter().try_for_each(|partition| client.resume(&list(partition)))?;
+                resumable.into_iter().try_for_each(|partition| client.resume(&partition.to_list()))?;
             }
             received = client.recv() => match received {
                 Ok(record) => {
-                    if shared.lock().push(record.partition(), record.offset(), Record::read(&record)) {
-                        client.pause(&list(record.partition()))?;
+                    has_received = true;
+                    let partition = PartitionId::new(record.topic(), record.partition());
+                    if shared.lock().push(partition.clone(), record.offset(), Record::read(&record)) {
+                        client.pause(&partition.to_list())?;
                     }
                     shared.changed.notify_one();
                 }
                 Err(KafkaError::PartitionEOF(_)) => {}
-                Err(error) if is_fatal(&error) => return Err(error),
+                Err(error) if is_fatal(&error) || (!has_received && is_misconfigured(&error)) => return Err(error),
                 Err(error) => tracing::warn!(queue = topic, %error, "Kafka request failed; the client will retry"),
             },
         }
@@ -89,15 +99,26 @@ pub(super) fn is_fatal(error: &KafkaError) -> bool {
         KafkaError::MessageConsumptionFatal(_)
             | KafkaError::MessageConsumption(
                 Code::Fatal
-                    | Code::Authentication
-                    | Code::TopicAuthorizationFailed
-                    | Code::GroupAuthorizationFailed
-                    | Code::UnknownTopicOrPartition
                     | Code::AutoOffsetReset
                     // librdkafka can skip a batch that it cannot decode, and a later offset would commit past it.
                     | Code::BadCompression
                     | Code::BadMessage
                     | Code::NotImplemented
             )
+    )
+}
+
+/// These mean a wrong configuration at startup. Later they mean a failed token refresh, a credential rotation or a
+/// broker with stale metadata, and librdkafka keeps retrying.
+pub(super) fn is_access_error(error: &KafkaError) -> bool {
+    use RDKafkaErrorCode as Code;
+    matches!(
+        error,
+        KafkaError::MessageConsumption(
+            Code::Authentication
+                | Code::TopicAuthorizationFailed
+                | Code::GroupAuthorizationFailed
+                | Code::UnknownTopicOrPartition
+        )
     )
 }

@@ -1,42 +1,103 @@
 //! Publishes to Kafka and awaits the delivery reports.
 
+use std::collections::HashSet;
 use std::fmt;
+use std::sync::{Mutex, PoisonError};
 
-use rdkafka::ClientContext;
 use rdkafka::client::DefaultClientContext;
-use rdkafka::producer::{FutureProducer, Producer};
+use rdkafka::error::KafkaResult;
+use rdkafka::producer::{DeliveryFuture, FutureProducer, Producer};
+use rdkafka::{ClientConfig, ClientContext};
 
 use super::record::Record;
+use super::settings;
 use crate::error::{QueueError, require};
 use crate::message::Message;
 use crate::source::Publisher;
 
+type Create<C> = dyn Fn() -> KafkaResult<FutureProducer<C>> + Send + Sync;
+
 /// Publishes messages to the topic that the destination names. The id is sent in the `idem-id` header.
+///
+/// A message is sent only after the previous one with the same key has been confirmed.
 pub struct KafkaPublisher<C: ClientContext + 'static = DefaultClientContext> {
-    producer: FutureProducer<C>,
+    producer: Mutex<FutureProducer<C>>,
+    create: Option<Box<Create<C>>>,
+}
+
+impl KafkaPublisher {
+    /// Creates a publisher that owns its producer and replaces it after a fatal error.
+    ///
+    /// Unless `config` sets them, `enable.idempotence` is `true` and `message.timeout.ms` is 9 seconds, which is below
+    /// the outbox relay's timeout.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `config` is invalid, sets `transactional.id`, or contradicts `acks=all`.
+    pub fn connect(config: &ClientConfig) -> Result<Self, QueueError> {
+        Self::connect_with_context(config, DefaultClientContext)
+    }
 }
 
 impl<C: ClientContext + 'static> KafkaPublisher<C> {
+    /// Like [`connect`](KafkaPublisher::connect), but sends logs, statistics, errors and OAuth token requests to `context`.
+    pub fn connect_with_context(config: &ClientConfig, context: C) -> Result<Self, QueueError>
+    where
+        C: Clone,
+    {
+        let config = settings::for_publisher(config)?;
+        Self::replaceable(move || config.create_with_context(context.clone()))
+    }
+
     /// Wraps `producer`. Leave its `acks` setting at `all`, or a confirmed message can be lost.
     ///
     /// For the outbox relay, set `message.timeout.ms` below 10 seconds so that retries don't pile up in the producer.
     #[must_use]
     pub fn new(producer: FutureProducer<C>) -> Self {
-        Self { producer }
+        Self { producer: Mutex::new(producer), create: None }
+    }
+
+    pub(super) fn replaceable(
+        create: impl Fn() -> KafkaResult<FutureProducer<C>> + Send + Sync + 'static,
+    ) -> Result<Self, QueueError> {
+        Ok(Self { producer: Mutex::new(create().map_err(QueueError::client)?), create: Some(Box::new(create)) })
+    }
+
+    fn producer(&self) -> Result<FutureProducer<C>, QueueError> {
+        let mut producer = self.producer.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(create) = &self.create
+            && let Some((error, _)) = producer.client().fatal_error()
+        {
+            tracing::warn!(%error, "the Kafka producer has failed; replacing it");
+            let failed = std::mem::replace(&mut *producer, create().map_err(QueueError::client)?);
+            // Dropping a producer joins its threads.
+            tokio::task::spawn_blocking(move || drop(failed));
+        }
+        Ok(producer.clone())
     }
 
     pub(super) async fn send(&self, topic: &str, records: &[Record]) -> Result<(), QueueError> {
         check_topic(topic)?;
-        let mut reports = Vec::with_capacity(records.len());
+        let (producer, mut reports, mut keys) = (self.producer()?, Vec::new(), HashSet::new());
         for record in records {
-            let queued = self.producer.send_result(record.addressed_to(topic));
+            // Even an idempotent producer goes on to write the records behind one that the broker has rejected.
+            if record.key.as_deref().is_some_and(|key| keys.contains(key)) {
+                confirm(&mut reports).await?;
+                keys.clear();
+            }
+            keys.extend(record.key.as_deref());
+            let queued = producer.send_result(record.addressed_to(topic));
             reports.push(queued.map_err(|(error, _)| QueueError::client(error))?);
         }
-        for report in reports {
-            report.await.map_err(QueueError::client)?.map_err(|(error, _)| QueueError::client(error))?;
-        }
-        Ok(())
+        confirm(&mut reports).await
     }
+}
+
+async fn confirm(reports: &mut Vec<DeliveryFuture>) -> Result<(), QueueError> {
+    for report in reports.drain(..) {
+        report.await.map_err(QueueError::client)?.map_err(|(error, _)| QueueError::client(error))?;
+    }
+    Ok(())
 }
 
 pub(super) fn check_topic(topic: &str) -> Result<(), QueueError> {
@@ -52,7 +113,7 @@ impl<C: ClientContext + 'static> Publisher for KafkaPublisher<C> {
     }
 
     fn is_closed(&self) -> bool {
-        self.producer.client().fatal_error().is_some()
+        self.create.is_none() && self.producer().is_ok_and(|producer| producer.client().fatal_error().is_some())
     }
 }
 

@@ -10,10 +10,13 @@ use rdkafka::producer::FutureRecord;
 use crate::disposition::Reason;
 use crate::message::{ID_HEADER, Message};
 
+/// Holds the `<topic>/<group>` that a record was redriven for. The prefix makes every release remove it from a dead letter.
+pub(super) const RECIPIENT_HEADER: &str = "idem-dead-redriven-for";
+
 /// The contents of a record. Unlike [`Message`], it distinguishes null from empty, so a tombstone survives a redrive.
 #[derive(Clone)]
 pub(super) struct Record {
-    key: Option<Bytes>,
+    pub(super) key: Option<Bytes>,
     payload: Option<Bytes>,
     headers: Vec<(String, Option<Bytes>)>,
 }
@@ -44,18 +47,22 @@ impl Record {
             let value = value.clone().unwrap_or_default();
             if name == ID_HEADER {
                 message.id = String::from_utf8(value.to_vec()).ok();
-            } else {
+            } else if name != RECIPIENT_HEADER {
                 message.headers.push((name.clone(), value));
             }
         }
         message
     }
 
-    /// Replaces or removes the dead-letter headers.
-    pub(super) fn with_reason(mut self, reason: Option<&Reason>) -> Self {
+    /// Returns the last header called `name`, if it is text.
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
+        str::from_utf8(self.headers.iter().rfind(|(found, _)| found == name)?.1.as_deref()?).ok()
+    }
+
+    /// Replaces the dead-letter headers.
+    pub(super) fn with_dead_headers(mut self, added: impl IntoIterator<Item = (&'static str, String)>) -> Self {
         self.headers.retain(|(name, _)| !name.starts_with(Reason::HEADER_PREFIX));
-        let added = reason.into_iter().flat_map(Reason::headers);
-        self.headers.extend(added.map(|(name, value)| (name.to_owned(), Some(value.into()))));
+        self.headers.extend(added.into_iter().map(|(name, value)| (name.to_owned(), Some(value.into()))));
         self
     }
 

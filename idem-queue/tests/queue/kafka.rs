@@ -1,9 +1,12 @@
 //! The Kafka adapter on librdkafka's mock cluster.
 
+mod faults;
+mod redrive;
+
 use std::cell::{Cell, RefCell};
 use std::future::ready;
 
-use idem_queue::{Kafka, KafkaPublisher, Message, Publisher, Source, json};
+use idem_queue::{Delivery, Kafka, KafkaPublisher, Message, Publisher, Source, json};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
@@ -164,4 +167,31 @@ async fn a_record_above_the_default_producer_limit_can_be_dead_lettered_and_redr
     };
     consumer(broker.source().await).run(handler, until(async || deliveries.get() > 0)).await.unwrap();
     assert_eq!(broker.redrive(1).await, 1);
+}
+
+async fn started(mut source: Kafka) -> Kafka {
+    source.start(1).await.unwrap();
+    source
+}
+
+async fn next<S: Source>(source: &S) -> Delivery<S::Receipt> {
+    let mut delivery = None;
+    until(async || {
+        delivery = source.receive(1).await.unwrap().pop();
+        delivery.is_some()
+    })
+    .await;
+    delivery.unwrap()
+}
+
+/// Acknowledges the next record and returns its payload.
+async fn take(source: &Kafka) -> String {
+    let delivery = next(source).await;
+    source.ack(&delivery).await.unwrap();
+    String::from_utf8(delivery.message.payload.into()).unwrap()
+}
+
+/// Creates messages for one partition.
+fn ordered<const N: usize>(payloads: [&'static str; N]) -> [Message; N] {
+    payloads.map(|payload| Message::new(payload).with_key("same"))
 }

@@ -1,0 +1,70 @@
+//! Counts crashes in the metadata of committed offsets, because Kafka has no delivery count.
+//!
+//! A *watched* record is committed with one more crash before its handler starts, and again when it is settled. That
+//! costs two round trips, so normally only the first record of an assignment is watched, and the next automatic commit
+//! erases the metadata. A new owner that still finds metadata may be in a crash loop, and watches every record for a
+//! while.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rdkafka::consumer::{CommitMode, Consumer};
+use rdkafka::error::KafkaResult;
+use rdkafka::{ClientContext, Offset};
+use tokio::time::timeout;
+
+use super::client::{Client, detach};
+use super::partitions::{Checkpoint, Receipt};
+use crate::source::Delivery;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Restores what the partition's previous owner committed, and counts a watched delivery as a crash in advance.
+pub(super) async fn begin<C: ClientContext + 'static>(client: &Arc<Client<C>>, delivery: &mut Delivery<Receipt>) {
+    let mut found = None;
+    if delivery.receipt.opens_assignment {
+        let list = delivery.receipt.partition.to_list();
+        let reading = request(client, move |client| {
+            Ok(client.committed_offsets(list, TIMEOUT)?.elements().iter().find_map(|found| match found.offset() {
+                Offset::Offset(offset) => Checkpoint::parse(offset, found.metadata()),
+                _ => None,
+            }))
+        });
+        found = reading.await.flatten();
+    }
+    client.context().shared.lock().watch(delivery, found);
+    let Delivery { receipt, crashes, history, .. } = &*delivery;
+    let checkpoint = Checkpoint { offset: receipt.offset, crashes: crashes.saturating_add(1), history: *history };
+    commit(client, receipt, checkpoint).await;
+}
+
+/// Commits the result of a delivery if it is watched.
+pub(super) async fn settle<C: ClientContext + 'static>(client: &Arc<Client<C>>, receipt: &Receipt, result: Checkpoint) {
+    if receipt.is_watched {
+        client.context().shared.lock().set_handover(receipt, result);
+        commit(client, receipt, result).await;
+    }
+}
+
+async fn commit<C: ClientContext + 'static>(client: &Arc<Client<C>>, receipt: &Receipt, checkpoint: Checkpoint) {
+    if client.context().shared.lock().is_current(receipt) {
+        let list = checkpoint.to_list(&receipt.partition);
+        request(client, move |client| client.commit(&list?, CommitMode::Sync)).await;
+    }
+}
+
+/// Runs a blocking request. A failure only makes a count inexact, so it does not hold up the record.
+async fn request<C: ClientContext + 'static, T: Send + 'static>(
+    client: &Arc<Client<C>>,
+    request: impl FnOnce(&Client<C>) -> KafkaResult<T> + Send + 'static,
+) -> Option<T> {
+    let client = Arc::clone(client);
+    let error = match timeout(TIMEOUT, detach(move || request(&client))).await {
+        Ok(Ok(Ok(reply))) => return Some(reply),
+        Ok(Ok(Err(error))) => error.to_string(),
+        Ok(Err(error)) => error.to_string(),
+        Err(error) => error.to_string(),
+    };
+    tracing::warn!(error, "failed to read or commit a Kafka record's crash count");
+    None
+}

@@ -1,0 +1,46 @@
+//! Keeps the consumer's blocking calls away from the runtime.
+//!
+//! They may never return while the cluster is unreachable. A runtime waits for `spawn_blocking` tasks when it shuts
+//! down, so these calls run on detached threads, which let the process exit.
+
+use std::ops::Deref;
+use std::thread;
+
+use rdkafka::ClientContext;
+use rdkafka::consumer::StreamConsumer;
+use tokio::sync::oneshot;
+
+use super::context::Context;
+
+/// A consumer that commits the stored offsets and leaves the group in the background when it is dropped.
+pub(super) struct Client<C: ClientContext + 'static>(Option<(StreamConsumer<Context<C>>, oneshot::Sender<()>)>);
+
+impl<C: ClientContext + 'static> Client<C> {
+    /// The receiver completes once the consumer has closed.
+    pub(super) fn new(consumer: StreamConsumer<Context<C>>) -> (Self, oneshot::Receiver<()>) {
+        let (sender, closed) = oneshot::channel();
+        (Self(Some((consumer, sender))), closed)
+    }
+}
+
+impl<C: ClientContext + 'static> Deref for Client<C> {
+    type Target = StreamConsumer<Context<C>>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0.as_ref().expect("only `drop` takes the consumer").0
+    }
+}
+
+impl<C: ClientContext + 'static> Drop for Client<C> {
+    fn drop(&mut self) {
+        let parts = self.0.take();
+        drop(detach(move || drop(parts)));
+    }
+}
+
+/// Runs `call` on its own thread. The receiver fails if the thread cannot start or panics.
+pub(super) fn detach<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
+    let (sender, result) = oneshot::channel();
+    let _ = thread::Builder::new().name("idem-kafka".into()).spawn(move || drop(sender.send(call())));
+    result
+}
