@@ -228,10 +228,18 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Consumers of {{ $labels.queue }} are paused because every message fails"
-          description: The circuit breaker is open. Messages stay in the queue until one succeeds.
-          action: Check the store, the handler's dependencies and the latest deploy.
+          summary: "Consumers of {{ $labels.queue }} are paused"
+          description: The store is unavailable, or no message parses. Messages stay in the queue.
+          action: Check the store and the latest deploy.
           runbook: docs/observability.md#idemqueuepaused
+      - alert: IdemHandlerStuck
+        expr: max by (job, queue) (idem_queue_oldest_handler_seconds) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: "A handler of {{ $labels.queue }} has run for more than five minutes"
+          description: It occupies a slot of its consumer, and its message is not settled.
+          action: Look for a request without a timeout, and set a handler timeout.
+          runbook: docs/observability.md#idemhandlerstuck
       - alert: IdemOutboxStalled
         expr: max by (job) (idem_outbox_oldest_seconds) > 300
         labels: {severity: critical}

@@ -1,5 +1,7 @@
 //! [`Error`], which a caller gets if there is no result, and its kinds.
 
+mod extract;
+
 use std::borrow::Cow;
 use std::error::Error as StdError;
 use std::fmt;
@@ -61,6 +63,8 @@ pub(crate) enum Failure {
     Store(#[source] StoreError),
     #[error("the transaction cannot commit and must be rolled back")]
     CannotCommit(#[source] StoreError),
+    #[error("the transaction cannot commit and must be rolled back")]
+    CannotRecord(#[source] StoreError),
     #[error("the store replied too late for the lease to be usable, so the body did not run")]
     TooLate,
     #[error("the store request failed")]
@@ -133,7 +137,10 @@ pub enum ErrorKind {
 impl Error {
     pub(crate) fn new(operation: Cow<'static, str>, identity: Option<Identity>, failure: Failure) -> Self {
         let failure = match failure {
-            Failure::Store(error) | Failure::CannotCommit(error) | Failure::NoAnswer(error)
+            Failure::Store(error)
+            | Failure::CannotCommit(error)
+            | Failure::CannotRecord(error)
+            | Failure::NoAnswer(error)
                 if matches!(error, StoreError::Config(_)) =>
             {
                 Failure::Setup(error)
@@ -157,9 +164,10 @@ impl Error {
             Failure::UnknownOutcome { .. } => ErrorKind::UnknownOutcome,
             Failure::Exhausted => ErrorKind::Exhausted,
             Failure::LeaseLost => ErrorKind::LeaseLost,
-            Failure::Store(error) | Failure::CannotCommit(error) | Failure::NoAnswer(error) => {
-                ErrorKind::Store(error.kind())
-            }
+            Failure::Store(error)
+            | Failure::CannotCommit(error)
+            | Failure::CannotRecord(error)
+            | Failure::NoAnswer(error) => ErrorKind::Store(error.kind()),
             Failure::TooLate => ErrorKind::Store(StoreErrorKind::Unavailable),
             Failure::ShutDown => ErrorKind::ShutDown,
             Failure::Unrecorded(_) => ErrorKind::Unrecorded,
@@ -170,6 +178,13 @@ impl Error {
             Failure::NoEngine => ErrorKind::NoEngine,
             Failure::Policy(_) | Failure::Name(_) | Failure::Setup(_) => ErrorKind::Config,
         }
+    }
+
+    /// Returns whether a transaction failed after its body had run. Not public API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn follows_body(&self) -> bool {
+        matches!(self.0.failure, Failure::CannotRecord(_))
     }
 
     /// Returns the operation name.
@@ -197,6 +212,7 @@ impl Error {
             Failure::LeaseLost
             | Failure::Store(_)
             | Failure::CannotCommit(_)
+            | Failure::CannotRecord(_)
             | Failure::NoAnswer(_)
             | Failure::TooLate
             | Failure::NotDurable(_)
@@ -244,8 +260,8 @@ impl Error {
 
     /// Searches `error` and its chain of sources for an idem error. Use it with `anyhow::Error` or `Box<dyn Error>`.
     ///
-    /// A `thiserror` variant marked `#[error(transparent)]` omits the wrapped error from the chain, so it cannot be
-    /// found. Write `#[error("{0}")] Idem(#[from] idem::Error)` instead.
+    /// A `thiserror` variant marked `#[error(transparent)]` omits the wrapped error from the chain, so only
+    /// [`extract`](Self::extract) finds it.
     ///
     /// ```
     /// use idem_core::{Error, ErrorKind};
@@ -334,6 +350,7 @@ impl fmt::Debug for Error {
 
 impl StdError for Error {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        self.visit();
         self.0.failure.source()
     }
 }

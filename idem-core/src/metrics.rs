@@ -118,7 +118,9 @@ metrics! {
     QUEUE_DEAD_LETTERS: Counter = "idem_queue_dead_letters_total" ["queue", "reason"] Count,
         "Messages moved to a dead-letter queue.";
     QUEUE_PAUSED: Gauge = "idem_queue_paused" ["queue"] Count,
-        "Consumers in this process that are paused because every message fails.";
+        "Consumers in this process that are paused by store errors or unparsable messages.";
+    QUEUE_OLDEST_HANDLER_SECONDS: Gauge = "idem_queue_oldest_handler_seconds" ["queue"] Seconds,
+        "Age of the oldest running queue handler in this process, or 0.";
     OUTBOX_OLDEST_SECONDS: Gauge = "idem_outbox_oldest_seconds" [] Seconds,
         "Age of the oldest unpublished outbox row, or 0 if there is none.";
 }

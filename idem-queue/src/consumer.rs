@@ -1,9 +1,12 @@
 //! The consumer loop.
 
-mod health;
+mod admission;
+mod ages;
+mod flow;
 mod instruments;
 mod processor;
 
+use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -15,15 +18,20 @@ use idem_core::ErrorKind;
 use tokio::task::coop::consume_budget;
 use tokio::time::{sleep, timeout};
 
+use crate::disposition::Disposition;
 use crate::error::{QueueError, require};
+use crate::failure::{Failure, Hook};
 use crate::handler::{Handler, HandlerError};
 use crate::rules::Rules;
 use crate::source::Source;
-use health::Health;
+use admission::{Admission, Step};
+use ages::Ages;
+use flow::Flow;
 use instruments::Instruments;
-use processor::Processor;
+use processor::{Processor, Work};
 
 const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Receives messages from a [`Source`], runs a handler on each, and settles them according to [`Rules`].
@@ -36,7 +44,9 @@ pub struct Consumer<S, E> {
     source: S,
     rules: Rules<E>,
     concurrency: u16,
-    pause_after: u32,
+    pause_after: Option<u32>,
+    handler_timeout: Option<Duration>,
+    hook: Option<Hook>,
     retry_budget: f64,
     shutdown_timeout: Duration,
 }
@@ -48,7 +58,9 @@ impl<S: Source, E> Consumer<S, E> {
             source,
             rules: Rules::new(),
             concurrency: 16,
-            pause_after: 10,
+            pause_after: None,
+            handler_timeout: None,
+            hook: None,
             retry_budget: 0.2,
             shutdown_timeout: Duration::from_secs(15),
         }
@@ -66,12 +78,37 @@ impl<S: Source, E> Consumer<S, E> {
         self
     }
 
-    /// Sets how many messages must fail in a row to open the circuit breaker. The default is 10, and the minimum is 2.
+    /// Sets how many consecutive store errors pause the consumer. The default is 10, and the minimum is 2.
     ///
-    /// The consumer then assumes an outage or a bad deploy. Until a message succeeds, it takes one message per second
-    /// (or per initial backoff, if that is shorter), and retries instead of dead-lettering. `u32::MAX` disables this.
+    /// A paused consumer takes one message per second, or per initial backoff if that is shorter. `u32::MAX` disables pauses.
+    ///
+    /// If you call this method, that many consecutive unparsable messages also pause the consumer. They then stay queued
+    /// until a message parses.
     pub fn pause_after(mut self, messages: u32) -> Self {
-        self.pause_after = messages;
+        self.pause_after = Some(messages);
+        self
+    }
+
+    /// Cancels a handler after `limit`, which counts as a failure of its message. By default, there is no limit.
+    ///
+    /// An idempotent function that is cancelled counts as crashed, unless it uses `detach` or `tx`.
+    pub fn handler_timeout(mut self, limit: Duration) -> Self {
+        self.handler_timeout = Some(limit);
+        self
+    }
+
+    /// Calls `hook` for each delivery that fails, before it is settled. The hook must not block.
+    ///
+    /// The consumer does not log handler errors itself, because they may contain user data.
+    ///
+    /// ```
+    /// # use idem_queue::{Consumer, Source};
+    /// # fn logging<S: Source>(source: S) -> Consumer<S, std::io::Error> {
+    /// Consumer::new(source).on_failure(|failure| eprintln!("{:?}: {}", failure.disposition, failure.description))
+    /// # }
+    /// ```
+    pub fn on_failure(mut self, hook: impl Fn(&Failure<'_>) + Send + Sync + 'static) -> Self {
+        self.hook = Some(Hook(AssertUnwindSafe(Box::new(hook))));
         self
     }
 
@@ -98,8 +135,8 @@ impl<S: Source, E> Consumer<S, E> {
     ///
     /// # Errors
     ///
-    /// Fails immediately if a setting is invalid. If the client fails, or idem is not set up correctly, the consumer
-    /// shuts down gracefully and returns that error.
+    /// Fails immediately if a setting is invalid. If a source that cannot reconnect fails, or idem is not set up correctly,
+    /// the consumer shuts down gracefully and returns that error.
     ///
     /// # Cancellation
     ///
@@ -110,7 +147,8 @@ impl<S: Source, E> Consumer<S, E> {
         E: HandlerError<M>,
     {
         require(self.concurrency > 0, "`concurrency` must be at least 1")?;
-        require(self.pause_after > 1, "`pause_after` must be at least 2")?;
+        require(self.pause_after.is_none_or(|limit| limit > 1), "`pause_after` must be at least 2")?;
+        require(self.handler_timeout != Some(Duration::ZERO), "`handler_timeout` must be positive")?;
         require(self.retry_budget > 0.0, "`retry_budget` must be positive")?;
         self.source.start(self.concurrency).await?;
         let consumed = Box::pin(self.consume(handler, shutdown.map(drop))).await;
@@ -126,7 +164,11 @@ impl<S: Source, E> Consumer<S, E> {
         let processor = Processor {
             source: &self.source,
             rules: &self.rules,
-            health: Mutex::new(Health::new(self.pause_after, self.retry_budget)),
+            handler_timeout: self.handler_timeout,
+            hook: self.hook.as_ref(),
+            unwritten: Mutex::default(),
+            ages: Ages::new(self.source.name()),
+            flow: Mutex::new(Flow::new(self.pause_after, self.retry_budget)),
             instruments: Instruments::new(self.source.name()),
         };
         let mut running = FuturesUnordered::new();
@@ -135,7 +177,10 @@ impl<S: Source, E> Consumer<S, E> {
         let mut receiving = pin!(Fuse::terminated());
         let mut next_probe = pin!(Fuse::terminated());
         let mut deadline = pin!(Fuse::terminated());
-        let mut paused = None;
+        let mut next_report = pin!(sleep(REPORT_INTERVAL));
+        let mut admission = Admission::new(self.concurrency);
+        let (mut state, mut paused) = (processor.flow().state(), None);
+        let probe_interval = self.rules.backoff.initial.min(MAX_PROBE_INTERVAL);
         let mut exit = Exit::default();
         loop {
             consume_budget().await;
@@ -143,10 +188,23 @@ impl<S: Source, E> Consumer<S, E> {
             while let Some(Some(result)) = running.next().now_or_never() {
                 exit.observe(result);
             }
-            if processor.health().is_paused() != paused.is_some() {
-                paused = paused.is_none().then(|| processor.instruments.pause(processor.health().last_problem));
+            if processor.flow().state() != state {
+                state = processor.flow().state();
+                paused = processor.instruments.pause(state);
                 next_probe.set(Fuse::terminated());
             }
+            let wanted = loop {
+                let (work, delivery) = match admission.next(running.len(), exit.is_requested) {
+                    Step::Start(delivery) => (processor.start(&mut handler, &delivery), delivery),
+                    Step::HandBack(delivery) => (Work::Settle(Disposition::Retry(probe_interval)), delivery),
+                    Step::Drain => break usize::from(self.concurrency) - admission.len(),
+                    Step::Fetch if next_probe.is_terminated() => {
+                        break processor.flow().capacity(self.concurrency, running.len());
+                    }
+                    Step::Fetch | Step::Wait => break 0,
+                };
+                running.push(processor.process(delivery, work));
+            };
             if exit.is_requested {
                 if running.is_empty() && receiving.is_terminated() {
                     return exit.error.map_or(Ok(()), Err);
@@ -154,26 +212,23 @@ impl<S: Source, E> Consumer<S, E> {
                 if deadline.is_terminated() {
                     deadline.set(sleep(self.shutdown_timeout).fuse());
                 }
-            } else if receiving.is_terminated() && next_probe.is_terminated() {
-                let divisor = if processor.health().is_over_budget() { 2 } else { 1 };
-                let free = usize::from(self.concurrency).div_ceil(divisor).saturating_sub(running.len());
-                if free > 0 {
-                    receiving.set(self.source.receive(if paused.is_some() { 1 } else { free }).fuse());
-                }
+            } else if wanted > 0 && receiving.is_terminated() {
+                receiving.set(self.source.receive(wanted).fuse());
             }
             tokio::select! {
                 biased;
                 () = &mut shutdown => exit.is_requested = true,
+                () = &mut next_report => {
+                    processor.ages.report();
+                    next_report.set(sleep(REPORT_INTERVAL));
+                }
                 Some(result) = running.next() => exit.observe(result),
                 received = &mut receiving => match received {
                     Ok(deliveries) => {
                         if paused.is_some() && !deliveries.is_empty() {
-                            next_probe.set(sleep(self.rules.backoff.initial.min(MAX_PROBE_INTERVAL)).fuse());
+                            next_probe.set(sleep(probe_interval).fuse());
                         }
-                        for delivery in deliveries {
-                            let started = processor::start(&mut handler, &delivery.message);
-                            running.push(processor.process(delivery, started));
-                        }
+                        admission.receive(deliveries);
                     }
                     Err(error) => exit.observe(Err(error)),
                 },

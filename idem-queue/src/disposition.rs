@@ -1,9 +1,23 @@
 //! What to do with a message after its handler has returned.
 
-use std::fmt;
+use std::error::Error as StdError;
 use std::time::Duration;
+use std::{fmt, iter};
 
-use idem_core::Error;
+use idem_core::{Error, ErrorKind};
+
+/// The errors that no retry can fix. Those that follow a completed operation are not acknowledged either, because the
+/// handler's later steps were skipped.
+pub(crate) const TERMINAL: [ErrorKind; 8] = [
+    ErrorKind::Mismatch,
+    ErrorKind::InvalidKey,
+    ErrorKind::UnknownOutcome,
+    ErrorKind::Exhausted,
+    ErrorKind::Corrupt,
+    ErrorKind::Undecodable,
+    ErrorKind::ResultNotKept,
+    ErrorKind::Unrecorded,
+];
 
 /// What to do with a message, as returned by [`Rules::decide`](crate::Rules::decide).
 ///
@@ -25,8 +39,8 @@ pub enum Disposition {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Reason {
     code: &'static str,
-    detail: String,
-    may_have_run: bool,
+    pub(crate) detail: String,
+    pub(crate) may_have_run: bool,
     error: Option<Error>,
 }
 
@@ -40,8 +54,16 @@ impl Reason {
     pub(crate) const UNPARSABLE: &str = "unparsable";
     pub(crate) const PERMANENT: &str = "permanent";
     pub(crate) const MAX_FAILURES: &str = "max_failures";
+    pub(crate) const CRASHED: &str = "crashed";
 
-    /// Creates the reason for a payload that cannot be parsed.
+    pub(crate) fn codes() -> impl Iterator<Item = &'static str> {
+        [Self::UNPARSABLE, Self::PERMANENT, Self::MAX_FAILURES, Self::CRASHED]
+            .into_iter()
+            .chain(TERMINAL.map(ErrorKind::as_str))
+    }
+
+    /// Creates the reason for a payload that cannot be parsed. The consumer sets [`may_have_run`](Self::may_have_run) if
+    /// the message may have been delivered before.
     pub fn unparsable(detail: impl fmt::Display) -> Self {
         Self { may_have_run: false, ..Self::new(Self::UNPARSABLE, detail, None) }
     }
@@ -51,17 +73,16 @@ impl Reason {
         if let Some(end) = (0..=MAX_DETAIL_BYTES).rfind(|end| detail.is_char_boundary(*end)) {
             detail.truncate(end);
         }
-        let may_have_run = code == Self::MAX_FAILURES || error.is_none_or(Error::may_have_run);
-        Self { code, detail, may_have_run, error: error.cloned() }
+        Self { code, detail, may_have_run: true, error: error.cloned() }
     }
 
-    /// Returns `unparsable`, `permanent`, `max_failures`, or the [name](idem_core::ErrorKind::as_str) of an idem error.
+    /// Returns `unparsable`, `permanent`, `max_failures`, `crashed`, or the [name](idem_core::ErrorKind::as_str) of an idem error.
     #[must_use]
     pub fn code(&self) -> &'static str {
         self.code
     }
 
-    /// Returns `false` only if the message was rejected before the failing operation started.
+    /// Returns `false` only if no handler has run for this copy of the message: it was unparsable on its first delivery.
     #[must_use]
     pub fn may_have_run(&self) -> bool {
         self.may_have_run
@@ -82,6 +103,17 @@ impl Reason {
         }
         headers
     }
+}
+
+/// Joins the text of an error and its causes. Many errors already quote their cause, which is then not repeated.
+pub(crate) fn with_causes(error: &dyn StdError) -> String {
+    let mut text = error.to_string();
+    for cause in iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text.extend([": ", &cause]);
+        }
+    }
+    text
 }
 
 impl fmt::Debug for Reason {

@@ -40,7 +40,7 @@ where
 
 /// Creates a handler that parses each payload as JSON and passes the value to `function`.
 ///
-/// A payload that does not parse is dead-lettered.
+/// A UTF-8 byte order mark is ignored. A payload that does not parse is dead-lettered.
 pub fn json<P, F: FnMut(P) -> Fut, Fut>(function: F) -> Json<F, P> {
     Json { function, payload: PhantomData }
 }
@@ -62,7 +62,8 @@ where
     type Future = Fut;
 
     fn handle(&mut self, message: &Message) -> Result<Fut, Reason> {
-        serde_json::from_slice(&message.payload).map(&mut self.function).map_err(Reason::unparsable)
+        let payload = message.payload.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&message.payload);
+        serde_json::from_slice(payload).map(&mut self.function).map_err(Reason::unparsable)
     }
 }
 

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::disposition::Reason;
+
 /// How often a message has been retried and has failed. A new message starts with the default.
 ///
 /// A broker's delivery count cannot replace this, because it includes conflicts and outages. To preserve the history
@@ -11,8 +13,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub struct History {
     pub(crate) failures: u32,
     pub(crate) retries: u32,
-    /// The Unix time of the first retry, in milliseconds.
+    /// The Unix time of the first retry or the latest store outage, in milliseconds.
     since: u64,
+    /// Deliveries that ended without a result since the handler last failed in an orderly way.
+    pub(crate) crashes: u32,
+    /// The reason code of a dead letter that has yet to be written.
+    pub(crate) verdict: Option<&'static str>,
 }
 
 impl History {
@@ -24,6 +30,8 @@ impl History {
             failures: fields.next()?.parse().ok()?,
             retries: fields.next()?.parse().ok()?,
             since: fields.next()?.parse().ok()?,
+            crashes: fields.next().and_then(|crashes| crashes.parse().ok()).unwrap_or(0),
+            verdict: fields.next().and_then(|verdict| Reason::codes().find(|code| *code == verdict)),
         })
     }
 
@@ -37,6 +45,10 @@ impl History {
         earlier
     }
 
+    pub(crate) fn restart_age(&mut self) {
+        self.since = unix_millis();
+    }
+
     pub(crate) fn is_older_than(self, age: Duration) -> bool {
         self.retries > 0 && Duration::from_millis(unix_millis().saturating_sub(self.since)) >= age
     }
@@ -44,7 +56,11 @@ impl History {
 
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}", self.failures, self.retries, self.since)
+        write!(f, "{}:{}:{}", self.failures, self.retries, self.since)?;
+        match (self.crashes, self.verdict) {
+            (0, None) => Ok(()),
+            (crashes, verdict) => write!(f, ":{crashes}:{}", verdict.unwrap_or_default()),
+        }
     }
 }
 

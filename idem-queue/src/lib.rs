@@ -18,6 +18,7 @@ mod backoff;
 mod consumer;
 mod disposition;
 mod error;
+mod failure;
 mod handler;
 mod history;
 #[cfg(feature = "rdkafka")]
@@ -35,6 +36,7 @@ mod source;
 pub use consumer::Consumer;
 pub use disposition::{Disposition, Reason};
 pub use error::QueueError;
+pub use failure::Failure;
 pub use handler::{Handler, HandlerError, Json, json};
 pub use history::History;
 #[cfg(feature = "rdkafka")]

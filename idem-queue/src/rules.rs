@@ -6,34 +6,24 @@ use std::time::Duration;
 use idem_core::{Error, ErrorKind};
 
 use crate::backoff::{Backoff, jitter};
-use crate::disposition::{Disposition, Reason};
+use crate::disposition::{Disposition, Reason, TERMINAL, with_causes};
 use crate::handler::HandlerError;
 use crate::history::History;
 
 /// A conflict between transactions can suggest a delay of zero.
 const MIN_CONFLICT_DELAY: Duration = Duration::from_millis(100);
 
-/// The errors that no retry can fix. Those that follow a completed operation are not acknowledged either, because the
-/// handler's later steps were skipped.
-pub(crate) const TERMINAL: [ErrorKind; 8] = [
-    ErrorKind::Mismatch,
-    ErrorKind::InvalidKey,
-    ErrorKind::UnknownOutcome,
-    ErrorKind::Exhausted,
-    ErrorKind::Corrupt,
-    ErrorKind::Undecodable,
-    ErrorKind::ResultNotKept,
-    ErrorKind::Unrecorded,
-];
+const DEFAULT_MAX_FAILURES: u32 = 10;
+const DEFAULT_MIN_AGE: Duration = Duration::from_secs(15 * 60);
 
 /// Maps the result of a handler with error type `E` to a [`Disposition`].
 ///
-/// Pass the rules to a [`Consumer`](crate::Consumer), or call [`decide`](Self::decide) from your own loop. They look
-/// for idem's errors with [`Error::find`], so wrap those with `#[error("{0}")]`. An error hidden by
-/// `#[error(transparent)]` is treated as an ordinary handler error.
+/// Pass the rules to a [`Consumer`](crate::Consumer), or call [`decide`](Self::decide) from your own loop. They find
+/// idem's errors anywhere in the chain of sources, with [`Error::extract`].
 pub struct Rules<E> {
-    max_failures: u32,
-    pub(crate) max_age: Duration,
+    max_failures: Option<u32>,
+    min_age: Option<Duration>,
+    max_age: Duration,
     pub(crate) backoff: Backoff,
     permanent: fn(&E) -> bool,
     transient: fn(&E) -> bool,
@@ -43,10 +33,29 @@ pub struct Rules<E> {
 pub(crate) enum Verdict {
     Success,
     Conflict(Duration, Reason),
+    /// idem's store is unavailable, which says nothing about the message.
     Outage(Reason),
+    Transient(Reason),
+    Unparsable(Reason),
     Failure(Reason),
     Terminal(Reason),
     Stop(Error),
+}
+
+impl Verdict {
+    /// Describes the failure, or returns `None` for a success.
+    pub(crate) fn describe(&self) -> Option<String> {
+        match self {
+            Self::Success => None,
+            Self::Stop(error) => Some(with_causes(error)),
+            Self::Conflict(_, reason)
+            | Self::Outage(reason)
+            | Self::Transient(reason)
+            | Self::Unparsable(reason)
+            | Self::Failure(reason)
+            | Self::Terminal(reason) => Some(reason.detail.clone()),
+        }
+    }
 }
 
 impl<E> Rules<E> {
@@ -54,7 +63,8 @@ impl<E> Rules<E> {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            max_failures: 10,
+            max_failures: None,
+            min_age: None,
             max_age: Duration::from_secs(3600),
             backoff: Backoff::DEFAULT,
             permanent: |_| false,
@@ -62,7 +72,9 @@ impl<E> Rules<E> {
         }
     }
 
-    /// Dead-letters a message once it has failed this many times. The default is 10.
+    /// Dead-letters a message once it has failed this many times.
+    ///
+    /// The default is 10 failures and a [`min_age`](Self::min_age) of 15 minutes. Calling this method removes that default age.
     ///
     /// # Panics
     ///
@@ -71,11 +83,19 @@ impl<E> Rules<E> {
     #[track_caller]
     pub fn max_failures(mut self, failures: u32) -> Self {
         assert!(failures > 0, "`max_failures` must be at least 1");
-        self.max_failures = failures;
+        self.max_failures = Some(failures);
         self
     }
 
-    /// Counts conflicts and outages as failures once a message has been retried for this long.
+    /// Keeps retrying a message beyond [`max_failures`](Self::max_failures) until it has been retried for this long, so that
+    /// it outlasts a short outage that no rule recognizes.
+    #[must_use]
+    pub fn min_age(mut self, age: Duration) -> Self {
+        self.min_age = Some(age);
+        self
+    }
+
+    /// Counts conflicts and `transient` errors as failures once a message has been retried for this long.
     ///
     /// The default is one hour. Keep it well below the retention, after which a duplicate runs again.
     #[must_use]
@@ -106,7 +126,8 @@ impl<E> Rules<E> {
         self
     }
 
-    /// Selects the handler errors that indicate an outage, such as a pool timeout, and so do not count as failures.
+    /// Selects the handler errors that indicate an outage, such as a pool timeout. They count as failures only after
+    /// [`max_age`](Self::max_age).
     ///
     /// It takes precedence over [`permanent`](Self::permanent), and is not called for idem's own errors.
     #[must_use]
@@ -117,7 +138,7 @@ impl<E> Rules<E> {
 
     /// Returns the disposition for `result` and updates `history`, which the caller must preserve across retries.
     ///
-    /// This method considers one message at a time. The circuit breaker and the retry budget belong to the consumer.
+    /// This method considers one message at a time. Pauses, crash counts and the retry budget belong to the consumer.
     pub fn decide<T, M>(&self, result: &Result<T, E>, history: &mut History) -> Disposition
     where
         E: HandlerError<M>,
@@ -130,16 +151,18 @@ impl<E> Rules<E> {
         E: HandlerError<M>,
     {
         let Err(error) = result else { return Verdict::Success };
-        let found = Error::find(error.as_error());
-        let reason = |code| Reason::new(code, error.as_error(), found);
-        match found {
-            None if (self.transient)(error) => Verdict::Outage(reason(Reason::MAX_FAILURES)),
+        let found = Error::extract(error.as_error());
+        let reason = |code| Reason::new(code, with_causes(error.as_error()), found.as_ref());
+        match &found {
+            None if (self.transient)(error) => Verdict::Transient(reason(Reason::MAX_FAILURES)),
             None if (self.permanent)(error) => Verdict::Terminal(reason(Reason::PERMANENT)),
             None => Verdict::Failure(reason(Reason::MAX_FAILURES)),
             Some(error) => match error.kind() {
                 ErrorKind::InFlight => {
                     Verdict::Conflict(error.retry_after().unwrap_or_default(), reason(Reason::MAX_FAILURES))
                 }
+                // The store answered the claim, so the body itself may have broken its transaction.
+                ErrorKind::Store(_) if error.follows_body() => Verdict::Transient(reason(Reason::MAX_FAILURES)),
                 ErrorKind::Store(_) | ErrorKind::NotDurable => Verdict::Outage(reason(Reason::MAX_FAILURES)),
                 ErrorKind::ShutDown | ErrorKind::NoEngine | ErrorKind::Config => Verdict::Stop(error.clone()),
                 kind if TERMINAL.contains(&kind) => Verdict::Terminal(reason(kind.as_str())),
@@ -149,26 +172,35 @@ impl<E> Rules<E> {
     }
 
     pub(crate) fn apply(&self, verdict: Verdict, history: &mut History) -> Disposition {
-        let is_overdue = history.is_older_than(self.max_age);
-        let mut min_delay = Duration::ZERO;
-        let (reason, limit) = match verdict {
-            Verdict::Success => return Disposition::Ack,
-            Verdict::Stop(error) => return Disposition::Stop(error),
+        match verdict {
+            Verdict::Success => Disposition::Ack,
+            Verdict::Stop(error) => Disposition::Stop(error),
+            Verdict::Terminal(reason) | Verdict::Unparsable(reason) => Disposition::DeadLetter(reason),
+            Verdict::Outage(_) => {
+                history.restart_age();
+                Disposition::Retry(self.next_delay(history))
+            }
             Verdict::Conflict(delay, reason) => {
                 let delay = delay.clamp(MIN_CONFLICT_DELAY, Backoff::LIMIT / 2);
-                min_delay = delay + jitter(delay / 4);
-                if !is_overdue {
-                    history.count_retry();
-                    return Disposition::Retry(min_delay);
+                let delay = delay + jitter(delay / 4);
+                if history.is_older_than(self.max_age) {
+                    return self.fail(reason, history, delay);
                 }
-                (reason, self.max_failures)
+                history.count_retry();
+                Disposition::Retry(delay)
             }
-            Verdict::Outage(_) if !is_overdue => return Disposition::Retry(self.next_delay(history)),
-            Verdict::Outage(reason) | Verdict::Failure(reason) => (reason, self.max_failures),
-            Verdict::Terminal(reason) => (reason, 1),
-        };
+            Verdict::Transient(_) if !history.is_older_than(self.max_age) => {
+                Disposition::Retry(self.next_delay(history))
+            }
+            Verdict::Transient(reason) | Verdict::Failure(reason) => self.fail(reason, history, Duration::ZERO),
+        }
+    }
+
+    fn fail(&self, reason: Reason, history: &mut History, min_delay: Duration) -> Disposition {
         history.failures = history.failures.saturating_add(1);
-        if history.failures >= limit {
+        let min_age = self.min_age.or(self.max_failures.is_none().then_some(DEFAULT_MIN_AGE)).unwrap_or_default();
+        let is_old_enough = min_age.is_zero() || history.is_older_than(min_age);
+        if is_old_enough && history.failures >= self.max_failures.unwrap_or(DEFAULT_MAX_FAILURES) {
             Disposition::DeadLetter(reason)
         } else {
             Disposition::Retry(self.next_delay(history).max(min_delay))
@@ -196,6 +228,7 @@ impl<E> fmt::Debug for Rules<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Rules")
             .field("max_failures", &self.max_failures)
+            .field("min_age", &self.min_age)
             .field("max_age", &self.max_age)
             .field("backoff", &self.backoff)
             .finish_non_exhaustive()

@@ -69,7 +69,8 @@ pub trait Source: Send + Sync {
 
     /// Copies the message and [`Reason::headers`] to the dead-letter queue, and waits for the broker's confirmation.
     ///
-    /// This does not settle the delivery. The consumer calls `ack` if it succeeds, and `retry` if it fails.
+    /// This does not settle the delivery. The consumer calls `ack` if it succeeds, and `retry` if it fails. The history
+    /// then tells the next delivery to repeat the write without running the handler.
     fn dead_letter(
         &self,
         delivery: &Delivery<Self::Receipt>,

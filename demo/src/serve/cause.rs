@@ -62,6 +62,8 @@ pub(crate) enum Cause {
     DeadLetters,
     /// A consumer cannot parse any message
     QueuePaused,
+    /// A queue handler never returns
+    HandlerStuck,
     /// The broker rejects an outbox row (requires Postgres)
     OutboxStalled,
 }
@@ -158,6 +160,7 @@ impl Cause {
             Self::RenewerLag => block(shop, &order).await?,
             Self::DeadLetters => Box::pin(queue::consume(shop, "orders", 10)).await?,
             Self::QueuePaused => Box::pin(queue::consume(shop, "imports", 1)).await?,
+            Self::HandlerStuck => Box::pin(queue::hang(shop)).await?,
             Self::OutboxStalled => Box::pin(queue::stall_outbox(shop)).await?,
         }
         Ok(())

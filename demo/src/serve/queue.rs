@@ -18,7 +18,7 @@ use crate::gateway::Faults;
 /// Consumes a stream of orders in which every `nth` message is malformed.
 pub(super) async fn consume(shop: &Shop, stream: &str, nth: u32) -> Result<(), Error> {
     let connection = connect(&shop.server.url()).await?;
-    let consumer = Consumer::new(RedisStreams::new(connection.clone(), stream, "shop").await?);
+    let consumer = Consumer::new(RedisStreams::new(connection.clone(), stream, "shop").await?).pause_after(10);
     let handler = json(|order: Order| async move { shop.charge(&order, Faults::default()).await });
     let publisher = RedisStreamsPublisher::new(connection);
     let produce = async {
@@ -33,6 +33,13 @@ pub(super) async fn consume(shop: &Shop, stream: &str, nth: u32) -> Result<(), E
         result = consumer.run(handler, pending::<()>()) => Ok(result?),
         result = produce => result,
     }
+}
+
+/// Consumes one message with a handler that never returns.
+pub(super) async fn hang(shop: &Shop) -> Result<(), Error> {
+    shop.server.command(&["XADD", "exports", "*", "payload", ""])?;
+    let source = RedisStreams::new(connect(&shop.server.url()).await?, "exports", "shop").await?;
+    Ok(Consumer::new(source).run(|_: Message| pending::<Result<(), Error>>(), pending::<()>()).await?)
 }
 
 /// Relays a ten-minute-old row to a key that is not a stream.

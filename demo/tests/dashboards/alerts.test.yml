@@ -298,6 +298,16 @@ tests:
       - expr: 'count by (job) (ALERTS{alertname="IdemQueuePaused", alertstate="firing"})'
         eval_time: 17m
         exp_samples: [{labels: '{job="a"}', value: 1}]
+  - name: IdemHandlerStuck
+    interval: 1m
+    input_series:
+      - {series: 'idem_queue_oldest_handler_seconds{job="a",instance="i",queue="q"}', values: '0+60x60'}
+      - {series: 'idem_queue_oldest_handler_seconds{job="b",instance="i",queue="q"}', values: '120x60'}
+    promql_expr_test:
+      - {expr: 'count by (job) (ALERTS{alertname="IdemHandlerStuck", alertstate="firing"})', eval_time: 5m, exp_samples: []}
+      - expr: 'count by (job) (ALERTS{alertname="IdemHandlerStuck", alertstate="firing"})'
+        eval_time: 7m
+        exp_samples: [{labels: '{job="a"}', value: 1}]
   - name: IdemOutboxStalled
     interval: 1m
     input_series:

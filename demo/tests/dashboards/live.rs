@@ -141,6 +141,8 @@ fn hastened(rules: &str) -> String {
             "interval" => return format!("{key}: 1s\n"),
             _ => {}
         }
+        // Unlike a record, a running handler cannot be backdated.
+        let line = line.replace("handler_seconds) > 300", "handler_seconds) > 5");
         let mut parts = line.split('[');
         let before = parts.next().unwrap_or_default();
         let ranges = parts.map(|part| {

@@ -89,7 +89,7 @@ impl Run {
             }
             // Another call has committed since this one claimed. The next repeat gets its result.
             Ok(_) => Failure::InFlight { retry_after: Duration::ZERO },
-            Err(error) => Failure::CannotCommit(error),
+            Err(error) => Failure::CannotRecord(error),
         };
         self.undo_in(tx).await;
         (returns.refuse)(self.span.refuse(failure))

@@ -1,11 +1,10 @@
 //! The metrics of one consumer.
 
-use idem_core::ErrorKind;
 use idem_core::metrics::{QUEUE_DEAD_LETTERS, QUEUE_MESSAGES, QUEUE_PAUSED, describe_metrics};
 use metrics::{Counter, Gauge, counter, gauge};
 
+use super::flow::State;
 use crate::disposition::Reason;
-use crate::rules::TERMINAL;
 
 pub(super) struct Instruments {
     queue: String,
@@ -30,8 +29,7 @@ impl Instruments {
             dead_lettered: messages("dead_letter"),
             paused: gauge!(QUEUE_PAUSED, "queue" => queue.to_owned()),
         };
-        let codes = [Reason::UNPARSABLE, Reason::PERMANENT, Reason::MAX_FAILURES];
-        for code in codes.into_iter().chain(TERMINAL.map(ErrorKind::as_str)) {
+        for code in Reason::codes() {
             instruments.dead_letters(code).increment(0);
         }
         instruments
@@ -43,15 +41,16 @@ impl Instruments {
         tracing::warn!(queue = self.queue, reason = reason.code(), "dead-lettered a message");
     }
 
-    /// Reports the consumer as paused until the guard is dropped.
-    pub(super) fn pause(&self, cause: Option<&str>) -> Paused {
-        tracing::warn!(
-            queue = self.queue,
-            cause,
-            "every message is failing; pausing the consumer until a probe succeeds"
-        );
+    /// Reports the consumer as paused until the guard is dropped, unless `state` is `Running`.
+    pub(super) fn pause(&self, state: State) -> Option<Paused> {
+        let cause = match state {
+            State::Running => return None,
+            State::StoreDown => "outage",
+            State::Unparsable => Reason::UNPARSABLE,
+        };
+        tracing::warn!(queue = self.queue, cause, "pausing the consumer until a probe gets through");
         self.paused.increment(1);
-        Paused(self.paused.clone())
+        Some(Paused(self.paused.clone()))
     }
 
     fn dead_letters(&self, code: &'static str) -> Counter {

@@ -1,36 +1,51 @@
 //! Takes one delivery from its handler to its settlement.
 
 use std::any::Any;
+use std::collections::HashMap;
 use std::convert::Infallible;
+use std::error::Error as StdError;
 use std::future::pending;
+use std::hash::BuildHasher as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::time::sleep;
 
-use super::health::Health;
+use super::admission::{MAX_CRASHES, forgive};
+use super::ages::{Ages, lock};
+use super::flow::{Flow, State};
 use super::instruments::Instruments;
 use crate::disposition::{Disposition, Reason};
 use crate::error::QueueError;
+use crate::failure::{Failure, Hook};
 use crate::handler::{Handler, HandlerError};
+use crate::history::History;
 use crate::message::Message;
 use crate::rules::{Rules, Verdict};
 use crate::source::{Delivery, Source};
+
+const MAX_UNWRITTEN: usize = 1024;
 
 /// The state shared by all deliveries in flight.
 pub(super) struct Processor<'a, S, E> {
     pub(super) source: &'a S,
     pub(super) rules: &'a Rules<E>,
-    pub(super) health: Mutex<Health>,
+    pub(super) handler_timeout: Option<Duration>,
+    pub(super) hook: Option<&'a Hook>,
+    pub(super) flow: Mutex<Flow>,
+    /// The reasons of dead letters whose write failed. The history carries only the code.
+    pub(super) unwritten: Mutex<HashMap<u64, Reason>>,
     pub(super) instruments: Instruments,
+    pub(super) ages: Ages,
 }
 
-/// Runs the synchronous part of the handler.
-pub(super) fn start<H: Handler>(handler: &mut H, message: &Message) -> Result<H::Future, Verdict> {
-    let started = catch_unwind(AssertUnwindSafe(|| handler.handle(message)));
-    started.map_err(|panic| panicked(&*panic))?.map_err(Verdict::Terminal)
+/// What remains to be done for a delivery.
+pub(super) enum Work<F> {
+    Await(F),
+    Judge(Verdict),
+    Settle(Disposition),
 }
 
 fn panicked(panic: &(dyn Any + Send)) -> Verdict {
@@ -40,30 +55,117 @@ fn panicked(panic: &(dyn Any + Send)) -> Verdict {
 }
 
 impl<S: Source, E> Processor<'_, S, E> {
-    pub(super) fn health(&self) -> MutexGuard<'_, Health> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn flow(&self) -> MutexGuard<'_, Flow> {
+        lock(&self.flow)
+    }
+
+    /// Runs the synchronous part of the handler, unless the message's history already decides.
+    pub(super) fn start<H: Handler>(&self, handler: &mut H, delivery: &Delivery<S::Receipt>) -> Work<H::Future> {
+        if let Some(code) = delivery.history.verdict {
+            let key = self.unwritten_key(delivery);
+            let known = lock(&self.unwritten).remove(&key);
+            let generic =
+                || Reason::new(code, "an earlier delivery failed, and its dead letter could not be written", None);
+            return Work::Settle(Disposition::DeadLetter(known.unwrap_or_else(generic)));
+        }
+        if delivery.history.crashes >= MAX_CRASHES {
+            let detail = format!("{} deliveries ended without a result", delivery.history.crashes);
+            return Work::Judge(Verdict::Terminal(Reason::new(Reason::CRASHED, detail, None)));
+        }
+        match catch_unwind(AssertUnwindSafe(|| handler.handle(&delivery.message))) {
+            Ok(Ok(handling)) => Work::Await(handling),
+            Ok(Err(mut reason)) => {
+                reason.may_have_run = !delivery.is_first;
+                Work::Judge(Verdict::Unparsable(reason))
+            }
+            Err(panic) => Work::Judge(panicked(&*panic)),
+        }
     }
 
     pub(super) async fn process<T, M>(
         &self,
         mut delivery: Delivery<S::Receipt>,
-        started: Result<impl Future<Output = Result<T, E>>, Verdict>,
+        work: Work<impl Future<Output = Result<T, E>>>,
     ) -> Result<(), QueueError>
     where
         E: HandlerError<M>,
     {
-        let verdict = match started {
-            Ok(handling) => tokio::select! {
-                biased;
-                result = AssertUnwindSafe(handling.map(|result| self.rules.classify(&result))).catch_unwind() => {
-                    result.unwrap_or_else(|panic| panicked(&*panic))
+        let (message, mut history) = (&delivery.message, delivery.history);
+        let decided = match work {
+            Work::Settle(disposition) => Ok(disposition),
+            Work::Judge(verdict) => Err(verdict),
+            Work::Await(handling) => {
+                let _running = self.ages.start();
+                let deciding = handling.map(|result| {
+                    let error = result.as_ref().err().map(HandlerError::as_error);
+                    self.decide(self.rules.classify(&result), error, message, &mut history)
+                });
+                tokio::select! {
+                    biased;
+                    decided = AssertUnwindSafe(deciding).catch_unwind() => decided.map_err(|panic| panicked(&*panic)),
+                    verdict = self.time_out() => Err(verdict),
+                    never = self.keep_extending(&delivery) => match never {},
                 }
-                never = self.keep_extending(&delivery) => match never {},
-            },
-            Err(verdict) => verdict,
+            }
         };
-        let disposition = self.health().decide(self.rules, verdict, &mut delivery.history);
+        let disposition = decided.unwrap_or_else(|verdict| self.decide(verdict, None, message, &mut history));
+        delivery.history = history;
         self.settle(&mut delivery, disposition).await
+    }
+
+    fn decide(
+        &self,
+        verdict: Verdict,
+        error: Option<&(dyn StdError + 'static)>,
+        message: &Message,
+        history: &mut History,
+    ) -> Disposition {
+        let report = self.hook.and_then(|hook| Some((hook, verdict.describe()?)));
+        let mut flow = self.flow();
+        flow.observe(&verdict);
+        let disposition = match verdict {
+            Verdict::Unparsable(_) if flow.state() == State::Unparsable => {
+                Disposition::Retry(self.rules.next_delay(history))
+            }
+            Verdict::Failure(_) | Verdict::Transient(_) => {
+                // Unlike after a conflict or an outage, the body has run without crashing.
+                history.crashes = 0;
+                match self.rules.apply(verdict, history) {
+                    Disposition::Retry(delay) => Disposition::Retry(flow.spend(delay, self.rules.backoff.max)),
+                    other => other,
+                }
+            }
+            Verdict::Outage(_) => {
+                forgive(history);
+                self.rules.apply(verdict, history)
+            }
+            _ => self.rules.apply(verdict, history),
+        };
+        drop(flow);
+        if let Some((hook, description)) = &report {
+            hook.call(&Failure { message, error, description, disposition: &disposition });
+        }
+        disposition
+    }
+
+    async fn time_out(&self) -> Verdict {
+        let Some(limit) = self.handler_timeout else { return pending().await };
+        sleep(limit).await;
+        Verdict::Failure(Reason::new(Reason::MAX_FAILURES, format!("the handler timed out after {limit:?}"), None))
+    }
+
+    fn remember(&self, delivery: &Delivery<S::Receipt>, reason: Reason) {
+        let key = self.unwritten_key(delivery);
+        let mut unwritten = lock(&self.unwritten);
+        // Entries stay behind when another consumer receives the retry.
+        if unwritten.len() >= MAX_UNWRITTEN {
+            unwritten.clear();
+        }
+        unwritten.insert(key, reason);
+    }
+
+    fn unwritten_key(&self, Delivery { message, history, .. }: &Delivery<S::Receipt>) -> u64 {
+        lock(&self.unwritten).hasher().hash_one((&message.id, &message.key, &message.payload, history.to_string()))
     }
 
     async fn keep_extending(&self, delivery: &Delivery<S::Receipt>) -> Infallible {
@@ -92,9 +194,11 @@ impl<S: Source, E> Processor<'_, S, E> {
                     self.source.ack(delivery).await
                 }
                 Err(error) => {
-                    tracing::error!(queue = self.source.name(), %error, "failed to write a dead letter; retrying the message");
+                    tracing::error!(queue = self.source.name(), %error, "failed to write a dead letter; it will be retried");
                     self.instruments.dead_letter_failed.increment(1);
                     let delay = self.rules.next_delay(&mut delivery.history);
+                    delivery.history.verdict = Some(reason.code());
+                    self.remember(delivery, reason);
                     self.source.retry(delivery, delay).await
                 }
             },

@@ -1,5 +1,7 @@
 //! The consumer loop, on an in-memory source and a paused clock.
 
+mod properties;
+
 use std::cell::Cell;
 use std::future::{pending, ready};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::{AppError, app_rules, ms, until};
 
 #[derive(Clone, Default)]
-struct Queue(Arc<Mutex<State>>);
+struct Queue(Arc<Mutex<State>>, &'static str);
 
 #[derive(Default)]
 struct State {
@@ -50,7 +52,7 @@ impl Source for Queue {
     type Receipt = ();
 
     fn name(&self) -> &'static str {
-        "test"
+        self.1
     }
 
     async fn receive(&self, max: usize) -> Result<Vec<Delivery<()>>, QueueError> {
@@ -88,6 +90,14 @@ async fn pay(n: u32) -> Result<(), AppError> {
     Ok(())
 }
 
+async fn store_error() -> idem::Error {
+    let server = test_support::RedisServer::start().unwrap();
+    let proxy = test_support::Proxy::start(server.port()).unwrap();
+    proxy.refuse(true);
+    let engine = Engine::new(idem::RedisStore::from_url(&proxy.url()).unwrap());
+    engine.operation("pay").key("k").run(async |_| Ok(())).await.unwrap_err()
+}
+
 fn fail_if(condition: bool, error: AppError) -> impl Future<Output = Result<(), AppError>> {
     ready(if condition { Err(error) } else { Ok(()) })
 }
@@ -102,10 +112,11 @@ async fn a_spawned_consumer_holds_no_more_messages_than_its_concurrency() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_pauses_the_consumer_and_dead_letters_nothing() {
-    for error in [|| AppError::Failed, || AppError::Unavailable] {
+async fn a_store_outage_pauses_the_consumer_and_dead_letters_nothing() {
+    let outage = store_error().await;
+    for wrap in [AppError::Idem, AppError::Hidden] {
         let (queue, recovery) = (Queue::of(100), Instant::now() + ms(3_600_000));
-        let handler = json(|_: u32| fail_if(Instant::now() < recovery, error()));
+        let handler = json(|_: u32| fail_if(Instant::now() < recovery, wrap(outage.clone())));
         let consumer = queue.consumer().rules(app_rules().max_age(Duration::ZERO));
         consumer.run(handler, sleep(ms(3_700_000))).await.unwrap();
         let state = queue.state();
@@ -115,14 +126,77 @@ async fn an_outage_pauses_the_consumer_and_dead_letters_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deploy_that_rejects_every_message_dead_letters_fewer_than_the_threshold() {
-    let (unparsable, invalid) = (Queue::of(100), Queue::of(100));
-    unparsable.consumer().run(json(|_: String| pay(0)), sleep(ms(600_000))).await.unwrap();
-    assert_eq!(unparsable.state().dead, ["unparsable"; 9]);
-    assert_eq!(unparsable.state().waiting.len(), 91);
+async fn only_an_explicit_threshold_keeps_unparsable_messages_queued() {
+    let (default, explicit, invalid) = (Queue::of(100), Queue::of(100), Queue::of(100));
+    default.consumer().run(json(|_: String| pay(0)), default.settled(100)).await.unwrap();
+    assert_eq!(default.state().dead, ["unparsable"; 100]);
+    explicit.consumer().pause_after(10).run(json(|_: String| pay(0)), sleep(ms(600_000))).await.unwrap();
+    assert_eq!(explicit.state().dead, ["unparsable"; 9]);
+    assert_eq!(explicit.state().waiting.len(), 91);
     let handler = json(|_: u32| fail_if(true, AppError::Invalid));
-    invalid.consumer().pause_after(3).run(handler, sleep(ms(600_000))).await.unwrap();
-    assert_eq!(invalid.state().dead, ["permanent"; 2]);
+    invalid.consumer().pause_after(3).run(handler, invalid.settled(100)).await.unwrap();
+    assert_eq!(invalid.state().dead, ["permanent"; 100]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn valid_messages_run_behind_many_that_fail() {
+    for error in [|| AppError::Invalid, || AppError::Unavailable, || AppError::Failed] {
+        let (queue, valid) = (Queue::of(220), Cell::new(0));
+        let handler = json(|n: u32| {
+            valid.update(|count| count + u32::from(n >= 200));
+            fail_if(n < 200, error())
+        });
+        queue.consumer().run(handler, sleep(ms(1000))).await.unwrap();
+        assert_eq!(valid.get(), 20);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_unclassified_outage_among_successes_dead_letters_nothing() {
+    let (queue, recovery) = (Queue::of(400), Instant::now() + ms(60_000));
+    let handler = json(|n: u32| fail_if(n.is_multiple_of(10) && Instant::now() < recovery, AppError::Failed));
+    let rules = idem_queue::Rules::new().backoff(ms(10), ms(1000));
+    queue.consumer().rules(rules).run(handler, queue.settled(400)).await.unwrap();
+    assert!(queue.state().dead.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_is_a_failure_and_the_hook_sees_each_one() {
+    let (queue, (sender, seen)) = (Queue::of(3), std::sync::mpsc::channel());
+    let consumer = queue.consumer().handler_timeout(ms(5000)).on_failure(move |failure| {
+        let is_dead = matches!(failure.disposition, idem_queue::Disposition::DeadLetter(_));
+        sender.send(format!("{} {} {is_dead}", failure.description, failure.error.is_some())).unwrap();
+        panic!("a faulty hook changes nothing");
+    });
+    let handler =
+        json(|n: u32| async move { if n == 0 { pending().await } else { fail_if(n == 1, AppError::Invalid).await } });
+    consumer.run(handler, queue.settled(3)).await.unwrap();
+    let timeout = |is_dead| format!("the handler timed out after 5s false {is_dead}");
+    assert_eq!(Vec::from_iter(seen), ["invalid true true".to_owned(), timeout(false), timeout(false), timeout(true)]);
+    assert_eq!(queue.state().dead, ["permanent", "max_failures"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_consumer_does_not_hide_the_oldest_handler() {
+    let recorder = DebuggingRecorder::new();
+    let _guard = metrics::set_default_local_recorder(&recorder);
+    let oldest = async |after| {
+        sleep(ms(after)).await;
+        let mut series = recorder.snapshotter().snapshot().into_vec().into_iter();
+        let found = series.find(|(key, ..)| key.key().name() == idem::metrics::QUEUE_OLDEST_HANDLER_SECONDS);
+        let Some((.., DebugValue::Gauge(seconds))) = found else { panic!("no gauge") };
+        seconds.round().to_string()
+    };
+    let run = |count| {
+        let handler = |_: Message| async {
+            sleep(ms(60_000)).await;
+            Ok(())
+        };
+        Queue(Queue::of(count).0, "ages").consumer().run(handler, sleep(ms(100_000)))
+    };
+    let (busy, idle, during, after) = tokio::join!(biased; run(1), run(0), oldest(30_500), oldest(70_500));
+    busy.and(idle).unwrap();
+    assert_eq!([during, after], ["30", "0"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,13 +217,13 @@ async fn a_poison_message_is_dead_lettered_after_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_overdue_message_is_dead_lettered_only_while_others_succeed() {
-    for (messages, dead) in [(1, 0), (100, 1)] {
+async fn an_overdue_message_is_dead_lettered_whatever_its_neighbors_do() {
+    for messages in [1, 100] {
         let queue = Queue::of(messages);
         let rules = app_rules().max_failures(1).max_age(Duration::ZERO).backoff(ms(1), ms(1));
         let handler = json(|n: u32| fail_if(n == 0, AppError::Unavailable));
         queue.consumer().rules(rules).run(handler, sleep(ms(5000))).await.unwrap();
-        assert_eq!(queue.state().dead.len(), dead);
+        assert_eq!(queue.state().dead.len(), 1);
     }
 }
 

@@ -34,6 +34,8 @@ async fn a_conflict_is_recognized_in_every_common_error_type() {
     let error = conflict().await;
     for disposition in [
         first(error.clone()),
+        first(AppError::Hidden(error.clone())),
+        first(anyhow::Error::from(AppError::Hidden(error.clone())).context("while paying")),
         first(AppError::from(error.clone())),
         first(anyhow::Error::from(error.clone())),
         first(anyhow::Error::from(error.clone()).context("while paying")),
@@ -41,7 +43,6 @@ async fn a_conflict_is_recognized_in_every_common_error_type() {
     ] {
         assert!(matches!(disposition, Disposition::Retry(delay) if delay >= error.retry_after().unwrap().max(ms(100))));
     }
-    assert_eq!(reason(first(AppError::Hidden(error))).code(), "max_failures");
 }
 
 #[tokio::test]
@@ -50,8 +51,8 @@ async fn errors_that_no_retry_can_fix_are_dead_lettered() {
     call(&engine, "a", 1).await.unwrap();
     let other_type = engine.operation("pay").key("a").fingerprint(&1_u32).run(async |_| Ok::<_, Error>(true)).await;
     for (error, expected) in [
-        (call(&engine, "a", 2).await.unwrap_err().into(), ("mismatch", false)),
-        (call(&engine, "", 1).await.unwrap_err().into(), ("invalid_key", false)),
+        (call(&engine, "a", 2).await.unwrap_err().into(), ("mismatch", true)),
+        (call(&engine, "", 1).await.unwrap_err().into(), ("invalid_key", true)),
         (other_type.unwrap_err().into(), ("undecodable", true)),
         (AppError::Invalid, ("permanent", true)),
     ] {
@@ -140,4 +141,22 @@ async fn an_overdue_conflict_still_waits_for_the_other_call() {
     let mut history = History::parse("0:1:0").unwrap();
     let disposition = Rules::new().backoff(ms(1), ms(1)).decide(&Err::<(), _>(error), &mut history);
     assert!(matches!(disposition, Disposition::Retry(delay) if delay >= minimum), "{disposition:?}");
+}
+
+#[test]
+fn an_unclassified_error_needs_a_minimum_age_unless_the_limit_is_explicit() {
+    let failures = |rules: Rules<AppError>, history| {
+        let mut history = History::parse(history).unwrap();
+        (1..100)
+            .find(|_| matches!(rules.decide(&Err::<(), _>(AppError::Failed), &mut history), Disposition::DeadLetter(_)))
+    };
+    let (new, old) = ("0:0:0", "0:1:0");
+    assert_eq!([failures(Rules::new(), new), failures(Rules::new(), old)], [None, Some(10)]);
+    assert_eq!([failures(app_rules(), new), failures(app_rules().min_age(ms(600_000)), new)], [Some(3), None]);
+}
+
+#[test]
+fn a_dead_letter_keeps_the_causes_of_its_error() {
+    let headers = reason(first(anyhow::anyhow!("timed out").context("calling the bank").context("paying"))).headers();
+    assert!(headers.contains(&("idem-dead-error", "paying: calling the bank: timed out".to_owned())));
 }

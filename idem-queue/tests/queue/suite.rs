@@ -4,9 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::pending;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{TryFutureExt as _, join_all, try_join_all};
 use idem::{Engine, RedisStore};
 use idem_queue::{Consumer, Message, Reason, Source, json};
+use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use test_support::{Proxy, RedisServer};
 use tokio::time::sleep;
 
@@ -36,6 +37,8 @@ macro_rules! shared_tests {
             a_slow_handler_keeps_its_message,
             poison_messages_are_dead_lettered_and_can_be_redriven,
             a_store_outage_dead_letters_nothing,
+            terminal_results_run_once_and_hold_up_nothing,
+            a_message_that_turns_unparsable_after_a_crash_may_have_run,
             a_failing_dead_letter_write_keeps_the_message,
             shutdown_settles_running_handlers_and_leaves_the_rest
         );
@@ -187,8 +190,13 @@ pub(crate) async fn a_store_outage_dead_letters_nothing(broker: &impl Broker) {
         proxy.refuse(false);
         ledger.handled(5).await;
     };
+    let hidden = |error| if let AppError::Idem(error) = error { AppError::Hidden(error) } else { error };
     let strict = app_rules().max_failures(1).backoff(ms(20), ms(100));
-    consumer(broker.source().await).rules(strict).run(json(|n| ledger.book(n)), recovered).await.unwrap();
+    consumer(broker.source().await)
+        .rules(strict)
+        .run(json(|n| ledger.book(n).map_err(hidden)), recovered)
+        .await
+        .unwrap();
     ledger.assert_booked_once(5, broker).await;
     assert_eq!(broker.redrive(usize::MAX).await, 0);
 }
@@ -201,12 +209,26 @@ pub(crate) async fn a_failing_dead_letter_write_keeps_the_message(broker: &impl 
         deliveries.update(|count| count + 1);
         Err::<(), _>(AppError::Invalid)
     };
+    let recorder = DebuggingRecorder::new();
+    let _guard = metrics::set_default_local_recorder(&recorder);
     let repaired = async {
-        // This exceeds both the circuit breaker's threshold and RabbitMQ's delivery limit.
-        until(async || deliveries.get() > 22).await;
+        // This exceeds RabbitMQ's delivery limit.
+        let mut failed = 0;
+        until(async || {
+            for (key, .., value) in recorder.snapshotter().snapshot().into_vec() {
+                if let DebugValue::Counter(count) = value
+                    && key.key().labels().any(|label| label.value() == "dead_letter_failed")
+                {
+                    failed += count;
+                }
+            }
+            failed > 22
+        })
+        .await;
         broker.reject_dead_letters(false).await;
         let dead = peek(broker.dead_letter_source().await, 1).await;
         assert_eq!(dead[0].header("idem-dead-reason"), Some(&b"permanent"[..]));
+        assert_eq!((dead[0].header("idem-dead-error"), deliveries.get()), (Some(&b"invalid"[..]), 1));
     };
     consumer(source).run(handler, repaired).await.unwrap();
     until(async || broker.backlog().await == 0).await;
@@ -229,4 +251,37 @@ pub(crate) async fn shutdown_settles_running_handlers_and_leaves_the_rest(broker
     consumer(broker.source().await).run(json(|n| ledger.book(n)), ledger.handled(30)).await.unwrap();
     assert_eq!(ledger.calls.get(), 30, "nothing is redelivered");
     ledger.assert_booked_once(30, broker).await;
+}
+
+pub(crate) async fn terminal_results_run_once_and_hold_up_nothing(broker: &impl Broker) {
+    let (ledger, declines) = (&Ledger::new(), &Cell::new(0));
+    broker
+        .publish(&[vec![Message::new("not JSON"); 30], vec![Message::new("\u{feff}99"); 12], numbers(20)].concat())
+        .await;
+    let handler = json(|n| async move {
+        declines.update(|count| count + u32::from(n == 99));
+        if n == 99 { Err(AppError::Invalid) } else { ledger.book(n).await }
+    });
+    let done = async {
+        ledger.handled(20).await;
+        assert_eq!(peek(broker.dead_letter_source().await, 42).await.len(), 42);
+    };
+    consumer(broker.source().await).run(handler, done).await.unwrap();
+    assert_eq!(declines.get(), 12);
+    ledger.assert_booked_once(20, broker).await;
+}
+
+pub(crate) async fn a_message_that_turns_unparsable_after_a_crash_may_have_run(broker: &impl Broker) {
+    let ledger = &Ledger::new();
+    broker.publish(&numbers(1)).await;
+    let never_returns = json(|n| async move { ledger.book(n).await.and(pending::<Result<(), _>>().await) });
+    tokio::select! {
+        result = consumer(broker.source().await).run(never_returns, pending::<()>()) => panic!("{result:?}"),
+        () = ledger.handled(1) => {}
+    }
+    let done = async {
+        let dead = peek(broker.dead_letter_source().await, 1).await;
+        assert_eq!(dead[0].header("idem-dead-may-have-run"), Some(&b"true"[..]));
+    };
+    consumer(broker.source().await).run(json(|_: String| ledger.book(0)), done).await.unwrap();
 }

@@ -1,0 +1,30 @@
+//! Finds an error inside a wrapper that forwards `source` to it.
+//!
+//! Such a wrapper leaves the error out of the chain, and the standard library has no stable way to ask for it. The forwarded
+//! call does reach the error, however, which can then report itself.
+
+use std::cell::RefCell;
+use std::error::Error as StdError;
+
+use super::Error;
+
+tokio::task_local! {
+    static VISITED: RefCell<Option<Error>>;
+}
+
+impl Error {
+    /// Returns the first idem error in `error` or its chain of sources. Unlike [`find`](Self::find), it also sees through
+    /// `#[error(transparent)]`.
+    #[must_use]
+    pub fn extract(error: &(dyn StdError + 'static)) -> Option<Self> {
+        VISITED.sync_scope(RefCell::default(), || {
+            let visible = Self::find(error);
+            VISITED.with(RefCell::take).or_else(|| visible.cloned())
+        })
+    }
+
+    /// Reports this error to a running [`extract`](Self::extract).
+    pub(super) fn visit(&self) {
+        let _ = VISITED.try_with(|visited| _ = visited.borrow_mut().get_or_insert_with(|| self.clone()));
+    }
+}

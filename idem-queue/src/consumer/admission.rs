@@ -1,0 +1,90 @@
+//! Decides when received messages start, so that one that crashes the process does not take its neighbors with it.
+//!
+//! A crash counts against every message that the consumer held. A suspect therefore runs alone. If crashes continue, the
+//! consumer first returns every other message to the broker, so that only the suspect's count can reach the limit.
+
+use std::collections::VecDeque;
+
+use crate::history::History;
+use crate::source::Delivery;
+
+/// A single crash is usually a deploy or a host failure, and slows nothing down.
+const RUNS_ALONE: u32 = 2;
+const IS_HELD_ALONE: u32 = 3;
+pub(super) const MAX_CRASHES: u32 = 5;
+
+/// Keeps a message that has had no chance to run from reaching the limit through another message's crash.
+pub(super) fn forgive(history: &mut History) {
+    history.crashes = history.crashes.min(IS_HELD_ALONE);
+}
+
+pub(super) enum Step<R> {
+    Start(Delivery<R>),
+    HandBack(Delivery<R>),
+    Fetch,
+    /// Fetch what the source has prefetched, regardless of free capacity.
+    Drain,
+    Wait,
+}
+
+pub(super) struct Admission<R> {
+    held: VecDeque<Delivery<R>>,
+    /// The most messages that a source prefetches.
+    concurrency: usize,
+    /// Whether there is no reason to look at prefetched messages before starting one.
+    is_drained: bool,
+    is_suspect_running: bool,
+}
+
+impl<R> Admission<R> {
+    pub(super) fn new(concurrency: u16) -> Self {
+        Self { held: VecDeque::new(), concurrency: concurrency.into(), is_drained: false, is_suspect_running: false }
+    }
+
+    pub(super) fn receive(&mut self, deliveries: Vec<Delivery<R>>) {
+        self.is_drained = deliveries.is_empty() || self.held.len() + deliveries.len() >= self.concurrency;
+        for mut delivery in deliveries {
+            delivery.history.crashes = delivery.history.crashes.saturating_add(delivery.crashes);
+            self.held.push_back(delivery);
+        }
+        self.is_drained |=
+            self.held.iter().all(|delivery| delivery.crashes == 0 && delivery.history.crashes < RUNS_ALONE);
+        // A stable sort puts the likeliest culprit first, and otherwise keeps the order.
+        let suspicion =
+            |delivery: &Delivery<R>| Some(delivery.history.crashes).filter(|crashes| *crashes >= RUNS_ALONE);
+        self.held.make_contiguous().sort_by_key(|delivery| std::cmp::Reverse(suspicion(delivery)));
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.held.len()
+    }
+
+    /// Returns what to do next, given the number of deliveries that are being handled or settled.
+    pub(super) fn next(&mut self, running: usize, is_stopping: bool) -> Step<R> {
+        self.is_suspect_running &= running > 0;
+        let Some(crashes) = self.held.front().map(|first| first.history.crashes) else {
+            return if self.is_suspect_running || is_stopping { Step::Wait } else { Step::Fetch };
+        };
+        let is_suspect = (RUNS_ALONE..MAX_CRASHES).contains(&crashes);
+        let must_wait = self.is_suspect_running || running >= if is_suspect { 1 } else { self.concurrency };
+        if is_stopping && (is_suspect || must_wait) {
+            return self.held.pop_front().map_or(Step::Wait, Step::HandBack);
+        }
+        // The source may have prefetched a likelier culprit, which must not sit through another crash.
+        if !self.is_drained && !self.is_suspect_running && !is_stopping {
+            return Step::Drain;
+        }
+        if is_suspect
+            && crashes >= IS_HELD_ALONE
+            && let Some(mut neighbor) = self.held.remove(1)
+        {
+            forgive(&mut neighbor.history);
+            return Step::HandBack(neighbor);
+        }
+        if must_wait {
+            return Step::Wait;
+        }
+        self.is_suspect_running = is_suspect;
+        self.held.pop_front().map_or(Step::Wait, Step::Start)
+    }
+}
