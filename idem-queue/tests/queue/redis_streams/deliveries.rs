@@ -81,7 +81,8 @@ async fn no_message_of_a_batch_overtakes_one_that_failed() {
         publisher.publish("q", &numbers(2)).await.unwrap();
         // Redis is out of memory only while it holds the large request.
         broker.query::<()>("CONFIG SET maxmemory 8mb").await;
-        let batch = [Message::new(vec![0; 10 << 20]), Message::new("later")];
+        let large = (0..1000).fold(Message::new(""), |message, _| message.with_header("part", vec![0; 10_000]));
+        let batch = [large, Message::new("later")];
         assert!(publisher.publish("q", &batch).await.unwrap_err().to_string().contains("maxmemory"));
         assert_eq!(broker.query::<u32>("XLEN q").await, 2, "{acl}");
     }
