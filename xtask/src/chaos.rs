@@ -16,7 +16,7 @@ pub(crate) struct Args {
     #[arg(long)]
     seed: Option<u64>,
     /// The setups to run, separated by commas: redis, redis-aof, sentinel, sentinel-replicated, cluster,
-    /// cluster-replicated, postgres, tx, migration [default: all]
+    /// cluster-replicated, postgres, tx, migration, outbox [default: all]
     #[arg(long, value_delimiter = ',')]
     setup: Vec<String>,
     /// Calls per second and setup, up to 1000 [default: 40]
@@ -46,7 +46,7 @@ pub(crate) fn command(args: &Args) -> Result<Command, Error> {
     if args.setup.is_empty() || !args.setup.iter().all(uses_postgres) {
         chaos.env("IDEM_REDIS_SERVER", setup::redis_server()?);
     }
-    if args.setup.is_empty() || args.setup.iter().any(uses_postgres) {
+    if args.setup.is_empty() || args.setup.iter().any(|setup| uses_postgres(setup) || setup == "outbox") {
         chaos.env("IDEM_POSTGRES", setup::postgres()?);
     }
     Ok(chaos)

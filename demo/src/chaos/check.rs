@@ -45,6 +45,14 @@ pub(super) enum Anomaly {
     UnexpectedError,
     /// A worker did not serve the key although the faults had ended.
     NoRecovery,
+    /// A committed message left the outbox, but is not in the stream.
+    LostMessage,
+    /// The stream contains a message that was never committed.
+    UncommittedMessage,
+    /// A message's side effect was committed more than once.
+    RepeatedMessage,
+    /// A message reached the stream before an earlier one of its account.
+    Reordered,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +111,7 @@ impl History {
             for (index, first) in executions.iter().enumerate() {
                 if let Some((anomaly, fault)) = self.explain(first, &executions[index + 1..]) {
                     // Transactions have no exceptions.
-                    let cause = fault.filter(|_| self.setup != Setup::Tx).map(|fault| fault.kind);
+                    let cause = fault.filter(|_| !self.setup.is_transactional()).map(|fault| fault.kind);
                     findings.push(Finding { key, anomaly, cause });
                 }
             }

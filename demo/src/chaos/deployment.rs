@@ -2,6 +2,7 @@
 
 pub(super) mod cluster;
 pub(super) mod migration;
+pub(super) mod outbox;
 pub(super) mod postgres;
 pub(super) mod sentinel;
 pub(super) mod single;
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use test_support::{Direction, Proxy, RedisServer};
 
-use super::check::History;
+use super::check::{Finding, History};
 use super::fault::{Harm, Kind, OUTAGE, Reach};
 use crate::error::Error;
 
@@ -39,6 +40,11 @@ pub(super) trait Deployment {
 
     /// Injects one of [`faults`](Self::faults), heals it, and waits until the servers are healthy.
     fn inject(&mut self, kind: Kind, round: Round<'_>) -> Result<(Reach, Harm), Error>;
+
+    /// Waits for the workers' background work after the last call, and checks it.
+    fn audit(&self) -> Result<Vec<Finding>, Error> {
+        Ok(Vec::new())
+    }
 
     /// Adds the facts that only the servers know.
     fn annotate(&self, _: &mut History) -> Result<(), Error> {

@@ -13,6 +13,7 @@ mod rollout;
 mod run;
 pub(crate) mod service;
 mod setup;
+mod shipping;
 mod summary;
 
 use std::process::ExitCode;

@@ -11,6 +11,7 @@ use rand::{RngExt, SeedableRng};
 use super::check::{Anomaly, Finding, History};
 use super::deployment::cluster::Cluster;
 use super::deployment::migration::Migration;
+use super::deployment::outbox::Outbox;
 use super::deployment::postgres::Postgres;
 use super::deployment::sentinel::Sentinel;
 use super::deployment::{Deployment, Round, single::Single};
@@ -51,12 +52,13 @@ impl Run {
         })?;
         self.progress(&fleet, origin, "checking every key");
         unserved.extend(load::audit(&fleet)?);
+        let mut findings = deployment.audit()?;
 
         let (calls, keys) = (fleet.calls(), fleet.keys());
         let kinds: Vec<_> = faults.iter().map(|fault| fault.kind).collect();
         let mut history = History::new(self.setup, fleet.finish()?, faults);
         deployment.annotate(&mut history)?;
-        let mut findings = history.check();
+        findings.extend(history.check());
         findings.extend(unserved.into_iter().map(|key| Finding { key, anomaly: Anomaly::NoRecovery, cause: None }));
         let mut unexplained: Vec<_> = findings.iter().filter(|finding| finding.cause.is_none()).collect();
         unexplained.dedup();
@@ -78,6 +80,7 @@ impl Run {
             Setup::Cluster | Setup::ClusterReplicated => Box::new(Cluster::start()?),
             Setup::Postgres | Setup::Tx => Box::new(Postgres::start(self.setup == Setup::Tx)?),
             Setup::Migration => Box::new(Migration::start()?),
+            Setup::Outbox => Box::new(Outbox::start()?),
         })
     }
 

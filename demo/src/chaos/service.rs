@@ -21,8 +21,8 @@ use tokio::sync::Semaphore;
 use tower::ServiceExt;
 
 use super::journal::{CallId, Entry, Event, LEASE, Reply, Step, Writer, now};
-use super::rollout;
 use super::setup::Setup;
+use super::{rollout, shipping};
 use crate::error::Error;
 use crate::wire::{Report, tell};
 
@@ -50,7 +50,7 @@ pub(super) enum Work {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum CallError {
+pub(super) enum CallError {
     #[error("declined")]
     Declined,
     #[error(transparent)]
@@ -60,6 +60,7 @@ enum CallError {
 }
 
 struct Service {
+    setup: Setup,
     worker: usize,
     journal: Writer,
     transactions: Semaphore,
@@ -125,6 +126,9 @@ async fn transact(pool: &PgPool, service: &Service, job: Job) -> Result<Outcome<
     let _permit = admitted.map_err(|_| sqlx::Error::PoolTimedOut)?;
     let mut tx = pool.begin().await?;
     let outcome = book(&mut tx, service, job.0.key, job).await?;
+    if service.setup == Setup::Outbox && !outcome.is_replayed() {
+        shipping::order(&mut tx, job.0.key).await?;
+    }
     tx.commit().await?;
     Ok(outcome)
 }
@@ -178,20 +182,21 @@ fn connect(Args { setup, urls, .. }: &Args) -> Result<(Vec<Engine>, Option<PgPoo
     let policy = Policy::new().lease(lease).durability(setup.durability());
     let pool = || PgPoolOptions::new().max_connections(POOL_SIZE.into()).connect_lazy(&urls[0]);
     let builder = match setup {
-        Setup::Postgres | Setup::Tx => Engine::builder(PostgresStore::new(&pool()?)),
+        Setup::Postgres | Setup::Tx | Setup::Outbox => Engine::builder(PostgresStore::new(&pool()?)),
         Setup::Sentinel | Setup::SentinelReplicated => {
             Engine::builder(RedisStore::from_sentinels(urls, &format!("redis://{MASTER_NAME}"))?)
         }
         Setup::Migration => return Ok((rollout::engines(&urls[0], &urls[urls.len() - 1], policy)?, None)),
         _ => Engine::builder(RedisStore::from_url(&urls[0])?),
     };
-    Ok((vec![builder.policy(policy).build()?], (*setup == Setup::Tx).then(pool).transpose()?))
+    Ok((vec![builder.policy(policy).build()?], setup.is_transactional().then(pool).transpose()?))
 }
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(args: &Args) -> Result<(), Error> {
     let (engines, pool) = connect(args).map_err(Error::Setup)?;
     let service = Arc::new(Service {
+        setup: args.setup,
         worker: args.worker,
         journal: Writer::open(&args.journal)?,
         transactions: Semaphore::new(POOL_SIZE.into()),
@@ -205,6 +210,9 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
     let routers: Vec<Router> = engines.iter().enumerate().map(router).collect();
     idem::install(engines[0].clone()).map_err(Error::setup)?;
     tokio::spawn(Arc::clone(&service).report_stalls());
+    if args.setup == Setup::Outbox {
+        shipping::spawn(&args.urls[0], &args.urls[args.urls.len() - 1])?;
+    }
     tell(&Report::Ready);
 
     let mut lines = BufReader::new(tokio::io::stdin()).lines();

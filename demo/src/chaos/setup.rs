@@ -19,9 +19,14 @@ pub(super) enum Setup {
     Postgres,
     Tx,
     Migration,
+    Outbox,
 }
 
 impl Setup {
+    pub(super) fn is_transactional(self) -> bool {
+        matches!(self, Self::Tx | Self::Outbox)
+    }
+
     pub(super) fn durability(self) -> Durability {
         let timeout = Duration::from_millis(400);
         match self {

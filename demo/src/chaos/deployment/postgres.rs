@@ -34,7 +34,10 @@ impl Postgres {
         Ok(postgres)
     }
 
-    fn with_connection<T>(&self, work: impl AsyncFnOnce(&mut PgConnection) -> Result<T, Error>) -> Result<T, Error> {
+    pub(super) fn with_connection<T>(
+        &self,
+        work: impl AsyncFnOnce(&mut PgConnection) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         self.runtime.block_on(async { work(&mut PgConnection::connect(&self.server.url()).await?).await })
     }
 }
