@@ -8,8 +8,6 @@
 
 mod payments;
 
-use std::sync::Arc;
-
 // An application imports these from `idem::queue`.
 use idem_queue::{Publisher, RabbitMq, RabbitMqPublisher};
 use lapin::{Connection, ConnectionProperties};
@@ -21,8 +19,11 @@ async fn main() -> anyhow::Result<()> {
         Some(url) => url,
         None => server.insert(test_support::RabbitMqServer::start()?).url(),
     };
-    let connection = Arc::new(Connection::connect(&url, ConnectionProperties::default()).await?);
-    let source = RabbitMq::new(connection.clone(), "idem-example").await?;
-    RabbitMqPublisher::new(connection, "").publish("idem-example", &payments::samples()).await?;
+    let connect = move || {
+        let url = url.clone();
+        async move { Connection::connect(&url, ConnectionProperties::default()).await }
+    };
+    let source = RabbitMq::connect(connect.clone(), "idem-example").await?;
+    RabbitMqPublisher::connect(connect, "").await?.publish("idem-example", &payments::samples()).await?;
     payments::consume(source).await
 }

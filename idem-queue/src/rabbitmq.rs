@@ -1,160 +1,299 @@
 //! The RabbitMQ adapter.
 
+mod broker;
+mod delays;
+mod link;
 mod properties;
 pub(crate) mod publisher;
 mod queues;
 
-use std::sync::Arc;
+use std::error::Error;
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, mem};
 
-use futures_util::{StreamExt, TryStreamExt};
-use lapin::options::{BasicAckOptions, BasicCancelOptions, BasicConsumeOptions, BasicGetOptions, BasicQosOptions};
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use lapin::options::{BasicAckOptions, BasicCancelOptions, BasicGetOptions};
 use lapin::protocol::constants::REPLY_SUCCESS;
-use lapin::types::FieldTable;
 use lapin::{Channel, Connection};
-use tokio::sync::{Mutex, OnceCell};
-use tokio::time::timeout;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
 use crate::disposition::Reason;
-use crate::error::{QueueError, require};
+use crate::error::QueueError;
 use crate::source::{Delivery, Source};
-use properties::HISTORY_HEADER;
-use publisher::RabbitMqPublisher;
-use queues::DELAY_TIERS;
+use broker::Broker;
+use link::{Link, is_refusal, persist};
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(100);
+/// Shorter than the consumer's own limit, so that an unreachable broker does not fail a shutdown.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long after its arrival a message may wait out a conflict in the process.
+const SHORT_WAIT: Duration = Duration::from_secs(10);
 
 /// Consumes a RabbitMQ queue.
 ///
 /// A retry is published to a delay queue, `<queue>.retry.<milliseconds>`, which returns it to the work queue. Dead
-/// letters go to `<queue>.dead`. The original is acknowledged only after the broker has confirmed the copy.
+/// letters go to `<queue>.dead`. The original is acknowledged only after the broker has confirmed the copy. After a
+/// short conflict or a failed copy, the message stays unacknowledged and waits in the process instead.
 pub struct RabbitMq {
-    connection: Arc<Connection>,
-    queue: String,
-    dead_queue: String,
-    publisher: RabbitMqPublisher,
-    declared_tiers: [OnceCell<()>; DELAY_TIERS.len()],
-    subscription: Option<(Channel, Mutex<lapin::Consumer>)>,
+    broker: Arc<Broker>,
+    prefetch: u16,
+    subscription: Mutex<Subscription>,
+    held: std::sync::Mutex<Vec<Held>>,
+}
+
+#[derive(Default)]
+struct Subscription {
+    active: Option<(Channel, lapin::Consumer)>,
+    /// The task that is subscribing, which outlives each call to `receive`.
+    pending: JoinSet<Result<(Channel, lapin::Consumer), QueueError>>,
+}
+
+/// A retry that waits in the process. The prefetch count limits their number.
+struct Held {
+    due: Instant,
+    delivery: Delivery<Receipt>,
 }
 
 /// An AMQP delivery without its payload.
-pub struct Receipt(lapin::message::Delivery);
+pub struct Receipt {
+    inner: Arc<lapin::message::Delivery>,
+    received_at: Instant,
+}
+
+impl Receipt {
+    /// Returns whether the channel has closed, in which case the broker redelivers the message.
+    fn is_lost(&self) -> bool {
+        self.inner.poisoned()
+    }
+
+    async fn ack(&self) {
+        // This fails only if the channel has closed, which `receive` handles.
+        let _ = self.inner.ack(BasicAckOptions::default()).await;
+    }
+}
 
 impl RabbitMq {
+    /// Creates a source that calls `connect` for two connections, and again whenever one has failed.
+    ///
+    /// Copies are published on the second connection, so a resource alarm does not block acknowledgements. While the
+    /// broker is unreachable, this function and the source retry with backoff and log a warning. The queues are
+    /// declared as in [`new`](Self::new), along with all delay queues.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the broker refuses the login, a declaration or a publish to the default exchange.
+    pub async fn connect<F, E>(connect: impl Fn() -> F + Send + Sync + 'static, queue: &str) -> Result<Self, QueueError>
+    where
+        F: Future<Output = Result<Connection, E>> + Send + 'static,
+        E: Into<Box<dyn Error + Send + Sync>> + 'static,
+    {
+        let broker = Broker::new(Link::reconnecting(connect), queue)?;
+        Box::pin(persist(|| broker.check(), is_refusal)).await?;
+        Ok(Self::with_broker(broker))
+    }
+
     /// Declares `queue` and its dead-letter queue as quorum queues, unless they exist.
     ///
+    /// Prefer [`connect`](Self::connect). This source fails with its connection, and if it publishes a copy during a
+    /// resource alarm, it stalls until the alarm ends.
+    ///
     /// If you declare a quorum queue yourself, give it a dead-letter exchange. Without one, RabbitMQ 4 deletes a
-    /// message after its consumers have crashed 21 times.
+    /// message after 21 unsettled deliveries.
     pub async fn new(connection: impl Into<Arc<Connection>>, queue: &str) -> Result<Self, QueueError> {
-        require((1..=240).contains(&queue.len()), "the queue name must be 1 to 240 bytes long")?;
-        let (connection, dead_queue) = (connection.into(), format!("{queue}.dead"));
-        queues::ensure(&connection, &dead_queue, None).await.map_err(QueueError::client)?;
-        queues::ensure(&connection, queue, Some(&dead_queue)).await.map_err(QueueError::client)?;
-        Ok(Self {
-            publisher: RabbitMqPublisher::new(Arc::clone(&connection), ""),
-            connection,
-            queue: queue.to_owned(),
-            dead_queue,
-            declared_tiers: Default::default(),
-            subscription: None,
-        })
+        let broker = Broker::new(Link::Fixed(connection.into()), queue)?;
+        broker.declare().await?;
+        Ok(Self::with_broker(broker))
+    }
+
+    fn with_broker(broker: Broker) -> Self {
+        Self { broker: Arc::new(broker), prefetch: 0, subscription: Mutex::default(), held: Vec::new().into() }
     }
 
     /// Moves up to `limit` of the current dead letters back to the queue, and returns how many it moved.
     ///
     /// Cancellation can duplicate a message but cannot lose one.
     pub async fn redrive(&self, limit: usize) -> Result<usize, QueueError> {
-        let channel = self.connection.create_channel().await.map_err(QueueError::client)?;
-        let count = limit.min(queues::ready_count(&channel, &self.dead_queue).await.map_err(QueueError::client)?);
+        let Broker { link, queue, dead_queue, publisher, .. } = &*self.broker;
+        let channel = link.get().await?.create_channel().await.map_err(QueueError::client)?;
+        let count = limit.min(queues::ready_count(&channel, dead_queue).await.map_err(QueueError::client)?);
         let mut moved = 0;
         while moved < count {
-            let next = channel.basic_get(self.dead_queue.as_str().into(), BasicGetOptions::default()).await;
+            let next = channel.basic_get(dead_queue.as_str().into(), BasicGetOptions::default()).await;
             let Some(next) = next.map_err(QueueError::client)? else { break };
             let delivery = convert(next.delivery);
-            let properties = properties::copy(&delivery.receipt.0, &[]);
-            self.publisher.send(&self.queue, vec![(&delivery.message.payload, properties)]).await?;
+            let properties = properties::copy(&delivery.receipt.inner, &[]);
+            publisher.send(queue, vec![(&delivery.message.payload, properties)]).await?;
             self.ack(&delivery).await?;
             moved += 1;
         }
         channel.close(REPLY_SUCCESS, "OK".into()).await.map_err(QueueError::client)?;
         Ok(moved)
     }
+
+    fn held(&self) -> MutexGuard<'_, Vec<Held>> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn hold(&self, delivery: &Delivery<Receipt>, due: Instant) {
+        let receipt = Receipt { inner: Arc::clone(&delivery.receipt.inner), ..delivery.receipt };
+        self.held().push(Held { due, delivery: Delivery::new(delivery.message.clone(), delivery.history, receipt) });
+    }
+
+    fn take_due(&self) -> Option<Delivery<Receipt>> {
+        let mut held = self.held();
+        held.retain(|held| !held.delivery.receipt.is_lost());
+        let index = held.iter().position(|held| held.due <= Instant::now())?;
+        Some(held.remove(index).delivery)
+    }
+
+    fn resubscribe(&self, is_fatal: fn(&QueueError) -> bool) -> Subscription {
+        let (broker, prefetch, mut pending) = (Arc::clone(&self.broker), self.prefetch, JoinSet::new());
+        pending.spawn(async move { persist(|| broker.subscribe(prefetch), is_fatal).await });
+        Subscription { active: None, pending }
+    }
+
+    /// Waits for a delivery from the broker. This is cancel safe.
+    async fn next(&self) -> Result<Delivery<Receipt>, QueueError> {
+        let mut subscription = self.subscription.lock().await;
+        loop {
+            let Some((_, consumer)) = &mut subscription.active else {
+                let joined = subscription.pending.join_next().await;
+                let joined = joined.ok_or(QueueError::Config("call `start` before `receive`"))?;
+                subscription.active = Some(joined.map_err(QueueError::client)??);
+                continue;
+            };
+            let error = match consumer.next().await {
+                Some(Ok(delivery)) if delivery.poisoned() => continue,
+                Some(Ok(delivery)) => return Ok(convert(delivery)),
+                Some(Err(error)) => QueueError::client(error),
+                None => QueueError::client("RabbitMQ cancelled the subscription"),
+            };
+            if !self.broker.link.reconnects() {
+                return Err(error);
+            }
+            tracing::warn!(queue = self.name(), %error, "lost the RabbitMQ subscription; reconnecting");
+            *subscription = self.resubscribe(|_| false);
+        }
+    }
+
+    async fn unsubscribe(&self, channel: Channel, mut consumer: lapin::Consumer) -> lapin::Result<()> {
+        channel.basic_cancel(consumer.tag(), BasicCancelOptions::default()).await?;
+        let (mut held, now) = (mem::take(&mut *self.held()), Instant::now());
+        while let Some(delivery) = consumer.next().await {
+            held.push(Held { due: now, delivery: convert(delivery?) });
+        }
+        // Closing the channel would requeue these messages too, but that counts as a crash.
+        let copies = held
+            .iter()
+            .map(|Held { due, delivery }| self.broker.postpone(delivery, due.duration_since(now), delivery.crashes));
+        if let Some(error) = join_all(copies).await.into_iter().find_map(Result::err) {
+            tracing::warn!(queue = self.name(), %error, "failed to hand messages back; RabbitMQ will redeliver them");
+        }
+        channel.close(REPLY_SUCCESS, "OK".into()).await
+    }
 }
 
 fn convert(mut delivery: lapin::message::Delivery) -> Delivery<Receipt> {
     let payload = mem::take(&mut delivery.data);
     let (message, history) = properties::decode(&delivery, payload);
-    Delivery::new(message, history, Receipt(delivery))
+    let (crashes, is_first) = (properties::crashes(&delivery), properties::is_first(&delivery));
+    let receipt = Receipt { inner: Arc::new(delivery), received_at: Instant::now() };
+    Delivery { crashes, is_first, ..Delivery::new(message, history, receipt) }
 }
 
 impl Source for RabbitMq {
     type Receipt = Receipt;
 
     fn name(&self) -> &str {
-        &self.queue
+        &self.broker.queue
     }
 
     async fn start(&mut self, concurrency: u16) -> Result<(), QueueError> {
-        let channel = self.connection.create_channel().await.map_err(QueueError::client)?;
-        channel.basic_qos(concurrency, BasicQosOptions::default()).await.map_err(QueueError::client)?;
-        let (queue, options) = (self.queue.as_str().into(), BasicConsumeOptions::default());
-        let consumer = channel.basic_consume(queue, "".into(), options, FieldTable::default()).await;
-        self.subscription = Some((channel, Mutex::new(consumer.map_err(QueueError::client)?)));
+        self.prefetch = concurrency;
+        if self.broker.link.reconnects() {
+            self.subscription = self.resubscribe(is_refusal).into();
+        } else {
+            self.subscription.get_mut().active = Some(Box::pin(self.broker.subscribe(concurrency)).await?);
+        }
         Ok(())
     }
 
     async fn receive(&self, _max: usize) -> Result<Vec<Delivery<Receipt>>, QueueError> {
-        let (_, consumer) = self.subscription.as_ref().ok_or(QueueError::Config("call `start` before `receive`"))?;
-        match timeout(RECEIVE_TIMEOUT, consumer.lock().await.next()).await {
-            Ok(Some(delivery)) => Ok(vec![convert(delivery.map_err(QueueError::client)?)]),
-            Ok(None) => Err(QueueError::client("RabbitMQ cancelled the subscription")),
-            Err(_) => Ok(Vec::new()),
+        if let Some(delivery) = self.take_due() {
+            return Ok(vec![delivery]);
         }
+        for _ in 0..=self.prefetch {
+            let Ok(delivery) = timeout(RECEIVE_TIMEOUT, self.next()).await else { break };
+            let delivery = delivery?;
+            // On a classic queue, only a copy can carry the count through the next crash. With a single connection,
+            // that copy would stall a consumer that was restarted to relieve an alarm.
+            let needs_copy = self.broker.link.reconnects() && properties::is_uncounted(&delivery.receipt.inner);
+            if !needs_copy || self.broker.postpone(&delivery, Duration::ZERO, delivery.crashes).await.is_err() {
+                return Ok(vec![delivery]);
+            }
+        }
+        Ok(Vec::new())
     }
 
     async fn ack(&self, delivery: &Delivery<Receipt>) -> Result<(), QueueError> {
-        // `Ok(false)` means that the channel was lost, in which case the broker redelivers the message.
-        delivery.receipt.0.ack(BasicAckOptions::default()).await.map(drop).map_err(QueueError::client)
+        delivery.receipt.ack().await;
+        Ok(())
     }
 
     async fn retry(&self, delivery: &Delivery<Receipt>, delay: Duration) -> Result<(), QueueError> {
-        let millis = delay.as_millis().max(1);
-        let tier = DELAY_TIERS.iter().position(|&max| millis <= u128::from(max));
-        let tier = tier.ok_or(QueueError::Config("a retry delay must not exceed one hour"))?;
-        let delay_queue = format!("{}.retry.{}", self.queue, DELAY_TIERS[tier]);
-        let declare = || Box::pin(queues::ensure(&self.connection, &delay_queue, Some(&self.queue)));
-        self.declared_tiers[tier].get_or_try_init(declare).await.map_err(QueueError::client)?;
-        let properties = properties::copy(&delivery.receipt.0, &[(HISTORY_HEADER, delivery.history.to_string())]);
-        let properties = properties.with_expiration(millis.to_string().into());
-        self.publisher.send(&delay_queue, vec![(&delivery.message.payload, properties)]).await?;
-        self.ack(delivery).await
+        self.broker.delay_queue(delay)?;
+        let due = Instant::now() + delay;
+        // Counts and verdicts must survive a crash, and half of the prefetch window stays free for other messages.
+        let has_counts = delivery.crashes > 0 || delivery.history.failures > 0 || delivery.history.verdict.is_some();
+        let has_room = self.held().len() < usize::from(self.prefetch / 2);
+        if !has_counts && has_room && due <= delivery.receipt.received_at + SHORT_WAIT {
+            self.hold(delivery, due);
+        } else if let Err(error) = self.broker.postpone(delivery, delay, 0).await
+            && !delivery.receipt.is_lost()
+        {
+            tracing::warn!(queue = self.name(), %error, "failed to publish a retry; the message waits in this process");
+            self.hold(delivery, due);
+        }
+        Ok(())
     }
 
     async fn dead_letter(&self, delivery: &Delivery<Receipt>, reason: &Reason) -> Result<(), QueueError> {
-        let properties = properties::copy(&delivery.receipt.0, &reason.headers());
-        self.publisher.send(&self.dead_queue, vec![(&delivery.message.payload, properties)]).await
+        self.broker.dead_letter(delivery, reason.headers()).await
     }
 
     async fn close(&mut self) -> Result<(), QueueError> {
-        let Some((channel, consumer)) = self.subscription.take() else { return Ok(()) };
-        let (source, consumer) = (&*self, consumer.into_inner());
-        channel.basic_cancel(consumer.tag(), BasicCancelOptions::default()).await.map_err(QueueError::client)?;
-        // Closing the channel would requeue the prefetched messages too, but would count against their delivery limit.
-        let hand_back = |delivery| async move { source.retry(&convert(delivery), Duration::ZERO).await };
-        consumer.map_err(QueueError::client).try_for_each_concurrent(None, hand_back).await?;
-        channel.close(REPLY_SUCCESS, "OK".into()).await.map_err(QueueError::client)
+        let Subscription { active, mut pending } = mem::take(self.subscription.get_mut());
+        pending.abort_all();
+        let subscribed = pending.join_next().await.and_then(|joined| joined.ok()?.ok());
+        let mut result = Ok(());
+        if let Some((channel, consumer)) = active.or(subscribed) {
+            let closing = Box::pin(self.unsubscribe(channel, consumer));
+            if !self.broker.link.reconnects() {
+                result = closing.await.map_err(QueueError::client);
+            } else if !matches!(timeout(CLOSE_TIMEOUT, closing).await, Ok(Ok(()))) {
+                tracing::warn!(
+                    queue = self.name(),
+                    "failed to unsubscribe; RabbitMQ will redeliver unsettled messages"
+                );
+            }
+        }
+        self.broker.release().await;
+        result
     }
 }
 
 impl fmt::Debug for RabbitMq {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RabbitMq").field("queue", &self.queue).finish_non_exhaustive()
+        f.debug_struct("RabbitMq").field("queue", &self.broker.queue).finish_non_exhaustive()
     }
 }
 
 impl fmt::Debug for Receipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Receipt").field("delivery_tag", &self.0.delivery_tag).finish_non_exhaustive()
+        f.debug_struct("Receipt").field("delivery_tag", &self.inner.delivery_tag).finish_non_exhaustive()
     }
 }

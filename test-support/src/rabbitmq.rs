@@ -85,6 +85,32 @@ impl RabbitMqServer {
         Ok(())
     }
 
+    /// Runs `rabbitmqctl` on this node.
+    pub fn control(&self, arguments: &[&str]) -> Result<(), Error> {
+        let output = Command::new(self.prefix.join("lib/rabbitmq/sbin/rabbitmqctl"))
+            .env_clear()
+            .env("PATH", format!("{}/bin:/usr/bin:/bin", self.prefix.display()))
+            .env("HOME", self.dir.path())
+            .env("LANG", "C.UTF-8")
+            .env("ERL_EPMD_ADDRESS", "127.0.0.1")
+            .env("ERL_EPMD_PORT", self.epmd.1.to_string())
+            .env("RABBITMQ_NODENAME", "idem@localhost")
+            .env("RABBITMQ_CTL_ERL_ARGS", ERLANG_FLAGS)
+            .args(arguments)
+            .output()?;
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(std::io::Error::other(String::from_utf8_lossy(&output.stderr)).into())
+        }
+    }
+
+    /// Returns the AMQP port.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
     /// Returns the AMQP URL.
     #[must_use]
     pub fn url(&self) -> String {

@@ -1,24 +1,33 @@
 //! Converts between AMQP properties and messages.
 
+use std::str::{self, FromStr};
+use std::time::Duration;
+
 use bytes::Bytes;
-use lapin::BasicProperties;
+use lapin::protocol::basic::gen_properties;
+use lapin::types::generation::gen_value;
 use lapin::types::{AMQPValue, FieldTable, ShortString};
+use lapin::{BasicProperties, Connection};
 
 use crate::disposition::Reason;
 use crate::error::QueueError;
 use crate::history::History;
 use crate::message::{KEY_HEADER, Message};
 
-pub(super) const HISTORY_HEADER: &str = "idem-history";
+const HISTORY_HEADER: &str = "idem-history";
+/// Crashes that the history does not include yet. Because of its prefix, every release removes it from a retry.
+const CRASHES_HEADER: &str = "idem-history-crashes";
+const DELIVERY_COUNT_HEADER: &str = "x-delivery-count";
+/// The size of a content header frame without its properties.
+const FRAME_OVERHEAD: usize = 20;
 /// The original routing key, which a retry or redrive would otherwise replace with the queue's name.
 const ROUTING_KEY_HEADER: &str = "idem-routing-key";
 const PERSISTENT: u8 = 2;
 /// Headers that describe an earlier delivery. A copied `x-death` can make the broker drop a retry as a cycle.
-const STALE_PREFIXES: [&str; 6] =
-    [HISTORY_HEADER, Reason::HEADER_PREFIX, "x-death", "x-first-death-", "x-last-death-", "x-delivery-count"];
+const STALE_PREFIXES: [&str; 5] = [HISTORY_HEADER, "x-death", "x-first-death-", "x-last-death-", DELIVERY_COUNT_HEADER];
 
 pub(super) fn short(text: &str) -> Result<ShortString, QueueError> {
-    let too_long = |_| QueueError::client("AMQP limits names, routing keys and message ids to 255 bytes");
+    let too_long = |_| QueueError::client("AMQP limits names, routing keys and properties to 255 bytes");
     ShortString::try_new(text).map_err(too_long)
 }
 
@@ -26,15 +35,64 @@ pub(super) fn long(bytes: impl AsRef<[u8]>) -> AMQPValue {
     AMQPValue::LongString(bytes.as_ref().into())
 }
 
+fn parse<T: FromStr>(value: &[u8]) -> Result<T, QueueError> {
+    let parsed = str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+    parsed.ok_or_else(|| QueueError::client("an `idem-amqp-` header has an invalid value"))
+}
+
+fn set(properties: BasicProperties, name: &str, value: &[u8]) -> Result<BasicProperties, QueueError> {
+    let text = || short(&parse::<String>(value)?);
+    Ok(match name {
+        "content-type" => properties.with_content_type(text()?),
+        "content-encoding" => properties.with_content_encoding(text()?),
+        "priority" => properties.with_priority(parse(value)?),
+        "correlation-id" => properties.with_correlation_id(text()?),
+        "reply-to" => properties.with_reply_to(text()?),
+        "expiration" => properties.with_expiration(parse::<u64>(value)?.to_string().into()),
+        "timestamp" => properties.with_timestamp(parse(value)?),
+        "type" => properties.with_type(text()?),
+        "user-id" => properties.with_user_id(text()?),
+        "app-id" => properties.with_app_id(text()?),
+        _ => return Err(QueueError::client("an `idem-amqp-` header names an unknown property")),
+    })
+}
+
+fn expose(properties: &BasicProperties, message: &mut Message) {
+    macro_rules! expose {
+        ($($get:ident => $name:literal,)*) => {$(
+            if let Some(value) = properties.$get() {
+                message.headers.push(($name.to_owned(), value.to_string().into()));
+            }
+        )*};
+    }
+    expose! {
+        content_type => "idem-amqp-content-type",
+        content_encoding => "idem-amqp-content-encoding",
+        priority => "idem-amqp-priority",
+        correlation_id => "idem-amqp-correlation-id",
+        reply_to => "idem-amqp-reply-to",
+        timestamp => "idem-amqp-timestamp",
+        kind => "idem-amqp-type",
+        app_id => "idem-amqp-app-id",
+        // These are inert, as in a copy, so that a forwarded message is neither deleted nor rejected.
+        expiration => "idem-expiration",
+        user_id => "idem-user-id",
+    }
+}
+
 pub(super) fn encode(message: &Message) -> Result<BasicProperties, QueueError> {
-    let mut headers = FieldTable::default();
+    let (mut properties, mut headers) = (BasicProperties::default(), FieldTable::default());
     for (name, value) in &message.headers {
-        headers.insert(short(name)?, long(value));
+        if let Some(property) = name.strip_prefix("idem-amqp-") {
+            properties = set(properties, property, value)?;
+        } else {
+            headers.insert(short(name)?, long(value));
+        }
     }
     if let Some(key) = &message.key {
         headers.insert(KEY_HEADER.into(), long(key));
     }
-    let properties = BasicProperties::default().with_delivery_mode(PERSISTENT).with_headers(headers);
+    let properties = properties.with_delivery_mode(PERSISTENT).with_headers(headers);
     Ok(match &message.id {
         Some(id) => properties.with_message_id(short(id)?),
         None => properties,
@@ -48,6 +106,7 @@ pub(super) fn decode(delivery: &lapin::message::Delivery, payload: Vec<u8>) -> (
         let Some(value) = scalar(value) else { continue };
         match name.as_str() {
             HISTORY_HEADER => history = History::parse(&String::from_utf8_lossy(&value)).unwrap_or_default(),
+            CRASHES_HEADER => {}
             KEY_HEADER => message.key = Some(value),
             name => message.headers.push((name.to_owned(), value)),
         }
@@ -55,7 +114,67 @@ pub(super) fn decode(delivery: &lapin::message::Delivery, payload: Vec<u8>) -> (
     if message.header(ROUTING_KEY_HEADER).is_none() {
         message = message.with_header(ROUTING_KEY_HEADER, delivery.routing_key.to_string());
     }
+    expose(&delivery.properties, &mut message);
     (message, history)
+}
+
+fn header<'a>(delivery: &'a lapin::message::Delivery, name: &str) -> Option<&'a AMQPValue> {
+    delivery.properties.headers().as_ref()?.inner().get(name)
+}
+
+pub(super) fn crashes(delivery: &lapin::message::Delivery) -> u32 {
+    let count = |name| header(delivery, name).and_then(scalar).and_then(|value| parse(&value).ok()).unwrap_or(0_u32);
+    let redeliveries = if delivery.redelivered { count(DELIVERY_COUNT_HEADER).max(1) } else { 0 };
+    count(CRASHES_HEADER).saturating_add(redeliveries)
+}
+
+/// Returns whether this is a redelivery from a classic queue, which has a flag instead of a count.
+pub(super) fn is_uncounted(delivery: &lapin::message::Delivery) -> bool {
+    delivery.redelivered && header(delivery, DELIVERY_COUNT_HEADER).is_none()
+}
+
+pub(super) fn is_first(delivery: &lapin::message::Delivery) -> bool {
+    let traces = [ROUTING_KEY_HEADER, HISTORY_HEADER, "x-death"];
+    !delivery.redelivered && traces.iter().all(|name| header(delivery, name).is_none())
+}
+
+/// Returns how many bytes of properties fit in one frame.
+pub(super) fn max_size(connection: &Connection) -> usize {
+    // A `frame_max` of zero means no limit.
+    (connection.configuration().frame_max() as usize).checked_sub(FRAME_OVERHEAD).unwrap_or(usize::MAX)
+}
+
+pub(super) fn check_size(properties: &BasicProperties, max: usize) -> Result<(), QueueError> {
+    let fits = gen_properties(properties)(Vec::new().into()).is_ok_and(|encoded| encoded.write.len() <= max);
+    if fits { Ok(()) } else { Err(QueueError::client("the message's headers do not fit in one AMQP frame")) }
+}
+
+/// Removes the largest headers until a dead letter fits, since the original could otherwise never be settled.
+pub(super) fn shrink(mut properties: BasicProperties, max: usize) -> BasicProperties {
+    let size = |value: &AMQPValue| gen_value(value)(Vec::new().into()).map_or(0, |encoded| encoded.write.len());
+    let mut omitted = 0_u32;
+    while check_size(&properties, max).is_err() {
+        let mut headers = properties.headers().as_ref().map(|headers| headers.inner().clone()).unwrap_or_default();
+        let original = headers.iter().filter(|(name, _)| !name.as_str().starts_with(Reason::HEADER_PREFIX));
+        let Some(largest) = original.max_by_key(|(_, value)| size(value)).map(|(name, _)| name.clone()) else { break };
+        headers.remove(&largest);
+        omitted += 1;
+        headers.insert("idem-dead-omitted-headers".into(), long(omitted.to_string()));
+        properties = properties.with_headers(headers.into());
+    }
+    properties
+}
+
+/// Returns the properties of a copy that expires after `delay`.
+pub(super) fn retry(
+    delivery: &lapin::message::Delivery,
+    history: String,
+    crashes: u32,
+    delay: Duration,
+) -> BasicProperties {
+    let mut extra = vec![(HISTORY_HEADER, history)];
+    extra.extend((crashes > 0).then(|| (CRASHES_HEADER, crashes.to_string())));
+    copy(delivery, &extra).with_expiration(delay.as_millis().max(1).to_string().into())
 }
 
 fn scalar(value: &AMQPValue) -> Option<Bytes> {
@@ -85,10 +204,13 @@ fn scalar(value: &AMQPValue) -> Option<Bytes> {
 /// rejected, and `CC` would route the copy to more queues.
 pub(super) fn copy(delivery: &lapin::message::Delivery, extra: &[(&'static str, String)]) -> BasicProperties {
     let original = &delivery.properties;
+    // A dead letter keeps its reason when a consumer of the dead-letter queue retries it.
+    let is_retry = extra.iter().any(|(name, _)| *name == HISTORY_HEADER);
     let mut headers = FieldTable::default();
     headers.insert(ROUTING_KEY_HEADER.into(), long(delivery.routing_key.as_str()));
     for (name, value) in original.headers().iter().flatten() {
-        if !STALE_PREFIXES.iter().any(|prefix| name.as_str().starts_with(prefix)) {
+        let is_old_reason = !is_retry && name.as_str().starts_with(Reason::HEADER_PREFIX);
+        if !is_old_reason && !STALE_PREFIXES.iter().any(|prefix| name.as_str().starts_with(prefix)) {
             headers.insert(if name.as_str() == "CC" { "idem-cc".into() } else { name.clone() }, value.clone());
         }
     }

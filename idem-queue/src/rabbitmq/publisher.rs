@@ -1,24 +1,33 @@
 //! Publishes to RabbitMQ with confirms.
 
+use std::error::Error;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
 use lapin::{BasicProperties, Channel, Confirmation, Connection};
 use tokio::sync::Semaphore;
+use tokio::time::sleep;
 
-use super::properties::{encode, short};
+use super::link::Link;
+use super::properties::{check_size, encode, max_size, short};
 use crate::error::QueueError;
 use crate::message::Message;
 use crate::source::Publisher;
 
 const MAX_CHANNELS: usize = 8;
+/// How often to check the status of a connection or channel while waiting.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Publishes persistent messages to one exchange, with the destination as the routing key.
 ///
-/// A message that reaches no queue is an error.
+/// A message that reaches no queue, or whose headers exceed one frame, is an error.
+///
+/// A header named `idem-amqp-<property>` sets a standard property: `content-type`, `content-encoding`, `priority`,
+/// `correlation-id`, `reply-to`, `expiration`, `timestamp`, `type`, `user-id` or `app-id`. Numbers are decimal text.
 pub struct RabbitMqPublisher {
-    connection: Arc<Connection>,
+    pub(super) link: Link,
     exchange: String,
     /// lapin attaches a returned message to whichever confirm arrives next. If two batches shared a channel, an
     /// unroutable message could therefore look delivered, so each batch borrows a channel exclusively.
@@ -29,18 +38,46 @@ pub struct RabbitMqPublisher {
 impl RabbitMqPublisher {
     /// Creates a publisher that opens up to eight channels. The exchange `""` routes by queue name.
     pub fn new(connection: impl Into<Arc<Connection>>, exchange: &str) -> Self {
-        Self {
-            connection: connection.into(),
-            exchange: exchange.to_owned(),
-            idle: Mutex::default(),
-            permits: Semaphore::new(MAX_CHANNELS),
-        }
+        Self::with_link(Link::Fixed(connection.into()), exchange)
+    }
+
+    /// Creates a publisher that calls `connect` now and whenever its connection has failed.
+    ///
+    /// While the broker is unreachable, this function and `publish` retry with backoff and log a warning. A publish
+    /// that is in flight when the connection fails returns an error.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the broker refuses the login.
+    pub async fn connect<F, E>(
+        connect: impl Fn() -> F + Send + Sync + 'static,
+        exchange: &str,
+    ) -> Result<Self, QueueError>
+    where
+        F: Future<Output = Result<Connection, E>> + Send + 'static,
+        E: Into<Box<dyn Error + Send + Sync>> + 'static,
+    {
+        short(exchange)?;
+        let link = Link::reconnecting(connect);
+        link.get().await?;
+        Ok(Self::with_link(link, exchange))
+    }
+
+    pub(super) fn with_link(link: Link, exchange: &str) -> Self {
+        Self { link, exchange: exchange.to_owned(), idle: Mutex::default(), permits: Semaphore::new(MAX_CHANNELS) }
     }
 
     pub(super) async fn send(&self, routing_key: &str, batch: Vec<(&[u8], BasicProperties)>) -> Result<(), QueueError> {
         let (exchange, key) = (short(&self.exchange)?, short(routing_key)?);
         let _permit = self.permits.acquire().await.map_err(QueueError::client)?;
-        let channel = self.channel().await.map_err(QueueError::client)?;
+        let connection = self.link.get().await?;
+        // An oversized frame would close the whole connection.
+        batch.iter().try_for_each(|(_, properties)| check_size(properties, max_size(&connection)))?;
+        // lapin would buffer every cancelled attempt, and publish them all after the alarm.
+        while connection.status().blocked() && connection.status().connected() {
+            sleep(POLL_INTERVAL).await;
+        }
+        let channel = self.channel(&connection).await.map_err(QueueError::client)?;
         let options = BasicPublishOptions { mandatory: true, ..BasicPublishOptions::default() };
         let mut confirms = Vec::with_capacity(batch.len());
         for (payload, properties) in batch {
@@ -59,12 +96,12 @@ impl RabbitMqPublisher {
         problem.map_or(Ok(()), |problem| Err(QueueError::client(format!("RabbitMQ {problem} for {routing_key:?}"))))
     }
 
-    async fn channel(&self) -> lapin::Result<Channel> {
+    async fn channel(&self, connection: &Connection) -> lapin::Result<Channel> {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         if let Some(channel) = idle.filter(|channel| channel.status().connected()) {
             return Ok(channel);
         }
-        let channel = self.connection.create_channel().await?;
+        let channel = connection.create_channel().await?;
         channel.confirm_select(ConfirmSelectOptions::default()).await?;
         Ok(channel)
     }
@@ -80,7 +117,7 @@ impl Publisher for RabbitMqPublisher {
     }
 
     fn is_closed(&self) -> bool {
-        self.connection.status().closed() || self.connection.status().errored()
+        matches!(&self.link, Link::Fixed(connection) if connection.status().closed() || connection.status().errored())
     }
 }
 

@@ -1,15 +1,11 @@
 //! Declares the work queue, its delay queues and its dead-letter queue.
 
-use lapin::options::QueueDeclareOptions;
+use lapin::options::{BasicConsumeOptions, BasicQosOptions, QueueDeclareOptions};
 use lapin::protocol::{AMQPErrorKind, AMQPSoftError};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, Connection, ErrorKind};
 
 use super::properties::long;
-
-/// The maximum delay of each delay queue, in milliseconds. A message expires only at the head of its queue, so short
-/// delays must not share a queue with long ones.
-pub(super) const DELAY_TIERS: [u32; 8] = [250, 1_000, 4_000, 16_000, 64_000, 256_000, 1_024_000, 4_096_000];
 
 /// Declares a quorum queue unless `name` exists. Messages that expire or exceed the delivery limit move to `target`.
 pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&str>) -> lapin::Result<()> {
@@ -32,6 +28,18 @@ pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&
     }
     let durable = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
     connection.create_channel().await?.queue_declare(name.into(), durable, arguments).await.map(drop)
+}
+
+pub(super) async fn subscribe(
+    connection: &Connection,
+    name: &str,
+    prefetch: u16,
+) -> lapin::Result<(Channel, lapin::Consumer)> {
+    let channel = connection.create_channel().await?;
+    channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
+    let consumer =
+        channel.basic_consume(name.into(), "".into(), BasicConsumeOptions::default(), FieldTable::default()).await?;
+    Ok((channel, consumer))
 }
 
 pub(super) async fn ready_count(channel: &Channel, name: &str) -> lapin::Result<usize> {

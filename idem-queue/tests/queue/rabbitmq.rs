@@ -1,11 +1,14 @@
 //! The RabbitMQ adapter on a real node.
 
+mod faults;
+mod messages;
+
 use std::future::{pending, ready};
 use std::sync::{Arc, LazyLock};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use idem::idempotent;
-use idem_queue::{Message, Publisher, QueueError, RabbitMq, RabbitMqPublisher, Source, json};
+use idem_queue::{Delivery, Message, Publisher, QueueError, RabbitMq, RabbitMqPublisher, Source, json};
 use lapin::options::{BasicGetOptions, BasicPublishOptions, QueueDeclareOptions, QueueDeleteOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Connection, ConnectionProperties};
@@ -41,10 +44,35 @@ impl Rabbit {
         queue.map_or(0, |queue| queue.message_count() as usize)
     }
 
+    async fn declare_classic(&self, suffix: &str, arguments: FieldTable) {
+        let (channel, name) = (self.connection.create_channel().await.unwrap(), format!("{}{suffix}", self.queue));
+        channel.queue_declare(name.into(), QueueDeclareOptions::durable(), arguments).await.unwrap();
+    }
+
     async fn delete(&self, suffix: &str) {
         let channel = self.connection.create_channel().await.unwrap();
         channel.queue_delete(format!("{}{suffix}", self.queue).into(), QueueDeleteOptions::default()).await.unwrap();
     }
+}
+
+fn dial(url: &str) -> impl Fn() -> BoxFuture<'static, lapin::Result<Connection>> + use<> {
+    let uri: lapin::uri::AMQPUri = url.parse().unwrap();
+    move || Box::pin(Connection::connect_uri(uri.clone(), ConnectionProperties::default()))
+}
+
+async fn started(mut source: RabbitMq) -> RabbitMq {
+    source.start(16).await.unwrap();
+    source
+}
+
+async fn next<S: Source>(source: &S) -> Delivery<S::Receipt> {
+    let mut delivery = None;
+    until(async || {
+        delivery = source.receive(1).await.unwrap().pop();
+        delivery.is_some()
+    })
+    .await;
+    delivery.unwrap()
 }
 
 impl Broker for Rabbit {
@@ -69,10 +97,18 @@ impl Broker for Rabbit {
     }
 
     async fn reject_dead_letters(&self, reject: bool) {
+        let dead = format!("{}.dead", self.queue);
         if reject {
             self.delete(".dead").await;
+            let mut full = FieldTable::default();
+            full.insert("x-max-length".into(), AMQPValue::LongInt(1));
+            full.insert("x-overflow".into(), AMQPValue::LongString("reject-publish".into()));
+            self.declare_classic(".dead", full).await;
+            RabbitMqPublisher::new(self.connection.clone(), "").publish(&dead, &numbers(1)).await.unwrap();
         } else {
-            self.open("").await;
+            // Deleting the full queue instead would race with the consumer's next write.
+            let channel = self.connection.create_channel().await.unwrap();
+            channel.basic_get(dead.into(), BasicGetOptions { no_ack: true }).await.unwrap().unwrap();
         }
     }
 

@@ -1,0 +1,166 @@
+//! The requests that a source makes: declaring, subscribing and copying.
+
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use lapin::{BasicProperties, Channel, Connection};
+use tokio::time::{sleep, timeout};
+
+use super::delays::DelayQueue;
+use super::link::{Link, is_refusal};
+use super::publisher::{POLL_INTERVAL, RabbitMqPublisher};
+use super::{Receipt, properties, queues};
+use crate::backoff::Backoff;
+use crate::error::{QueueError, require};
+use crate::source::Delivery;
+
+const COPY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A delay queue that does not reply must not keep the consumer from the work queue.
+const DELAY_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Room for the headers that the broker adds to a copy. lapin closes a connection that receives an oversized frame.
+const BROKER_HEADER_BYTES: usize = 2048;
+
+pub(super) struct Broker {
+    pub(super) link: Link,
+    pub(super) queue: String,
+    pub(super) dead_queue: String,
+    /// During a resource alarm, RabbitMQ stops reading from a connection that publishes, including its acks.
+    pub(super) publisher: RabbitMqPublisher,
+    delays: Vec<DelayQueue>,
+}
+
+impl Broker {
+    pub(super) fn new(link: Link, queue: &str) -> Result<Self, QueueError> {
+        require((1..=240).contains(&queue.len()), "the queue name must be 1 to 240 bytes long")?;
+        Ok(Self {
+            publisher: RabbitMqPublisher::with_link(link.sibling(), ""),
+            link,
+            queue: queue.to_owned(),
+            dead_queue: format!("{queue}.dead"),
+            delays: DelayQueue::all(queue),
+        })
+    }
+
+    pub(super) async fn declare(&self) -> Result<(), QueueError> {
+        let connection = self.link.get().await?;
+        queues::ensure(&connection, &self.dead_queue, None).await.map_err(QueueError::client)?;
+        queues::ensure(&connection, &self.queue, Some(&self.dead_queue)).await.map_err(QueueError::client)
+    }
+
+    /// Declares every queue and checks the permission to publish copies.
+    pub(super) async fn check(&self) -> Result<(), QueueError> {
+        self.declare().await?;
+        let connection = self.link.get().await?;
+        let declared = self.delays.iter().map(|delay| queues::ensure(&connection, &delay.name, Some(&self.queue)));
+        timeout(DELAY_QUEUE_TIMEOUT, try_join_all(declared)).await.ok().transpose().map_err(QueueError::client)?;
+        // No queue has an empty name. A consumer must be able to start during an alarm, so only a refusal counts.
+        match timeout(COPY_TIMEOUT, self.send("", &[], BasicProperties::default())).await {
+            Ok(Err(error)) if is_refusal(&error) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn subscribe(&self, prefetch: u16) -> Result<(Channel, lapin::Consumer), QueueError> {
+        self.release().await;
+        let connection = self.link.get().await?;
+        // With `new`, delay queues are declared on first use, so some may be missing.
+        let target = self.link.reconnects().then_some(self.queue.as_str());
+        if target.is_some() {
+            self.declare().await?;
+        }
+        let kept = join_all(self.delays.iter().map(|delay| delay.keep(&connection, target)));
+        let kept = timeout(DELAY_QUEUE_TIMEOUT, kept).await;
+        if !kept.is_ok_and(|kept| target.is_none() || kept.iter().all(Result::is_ok)) {
+            tracing::warn!(queue = self.queue, "failed to subscribe to a delay queue; its next retry tries again");
+        }
+        queues::subscribe(&connection, &self.queue, prefetch).await.map_err(QueueError::client)
+    }
+
+    pub(super) async fn release(&self) {
+        join_all(self.delays.iter().map(DelayQueue::release)).await;
+    }
+
+    pub(super) fn delay_queue(&self, delay: Duration) -> Result<&DelayQueue, QueueError> {
+        let found = self.delays.iter().find(|queue| delay.as_millis() <= queue.max.as_millis());
+        found.ok_or(QueueError::Config("a retry delay must not exceed one hour"))
+    }
+
+    /// Copies a delivery to a delay queue, with the `crashes` that its history does not include, and acknowledges it.
+    pub(super) async fn postpone(
+        &self,
+        delivery: &Delivery<Receipt>,
+        delay: Duration,
+        crashes: u32,
+    ) -> Result<(), QueueError> {
+        let queue = self.delay_queue(delay)?;
+        let copy = async {
+            let connection = self.link.get().await?;
+            let properties = properties::retry(&delivery.receipt.inner, delivery.history.to_string(), crashes, delay);
+            properties::check_size(&properties, room(&connection))?;
+            let prepared = if self.link.reconnects() || queue.max < Backoff::LIMIT {
+                queue.keep(&connection, Some(&self.queue)).await
+            } else {
+                // With `new`, a retry in the longest tier stays visible to `basic.get`, which `tests/compat` pins.
+                queues::ensure(&connection, &queue.name, Some(&self.queue)).await
+            };
+            // The queue may accept the copy even if this user cannot declare or read it.
+            if let Err(error) = prepared {
+                tracing::warn!(queue = queue.name, %error, "failed to subscribe to a delay queue");
+            }
+            self.send(&queue.name, &delivery.message.payload, properties).await
+        };
+        bounded(&delivery.receipt, Box::pin(copy)).await?;
+        delivery.receipt.ack().await;
+        Ok(())
+    }
+
+    pub(super) async fn dead_letter(
+        &self,
+        delivery: &Delivery<Receipt>,
+        mut headers: Vec<(&'static str, String)>,
+    ) -> Result<(), QueueError> {
+        // The consumers of a queue are its only group.
+        headers.extend(["idem-dead-group", "idem-dead-origin"].map(|name| (name, self.queue.clone())));
+        let copy = async {
+            let connection = self.link.get().await?;
+            let properties = properties::shrink(properties::copy(&delivery.receipt.inner, &headers), room(&connection));
+            let sent = self.send(&self.dead_queue, &delivery.message.payload, properties).await;
+            if sent.is_err() && !connection.status().blocked() {
+                // If the queue was deleted, the next attempt succeeds.
+                queues::ensure(&connection, &self.dead_queue, None).await.map_err(QueueError::client)?;
+            }
+            sent
+        };
+        bounded(&delivery.receipt, Box::pin(copy)).await
+    }
+
+    /// Publishes one message, but does not wait for the end of a resource alarm.
+    async fn send(&self, queue: &str, payload: &[u8], properties: BasicProperties) -> Result<(), QueueError> {
+        let connection = self.publisher.link.get().await?;
+        tokio::select! {
+            biased;
+            sent = self.publisher.send(queue, vec![(payload, properties)]) => sent,
+            () = until(|| connection.status().blocked()) => Err(QueueError::client("RabbitMQ has a resource alarm")),
+        }
+    }
+}
+
+fn room(connection: &Connection) -> usize {
+    properties::max_size(connection).saturating_sub(BROKER_HEADER_BYTES)
+}
+
+/// Abandons a copy when it times out or the broker takes the original back.
+async fn bounded(receipt: &Receipt, copy: impl Future<Output = Result<(), QueueError>>) -> Result<(), QueueError> {
+    tokio::select! {
+        biased;
+        () = until(|| receipt.is_lost()) => Err(QueueError::client("the delivery's channel was closed")),
+        result = copy => result,
+        () = sleep(COPY_TIMEOUT) => Err(QueueError::client("RabbitMQ did not confirm the copy in time")),
+    }
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
+        sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,120 @@
+//! Alarms, policies, missing permissions and lost connections.
+
+use std::cell::Cell;
+
+use idem_queue::{History, Publisher, RabbitMq, RabbitMqPublisher, Reason, Source, json};
+use test_support::{Direction, Proxy, RabbitMqServer};
+use tokio::time::sleep;
+
+use super::{Rabbit, SERVER, dial, next, started};
+use crate::suite::{Broker, Ledger, consumer, numbers};
+use crate::{AppError, ms, until};
+
+/// Books `count` messages, of which the first fails once with `error`.
+async fn drain(source: RabbitMq, count: usize, error: AppError) {
+    let (ledger, error) = (&Ledger::new(), &Cell::new(Some(error)));
+    let handler = json(|n| async move {
+        error.take().map_or(Ok(()), Err)?;
+        ledger.book(n).await
+    });
+    consumer(source).run(handler, ledger.handled(count)).await.unwrap();
+}
+
+#[tokio::test]
+async fn retries_survive_a_memory_alarm_and_a_restart() {
+    let mut server = RabbitMqServer::start().unwrap();
+    let proxy = Proxy::start(server.port()).unwrap();
+    let url = format!("amqp://127.0.0.1:{}/%2f", proxy.port());
+    for (queue, count) in [("single", 300), ("running", 300), ("starting", 30), ("restart", 1)] {
+        let broker = Rabbit::connect(&url, queue).await;
+        broker.open("").await;
+        broker.publish(&numbers(count)).await;
+    }
+    let running = RabbitMq::connect(dial(&url), "running").await.unwrap();
+    let publisher = RabbitMqPublisher::connect(dial(&url), "").await.unwrap();
+    server.control(&["set_vm_memory_high_watermark", "absolute", "1MB"]).unwrap();
+    let witness = Rabbit::connect(&url, "witness").await;
+    witness.open("").await;
+    tokio::select! {
+        () = async { loop { witness.publish(&numbers(1)).await } } => {}
+        () = until(async || witness.connection.status().blocked()) => {}
+    }
+    drain(Rabbit::connect(&url, "single").await.open("").await, 300, AppError::Unavailable).await;
+    drain(running, 300, AppError::Failed).await;
+    drain(RabbitMq::connect(dial(&url), "starting").await.unwrap(), 29, AppError::Invalid).await;
+
+    let source = started(RabbitMq::connect(dial(&url), "restart").await.unwrap()).await;
+    let lost = next(&source).await;
+    server.restart().unwrap();
+    source.retry(&lost, ms(60_000)).await.unwrap();
+    assert!(source.receive(1).await.unwrap().is_empty());
+    proxy.retarget(server.port());
+    let again = next(&source).await;
+    assert_eq!(again.message.id, lost.message.id);
+    source.dead_letter(&again, &Reason::unparsable("")).await.unwrap();
+    assert!(!publisher.is_closed());
+    publisher.publish("restart", &numbers(1)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_source_waits_for_the_broker_replaces_a_silent_connection_and_closes_without_one() {
+    let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
+    let url = format!("amqp://127.0.0.1:{}/%2f?heartbeat=2", proxy.port());
+    proxy.refuse(true);
+    let (source, ()) = tokio::join!(RabbitMq::connect(dial(&url), &broker.queue), async {
+        until(async || proxy.connections().refused > 1).await;
+        proxy.refuse(false);
+    });
+    let mut source = started(source.unwrap()).await;
+    broker.publish(&numbers(1)).await;
+    let lost = next(&source).await;
+
+    let refused = proxy.connections().refused;
+    proxy.refuse(true);
+    proxy.black_hole(Direction::ToClient, true);
+    until(async || source.receive(1).await.unwrap().is_empty() && proxy.connections().refused > refused).await;
+    source.ack(&lost).await.unwrap();
+    proxy.black_hole(Direction::ToClient, false);
+    proxy.refuse(false);
+    assert_eq!(next(&source).await.message.id, lost.message.id);
+
+    proxy.refuse(true);
+    proxy.cut();
+    source.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_expires_policy_does_not_delete_retries() {
+    SERVER.control(&["set_policy", "expiring", r"^expiring\.", r#"{"expires": 4000}"#]).unwrap();
+    let broker = Rabbit::connect(&SERVER.url(), "expiring").await;
+    let source = started(broker.open("").await).await;
+    broker.publish(&numbers(8)).await;
+    let history = History::parse("1:1:1").unwrap();
+    for _ in 0..8 {
+        let mut delivery = next(&source).await;
+        delivery.history = history;
+        source.retry(&delivery, ms(12_000)).await.unwrap();
+    }
+    sleep(ms(12_000)).await;
+    for _ in 0..8 {
+        let delivery = next(&source).await;
+        assert_eq!((delivery.history, delivery.crashes), (history, 0));
+        // The dead-letter queue has expired, and is declared again.
+        until(async || source.dead_letter(&delivery, &Reason::unparsable("")).await.is_ok()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_user_who_cannot_publish_is_rejected_by_connect_and_loses_nothing_with_new() {
+    SERVER.control(&["add_user", "reader", "secret"]).unwrap();
+    SERVER.control(&["set_permissions", "reader", ".*", "^$", ".*"]).unwrap();
+    let (broker, url) = (Rabbit::start().await, SERVER.url().replace("//", "//reader:secret@"));
+    broker.publish(&numbers(10)).await;
+    drain(Rabbit::connect(&url, &broker.queue).await.open("").await, 10, AppError::Failed).await;
+
+    RabbitMq::connect(dial(&SERVER.url()), &broker.queue).await.unwrap();
+    let error = RabbitMq::connect(dial(&url), &broker.queue).await.unwrap_err();
+    assert!(error.to_string().contains("amq.default"), "{error}");
+    let error = RabbitMq::connect(dial(&url.replace("secret", "mistyped")), &broker.queue).await.unwrap_err();
+    assert!(error.to_string().contains("ACCESS") && !format!("{error:?}").contains("mistyped"), "{error}");
+}
