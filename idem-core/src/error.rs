@@ -129,7 +129,8 @@ pub enum ErrorKind {
     /// The policy is invalid, another function has the operation's name, or the store or transaction is set up incorrectly.
     /// The call had no effect.
     Config,
-    /// The claim did not reach the policy's [`Durability`](crate::Durability) level, so the body did not run.
+    /// The claim, or a replayed result under [`OnUnrecorded::Fail`](crate::OnUnrecorded::Fail), did not reach the policy's
+    /// [`Durability`](crate::Durability) level. This call did not run the body.
     /// [`Engine::resolve`](crate::Engine::resolve) returns this if the result that it stored did not.
     NotDurable,
 }

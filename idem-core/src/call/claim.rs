@@ -18,7 +18,7 @@ use super::run::Run;
 use super::span::CallSpan;
 use crate::clock::{self, Instant, Moment};
 use crate::engine::Engine;
-use crate::engine::deferred::Unsent;
+use crate::engine::deferred::{Progress, Unsent};
 use crate::engine::nesting::Nesting;
 use crate::engine::owned::OwnedClaim;
 use crate::engine::renewer::Renewer;
@@ -327,7 +327,7 @@ impl Drop for Unused<'_> {
             let Claiming { span, renewer, running, .. } = self.call;
             let until = Instant::now() + Duration::from_millis(self.claim.lease);
             let unsent = Unsent::Retract(Release::unused(self.claim), Arc::clone(span.instruments()));
-            self.engine.send_later(unsent, until, renewer, (None, running.clone()));
+            self.engine.send_later((unsent, Progress::Unanswered), until, renewer, (None, running.clone()));
         }
     }
 }

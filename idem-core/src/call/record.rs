@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use super::run::Run;
 use crate::clock::Instant;
-use crate::engine::deferred::Unsent;
+use crate::durability::Durability;
+use crate::engine::deferred::{Progress, Unsent};
 use crate::error::{Error, Failure};
 use crate::lease::Loss;
 use crate::metrics;
@@ -119,7 +120,12 @@ impl Run {
             let until = self.claim.lease.sure_until();
             let sent = self.engine.store().complete(&mut request, until, &self.claim.instruments);
             let reply = self.span.inside(pin!(sent)).await;
-            self.unsent = None;
+            match reply {
+                Ok(CompleteReply::Completed | CompleteReply::Already | CompleteReply::Restored) => self.on_written(),
+                // A long lease outlasts the time that a caller waits.
+                Err(_) if until > Instant::now() + self.engine.store().timeout() => self.progress = Progress::Reported,
+                _ => self.unsent = None,
+            }
             // If the result cannot be kept, the record says only that the operation ran.
             let is_kept = request.kept.codec.is_some();
             match reply {
@@ -137,14 +143,23 @@ impl Run {
         })
     }
 
+    /// Ends the claim. Under a durability level, the write stays unfinished until it is confirmed.
+    fn on_written(&mut self) {
+        (self.renewal, self.progress) = (None, Progress::Written);
+        if self.claim.policy.result_durability == Durability::Acknowledged {
+            self.unsent = None;
+        }
+    }
+
     /// Waits for the outcome that has been written to reach the policy's durability level. Returns `false` on failure.
     async fn confirm(&mut self, op: &'static str, written: Written) -> bool {
-        // The claim has ended, so there is no lease to renew during the wait.
-        self.renewal = None;
         let write = (&self.claim.claim.identity, self.claim.grant.fence, written);
         let confirm = self.engine.confirm(op, write, self.claim.policy.result_durability, &self.claim.instruments);
         let confirmed = self.span.inside(pin!(confirm)).await;
         self.is_unconfirmed = !matches!(confirmed, Ok(true));
+        if !matches!(confirmed, Err(Failure::NotDurable(_))) {
+            self.unsent = None;
+        }
         confirmed.is_ok()
     }
 
@@ -191,7 +206,7 @@ impl Run {
             let sent = self.claim.send_release(&self.engine, &request, Instant::now());
             let reply = self.span.inside(pin!(sent)).await;
             if reply.is_ok() {
-                self.unsent = None;
+                self.on_written();
             }
             // An error has no `Outcome`, so only the deprecated `observe` sees this.
             self.answered(false, false);

@@ -12,7 +12,7 @@ use super::span::CallSpan;
 use super::waking::Waking;
 use crate::clock::Instant;
 use crate::engine::Engine;
-use crate::engine::deferred::Unsent;
+use crate::engine::deferred::{Progress, Unsent};
 use crate::engine::owned::OwnedClaim;
 use crate::engine::renewer::{Renewal, Renewer};
 use crate::error::Failure;
@@ -35,6 +35,7 @@ pub(crate) struct Run {
     pub(super) renewal: Option<Renewal>,
     /// What to send if this is dropped now.
     pub(super) unsent: Option<Unsent>,
+    pub(super) progress: Progress,
     pub(super) began: Option<Instant>,
     /// Whether the outcome was written, but did not reach its durability level.
     pub(super) is_unconfirmed: bool,
@@ -50,7 +51,18 @@ impl Run {
         running: TaskTrackerToken,
     ) -> Self {
         let claim = Arc::new(claim);
-        Self { engine, claim, span, renewer, renewal: None, unsent: None, began: None, is_unconfirmed: false, running }
+        Self {
+            engine,
+            claim,
+            span,
+            renewer,
+            renewal: None,
+            unsent: None,
+            progress: Progress::Unanswered,
+            began: None,
+            is_unconfirmed: false,
+            running,
+        }
     }
 
     /// The same, under a lease that is renewed from now on.
@@ -151,13 +163,13 @@ impl Run {
         if is_done { Poll::Pending } else { loss.poll(cx) }
     }
 
-    /// Hands an unanswered write to the background.
+    /// Hands an unfinished write to the background.
     pub(super) fn send_unsent(&mut self) {
         if let Some(unsent) = self.unsent.take() {
             // A claim under which nothing ran is not renewed any more.
             let renewal = self.renewal.take().filter(|_| !matches!(unsent, Unsent::Retract(..)));
             let until = self.claim.lease.sure_until();
-            self.engine.send_later(unsent, until, &self.renewer, (renewal, self.running.clone()));
+            self.engine.send_later((unsent, self.progress), until, &self.renewer, (renewal, self.running.clone()));
         }
     }
 

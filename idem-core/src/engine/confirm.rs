@@ -16,6 +16,10 @@ use crate::store::StoreError;
 use crate::store::client::Client;
 use crate::telemetry::instruments::Instruments;
 
+#[derive(Debug, thiserror::Error)]
+#[error("the record was lost or replaced before it could be confirmed")]
+pub(super) struct Changed;
+
 /// Which durability level a store has to provide.
 pub(super) enum Required {
     /// The policy's.
@@ -42,12 +46,11 @@ impl Engine {
     }
 
     /// Returns whether a write to this store may stay below its level.
-    fn excuses(&self, op: &str, level: Durability, instruments: &Instruments) -> bool {
+    fn excuses(&self, level: Durability) -> bool {
         let Required::OnceProven { proven, warning } = &self.0.required else { return false };
         if proven.lock().unwrap_or_else(PoisonError::into_inner).contains(&level) {
             return false;
         }
-        instruments.not_durable(op);
         warning.call_once(|| {
             tracing::warn!(
                 "a fallback store does not reach the policy's durability level, so its records continue without it; \
@@ -67,15 +70,11 @@ impl Engine {
         level: Durability,
         instruments: &Instruments,
     ) -> Result<bool, Failure> {
-        let level = self.level_for(level);
-        if level == Durability::Acknowledged {
-            return Ok(true);
-        }
-        // Boxed, so that calls at the default level do not pay for the size of this future.
-        let sending =
-            Box::pin(self.send_confirm(op, Confirm::new(identity.clone(), fence, written, level), instruments));
-        sending.await.inspect_err(|failure| {
+        let confirmed = self.confirm_quietly((identity, fence, written), level, instruments).await;
+        if !matches!(confirmed, Ok(true)) {
             instruments.not_durable(op);
+        }
+        confirmed.inspect_err(|failure| {
             let (operation, fence, cause) = (identity.name(), fence.get(), failure.source());
             if matches!(op, "complete" | "release") {
                 tracing::error!(
@@ -83,7 +82,7 @@ impl Engine {
                     op,
                     fence,
                     cause,
-                    "the outcome is not durable; if it is lost, a duplicate may run"
+                    "the outcome is not durable yet; it will be written again while its lease lasts"
                 );
             } else if instruments.warns_of_store() {
                 tracing::warn!(operation, op, fence, cause, "a record did not reach its durability level");
@@ -91,12 +90,28 @@ impl Engine {
         })
     }
 
-    async fn send_confirm(&self, op: &str, request: Confirm, instruments: &Instruments) -> Result<bool, Failure> {
+    /// Like [`confirm`](Self::confirm), but leaves it to the caller to report a failure.
+    pub(super) async fn confirm_quietly(
+        &self,
+        (identity, fence, written): (&Identity, Fence, Written),
+        level: Durability,
+        instruments: &Instruments,
+    ) -> Result<bool, Failure> {
+        match self.level_for(level) {
+            Durability::Acknowledged => Ok(true),
+            // Boxed, so that calls at the default level do not pay for the size of this future.
+            level => {
+                Box::pin(self.send_confirm(Confirm::new(identity.clone(), fence, written, level), instruments)).await
+            }
+        }
+    }
+
+    async fn send_confirm(&self, request: Confirm, instruments: &Instruments) -> Result<bool, Failure> {
         let client = self.store();
         // A fallback lookup can lead to a store other than the one that the policy was checked against.
         if !client.store().supports(request.level) {
             return self
-                .excuses(op, request.level, instruments)
+                .excuses(request.level)
                 .then_some(false)
                 .ok_or(Failure::Policy(ConfigError::UnsupportedDurability));
         }
@@ -118,11 +133,11 @@ impl Engine {
                 }
                 return Ok(true);
             }
-            Ok(ConfirmReply::NotYet) | Err(StoreError::Config(_)) if self.excuses(op, request.level, instruments) => {
+            Ok(ConfirmReply::NotYet) | Err(StoreError::Config(_)) if self.excuses(request.level) => {
                 return Ok(false);
             }
             Ok(ConfirmReply::NotYet) => format!("timed out waiting for {:?}", request.level).into(),
-            Ok(ConfirmReply::Changed) => "the record was lost or replaced before it could be confirmed".into(),
+            Ok(ConfirmReply::Changed) => Changed.into(),
             Err(error @ StoreError::Config(_)) => return Err(Failure::Setup(error)),
             Err(error) => error.into(),
         };

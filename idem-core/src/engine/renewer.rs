@@ -13,8 +13,9 @@ use tokio::sync::Notify;
 use super::owned::OwnedClaim;
 use super::{Engine, WeakEngine};
 use crate::clock::{self, Instant, Moment};
+use crate::durability::Durability;
 use crate::metrics::RENEWER_LAG_SECONDS;
-use crate::protocol::RenewReply;
+use crate::protocol::{RenewReply, Written};
 
 /// The handle to one renewer. A cheap clone.
 #[derive(Clone)]
@@ -212,6 +213,9 @@ async fn renew(engine: Engine, shared: Arc<Shared>, at: usize, claim: Arc<OwnedC
     let (sent, period) = (Moment::now(), period(&claim));
     let next = match claim.renew(engine.store(), sent, period, !claim.is_ending()).await {
         Some(RenewReply::Lost) => None,
+        Some(RenewReply::Renewed | RenewReply::Restored) if !is_replicated(&engine, &claim).await => {
+            Some(Instant::now() + period / 8)
+        }
         // A recovering call may take over an unknown outcome: keep asking to notice.
         Some(RenewReply::Renewed | RenewReply::Restored | RenewReply::Unknown) => Some(sent.at + period),
         // No clear answer: tried again, several times within what is left of the lease.
@@ -225,6 +229,13 @@ async fn renew(engine: Engine, shared: Arc<Shared>, at: usize, claim: Arc<OwnedC
         drop(claims);
         shared.wake.notify_one();
     }
+}
+
+/// Returns `false` if a renewal may have gone to a primary that has been replaced. The wait lets the store notice that.
+async fn is_replicated(engine: &Engine, claim: &OwnedClaim) -> bool {
+    let level @ Durability::Replicated { .. } = claim.policy.claim_durability else { return true };
+    let write = (&claim.claim.identity, claim.grant.fence, Written::Claim(claim.claim.token));
+    engine.confirm_quietly(write, level, &claim.instruments).await.is_ok()
 }
 
 /// Three chances to renew within a lease.

@@ -28,6 +28,8 @@ pub enum Written {
     Result,
     /// An unknown outcome.
     Unknown,
+    /// A release after an ordinary error or a rejection.
+    Released,
 }
 
 /// The reply to [`Store::confirm`](crate::Store::confirm).
@@ -55,9 +57,9 @@ impl Confirm {
         record.fence == self.fence
             && match (self.written, &record.state) {
                 (Written::Claim(token), State::InFlight(owner)) => owner.token == token,
-                (Written::Result, State::Completed(_) | State::Failed(_)) | (Written::Unknown, State::Unknown(_)) => {
-                    true
-                }
+                (Written::Result, State::Completed(_) | State::Failed(_))
+                | (Written::Unknown, State::Unknown(_))
+                | (Written::Released, State::Released(_)) => true,
                 _ => false,
             }
     }

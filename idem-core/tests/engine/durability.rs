@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use idem_core::metrics::NOT_DURABLE;
 use idem_core::preflight::{Fault, Grade};
-use idem_core::protocol::{ConfirmReply, List, Page, ResolveReply, Step, Stored};
+use idem_core::protocol::{ConfirmReply, List, Page, ResolveReply, Step, Stored, Write};
 use idem_core::store::{RecordStore, StoreError};
 use idem_core::{
     CachedStore, ConfigError, Durability, Engine, Error, ErrorKind, Errors, Identity, MemoryStore, OnOutage,
@@ -106,10 +106,35 @@ async fn an_unconfirmed_result_stays_stored_until_a_replay_confirms_it() {
     assert!(must_not_run(&engine).await.unwrap().is_durable());
 
     let engine = Confirming::new(&script).engine(DURABLE.on_unrecorded(OnUnrecorded::Fail));
-    for error in [run(&engine).await.unwrap_err(), must_not_run(&engine).await.unwrap_err()] {
-        assert_eq!((error.kind(), error.value()), (ErrorKind::Unrecorded, Some(7_u32)));
-    }
+    let first = run(&engine).await.unwrap_err();
+    assert_eq!((first.kind(), first.value()), (ErrorKind::Unrecorded, Some(7_u32)));
+    let duplicate = must_not_run(&engine).await.unwrap_err();
+    assert_eq!((duplicate.kind(), duplicate.status(), duplicate.is_retryable()), (ErrorKind::NotDurable, 503, true));
     assert!(must_not_run(&engine).await.unwrap().is_durable());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_that_is_lost_before_its_confirmation_is_written_again() {
+    for is_cancelled in [false, true] {
+        let store = Confirming::new(&[Wait::Succeeds, Wait::Takes(TIMEOUT)]);
+        let engine = store.clone().engine(DURABLE);
+        let lose = async {
+            sleep(TIMEOUT / 4).await;
+            let identity = store.page(&List::first(None)).await.unwrap().found.remove(0).identity;
+            store.update(&identity, |_| Step { reply: (), write: Write::Delete }).await.unwrap();
+        };
+        let (first, ()) = tokio::join!(timeout(if is_cancelled { TIMEOUT / 2 } else { LEASE }, run(&engine)), lose);
+        assert_eq!(first.ok().map(|first| first.unwrap().is_durable()), (!is_cancelled).then_some(false));
+        assert_eq!(engine.shutdown(LEASE).await, 0);
+        assert!(must_not_run(&store.engine(DURABLE)).await.unwrap().is_durable());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_waits_for_an_unconfirmed_result_while_its_lease_lasts() {
+    let engine = Confirming::new(&[TIMES_OUT; 1000]).engine(POLICY.result_durability(LEVEL));
+    assert!(!run(&engine).await.unwrap().is_durable());
+    assert_eq!([engine.shutdown(LEASE / 2).await, engine.shutdown(LEASE / 2).await], [1, 0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,6 +17,7 @@ pub(crate) async fn confirm(route: &mut Route<'_>, key: &str, request: &Confirm)
         Written::Claim(token) => ("^1I", Some(token.to_text())),
         Written::Result => ("^1[CF]", None),
         Written::Unknown => ("^1U", None),
+        Written::Released => ("^1R", None),
         _ => return Ok(ConfirmReply::NotYet),
     };
     let token = token.as_ref().map_or(&[][..], |token| token);

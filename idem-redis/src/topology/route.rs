@@ -12,7 +12,7 @@ use super::cluster::slots_of;
 use super::map::Map;
 use super::sentinels::Sentinels;
 use crate::address::Address;
-use crate::connection::{Connection, Endpoint, Node, Purpose, Waited};
+use crate::connection::{Connection, Endpoint, Node, Purpose, Wait, Waited};
 use crate::error::{Redirect, RequestError};
 
 /// The engine's default `store_timeout`, for a store that is used without an engine.
@@ -158,10 +158,19 @@ impl Route<'_> {
     /// Sends one write to the owner of the key and waits for it to reach `level` there.
     pub(crate) async fn send_and_wait(&mut self, command: impl Fn() -> Cmd + Sync, level: Durability) -> Waited {
         let send = |to: &Route<'_>, asking| to.node.send_and_wait(&to.connection, command(), asking, level);
-        match send(self, false).await {
+        let reply = match send(self, false).await {
             Err(error) if error.may_be_a_failover() => Box::pin(self.follow(error, send)).await,
             reply => reply,
+        };
+        // A replaced primary can keep accepting writes, but its replicas have left it.
+        if matches!((&reply, level), (Ok((_, Wait::TimedOut)), Durability::Replicated { .. })) {
+            if self.topology.map.standalone().is_some() {
+                self.connection.on_missing_replicas();
+            } else {
+                drop(self.topology.map.refresh_without(&self.node, self.topology.patience));
+            }
         }
+        reply
     }
 
     /// Handles the `error` of a request on this route. Calls `resend` for each redirect, and once if a refresh finds a new

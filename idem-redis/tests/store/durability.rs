@@ -5,6 +5,7 @@ mod fallback;
 mod fsynced;
 mod preflight;
 mod replicated;
+mod rewrites;
 
 use std::time::Duration;
 

@@ -28,11 +28,8 @@ impl Claiming {
                 let confirm = engine.confirm("replay", write, self.policy.result_durability, self.span.instruments());
                 let confirmed = self.span.inside(pin!(confirm)).await;
                 *is_confirmed = matches!(confirmed, Ok(true));
-                if confirmed.is_err()
-                    && replay.ending == Ending::Completed
-                    && self.policy.on_unrecorded == OnUnrecorded::Fail
-                {
-                    return Err(Failure::Unrecorded(replay.kept.clone()));
+                if replay.ending == Ending::Completed && self.policy.on_unrecorded == OnUnrecorded::Fail {
+                    confirmed?;
                 }
                 Ok(())
             }
