@@ -127,6 +127,11 @@ pub enum StoreError {
     /// with [`ErrorKind::Config`](crate::ErrorKind::Config), regardless of the outage policy.
     #[error("{0}")]
     Config(#[source] Cause),
+    /// The server rejected the credentials or their permissions, so the step did not happen. The call fails with a
+    /// retryable [`ErrorKind::Store`](crate::ErrorKind::Store), because credentials may be rotating. This is not an outage,
+    /// so the body never runs [unprotected](crate::OnOutage::RunUnprotected).
+    #[error("the store denied access")]
+    Denied(#[source] Cause),
 }
 
 /// The underlying cause of a [`StoreError`]. It must not contain keys or values.
@@ -147,8 +152,18 @@ impl StoreError {
     #[must_use]
     pub const fn kind(&self) -> StoreErrorKind {
         match self {
-            Self::Unavailable(_) | Self::Corrupt(_) | Self::Config(_) => StoreErrorKind::Unavailable,
+            Self::Unavailable(_) | Self::Corrupt(_) | Self::Config(_) | Self::Denied(_) => StoreErrorKind::Unavailable,
             Self::Ambiguous(_) => StoreErrorKind::Ambiguous,
+        }
+    }
+
+    /// Returns whether the outage policy applies. It does not if the store is misconfigured or denies access.
+    pub(crate) fn is_outage(&self) -> bool {
+        match self {
+            Self::Config(_) | Self::Denied(_) => false,
+            // After a lost reply, the cause may be the error of a retry.
+            Self::Ambiguous(cause) => cause.downcast_ref().is_none_or(Self::is_outage),
+            Self::Unavailable(_) | Self::Corrupt(_) => true,
         }
     }
 }

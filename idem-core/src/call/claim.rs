@@ -29,7 +29,7 @@ use crate::metrics;
 use crate::policy::{OnConflict, OnOutage, Policy};
 use crate::protocol::{Claim, ClaimReply, Grant, Release, Replay};
 use crate::record::{Fence, Origin, Token};
-use crate::store::{StoreError, StoreErrorKind};
+use crate::store::StoreErrorKind;
 
 /// A checked call that is about to claim.
 pub(crate) struct Claiming {
@@ -203,7 +203,7 @@ impl Claiming {
     /// Returns whether `failure` is an outage that the policy lets the call ignore. A misconfigured store is not an outage.
     fn tolerates(&self, failure: &Failure) -> bool {
         match failure {
-            Failure::Store(StoreError::Config(_)) => false,
+            Failure::Store(error) if !error.is_outage() => false,
             Failure::Store(_) | Failure::TooLate => self.policy.on_outage == OnOutage::RunUnprotected,
             _ => false,
         }

@@ -66,7 +66,10 @@ impl Client {
             };
             has_timed_out |= sent.elapsed() >= limit;
             // Once an answer is missing, only a reply tells what became of that request.
-            let first = missing.take().unwrap_or(error);
+            let first = match missing.take() {
+                Some(_) if !error.is_outage() => StoreError::Ambiguous(error.into()),
+                first => first.unwrap_or(error),
+            };
             if !pause_before(&mut pause, until).await {
                 break first;
             }
