@@ -12,6 +12,7 @@
 
 pub mod claim;
 pub mod complete;
+pub mod confirm;
 pub mod inspect;
 mod intent;
 pub mod release;
@@ -38,4 +39,5 @@ pub async fn all(store: &impl Store) {
     release::all(store).await;
     resolve::all(store).await;
     inspect::all(store).await;
+    confirm::all(store).await;
 }

@@ -202,10 +202,16 @@ impl<S: Store> Store for CachedStore<S> {
         let (sent, epoch) = (Instant::now(), self.epoch());
         let reply = self.store.claim(request).await?;
         if let Some(known) = Cached::after(&reply, request, sent) {
-            // A claim that recognised itself has no new lease.
-            let before = self.records.get(&request.identity);
-            if before.is_none_or(|before| before.record != known.record) {
-                self.insert(&request.identity, known, epoch);
+            match self.records.get(&request.identity).filter(|before| before.record == known.record) {
+                None => self.insert(&request.identity, known, epoch),
+                // A replay restarts `max_age`, but not the retention.
+                Some(before) if matches!(reply, ClaimReply::Replay(_)) => {
+                    let age = millis(before.since.elapsed());
+                    let life = before.life.map(|life| life.saturating_sub(age)).filter(|left| *left > 0);
+                    self.insert(&request.identity, Cached { life, ..known }, epoch);
+                }
+                // A claim that recognised itself has no new lease.
+                Some(_) => {}
             }
         }
         Ok(reply)

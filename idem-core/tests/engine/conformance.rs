@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use idem_core::conformance::Intent;
-use idem_core::protocol::{ClaimReply, List, Page, Step, Stored};
+use idem_core::protocol::{ClaimReply, ConfirmReply, List, Page, Step, Stored};
 use idem_core::store::{RecordStore, StoreError};
 use idem_core::{CachedStore, Identity, MemoryStore, Store, conformance};
 use tokio::time::{Instant, sleep};
+
+use crate::support::confirming::{Confirming, LEVEL, TIMES_OUT, Wait};
 
 #[tokio::test(start_paused = true)]
 async fn the_memory_store_keeps_every_promise_of_a_store() {
@@ -63,4 +65,45 @@ async fn duplicates_of_a_call_in_another_process_wait_for_one_of_them_and_not_fo
         assert!(matches!(reply, Ok(ClaimReply::InFlight { .. })), "{reply:?}");
     }
     assert_eq!(began.elapsed(), 2 * FAR);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_is_cached_again_after_max_age_but_not_beyond_its_retention() {
+    let max_age = Duration::from_secs(25);
+    let store = CachedStore::new(Far(Arc::default()), 1 << 20, max_age);
+    let intent = Intent::new();
+    let claim = intent.claim();
+    let Ok(ClaimReply::Acquired(grant)) = store.claim(&claim).await else { panic!("the key is new") };
+    let mut complete = intent.complete(&claim, grant, "1", false);
+    complete.retention = 60_000;
+    store.complete(&complete).await.expect("completed");
+    for _ in 0..2 {
+        sleep(max_age).await;
+        let began = Instant::now();
+        for _ in 0..10 {
+            assert!(matches!(store.claim(&intent.claim()).await, Ok(ClaimReply::Replay(_))));
+        }
+        assert_eq!(began.elapsed(), FAR, "only the first duplicate queries the store");
+    }
+    sleep(Duration::from_secs(11)).await;
+    assert!(matches!(store.claim(&intent.claim()).await, Ok(ClaimReply::Acquired(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_need_not_reach_a_level_to_conform() {
+    conformance::confirm::all(&Far(Arc::default())).await;
+    conformance::confirm::all(&Confirming::new(&[TIMES_OUT, Wait::Fails].repeat(50))).await;
+    conformance::confirm::reaches(&MemoryStore::new(), LEVEL).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "confirming")]
+async fn a_store_that_confirms_lost_writes_does_not_conform() {
+    conformance::all(&Confirming::new(&[Wait::Replies(ConfirmReply::Durable); 100])).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "confirming")]
+async fn a_store_that_times_out_does_not_reach_its_level() {
+    conformance::confirm::reaches(&Confirming::new(&[TIMES_OUT]), LEVEL).await;
 }

@@ -1,8 +1,11 @@
 //! The suite of `idem-core`, on a real server.
 
-use idem_core::conformance;
+use idem_core::{Durability, conformance};
 use idem_redis::{RedisStore, RedisStoreBuilder};
 use test_support::{Cluster, RedisServer};
+
+use crate::callers::AMPLE;
+use crate::servers::{run, server};
 
 #[tokio::test]
 async fn a_redis_store_keeps_every_promise_of_a_store() {
@@ -27,4 +30,13 @@ async fn a_store_that_only_uses_scripts_conforms() {
 async fn a_withdrawn_claim_leaves_only_its_tokens() {
     let server = RedisServer::start().expect("a private redis-server");
     conformance::withdraw::all(&RedisStore::from_url(&server.url()).expect("a URL")).await;
+}
+
+#[tokio::test]
+async fn a_replicated_store_confirms_only_what_it_holds() {
+    let (primary, replica) = (server(), server());
+    run(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    test_support::expect_within(AMPLE, || primary.info("replication").contains("state=online"));
+    let store = RedisStore::from_url(&primary.url()).expect("a URL");
+    conformance::confirm::reaches(&store, Durability::Replicated { replicas: 1, timeout: AMPLE / 2 }).await;
 }

@@ -1,0 +1,106 @@
+//! Conformance scenarios for [`Store::confirm`].
+
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+
+use crate::durability::Durability;
+use crate::protocol::{Claim, ClaimReply, Complete, Confirm, ConfirmReply, Written};
+use crate::record::{Ending, Fence, Token};
+use crate::store::Store;
+
+use super::intent::{Intent, answered, granted, replayed};
+
+/// Runs the scenarios at each level above `Acknowledged` that the store supports.
+///
+/// The test server may lack replicas or persistence, so a confirmation may time out or fail. Use [`reaches`] to
+/// require a level.
+///
+/// # Panics
+///
+/// Panics if the store confirms a write that it does not hold, disowns one that it holds, or modifies a record.
+pub async fn all(store: &impl Store) {
+    let timeout = Duration::from_millis(10);
+    let levels = [Durability::Replicated { replicas: 1, timeout }, Durability::Fsynced { timeout }];
+    let supported = levels.into_iter().filter(|level| store.supports(*level));
+    join_all(supported.map(|level| Suite { store, level, must_reach: false }.run())).await;
+}
+
+/// Runs the scenarios on a deployment that provides `level`.
+///
+/// # Panics
+///
+/// Panics like [`all`], and also if a confirmation times out or fails.
+pub async fn reaches(store: &impl Store, level: Durability) {
+    assert!(store.supports(level), "the store must support {level:?}");
+    Suite { store, level, must_reach: true }.run().await;
+}
+
+struct Suite<'a, S> {
+    store: &'a S,
+    level: Durability,
+    must_reach: bool,
+}
+
+impl<S: Store> Suite<'_, S> {
+    async fn run(self) {
+        let results = [Ending::Completed, Ending::Failed].map(|ending| self.a_claim_and_then_its_result(ending));
+        join(join_all(results), self.records_without_a_result()).await;
+    }
+
+    /// Asserts that of all writes, only `held` is confirmed, and only for the attempt with `fence`.
+    async fn confirms_only(&self, claim: &Claim, fence: Fence, held: Option<Written>) {
+        let writes = [Written::Claim(claim.token), Written::Claim(Token::random()), Written::Result, Written::Unknown];
+        let others = [fence.get() - 1, fence.get() + 1].map(|other| Some((Fence::new(other), held?)));
+        let cases = writes.map(|written| (fence, written)).into_iter().chain(others.into_iter().flatten());
+        join_all(cases.map(|(asked, written)| async move {
+            let is_held = asked == fence && held == Some(written);
+            let expected = if is_held { ConfirmReply::Durable } else { ConfirmReply::Changed };
+            match self.store.confirm(&Confirm::new(claim.identity.clone(), asked, written, self.level)).await {
+                Ok(ConfirmReply::NotYet) | Err(_) if !self.must_reach => {}
+                reply => assert_eq!(
+                    answered(reply),
+                    expected,
+                    "confirming {written:?} of {asked:?}, with {held:?} of {fence:?} stored"
+                ),
+            }
+        }))
+        .await;
+    }
+
+    async fn a_claim_and_then_its_result(&self, ending: Ending) {
+        let (store, intent) = (self.store, Intent::new());
+        let long_claim = || Claim { lease: 60_000, ttl: 120_000, ..intent.claim() };
+        let lease_left = || async {
+            match answered(store.claim(&long_claim()).await) {
+                ClaimReply::InFlight { left } => left,
+                other => panic!("the claim must still be in flight, not {other:?}"),
+            }
+        };
+        let claim = long_claim();
+        let grant = granted(store.claim(&claim).await);
+        tokio::time::sleep(Intent::LEASE).await;
+        let before = lease_left().await;
+        self.confirms_only(&claim, grant.fence, Some(Written::Claim(claim.token))).await;
+        // The margin allows for rounding.
+        assert!(lease_left().await < before + Intent::LEASE / 2, "confirming must not extend the lease");
+
+        answered(store.complete(&Complete { ending, ..intent.complete(&claim, grant, "1", false) }).await);
+        let before = replayed(store.claim(&intent.claim()).await);
+        self.confirms_only(&claim, grant.fence, Some(Written::Result)).await;
+        assert_eq!(replayed(store.claim(&intent.claim()).await), before, "confirming must not change the result");
+    }
+
+    async fn records_without_a_result(&self) {
+        let (store, intent) = (self.store, Intent::new());
+        let unsent = intent.claim();
+        self.confirms_only(&unsent, unsent.proposed, None).await;
+
+        let (claim, grant) = intent.won(store).await;
+        answered(store.release(&intent.release(&claim, Some(grant))).await);
+        self.confirms_only(&claim, grant.fence, None).await;
+
+        let (claim, grant) = intent.unknown(store).await;
+        self.confirms_only(&claim, grant.fence, Some(Written::Unknown)).await;
+    }
+}
