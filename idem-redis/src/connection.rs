@@ -1,12 +1,15 @@
 //! Connections to a single server: opening, verifying, sharing and replacing them.
 
 mod connector;
+#[cfg(feature = "credentials")]
+mod credentials;
 mod diagnose;
 mod endpoint;
 mod health;
 mod multiplexed;
 mod node;
 mod pipeline;
+pub(crate) mod pool;
 mod settings;
 mod waits;
 mod window;

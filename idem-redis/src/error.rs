@@ -43,6 +43,9 @@ pub enum BuildError {
     /// Both the URL and a provider supply credentials.
     #[error("the URL must not contain a user or password when a credentials provider is set")]
     Credentials,
+    /// `run_pool_hooks` was set on a store without a pool.
+    #[error("run_pool_hooks requires a pool; use RedisStore::builder")]
+    NoPool,
 }
 
 /// The cause of a Redis store error. It includes the server's error code but not its message, which may quote a key.
@@ -195,6 +198,16 @@ impl RequestError {
         matches!(self, Self::Word("ERR" | "NOPERM") | Self::Syntax)
     }
 
+    /// Whether a server rejected the credentials or their permissions.
+    pub(crate) fn denies_access(&self) -> bool {
+        ["NOAUTH", "WRONGPASS", "NOPERM"].into_iter().any(|code| match self {
+            Self::Word(word) => *word == code,
+            // A diagnosis quotes the refusals that led to it, such as those of the sentinels.
+            Self::Unconnected(RedisCause::Setup(problem)) => problem.contains(&RedisCause::Refused(code).to_string()),
+            _ => false,
+        })
+    }
+
     /// Whether the server serves reads, but rejects writes until its memory, replicas or disk recover.
     pub(crate) fn suspends_writes(&self) -> bool {
         matches!(self, Self::Word("OOM" | "NOREPLICAS" | "MISCONF"))
@@ -316,6 +329,7 @@ impl From<RequestError> for StoreError {
     fn from(error: RequestError) -> Self {
         match error {
             RequestError::Unanswered(cause) => Self::Ambiguous(cause.into()),
+            error if error.denies_access() => Self::Denied(RedisCause::from(error).into()),
             error => Self::Unavailable(RedisCause::from(error).into()),
         }
     }

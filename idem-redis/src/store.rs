@@ -16,11 +16,11 @@ use idem_core::store::{Cause, Store, StoreError};
 use idem_core::{Durability, Identity};
 use redis::Value;
 
-use crate::connection::{Endpoint, Purpose};
+use crate::connection::{Endpoint, Purpose, pool};
 use crate::error::{BuildError, RedisCause, RequestError};
 use crate::fast::{self, Fast};
 use crate::keyspace::Keyspace;
-use crate::topology::Topology;
+use crate::topology::{Route, Topology};
 use crate::{list, preflight, ready, scripts};
 
 pub use builder::RedisStoreBuilder;
@@ -46,10 +46,11 @@ pub struct RedisStore {
 impl RedisStore {
     /// Creates a store on the standalone server of `pool`, with the key prefix `idem`.
     ///
-    /// The store uses the pool's address, credentials and TLS settings, but opens its own connections.
+    /// The store uses the pool's address, credentials and TLS settings, but opens its own connections. If the pool
+    /// has `post_create` hooks, see [`RedisStoreBuilder::run_pool_hooks`].
     #[must_use]
     pub fn new(pool: Pool) -> Self {
-        let topology = Topology::new(vec![Endpoint::Pool(pool)], Vec::new());
+        let topology = Topology::new(vec![Endpoint::Pool { pool, runs_hooks: false }], Vec::new());
         Self { topology, keyspace: Keyspace::default(), scripts_only: false }
     }
 
@@ -104,6 +105,20 @@ impl RedisStore {
             Err(error) => Err(error.into()),
         }
     }
+
+    async fn pool_warning(&self) -> Option<&'static str> {
+        let key = self.keyspace.key_of(&format!("ready-{}", rand::random::<u64>()));
+        pool::check_database(self.topology.known_primaries().first()?, &key).await
+    }
+}
+
+/// Converts the error of a step that every call needs. A denial retires the connection, whose login may be outdated:
+/// a pool's connections stop re-authenticating after one failure.
+fn failed(route: &Route<'_>, error: RequestError) -> StoreError {
+    if error.denies_access() {
+        route.connection.give_up();
+    }
+    error.into()
 }
 
 impl Store for RedisStore {
@@ -112,7 +127,11 @@ impl Store for RedisStore {
     }
 
     async fn ready(&self) -> Result<(), Cause> {
-        ready::check(&self.topology, &self.keyspace).await.map_err(|error| RedisCause::from(error).into())
+        ready::check(&self.topology, &self.keyspace).await.map_err(RedisCause::from)?;
+        if let Some(warning) = self.pool_warning().await {
+            tracing::warn!("{warning}");
+        }
+        Ok(())
     }
 
     async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
@@ -120,38 +139,42 @@ impl Store for RedisStore {
         let first = request.first_record().to_bytes();
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
         if !self.scripts_only && route.connection.has_fast_claim() {
-            let decided = match fast::claim(&mut route, &key, request, &first).await? {
-                Fast::Decided(reply) => Some(reply),
-                // In a box of its own: most claims don't need it.
-                Fast::InFlight(record) => Box::pin(fast::conflict(&mut route, &key, request, &record)).await?,
-                Fast::Undecided => None,
-            };
+            let decided =
+                match fast::claim(&mut route, &key, request, &first).await.map_err(|error| failed(&route, error))? {
+                    Fast::Decided(reply) => Some(reply),
+                    // In a box of its own: most claims don't need it.
+                    Fast::InFlight(record) => Box::pin(fast::conflict(&mut route, &key, request, &record)).await?,
+                    Fast::Undecided => None,
+                };
             if let Some(reply) = decided {
                 return Ok(reply);
             }
         }
-        Ok(scripts::claim(&mut route, &key, request, &first).await?)
+        scripts::claim(&mut route, &key, request, &first).await.map_err(|error| failed(&route, error))
     }
 
     async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
         let mut route = self.topology.route(&key, Purpose::Renewals).await?;
-        Ok(scripts::renew(&mut route, &key, request).await?)
+        scripts::renew(&mut route, &key, request).await.map_err(|error| failed(&route, error))
     }
 
     async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
-        if !self.scripts_only && route.connection.has_ifeq() && fast::complete(&mut route, &key, request).await? {
+        if !self.scripts_only
+            && route.connection.has_ifeq()
+            && fast::complete(&mut route, &key, request).await.map_err(|error| failed(&route, error))?
+        {
             return Ok(CompleteReply::Completed);
         }
-        Ok(scripts::complete(&mut route, &key, request).await?)
+        scripts::complete(&mut route, &key, request).await.map_err(|error| failed(&route, error))
     }
 
     async fn release(&self, request: &Release) -> Result<ReleaseReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
-        Ok(scripts::release(&mut route, &key, request).await?)
+        scripts::release(&mut route, &key, request).await.map_err(|error| failed(&route, error))
     }
 
     async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
@@ -177,7 +200,11 @@ impl Store for RedisStore {
     }
 
     async fn preflight(&self, level: Durability) -> Result<Preflight, Cause> {
-        preflight::check(&self.topology, &self.keyspace, level).await.map_err(|error| RedisCause::from(error).into())
+        let mut report = preflight::check(&self.topology, &self.keyspace, level).await.map_err(RedisCause::from)?;
+        if let Some(warning) = self.pool_warning().await {
+            report.warn(warning);
+        }
+        Ok(report)
     }
 
     async fn list(&self, request: &List) -> Result<Page, StoreError> {

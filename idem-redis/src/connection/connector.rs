@@ -56,7 +56,7 @@ impl Connector {
         wrap: impl FnOnce(MultiplexedConnection, Info, Duration) -> T,
     ) -> Result<T, RequestError> {
         let opening = async {
-            let mut client = self.endpoint.connect().await.map_err(|error| RequestError::connecting(&error))?;
+            let mut client = self.endpoint.connect().await?;
             client.set_response_timeout(RESPONSE_TIMEOUT);
             let sent = Instant::now();
             let info = describe(&mut client).await?;

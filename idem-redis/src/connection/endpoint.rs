@@ -8,20 +8,27 @@ use redis::aio::MultiplexedConnection;
 use redis::io::AsyncDNSResolver;
 use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisFuture, RedisResult};
 
+#[cfg(feature = "credentials")]
+use super::credentials;
 use crate::address::Address;
+use crate::error::RequestError;
 
 /// A server, with the credentials and TLS settings that it needs.
 #[derive(Clone)]
 pub(crate) enum Endpoint {
     /// The server of an application's pool. A pool hides its settings, so they can't be used for another server.
-    Pool(Pool),
+    Pool {
+        pool: Pool,
+        runs_hooks: bool,
+    },
     Direct(Box<Direct>),
 }
 
 #[derive(Clone)]
 pub(crate) struct Direct {
     pub(super) info: ConnectionInfo,
-    pub(super) config: AsyncConnectionConfig,
+    #[cfg(feature = "credentials")]
+    pub(super) credentials: Option<credentials::Provider>,
     pub(super) tls_server_name: Option<String>,
     /// The hostname that the cluster announces for this node. Only set with TLS.
     pub(super) hostname: Option<String>,
@@ -58,11 +65,13 @@ impl Endpoint {
     }
 
     /// Connects without a timeout, unless a pool has its own.
-    pub(super) async fn connect(&self) -> RedisResult<MultiplexedConnection> {
-        match self {
-            Self::Pool(pool) => pool.manager().create().await,
+    pub(super) async fn connect(&self) -> Result<MultiplexedConnection, RequestError> {
+        let opened = match self {
+            Self::Pool { pool, runs_hooks: true } => return super::pool::take_new(pool).await,
+            Self::Pool { pool, runs_hooks: false } => pool.manager().create().await,
             Self::Direct(direct) => direct.connect().await,
-        }
+        };
+        opened.map_err(|error| RequestError::connecting(&error))
     }
 }
 
@@ -78,28 +87,33 @@ impl Direct {
     /// The certificate of a server at an IP address may be valid for that address or for a name: the configured one,
     /// or else the announced one.
     async fn connect(&self) -> RedisResult<MultiplexedConnection> {
-        let config = self.config.clone().set_connection_timeout(None).set_response_timeout(None);
+        let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
         let ConnectionAddr::TcpTls { host, port, .. } = self.info.addr() else {
-            return open(self.info.clone(), &config).await;
+            return self.open(self.info.clone(), &config).await;
         };
-        let Ok(ip) = host.parse() else { return open(self.info.clone(), &config).await };
+        let Ok(ip) = host.parse() else { return self.open(self.info.clone(), &config).await };
         let config = config.set_dns_resolver(Fixed(ip));
         let (first, fallback) = match &self.tls_server_name {
             Some(name) => (name, Some(host)),
             None => (host, self.hostname.as_ref()),
         };
-        let opened = open(self.info_at(first, *port), &config).await;
+        let opened = self.open(self.info_at(first, *port), &config).await;
         match (opened, fallback) {
             (Err(error), Some(name)) if error.to_string().contains("certificate") => {
-                open(self.info_at(name, *port), &config).await
+                self.open(self.info_at(name, *port), &config).await
             }
             (opened, _) => opened,
         }
     }
-}
 
-async fn open(info: ConnectionInfo, config: &AsyncConnectionConfig) -> RedisResult<MultiplexedConnection> {
-    Client::open(info)?.get_multiplexed_async_connection_with_config(config).await
+    async fn open(&self, info: ConnectionInfo, config: &AsyncConnectionConfig) -> RedisResult<MultiplexedConnection> {
+        #[cfg(feature = "credentials")]
+        let info = match &self.credentials {
+            Some(provider) => credentials::apply(provider, info).await?,
+            None => info,
+        };
+        Client::open(info)?.get_multiplexed_async_connection_with_config(config).await
+    }
 }
 
 /// Resolves every name to one address, so that the name is only used for TLS.

@@ -1,7 +1,7 @@
 //! One connection that many calls share.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -9,6 +9,7 @@ use idem_core::metrics::CONNECTIONS;
 use metrics::{Gauge, gauge};
 use redis::aio::MultiplexedConnection;
 use redis::{Arg, Cmd, Pipeline, Value};
+use tokio::task::AbortHandle;
 
 use super::health::Health;
 use super::pipeline::Queue;
@@ -30,7 +31,9 @@ struct State {
     client: MultiplexedConnection,
     queue: Queue,
     /// Owned by this connection so that both are replaced when the address leads to another server.
-    waits: Waits,
+    waits: Mutex<Arc<Waits>>,
+    /// The task that applies new credentials.
+    rotation: OnceLock<AbortHandle>,
     health: Arc<Health>,
     info: Info,
     round_trip: Duration,
@@ -58,7 +61,8 @@ impl Connection {
         let health = Arc::new(health);
         Self(Arc::new(State {
             queue: Queue::new(client.clone(), Arc::clone(&health), round_trip),
-            waits: Waits::default(),
+            waits: Mutex::default(),
+            rotation: OnceLock::new(),
             client,
             health,
             round_trip,
@@ -71,8 +75,22 @@ impl Connection {
         }))
     }
 
-    pub(super) fn waits(&self) -> &Waits {
-        &self.0.waits
+    pub(super) fn waits(&self) -> Arc<Waits> {
+        Arc::clone(&self.0.waits.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Applies the updates of `provider` until the connection is dropped.
+    #[cfg(feature = "credentials")]
+    pub(super) fn follow(&self, provider: super::credentials::Provider) {
+        let state = Arc::downgrade(&self.0);
+        // Connections for waits are often blocked, so they are replaced instead. They finish their queues first.
+        let replace_waits = move || {
+            if let Some(state) = state.upgrade() {
+                *state.waits.lock().unwrap_or_else(PoisonError::into_inner) = Arc::default();
+            }
+        };
+        let rotate = super::credentials::rotate(provider, self.0.client.clone(), replace_waits);
+        self.0.rotation.get_or_init(|| tokio::spawn(rotate).abort_handle());
     }
 
     /// Retires this server's connections as `NOREPLICAS` does, in case its address leads to another server by now.
@@ -99,7 +117,7 @@ impl Connection {
         self.0.info.field("run_id").unwrap_or(&self.0.random_id)
     }
 
-    /// Retires the connection because its address now leads to another server, unless it is new. Returns whether it is retired.
+    /// Retires the connection because its address or login is outdated, unless it is new. Returns whether it is retired.
     pub(crate) fn give_up(&self) -> bool {
         self.0.health.on_error(&RequestError::Word("MOVED"));
         !self.0.health.works()
@@ -198,6 +216,9 @@ impl State {
 impl Drop for State {
     fn drop(&mut self) {
         self.open.decrement(1.0);
+        if let Some(rotation) = self.rotation.get() {
+            rotation.abort();
+        }
     }
 }
 

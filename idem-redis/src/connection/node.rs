@@ -227,6 +227,12 @@ impl Slot {
             let health = Health::new(generation, patience);
             let opened =
                 connector.open(|client, info, round_trip| Connection::new(client, health, info, round_trip)).await;
+            #[cfg(feature = "credentials")]
+            if let (Ok(connection), Endpoint::Direct(direct)) = (&opened, &connector.endpoint)
+                && let Some(provider) = &direct.credentials
+            {
+                connection.follow(Arc::clone(provider));
+            }
             *lock(&slot) = match &opened {
                 Ok(connection) => Content::Open(connection.clone()),
                 Err(error) => {

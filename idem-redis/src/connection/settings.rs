@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redis::io::tcp::TcpSettings;
 use redis::io::tcp::socket2::TcpKeepalive;
-use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, IntoConnectionInfo as _};
+use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo as _};
 
 use super::endpoint::{Direct, Endpoint};
 use crate::error::BuildError;
@@ -23,8 +23,10 @@ pub(crate) struct Settings {
     pub(crate) client_certificate: Option<(Vec<u8>, Vec<u8>)>,
     pub(crate) tls_server_name: Option<String>,
     pub(crate) keepalive: Option<Duration>,
-    /// A client configuration that holds a credentials provider.
-    pub(crate) credentials: Option<AsyncConnectionConfig>,
+    #[cfg(feature = "credentials")]
+    pub(crate) credentials: Option<super::credentials::Provider>,
+    #[cfg(not(feature = "credentials"))]
+    pub(crate) credentials: Option<std::convert::Infallible>,
 }
 
 pub(crate) fn parse_url(url: &str) -> Result<ConnectionInfo, BuildError> {
@@ -66,8 +68,13 @@ impl Settings {
         if self.has_certificates() && matches!(info.addr(), ConnectionAddr::TcpTls { .. }) {
             info = with_certificates(info, self)?;
         }
-        let config = self.credentials.clone().unwrap_or_default();
-        let direct = Direct { info, config, tls_server_name: self.tls_server_name.clone(), hostname: None };
+        let direct = Direct {
+            info,
+            #[cfg(feature = "credentials")]
+            credentials: self.credentials.clone(),
+            tls_server_name: self.tls_server_name.clone(),
+            hostname: None,
+        };
         Ok(Endpoint::Direct(direct.into()))
     }
 }

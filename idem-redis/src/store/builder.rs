@@ -21,6 +21,7 @@ pub struct RedisStoreBuilder {
     target: Target,
     settings: Settings,
     prefix: Option<String>,
+    runs_hooks: bool,
     pub(crate) scripts_only: bool,
 }
 
@@ -31,7 +32,7 @@ enum Target {
 
 impl RedisStoreBuilder {
     fn new(target: Target) -> Self {
-        Self { target, settings: Settings::default(), prefix: None, scripts_only: false }
+        Self { target, settings: Settings::default(), prefix: None, runs_hooks: false, scripts_only: false }
     }
 
     pub(super) fn from_pool(pool: Pool) -> Self {
@@ -96,6 +97,18 @@ impl RedisStoreBuilder {
         self
     }
 
+    /// Runs the pool's `post_create` hooks on the store's connections.
+    ///
+    /// To connect, the store then waits for a free slot in the pool and closes the pool's idle connections. An open
+    /// connection occupies no slot.
+    ///
+    /// Without this option, records are stored in the database of the pool's URL. If a hook selects another one, pass
+    /// [`RedisStore::new`] with the same pool as a [`Fallback`](idem_core::Fallback), or finished calls will run again.
+    pub fn run_pool_hooks(mut self) -> Self {
+        self.runs_hooks = true;
+        self
+    }
+
     /// Trusts the PEM-encoded CA certificates in `pem` instead of the default root certificates.
     pub fn root_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.settings.root_certificates = Some(pem.into());
@@ -127,12 +140,13 @@ impl RedisStoreBuilder {
     /// Authenticates to data nodes with rotating credentials, such as IAM or Entra ID tokens.
     ///
     /// Each subscription must yield the current credentials immediately, and then every update. Open connections
-    /// re-authenticate on each update. Sentinels use the credentials in their own URLs.
+    /// re-authenticate on each update, and retry until the server accepts it. Sentinels use the credentials in their
+    /// own URLs.
     ///
     /// Requires the `redis-credentials` feature of `idem-rs`.
     #[cfg(feature = "credentials")]
     pub fn credentials_provider(mut self, provider: impl redis::StreamingCredentialsProvider + 'static) -> Self {
-        self.settings.credentials = Some(redis::AsyncConnectionConfig::new().set_credentials_provider(provider));
+        self.settings.credentials = Some(std::sync::Arc::new(provider));
         self
     }
 
@@ -145,7 +159,8 @@ impl RedisStoreBuilder {
         let keyspace = self.prefix.map_or_else(|| Ok(Keyspace::default()), Keyspace::new)?;
         let topology = match self.target {
             Target::Pool(_) if !self.settings.is_default() => return Err(BuildError::Pool),
-            Target::Pool(pool) => Topology::new(vec![Endpoint::Pool(pool)], Vec::new()),
+            Target::Pool(pool) => Topology::new(vec![Endpoint::Pool { pool, runs_hooks: self.runs_hooks }], Vec::new()),
+            Target::Urls { .. } if self.runs_hooks => return Err(BuildError::NoPool),
             Target::Urls { seeds, sentinels } => {
                 let seeds = endpoints(seeds, &self.settings)?;
                 let settings = Settings { credentials: None, ..self.settings };

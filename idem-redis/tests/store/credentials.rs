@@ -4,11 +4,15 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
-use idem_redis::{BasicAuth, BuildError, RedisResult, RedisStoreBuilder, StreamingCredentialsProvider};
+use idem_core::conformance;
+use idem_core::protocol::{Confirm, Written};
+use idem_core::record::Fence;
+use idem_core::{Durability, Store};
+use idem_redis::{BasicAuth, BuildError, RedisResult, RedisStore, RedisStoreBuilder, StreamingCredentialsProvider};
 use test_support::{Cluster, RedisServer, expect_within};
 use tokio::sync::watch;
 
-use crate::callers::{AMPLE, Callers};
+use crate::callers::{AMPLE, Callers, call, until_it_succeeds};
 use crate::servers::{Monitors, PRIMARY, patient, reply, run, server};
 
 struct Provider(watch::Receiver<BasicAuth>);
@@ -80,4 +84,71 @@ fn a_provider_and_a_password_in_the_url_conflict() {
     let builder = RedisStoreBuilder::from_url("redis://:password@host").unwrap();
     let built = builder.credentials_provider(Provider(watch::channel(BasicAuth::default()).1)).build();
     assert_eq!(built.unwrap_err(), BuildError::Credentials);
+}
+
+fn login(user: &str) -> BasicAuth {
+    BasicAuth::new(user.into(), "password".into())
+}
+
+fn add_user(server: &RedisServer, user: &str) {
+    run(server, &format!("ACL SETUSER {user} on >password ~* +@all"));
+}
+
+/// Publishes the credentials of a user that does not exist, and waits until the server has rejected them.
+fn publish_early(server: &RedisServer, credentials: &watch::Sender<BasicAuth>, user: &str) {
+    run(server, "ACL LOG RESET");
+    let empty = reply(server, "ACL LOG");
+    credentials.send_replace(login(user));
+    expect_within(AMPLE, || reply(server, "ACL LOG") != empty);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rotation_continues_after_a_rejected_auth() {
+    let server = server();
+    let is_connected = |user: &str| reply(&server, "CLIENT LIST").contains(&format!("user={user}"));
+    add_user(&server, "first");
+    let (credentials, updates) = watch::channel(login("first"));
+    let builder = RedisStoreBuilder::from_url(&server.url()).unwrap();
+    let store = builder.credentials_provider(Provider(updates)).build().unwrap();
+    store.ready().await.unwrap();
+    // Confirmations have their own connection, which must rotate too.
+    let identity = conformance::Intent::new().identity;
+    store.confirm(&Confirm::new(identity, Fence::new(1), Written::Result, Durability::Acknowledged)).await.unwrap();
+    let engine = patient(store);
+
+    publish_early(&server, &credentials, "second");
+    assert!(call(&engine, "during").await.unwrap());
+    add_user(&server, "second");
+    expect_within(AMPLE, || is_connected("second") && !is_connected("first"));
+
+    publish_early(&server, &credentials, "never");
+    add_user(&server, "third");
+    credentials.send_replace(login("third"));
+    expect_within(AMPLE, || is_connected("third") && !is_connected("second"));
+    assert!(call(&engine, "after").await.unwrap());
+
+    drop(engine);
+    expect_within(AMPLE, || !is_connected("third") && credentials.receiver_count() == 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pool_recovers_from_a_timed_out_auth() {
+    let server = server();
+    for user in ["first", "second", "third"] {
+        add_user(&server, user);
+    }
+    let (credentials, updates) = watch::channel(login("first"));
+    let config = redis::AsyncConnectionConfig::new().set_credentials_provider(Provider(updates));
+    let manager = deadpool_redis::Manager::new_with_config(server.url(), config).unwrap();
+    let engine = patient(RedisStore::new(deadpool_redis::Pool::builder(manager).build().unwrap()));
+    until_it_succeeds(&engine, "before").await;
+    server.freeze().unwrap();
+    credentials.send_replace(login("second"));
+    // redis-rs ends its subscription when `AUTH` times out.
+    expect_within(AMPLE, || credentials.receiver_count() == 1);
+    server.thaw().unwrap();
+    credentials.send_replace(login("third"));
+    run(&server, "ACL SETUSER first -@all");
+    run(&server, "ACL SETUSER second -@all");
+    until_it_succeeds(&engine, "after").await;
 }

@@ -12,11 +12,13 @@ mod completion;
 mod conformance;
 #[cfg(feature = "credentials")]
 mod credentials;
+mod denied;
 mod discovery;
 mod durability;
 mod full;
 mod incidents;
 mod listing;
+mod pools;
 mod ready;
 mod retries;
 mod sentinels;

@@ -38,6 +38,7 @@ fn settings_that_cannot_be_applied_are_rejected() {
     let plain = || RedisStoreBuilder::from_url("redis://a").unwrap();
     let pool = Config::from_url("redis://a").create_pool(Some(Runtime::Tokio1)).unwrap();
     for (builder, expected) in [
+        (plain().run_pool_hooks(), BuildError::NoPool),
         (plain().root_certificates(""), BuildError::Plaintext),
         (plain().client_certificate("", ""), BuildError::Plaintext),
         (plain().tls_server_name("a"), BuildError::Plaintext),

@@ -1,0 +1,70 @@
+//! Pools whose `post_create` hooks select a database.
+
+use deadpool_redis::{Hook, HookError, Manager, Pool};
+use idem_core::{Durability, Engine, Fallback, Store};
+use idem_redis::RedisStore;
+use test_support::RedisServer;
+
+use crate::callers::{AMPLE, call};
+use crate::servers::{has_record, patient, server};
+
+fn selecting(server: &RedisServer, database: u8) -> Pool {
+    let select = Hook::async_fn(move |connection, _| {
+        Box::pin(
+            async move { redis::cmd("SELECT").arg(database).exec_async(connection).await.map_err(HookError::Backend) },
+        )
+    });
+    let config = redis::AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    let manager = Manager::new_with_config(server.url(), config).unwrap();
+    Pool::builder(manager).max_size(1).post_create(select).build().unwrap()
+}
+
+fn with_hooks(pool: &Pool) -> RedisStore {
+    RedisStore::builder(pool.clone()).run_pool_hooks().build().unwrap()
+}
+
+#[tokio::test]
+async fn pools_on_different_databases_share_no_results() {
+    let server = server();
+    for database in [1, 2] {
+        let pool = selecting(&server, database);
+        // The store must not inherit the state of a used connection.
+        redis::cmd("SELECT").arg(0).exec_async(&mut pool.get().await.unwrap()).await.unwrap();
+        let engine = patient(with_hooks(&pool));
+        assert!(call(&engine, "k").await.unwrap());
+        let _only_slot = pool.get().await.unwrap();
+        assert!(!call(&engine, "k").await.unwrap());
+    }
+    call(&patient(with_hooks(&selecting(&server, 99))), "k").await.expect_err("the hook fails");
+    assert!(!has_record(&server, "k"));
+}
+
+#[tokio::test]
+async fn a_skipped_select_is_reported() {
+    let server = server();
+    let (same, other) = (selecting(&server, 0), selecting(&server, 1));
+    for (store, warns) in [(RedisStore::new(same), false), (with_hooks(&other), false), (RedisStore::new(other), true)]
+    {
+        let report = store.preflight(Durability::Acknowledged).await.unwrap();
+        assert_eq!(report.warnings().iter().any(|warning| warning.contains("run_pool_hooks")), warns);
+    }
+}
+
+#[tokio::test]
+async fn migrating_to_the_selected_database_repeats_nothing() {
+    let server = server();
+    let pool = selecting(&server, 1);
+    let old = || Fallback::new().store(RedisStore::new(pool.clone()));
+    let [overlap, switch] = [old().overlap(), old()]
+        .map(|old| Engine::builder(with_hooks(&pool)).store_timeout(AMPLE).fallback(old).build().unwrap());
+    let steps = [patient(RedisStore::new(pool.clone())), overlap, switch, patient(with_hooks(&pool))];
+    // Each step's results must be visible to the listed steps.
+    for (step, readers) in [0..3, 0..3, 1..4, 1..4].into_iter().enumerate() {
+        let key = format!("k{step}");
+        assert!(call(&steps[step], &key).await.unwrap());
+        assert_eq!(has_record(&server, &key), step < 2);
+        for reader in readers {
+            assert!(!call(&steps[reader], &key).await.unwrap(), "step {reader} repeated {key}");
+        }
+    }
+}
