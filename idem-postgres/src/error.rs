@@ -5,6 +5,9 @@ use std::fmt;
 
 use idem_core::store::StoreError;
 
+const PGBOUNCER_REJECTIONS: [&str; 5] =
+    ["authentication failed", "login rejected", "no such user", "no such database", "bouncer config error"];
+
 /// The cause of a failed Postgres request.
 ///
 /// It holds the SQLSTATE and the primary message, but not the driver's error, whose details can contain keys and results.
@@ -51,7 +54,16 @@ impl PostgresError {
     fn advice(&self) -> Option<&'static str> {
         Some(match self.sqlstate()? {
             "42P01" | "42703" | "42883" => "apply schema.sql (`idem::postgres::SCHEMA`) and check the search_path",
-            "42501" => "grant SELECT, INSERT, UPDATE and DELETE on idem_records, and EXECUTE on idem's routines",
+            "42501" => {
+                "grant SELECT, INSERT, UPDATE and DELETE on idem_records, EXECUTE on idem's routines, \
+                 and CONNECT on the database"
+            }
+            "28000" | "28P01" => "check the role, its password and pg_hba.conf",
+            "3D000" => "check the database name",
+            // pgbouncer uses this code for all of its own errors, including outages.
+            "08P01" if PGBOUNCER_REJECTIONS.iter().any(|text| self.message.contains(text)) => {
+                "check the role, its password and the database name in pgbouncer"
+            }
             "25P01" => "call `begin()` and pass the transaction",
             "22P05" => "use a database with the UTF8 encoding",
             "42P05" | "26000" => {
@@ -59,6 +71,12 @@ impl PostgresError {
             }
             _ => return None,
         })
+    }
+
+    /// Classifies a failure to connect. A rejected login stays retryable, because credentials may be rotating.
+    #[cfg(any(feature = "sqlx", feature = "sqlx-09"))]
+    pub(crate) fn unconnected(self) -> StoreError {
+        if self.advice().is_some() { StoreError::Denied(self.into()) } else { StoreError::Unavailable(self.into()) }
     }
 
     /// Classifies the error of a statement that is known not to have committed.

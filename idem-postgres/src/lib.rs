@@ -35,7 +35,10 @@ pub mod __private {
     pub use idem_core::protocol::{Claim, ClaimReply, Complete, CompleteReply};
     pub use idem_core::store::{StoreError, Transaction};
 
-    pub use crate::transaction::{claim, complete, enter_call, find_call, finish_call, lock_call, undo_call};
+    pub use crate::transaction::{
+        claim, complete, enter_call, enter_keyless_call, find_call, finish_call, finish_keyless_call, lock_call,
+        undo_call,
+    };
 
     pub type Result<T> = std::result::Result<T, StoreError>;
 }

@@ -43,6 +43,14 @@ macro_rules! impl_transaction {
                     __idem::finish_call::<$via, _>(self, request, depth).await
                 }
 
+                async fn enter_keyless_call(&mut self, depth: u32) -> __idem::Result<bool> {
+                    __idem::enter_keyless_call::<$via, _>(self, depth).await
+                }
+
+                async fn finish_keyless_call(&mut self, depth: u32) -> __idem::Result<()> {
+                    __idem::finish_keyless_call::<$via, _>(self, depth).await
+                }
+
                 async fn undo_call(&mut self, depth: u32) -> __idem::Result<()> {
                     __idem::undo_call::<$via, _>(self, depth).await
                 }

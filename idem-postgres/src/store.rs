@@ -1,5 +1,6 @@
 //! [`PostgresStore`], for calls without a transaction.
 
+mod abandoned;
 mod admission;
 mod connections;
 #[cfg(feature = "sqlx")]

@@ -30,13 +30,37 @@ const SUPERSEDE: &str = "
         SELECT identity FROM idem_records WHERE identity = convert_from($1, 'UTF8') AND record = $2 FOR UPDATE SKIP LOCKED)
     RETURNING ''::bytea";
 
-/// Inserts the record if guard `$4` is open and guard `$5` is not. The primary key rejects a second result.
-const COMPLETE: &str = "
-    INSERT INTO idem_records (identity, record, expires_at)
-    SELECT convert_from($1, 'UTF8'), $2, clock_timestamp() + encode($3, 'escape')::bigint * interval '1 millisecond'
-    WHERE $4 = '' OR ARRAY[encode($4, 'escape')]
-        = ARRAY(SELECT name FROM pg_cursors WHERE name IN (encode($4, 'escape'), encode($5, 'escape')))
-    RETURNING ''::bytea";
+/// Inserts the record if guard `$4` is open and guard `$5` is not.
+macro_rules! insert_record {
+    ($clause:literal) => {
+        concat!(
+            "INSERT INTO idem_records (identity, record, expires_at)
+            SELECT convert_from($1, 'UTF8'), $2, clock_timestamp() + encode($3, 'escape')::bigint * interval '1 millisecond'
+            WHERE ($4 = '' OR ARRAY[encode($4, 'escape')]
+                = ARRAY(SELECT name FROM pg_cursors WHERE name IN (encode($4, 'escape'), encode($5, 'escape')))) ",
+            $clause,
+            " RETURNING ''::bytea"
+        )
+    };
+}
+
+/// Tried in order until one writes or fails. The upsert alone would not do, because a second result must raise a unique
+/// violation at every isolation level.
+const COMPLETE: [&str; 3] = [
+    // Usually no expired row is in the way.
+    insert_record!("AND (SELECT life > 0 FROM idem_claim(convert_from($1, 'UTF8'))) IS NOT FALSE"),
+    // Waits for the sweep's batch. The extra millisecond covers the rounding of `life`.
+    insert_record!(
+        "ON CONFLICT (identity) DO UPDATE SET record = excluded.record, expires_at = excluded.expires_at
+        WHERE idem_records.expires_at < clock_timestamp() + interval '1 millisecond'"
+    ),
+    // Another call has replaced the expired row, so the primary key rejects this one.
+    insert_record!(""),
+];
+
+/// Returns those of the guards `$1` and `$2` that are open.
+const OPEN_GUARDS: &str =
+    "SELECT convert_to(name, 'UTF8') FROM pg_cursors WHERE name IN (encode($1, 'escape'), encode($2, 'escape'))";
 
 const FIND: &str = "
     SELECT int8send((extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint) || record
@@ -53,6 +77,10 @@ const PROBE: &str = "
 const UNFINISHED: &str = "SELECT (SELECT 'idem: cannot commit an unfinished call; retry in a new transaction')::int";
 
 const UNIQUE_VIOLATION: &str = "23505";
+const NO_TRANSACTION: &str = "25P01";
+
+const OVERLAPPING_CALL: &str = "another call in this transaction was cancelled or is still running";
+const BROKEN_GUARD: &str = "the body rolled back the transaction or cancelled a nested call";
 
 /// Names guards by nesting depth, which keeps the number of distinct statements in `pg_stat_statements` small.
 fn guard(depth: u32) -> String {
@@ -86,8 +114,7 @@ pub async fn enter_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim, depth: u3
     let guard = guard(depth);
     let (reply, row) = decide(tx, request, &guard).await?;
     if let ClaimReply::Acquired(_) = reply {
-        // Outside a transaction, the server rejects the savepoint.
-        execute(tx, &format!("SAVEPOINT {guard}; DECLARE {guard} CURSOR WITH HOLD FOR {UNFINISHED}")).await?;
+        open_guard(tx, &guard).await.map_err(PostgresError::uncommitted)?;
         let superseded = supersede(tx, request, row).await;
         if !matches!(superseded, Ok(true)) {
             let undone = undo_call(tx, depth).await;
@@ -106,10 +133,32 @@ pub async fn finish_call<V, A: Adapter<V>>(
     let own = guard(depth);
     let reply = insert(tx, request, &own, &guard(depth + 1)).await?;
     if reply == CompleteReply::Completed {
-        // This also releases savepoints that the body left open, which could separate the side effect from its record.
-        execute(tx, &format!("RELEASE {own}; CLOSE {own}")).await?;
+        close_guard(tx, &own).await?;
     }
     Ok(reply)
+}
+
+/// Opens the guard for a call without a key. Returns `false` outside a transaction, which such a call does not require.
+pub async fn enter_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<bool, StoreError> {
+    let own = guard(depth);
+    if !tx.query(OPEN_GUARDS, &[own.as_bytes(); 2]).await.map_err(PostgresError::uncommitted)?.is_empty() {
+        return Err(StoreError::Unavailable(OVERLAPPING_CALL.into()));
+    }
+    match open_guard(tx, &own).await {
+        Ok(()) => Ok(true),
+        Err(error) if error.sqlstate() == Some(NO_TRANSACTION) => Ok(false),
+        Err(error) => Err(error.uncommitted()),
+    }
+}
+
+/// Closes the guard of a call without a key.
+pub async fn finish_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<(), StoreError> {
+    let (own, nested) = (guard(depth), guard(depth + 1));
+    let open = tx.query(OPEN_GUARDS, &[own.as_bytes(), nested.as_bytes()]).await.map_err(PostgresError::uncommitted)?;
+    if open != [own.as_bytes()] {
+        return Err(StoreError::Unavailable(BROKEN_GUARD.into()));
+    }
+    close_guard(tx, &own).await
 }
 
 /// Rolls back everything since the guard was opened.
@@ -149,9 +198,7 @@ async fn decide<V, A: Adapter<V>>(
     }
     if is_guard_open {
         // Rolling back to that guard would silently discard what the caller has written since.
-        return Err(StoreError::Unavailable(
-            "another call in this transaction was cancelled or is still running".into(),
-        ));
+        return Err(StoreError::Unavailable(OVERLAPPING_CALL.into()));
     }
     let row = fields.row()?;
     let reply = match row.as_ref().and_then(Row::live).transpose() {
@@ -167,7 +214,7 @@ async fn decide<V, A: Adapter<V>>(
 async fn supersede<V, A: Adapter<V>>(tx: &mut A, request: &Claim, row: Option<Row>) -> Result<bool, StoreError> {
     let Some(row) = row else { return Ok(true) };
     let deleted = tx.query(SUPERSEDE, &[request.identity.text().as_bytes(), &row.bytes]).await;
-    // An expired row that was skipped is being deleted by the sweep.
+    // An expired row that was skipped is locked by the sweep. `COMPLETE` replaces it if it remains.
     Ok(!deleted.map_err(PostgresError::uncommitted)?.is_empty() || row.ttl == 0)
 }
 
@@ -179,14 +226,25 @@ async fn insert<V, A: Adapter<V>>(
 ) -> Result<CompleteReply, StoreError> {
     let (record, ttl) = (request.finished().to_bytes(), request.retention.to_string());
     let params = [request.identity.text().as_bytes(), &record, ttl.as_bytes(), own.as_bytes(), nested.as_bytes()];
-    match tx.query(COMPLETE, &params).await {
-        Ok(rows) if rows.is_empty() => {
-            Err(StoreError::Unavailable("the body rolled back the transaction or cancelled a nested call".into()))
+    for statement in COMPLETE {
+        match tx.query(statement, &params).await {
+            Ok(rows) if rows.is_empty() => {}
+            Ok(_) => return Ok(CompleteReply::Completed),
+            Err(error) if error.sqlstate() == Some(UNIQUE_VIOLATION) => return Ok(CompleteReply::Lost),
+            Err(error) => return Err(error.uncommitted()),
         }
-        Ok(_) => Ok(CompleteReply::Completed),
-        Err(error) if error.sqlstate() == Some(UNIQUE_VIOLATION) => Ok(CompleteReply::Lost),
-        Err(error) => Err(error.uncommitted()),
     }
+    Err(StoreError::Unavailable(BROKEN_GUARD.into()))
+}
+
+/// Outside a transaction, the server rejects the savepoint.
+async fn open_guard<V, A: Adapter<V>>(tx: &mut A, guard: &str) -> Result<(), PostgresError> {
+    tx.execute(&format!("SAVEPOINT {guard}; DECLARE {guard} CURSOR WITH HOLD FOR {UNFINISHED}")).await
+}
+
+/// This also releases savepoints that the body left open, which could separate the side effect from its record.
+async fn close_guard<V, A: Adapter<V>>(tx: &mut A, guard: &str) -> Result<(), StoreError> {
+    execute(tx, &format!("RELEASE {guard}; CLOSE {guard}")).await
 }
 
 async fn execute<V, A: Adapter<V>>(tx: &mut A, sql: &str) -> Result<(), StoreError> {

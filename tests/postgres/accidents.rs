@@ -64,6 +64,7 @@ async fn a_transaction_that_a_swallowed_error_has_aborted_is_told() {
     };
     let error = call.run_in(&mut *tx, swallows).await.unwrap_err();
     assert!(error.is_retryable() && !error.may_have_run(), "{error:?}");
+    assert!(error.follows_body(), "{error:?}");
     tx.commit().await.expect("nothing is told here");
 }
 

@@ -5,12 +5,23 @@ use idem::{Engine, Error, ErrorKind, OnOutage, Policy};
 use sqlx::Executor;
 use test_support::Proxy;
 
-use crate::support::{Db, engine, pool, ship, ship_in, url};
+use crate::support::{Db, engine, eventually, pool, ship, ship_in, url};
 
 #[track_caller]
 fn assert_config(error: &Error, advice: &str) {
     assert_eq!((error.kind(), error.retry_after()), (ErrorKind::Config, None), "{error:?}");
     assert!(error.to_string().contains(advice), "{error}");
+}
+
+async fn lenient_call(pool: &sqlx::PgPool) -> Error {
+    let call = engine(pool).operation("n").policy(Policy::new().on_outage(OnOutage::RunUnprotected)).key("k");
+    call.run(async |_| Ok::<_, Error>(())).await.expect_err("the body must not run")
+}
+
+async fn assert_denied(pool: &sqlx::PgPool, advice: &str) {
+    let error = lenient_call(pool).await;
+    assert!(error.is_retryable() && !format!("{error:?}").contains("secret"), "{error:?}");
+    assert!(PostgresError::find(&error).is_some_and(|cause| cause.to_string().contains(advice)), "{error:?}");
 }
 
 #[tokio::test]
@@ -91,4 +102,45 @@ async fn an_engine_without_a_store_rejects_a_function_without_tx() {
     let engine = Engine::transactions_only().policy(Policy::new().on_outage(OnOutage::RunUnprotected)).build().unwrap();
     ship_in(&engine, &mut db.pool.begin().await.unwrap(), "order").await.unwrap();
     assert_config(&ship(&engine, "order").await.unwrap_err(), "tx = tx");
+}
+
+#[tokio::test]
+async fn a_rejected_login_or_a_missing_grant_is_not_an_outage() {
+    let Some(db) = Db::start(&[]).await else { return };
+    db.run("CREATE ROLE app LOGIN PASSWORD 'right'; CREATE ROLE guest LOGIN; CREATE ROLE retired").await;
+    db.run("REVOKE CONNECT ON DATABASE template1 FROM PUBLIC").await;
+    let rules = "host all app 127.0.0.1/32 password\nhost all all 127.0.0.1/32 trust\n";
+    std::fs::write(db.server.psql("SHOW hba_file").unwrap(), rules).unwrap();
+    db.run("SELECT pg_reload_conf()").await;
+    let login = |user, database| pool(&format!("postgres://{user}@127.0.0.1:{}/{database}", db.server.port()));
+    eventually("a password is required", async || login("app:secret", "postgres").acquire().await.is_err()).await;
+    for (user, database, advice) in [
+        ("app:secret", "postgres", "password"),
+        ("app", "postgres", "password"),
+        ("retired", "postgres", "role"),
+        ("guest", "missing", "database name"),
+        ("guest", "template1", "CONNECT"),
+    ] {
+        assert_denied(&login(user, database), advice).await;
+    }
+    assert_config(&lenient_call(&login("guest", "postgres")).await, "grant");
+}
+
+#[tokio::test]
+async fn a_login_that_pgbouncer_rejects_is_not_an_outage() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let Some(bouncer) = test_support::postgres::PgBouncer::start_or_skip(&db.server) else { return };
+    let options: sqlx::postgres::PgConnectOptions = url(bouncer.port()).parse().unwrap();
+    assert_denied(&sqlx::PgPool::connect_lazy_with(options.database("missing")), "pgbouncer").await;
+}
+
+/// Neither shows how durable the actual table is.
+#[tokio::test]
+async fn preflight_does_not_grade_a_standby_or_a_view() {
+    let Some(db) = Db::start(&[]).await else { return };
+    engine(&db.pool).preflight().await.unwrap();
+    let replica = db.server.replica().unwrap();
+    engine(&pool(&replica.url())).preflight().await.expect_err("a standby");
+    db.run("ALTER TABLE idem_records RENAME TO hidden; CREATE VIEW idem_records AS TABLE hidden").await;
+    engine(&db.pool).preflight().await.expect_err("a view");
 }

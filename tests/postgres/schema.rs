@@ -7,7 +7,7 @@ use idem::store::protocol::List;
 use sqlx::{Executor, PgConnection};
 use tokio::time::timeout;
 
-use crate::support::{Db, FIRST_SCHEMA, LIMIT, capture, engine, pool, ship};
+use crate::support::{Db, FIRST_SCHEMA, LIMIT, capture, engine, eventually, pool, ship};
 
 const PARTITION: &str = r#"
     DROP TABLE idem_records;
@@ -134,4 +134,26 @@ async fn a_claim_does_not_wait_for_a_sweep_batch() {
     let body = async |_: &mut PgConnection, _| Ok::<_, crate::support::BoxError>(sweep.commit().await?);
     let call = engine(&db.pool).operation("orders.ship").key("order").run_in(&mut *tx, body);
     timeout(LIMIT, call).await.expect("the body starts while the batch is open").unwrap();
+}
+
+/// The sweep locks a whole batch before it deletes the first row, and it may be cancelled.
+#[tokio::test]
+async fn a_call_replaces_an_expired_row_that_the_sweep_has_locked() {
+    let Some(db) = Db::start(&[]).await else { return };
+    db.pay("order").await;
+    for ending in ["DELETE FROM idem_records; COMMIT", "ROLLBACK"] {
+        db.run("UPDATE idem_records SET expires_at = now() - interval '1 hour'").await;
+        let mut sweep = db.pool.acquire().await.unwrap();
+        sweep.execute("BEGIN; SELECT FROM idem_records FOR UPDATE").await.unwrap();
+        let mut tx = db.pool.begin().await.unwrap();
+        let call = async { assert!(!capture(&mut tx, "order", 1).await.unwrap().is_replayed()) };
+        tokio::join!(call, async {
+            let waits = async || db.number("SELECT count(*) FROM pg_locks WHERE NOT granted").await > 0;
+            eventually("the call waits for the batch", waits).await;
+            sweep.execute(ending).await.unwrap();
+        });
+        tx.commit().await.unwrap();
+        assert!(db.pay("order").await.is_replayed());
+    }
+    assert_eq!(db.count("*").await, 3);
 }

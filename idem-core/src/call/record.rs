@@ -18,8 +18,6 @@ use crate::policy::OnUnrecorded;
 use crate::protocol::{CompleteReply, GivenUp, ReleaseReply, Written};
 use crate::record::{Ending, Kept, Origin};
 use crate::returns::{Encoded, Returns, Verdict};
-use crate::store::Transaction;
-use crate::store::transaction::depth;
 use crate::telemetry::trace;
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -63,47 +61,6 @@ impl Run {
                 (returns.answered)(reply, self.answered(true, recorded))
             }
             Err(error) => (returns.refuse)(error),
-        }
-    }
-
-    /// Records in `tx` the result of the body that ran there, so that both commit together. After any error, the body's
-    /// writes are rolled back instead.
-    pub(crate) async fn record_in<Via, X, R, E>(self: Box<Self>, returns: &Returns<R, E>, tx: &mut X, reply: R) -> R
-    where
-        X: Transaction<Via> + ?Sized,
-    {
-        self.measure();
-        if !self.claim.is_protected() {
-            return (returns.answered)(reply, self.unprotected());
-        }
-        let verdict = returns.verdict(&reply, self.engine.settings().codec, self.claim.policy.max_result);
-        let Verdict::Finished(ending, encoded) = verdict else {
-            self.undo_in(tx).await;
-            self.span.end("failed");
-            return reply;
-        };
-        let request = self.claim.complete(ending, self.kept(encoded));
-        let failure = match self.span.inside(pin!(tx.finish_call(&request, depth()))).await {
-            Ok(CompleteReply::Completed) => {
-                self.span.end("executed");
-                return (returns.answered)(reply, self.answered(false, request.kept.codec.is_some()));
-            }
-            // Another call has committed since this one claimed. The next repeat gets its result.
-            Ok(_) => Failure::InFlight { retry_after: Duration::ZERO },
-            Err(error) => Failure::CannotRecord(error),
-        };
-        self.undo_in(tx).await;
-        (returns.refuse)(self.span.refuse(failure))
-    }
-
-    async fn undo_in<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X) {
-        if let Err(error) = self.span.inside(pin!(tx.undo_call(depth()))).await {
-            tracing::warn!(
-                parent: self.span.span(),
-                operation = self.claim.claim.identity.name(),
-                error = &error as &dyn std::error::Error,
-                "failed to roll back the body; its transaction cannot commit"
-            );
         }
     }
 
@@ -163,7 +120,7 @@ impl Run {
         confirmed.is_ok()
     }
 
-    fn kept(&self, encoded: Encoded) -> Kept {
+    pub(super) fn kept(&self, encoded: Encoded) -> Kept {
         #[cfg(feature = "compression")]
         let encoded = encoded.map(|kept| kept.compressed_above(self.claim.policy.compress_above));
         let mut kept = encoded.unwrap_or_else(|error| {
@@ -234,7 +191,7 @@ impl Run {
     }
 
     /// Measures a body that has ended by itself.
-    fn measure(&self) {
+    pub(super) fn measure(&self) {
         let ended = Instant::now();
         let instruments = &self.claim.instruments;
         if self.claim.grant.attempt > 1 && matches!(self.claim.grant.origin, Origin::Fresh | Origin::AfterTakeover) {
@@ -250,12 +207,12 @@ impl Run {
     }
 
     /// The end of a body that ran without a claim.
-    fn unprotected(&self) -> Answered {
+    pub(super) fn unprotected(&self) -> Answered {
         self.span.end(if self.span.has_identity() { "unprotected" } else { "without_key" });
         self.answered(false, false)
     }
 
-    fn answered(&self, replayed: bool, recorded: bool) -> Answered {
+    pub(super) fn answered(&self, replayed: bool, recorded: bool) -> Answered {
         let grant = &self.claim.grant;
         let restored = self.claim.lease.restored.load(Ordering::Relaxed);
         let answered = Answered {

@@ -30,6 +30,8 @@ pub(crate) struct Run {
     pub(super) engine: Engine,
     pub(super) claim: Arc<OwnedClaim>,
     pub(super) span: CallSpan,
+    /// Whether a call without a key has a guard in its transaction.
+    pub(super) is_guarded: bool,
     renewer: Renewer,
     /// Renews the claim until its end is recorded. None in a transaction, or without a claim.
     pub(super) renewal: Option<Renewal>,
@@ -55,6 +57,7 @@ impl Run {
             engine,
             claim,
             span,
+            is_guarded: false,
             renewer,
             renewal: None,
             unsent: None,

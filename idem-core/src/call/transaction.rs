@@ -3,6 +3,7 @@
 use std::any::TypeId;
 use std::pin::pin;
 use std::sync::Once;
+use std::time::Duration;
 
 use super::Call;
 use super::attempt::Attempt;
@@ -10,12 +11,14 @@ use super::run::Run;
 use crate::durability::Durability;
 use crate::engine::Engine;
 use crate::engine::builder::EngineBuilder;
+use crate::error::Failure;
 use crate::policy::{OnConflict, Policy};
-use crate::protocol::OnCrash;
-use crate::returns::{Reply, Returns, returns};
+use crate::protocol::{CompleteReply, OnCrash};
+use crate::returns::{Reply, Returns, Verdict, returns};
 use crate::store::Transaction;
 use crate::store::memory::MemoryStore;
 use crate::store::none::NoStore;
+use crate::store::transaction::depth;
 
 impl Engine {
     /// Returns a builder for an engine without a store, for programs whose functions all use `tx`.
@@ -68,6 +71,61 @@ impl Call {
         }
         let claiming = self.check(false, true).map_err(returns.refuse)?;
         claiming.claim_in(tx).await.map_err(|answer| answer.reply(returns))
+    }
+}
+
+impl Run {
+    /// Records in `tx` the result of the body that ran there, so that both commit together. After any error, the body's
+    /// writes are rolled back instead.
+    pub(crate) async fn record_in<Via, X, R, E>(self: Box<Self>, returns: &Returns<R, E>, tx: &mut X, reply: R) -> R
+    where
+        X: Transaction<Via> + ?Sized,
+    {
+        self.measure();
+        if !self.claim.is_protected() && !self.is_guarded {
+            return (returns.answered)(reply, self.unprotected());
+        }
+        let verdict = returns.verdict(&reply, self.engine.settings().codec, self.claim.policy.max_result);
+        if !self.claim.is_protected() {
+            if matches!(verdict, Verdict::GivenUp(_)) {
+                self.undo_in(tx).await;
+            } else {
+                let finished = self.span.inside(pin!(tx.finish_keyless_call(depth()))).await;
+                if let Err(error) = finished {
+                    self.undo_in(tx).await;
+                    return (returns.refuse)(self.span.refuse(Failure::CannotRecord(error)));
+                }
+            }
+            return (returns.answered)(reply, self.unprotected());
+        }
+        let Verdict::Finished(ending, encoded) = verdict else {
+            self.undo_in(tx).await;
+            self.span.end("failed");
+            return reply;
+        };
+        let request = self.claim.complete(ending, self.kept(encoded));
+        let failure = match self.span.inside(pin!(tx.finish_call(&request, depth()))).await {
+            Ok(CompleteReply::Completed) => {
+                self.span.end("executed");
+                return (returns.answered)(reply, self.answered(false, request.kept.codec.is_some()));
+            }
+            // Another call has committed since this one claimed. The next repeat gets its result.
+            Ok(_) => Failure::InFlight { retry_after: Duration::ZERO },
+            Err(error) => Failure::CannotRecord(error),
+        };
+        self.undo_in(tx).await;
+        (returns.refuse)(self.span.refuse(failure))
+    }
+
+    async fn undo_in<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X) {
+        if let Err(error) = self.span.inside(pin!(tx.undo_call(depth()))).await {
+            tracing::warn!(
+                parent: self.span.span(),
+                operation = self.claim.claim.identity.name(),
+                error = &error as &dyn std::error::Error,
+                "failed to roll back the body; its transaction cannot commit"
+            );
+        }
     }
 }
 

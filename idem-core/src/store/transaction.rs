@@ -69,7 +69,19 @@ pub trait Transaction<Via>: Send {
         self.complete(request)
     }
 
-    /// Rolls back the writes since `enter_call`. Not public API.
+    /// Starts a call without a key. Returns whether it must end with `finish_keyless_call` or `undo_call`. Not public API.
+    #[doc(hidden)]
+    fn enter_keyless_call(&mut self, _depth: u32) -> impl Future<Output = Result<bool, StoreError>> + Send {
+        async { Ok(false) }
+    }
+
+    /// Allows the writes since `enter_keyless_call` to commit. Not public API.
+    #[doc(hidden)]
+    fn finish_keyless_call(&mut self, _depth: u32) -> impl Future<Output = Result<(), StoreError>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Rolls back the writes since the call was entered. Not public API.
     #[doc(hidden)]
     fn undo_call(&mut self, _depth: u32) -> impl Future<Output = Result<(), StoreError>> + Send {
         async { Ok(()) }

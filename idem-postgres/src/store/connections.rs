@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use idem_core::store::StoreError;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::abandoned::{Abandoned, Budget, RUNNING, Stalled};
 use super::admission::{Admission, Priority};
 use crate::drivers::pool::{Pooled, SqlxPool};
 use crate::error::PostgresError;
@@ -17,6 +18,7 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL enable_seqs
     SET LOCAL lock_timeout = '100ms'; SET LOCAL idle_in_transaction_session_timeout = '10s'";
 
 const READ_ONLY: &str = "25006";
+const NO_PRIVILEGE: &str = "42501";
 const LOCK_TIMEOUT: &str = "55P03";
 const LOCK_BACKOFF: Duration = Duration::from_millis(100);
 /// The second retry covers a stale connection that was being returned while the idle ones were discarded.
@@ -33,6 +35,8 @@ pub(super) struct Statement {
     pub(super) priority: Priority,
     /// Whether to wrap the statement in [`BEGIN`] and `COMMIT`.
     pub(super) in_transaction: bool,
+    /// The advisory lock that a write holds, which is passed as its last parameter.
+    pub(super) tag: Option<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -41,6 +45,7 @@ pub(super) struct Connections {
     pub(super) caches_statements: bool,
     /// The engine's store timeout.
     pub(super) timeout: Duration,
+    pub(super) abandoned: Arc<Abandoned>,
     admission: Arc<Admission>,
 }
 
@@ -49,6 +54,7 @@ impl Connections {
         Self {
             caches_statements: pool.caches_statements(),
             timeout: Duration::from_secs(10),
+            abandoned: Arc::new(Abandoned::new()),
             admission: Arc::new(Admission::new(pool.capacity())),
             pool: Arc::new(pool),
         }
@@ -61,7 +67,7 @@ impl Connections {
 
     pub(super) async fn read_at(&self, priority: Priority, sql: &'static str, params: &[&str]) -> Reply {
         let params = params.iter().map(|param| Bytes::copy_from_slice(param.as_bytes())).collect();
-        let statement = Statement { sql, params, priority, in_transaction: true };
+        let statement = Statement { sql, params, priority, in_transaction: true, tag: None };
         match self.send(&statement).await {
             Err(StoreError::Ambiguous(_)) => self.send(&statement).await,
             reply => reply,
@@ -86,6 +92,43 @@ impl Connections {
         let Some(permits) = self.admission.admit(statement.priority, self.timeout).await else {
             return Err(StoreError::Unavailable("no Postgres connection became available in time".into()));
         };
+        let permits = permits.into();
+        if statement.tag.is_some() {
+            self.check_budget(statement.priority, &permits).await?;
+        }
+        self.dispatch(statement, permits).await
+    }
+
+    /// Fails if too many abandoned writes are still running on the server.
+    async fn check_budget(&self, priority: Priority, permits: &Arc<[OwnedSemaphorePermit]>) -> Result<(), StoreError> {
+        loop {
+            match self.abandoned.budget() {
+                Budget::Available => return Ok(()),
+                Budget::Exhausted => return Err(StoreError::Unavailable(Stalled.into())),
+                Budget::Uncertain { tags, was_exhausted } => {
+                    if was_exhausted {
+                        // A primary whose standby was promoted still replies, but never commits again.
+                        self.pool.discard_idle();
+                    }
+                    let params = vec![tags.join(",").into()];
+                    let query = Statement { sql: RUNNING, params, priority, in_transaction: true, tag: None };
+                    let running = match self.dispatch(query, Arc::clone(permits)).await {
+                        // Without access to the system views, the budget could never be restored.
+                        Err(error) if sqlstate(&error) == Some(NO_PRIVILEGE) => {
+                            tracing::warn!(
+                                "cannot limit abandoned writes; grant SELECT on pg_locks and pg_stat_activity"
+                            );
+                            Vec::new()
+                        }
+                        reply => reply?,
+                    };
+                    self.abandoned.update(&tags, &running);
+                }
+            }
+        }
+    }
+
+    async fn dispatch(&self, statement: Statement, permits: Arc<[OwnedSemaphorePermit]>) -> Reply {
         let (caller, reply) = oneshot::channel();
         let connections = self.clone();
         // The task outlives a cancelled caller, which therefore does not cost a healthy connection.
@@ -99,7 +142,7 @@ impl Connections {
     async fn serve(&self, statement: &Statement, mut caller: oneshot::Sender<Reply>) {
         let mut connection = match self.watch(self.pool.checkout(), self.pool.has_idle(), &mut caller).await {
             Some(Ok(connection)) => connection,
-            Some(Err(error)) => return drop(caller.send(Err(StoreError::Unavailable(error.into())))),
+            Some(Err(error)) => return drop(caller.send(Err(error.unconnected()))),
             None => return,
         };
         // An abandoned request must not be sent late: its lease may have expired.
@@ -109,12 +152,19 @@ impl Connections {
                     // The other connections lead to the same server.
                     connection.discard();
                     self.pool.discard_idle();
-                    let error =
-                        if is_disconnect(&error) { StoreError::Ambiguous(error.into()) } else { error.uncommitted() };
+                    let error = if is_disconnect(&error) {
+                        self.abandoned.add(statement.tag.as_deref());
+                        StoreError::Ambiguous(error.into())
+                    } else {
+                        error.uncommitted()
+                    };
                     return drop(caller.send(Err(error)));
                 }
                 Some(reply) => drop(caller.send(reply.map_err(PostgresError::uncommitted))),
-                None => return connection.discard(),
+                None => {
+                    self.abandoned.add(statement.tag.as_deref());
+                    return connection.discard();
+                }
             }
         }
         let _ = timeout(self.timeout, connection.release()).await;
@@ -148,7 +198,8 @@ impl Connections {
     }
 
     async fn run(&self, connection: &mut dyn Pooled, statement: &Statement) -> Result<Vec<Vec<u8>>, PostgresError> {
-        let params: Vec<&[u8]> = statement.params.iter().map(AsRef::as_ref).collect();
+        let tag = statement.tag.as_deref().map(str::as_bytes);
+        let params: Vec<&[u8]> = statement.params.iter().map(AsRef::as_ref).chain(tag).collect();
         if !statement.in_transaction {
             return connection.rows(statement.sql, &params, self.caches_statements).await;
         }

@@ -12,17 +12,21 @@ use idem_core::protocol::{Step, Stored, Write};
 use idem_core::record::Record;
 use idem_core::store::{StoreError, UpdateHint};
 
+use super::abandoned::Stalled;
 use super::admission::Priority;
 use super::connections::{Connections, Statement, sqlstate};
 use crate::error::warn_of_old_schema;
 use crate::row::{Fields, Row};
 
-const FUNCTION: &str = "SELECT idem_swap($1, $2, $3, $4, $5)";
+/// `$6` is the [tag](Statement::tag).
+const FUNCTION: &str =
+    "SELECT idem_swap($1, $2, $3, $4, $5) FROM pg_try_advisory_xact_lock_shared(encode($6, 'escape')::bigint)";
 
 /// The body of `idem_swap`, which also runs on schema 1. Returns whether it wrote, whether the key was free of open
 /// transactions, and the previous row. A claim takes the advisory locks of both schema versions, in shared mode so that it
 /// conflicts only with `idem_claim`.
-const INLINE: &str = include_str!("swap.sql");
+const INLINE: &str =
+    concat!(include_str!("swap.sql"), ", pg_try_advisory_xact_lock_shared(encode($6, 'escape')::bigint)");
 
 const READ: &str = "
     SELECT xidsend(xmin) || int8send((extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint) || record
@@ -102,7 +106,15 @@ impl Swapper {
                 record,
                 ttl.to_string().into(),
             ];
-            let mut fields = Fields::first(self.swap(connections, params, priority).await?);
+            let mut fields = match self.swap(connections, params, priority).await {
+                // The actual row may call for no write, as in a replay.
+                Err(error) if expected.is_assumed && Stalled::caused(&error) => {
+                    let rows = connections.read_at(priority, READ, &[identity.text()]).await?;
+                    expected = Expected::found(Fields::first(rows))?;
+                    continue;
+                }
+                rows => Fields::first(rows?),
+            };
             let (is_written, is_free) = (fields.flag()?, fields.flag()?);
             if is_written {
                 return Ok(reply);
@@ -130,8 +142,10 @@ impl Swapper {
         priority: Priority,
     ) -> Result<Vec<Vec<u8>>, StoreError> {
         let missing_at = || self.missing_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let tag = Some(connections.abandoned.next_tag());
         // An uncached statement takes two round trips, and only a transaction keeps pgbouncer on one server connection.
-        let statement = Statement { sql: FUNCTION, params, priority, in_transaction: !connections.caches_statements };
+        let statement =
+            Statement { sql: FUNCTION, params, priority, in_transaction: !connections.caches_statements, tag };
         let mut is_missing = false;
         if missing_at().is_none_or(|at| at.elapsed() > RECHECK) {
             let reply = connections.send(&statement).await;
@@ -157,6 +171,6 @@ mod tests {
     #[test]
     fn the_inline_statement_is_the_body_of_the_function() {
         let words = |sql: &str| sql.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(words(crate::SCHEMA).contains(&words(super::INLINE)));
+        assert!(words(crate::SCHEMA).contains(&words(include_str!("swap.sql"))));
     }
 }

@@ -26,7 +26,11 @@ impl Claiming {
         } else if self.policy.confirms_writes() {
             (0, Err(Failure::Policy(ConfigError::UnsupportedDurability)))
         } else if !self.span.has_identity() {
-            (0, Ok(Won::Unprotected))
+            let entered = self.span.inside(pin!(tx.enter_keyless_call(depth()))).await;
+            let is_guarded = matches!(entered, Ok(true));
+            let mut run = self.own(0, entered.map(|_| Won::Unprotected).map_err(Failure::CannotCommit))?;
+            run.is_guarded = is_guarded;
+            return Ok(run);
         } else if let Some(locations) = self.several_locations() {
             self.span.inside(Box::pin(self.locate_and_enter(tx, locations)).as_mut()).await
         } else {

@@ -1,0 +1,107 @@
+//! Limits the backends that the store leaves behind.
+//!
+//! A commit that waits for a synchronous standby keeps its backend after the client disconnects, and cancelling it would
+//! expose an unreplicated write. Each write therefore holds an advisory lock on a unique tag. Once the budget is used up, the
+//! store writes again only after the server reports that some of those locks are gone. A new primary has none of them.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{error, fmt};
+
+use idem_core::store::StoreError;
+use tokio::time::Instant;
+
+/// Writes stop when this many have been abandoned. Those already in flight can add one pool's worth.
+const BUDGET: usize = 4;
+
+/// How long to reject writes before querying the server again.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Returns those of the comma-separated tags `$1` that are still locked. A backend that only waits for its vanished client
+/// does not count, because new writes would not get stuck like it.
+pub(super) const RUNNING: &str = "
+    SELECT convert_to(tag, 'UTF8') FROM unnest(string_to_array(encode($1, 'escape'), ',')) AS tag
+    WHERE tag::bigint IN (
+        SELECT (classid::bigint << 32) | objid::bigint FROM pg_locks LEFT JOIN pg_stat_activity USING (pid)
+        WHERE locktype = 'advisory' AND wait_event_type IS DISTINCT FROM 'Client')";
+
+/// The writes that got no reply and may still occupy a backend.
+#[derive(Debug)]
+pub(super) struct Abandoned {
+    next_tag: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    tags: Vec<String>,
+    /// When the server confirmed that the budget is used up.
+    stalled_at: Option<Instant>,
+}
+
+pub(super) enum Budget {
+    Available,
+    Exhausted,
+    /// The server must be queried with [`RUNNING`].
+    Uncertain {
+        tags: Vec<String>,
+        was_exhausted: bool,
+    },
+}
+
+impl Abandoned {
+    pub(super) fn new() -> Self {
+        // The random start separates stores, and the shift keeps tags within a `bigint`.
+        Self { next_tag: AtomicU64::new(RandomState::new().hash_one(0_u8) >> 2), state: Mutex::default() }
+    }
+
+    pub(super) fn next_tag(&self) -> String {
+        self.next_tag.fetch_add(1, Ordering::Relaxed).to_string()
+    }
+
+    pub(super) fn add(&self, tag: Option<&str>) {
+        self.state().tags.extend(tag.map(str::to_owned));
+    }
+
+    pub(super) fn budget(&self) -> Budget {
+        let mut state = self.state();
+        if state.tags.len() < BUDGET {
+            Budget::Available
+        } else if state.stalled_at.is_some_and(|at| at.elapsed() < PAUSE) {
+            Budget::Exhausted
+        } else {
+            Budget::Uncertain { tags: state.tags.clone(), was_exhausted: state.stalled_at.take().is_some() }
+        }
+    }
+
+    /// Forgets the `queried` writes that are no longer `running`.
+    pub(super) fn update(&self, queried: &[String], running: &[Vec<u8>]) {
+        let mut state = self.state();
+        state.tags.retain(|tag| !queried.contains(tag) || running.iter().any(|row| row == tag.as_bytes()));
+        state.stalled_at = (running.len() >= BUDGET).then(Instant::now);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A write was not sent because the budget is used up.
+#[derive(Debug)]
+pub(super) struct Stalled;
+
+impl Stalled {
+    pub(super) fn caused(error: &StoreError) -> bool {
+        matches!(error, StoreError::Unavailable(cause) if cause.is::<Self>())
+    }
+}
+
+impl fmt::Display for Stalled {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("earlier writes are still waiting in Postgres; check its synchronous standbys and its disk")
+    }
+}
+
+impl error::Error for Stalled {}
