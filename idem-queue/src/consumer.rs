@@ -196,7 +196,7 @@ impl<S: Source, E> Consumer<S, E> {
             let wanted = loop {
                 let (work, delivery) = match admission.next(running.len(), exit.is_requested) {
                     Step::Start(delivery) => (processor.start(&mut handler, &delivery), delivery),
-                    Step::HandBack(delivery) => (Work::Settle(Disposition::Retry(probe_interval)), delivery),
+                    Step::HandBack(delivery, delay) => (Work::Settle(Disposition::Retry(delay)), delivery),
                     Step::Drain => break usize::from(self.concurrency) - admission.len(),
                     Step::Fetch if next_probe.is_terminated() => {
                         break processor.flow().capacity(self.concurrency, running.len());

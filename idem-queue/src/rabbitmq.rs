@@ -248,7 +248,8 @@ impl Source for RabbitMq {
         self.broker.delay_queue(delay)?;
         let due = Instant::now() + delay;
         // Counts and verdicts must survive a crash, and half of the prefetch window stays free for other messages.
-        let has_counts = delivery.crashes > 0 || delivery.history.failures > 0 || delivery.history.verdict.is_some();
+        let Delivery { crashes, history, .. } = delivery;
+        let has_counts = *crashes > 0 || history.crashes > 0 || history.failures > 0 || history.verdict.is_some();
         let has_room = self.held().len() < usize::from(self.prefetch / 2);
         if !has_counts && has_room && due <= delivery.receipt.received_at + SHORT_WAIT {
             self.hold(delivery, due);

@@ -55,6 +55,8 @@ struct Polling {
     /// Claims alternate with reads, so that neither retries nor new entries starve.
     has_just_claimed: bool,
     interval: Duration,
+    /// Limits the entries per request after a failure, which may have been a reply too large for the client's timeout.
+    batch: usize,
     /// The link's count of interruptions when the group was last known to exist.
     joined_at: Option<u64>,
     /// The last entry whose delivery Redis may have forgotten in a restart or failover.
@@ -117,6 +119,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
                 next_claim: Instant::now(),
                 has_just_claimed: false,
                 interval: MIN_POLL_INTERVAL,
+                batch: usize::MAX,
                 joined_at: None,
                 horizon: None,
             }),
@@ -241,7 +244,11 @@ impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
         require(max > 0, "`receive` requires a maximum of at least 1")?;
         let mut polling = self.polling.lock().await;
         let requested_at = Instant::now();
-        let entries = self.fetch(&mut polling, max, requested_at).await.or_else(Failure::tolerate)?;
+        let max = max.min(polling.batch);
+        let fetched = self.fetch(&mut polling, max, requested_at).await;
+        polling.batch =
+            fetched.as_ref().map_or(1, |entries| polling.batch.saturating_add((entries.len() == max).into()));
+        let entries = fetched.or_else(Failure::tolerate)?;
         let is_joined = self.is_joined(&polling);
         // After a stall, a claim can return entries that this consumer is still handling.
         let is_new = |entry: &Entry| lock(&self.in_flight)[entry.lane as usize].insert(entry.id.clone());

@@ -4,6 +4,9 @@
 //! consumer first returns every other message to the broker, so that only the suspect's count can reach the limit.
 
 use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::history::History;
 use crate::source::Delivery;
@@ -13,6 +16,15 @@ const RUNS_ALONE: u32 = 2;
 const IS_HELD_ALONE: u32 = 3;
 pub(super) const MAX_CRASHES: u32 = 5;
 
+/// Keeps a neighbor from being prefetched again while the suspect runs.
+const NEIGHBOR_DELAY: Duration = Duration::from_secs(30);
+
+/// How long a suspect may hold up the consumer, both while it waits and while it runs. Lost connections count as crashes
+/// too, so a slow handler must not stop all other messages.
+fn patience(crashes: u32) -> Duration {
+    Duration::from_secs(if crashes < IS_HELD_ALONE { 5 } else { 60 })
+}
+
 /// Keeps a message that has had no chance to run from reaching the limit through another message's crash.
 pub(super) fn forgive(history: &mut History) {
     history.crashes = history.crashes.min(IS_HELD_ALONE);
@@ -20,7 +32,7 @@ pub(super) fn forgive(history: &mut History) {
 
 pub(super) enum Step<R> {
     Start(Delivery<R>),
-    HandBack(Delivery<R>),
+    HandBack(Delivery<R>, Duration),
     Fetch,
     /// Fetch what the source has prefetched, regardless of free capacity.
     Drain,
@@ -33,12 +45,23 @@ pub(super) struct Admission<R> {
     concurrency: usize,
     /// Whether there is no reason to look at prefetched messages before starting one.
     is_drained: bool,
-    is_suspect_running: bool,
+    /// When the running suspect stops being alone.
+    alone_until: Option<Instant>,
+    waiting_since: Option<Instant>,
+    /// How many running handlers have outlasted the patience of a suspect with how many crashes.
+    slow: (usize, u32),
 }
 
 impl<R> Admission<R> {
     pub(super) fn new(concurrency: u16) -> Self {
-        Self { held: VecDeque::new(), concurrency: concurrency.into(), is_drained: false, is_suspect_running: false }
+        Self {
+            held: VecDeque::new(),
+            concurrency: concurrency.into(),
+            is_drained: false,
+            alone_until: None,
+            waiting_since: None,
+            slow: (0, 0),
+        }
     }
 
     pub(super) fn receive(&mut self, deliveries: Vec<Delivery<R>>) {
@@ -59,19 +82,30 @@ impl<R> Admission<R> {
         self.held.len()
     }
 
+    /// Returns whether a suspect has waited long enough for the `running` handlers.
+    fn has_waited(&mut self, running: usize, crashes: u32) -> bool {
+        if self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= patience(crashes) {
+            self.slow = (running, crashes);
+        }
+        running == 0 || (running <= self.slow.0 && crashes <= self.slow.1)
+    }
+
     /// Returns what to do next, given the number of deliveries that are being handled or settled.
     pub(super) fn next(&mut self, running: usize, is_stopping: bool) -> Step<R> {
-        self.is_suspect_running &= running > 0;
+        self.slow.0 = self.slow.0.min(running);
+        self.alone_until = self.alone_until.filter(|until| running > self.slow.0 && Instant::now() < *until);
+        let is_suspect_running = self.alone_until.is_some();
         let Some(crashes) = self.held.front().map(|first| first.history.crashes) else {
-            return if self.is_suspect_running || is_stopping { Step::Wait } else { Step::Fetch };
+            return if is_suspect_running || is_stopping { Step::Wait } else { Step::Fetch };
         };
         let is_suspect = (RUNS_ALONE..MAX_CRASHES).contains(&crashes);
-        let must_wait = self.is_suspect_running || running >= if is_suspect { 1 } else { self.concurrency };
+        let must_wait =
+            is_suspect_running || running >= self.concurrency || (is_suspect && !self.has_waited(running, crashes));
         if is_stopping && (is_suspect || must_wait) {
-            return self.held.pop_front().map_or(Step::Wait, Step::HandBack);
+            return self.held.pop_front().map_or(Step::Wait, |delivery| Step::HandBack(delivery, Duration::ZERO));
         }
         // The source may have prefetched a likelier culprit, which must not sit through another crash.
-        if !self.is_drained && !self.is_suspect_running && !is_stopping {
+        if !self.is_drained && !is_suspect_running && !is_stopping {
             return Step::Drain;
         }
         if is_suspect
@@ -79,12 +113,12 @@ impl<R> Admission<R> {
             && let Some(mut neighbor) = self.held.remove(1)
         {
             forgive(&mut neighbor.history);
-            return Step::HandBack(neighbor);
+            return Step::HandBack(neighbor, NEIGHBOR_DELAY);
         }
         if must_wait {
             return Step::Wait;
         }
-        self.is_suspect_running = is_suspect;
+        (self.alone_until, self.waiting_since) = (is_suspect.then(|| Instant::now() + patience(crashes)), None);
         self.held.pop_front().map_or(Step::Wait, Step::Start)
     }
 }

@@ -49,13 +49,12 @@ pub(super) async fn publish(publisher: &impl Publisher, mut rows: Vec<Row>) -> R
     report
 }
 
-/// Takes the rows up to the first repeated key, and groups them by destination. A row that has failed is published
+/// Takes the first row of each key, and groups them by destination. A row that has failed is published
 /// alone, so that it cannot fail others again.
 fn take_batches(rows: &mut Vec<Row>) -> Vec<Vec<Row>> {
     let mut keys = HashSet::new();
-    let count = rows.iter().take_while(|row| row.key.is_none_or(|key| keys.insert(key))).count();
     let mut batches = BTreeMap::<_, Vec<_>>::new();
-    for row in rows.drain(..count) {
+    for row in rows.extract_if(.., |row| row.key.is_none_or(|key| keys.insert(key))) {
         batches.entry(((row.failures > 0).then_some(row.id), row.destination.clone())).or_default().push(row);
     }
     batches.into_values().collect()

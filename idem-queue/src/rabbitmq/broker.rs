@@ -10,7 +10,6 @@ use super::delays::DelayQueue;
 use super::link::{Link, is_refusal};
 use super::publisher::{POLL_INTERVAL, RabbitMqPublisher};
 use super::{Receipt, properties, queues};
-use crate::backoff::Backoff;
 use crate::error::{QueueError, require};
 use crate::source::Delivery;
 
@@ -97,14 +96,8 @@ impl Broker {
             let connection = self.link.get().await?;
             let properties = properties::retry(&delivery.receipt.inner, delivery.history.to_string(), crashes, delay);
             properties::check_size(&properties, room(&connection))?;
-            let prepared = if self.link.reconnects() || queue.max < Backoff::LIMIT {
-                queue.keep(&connection, Some(&self.queue)).await
-            } else {
-                // With `new`, a retry in the longest tier stays visible to `basic.get`, which `tests/compat` pins.
-                queues::ensure(&connection, &queue.name, Some(&self.queue)).await
-            };
             // The queue may accept the copy even if this user cannot declare or read it.
-            if let Err(error) = prepared {
+            if let Err(error) = queue.keep(&connection, Some(&self.queue)).await {
                 tracing::warn!(queue = queue.name, %error, "failed to subscribe to a delay queue");
             }
             self.send(&queue.name, &delivery.message.payload, properties).await

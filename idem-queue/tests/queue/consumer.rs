@@ -294,3 +294,15 @@ async fn dispositions_and_reasons_are_counted() {
     counts.sort();
     assert_eq!(counts, ["ack 4", "dead_letter 1", "max_failures 1", "retry 2"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_handler_and_a_suspect_do_not_stop_other_messages() {
+    for suspect in [0, 20] {
+        let queue = Queue::of(100);
+        queue.state().waiting[suspect].1.crashes = 2;
+        let handler = json(|n: u32| async move { if n == 0 { pending().await } else { Ok(()) } });
+        let result = queue.consumer().shutdown_timeout(ms(1)).run(handler, sleep(ms(10_000))).await;
+        assert!(matches!(result, Err(QueueError::ShutdownTimeout)));
+        assert_eq!(queue.state().acked, 99);
+    }
+}

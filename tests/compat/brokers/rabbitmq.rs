@@ -67,6 +67,11 @@ async fn queues_and_headers_of_3193f33_are_read_and_written() {
         channel.queue_declare(format!("released.retry.{tier}").into(), passive, FieldTable::default()).await.unwrap();
     }
 
+    // The source subscribes to its delay queues, and may be holding this retry.
+    source.close().await.unwrap();
+    let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
+    let longest = || channel.queue_declare("released.retry.4096000".into(), passive, FieldTable::default());
+    until(async || longest().await.is_ok_and(|queue| (queue.consumer_count(), queue.message_count()) == (0, 1))).await;
     let retry = take(&channel, "released.retry.4096000").await;
     let history = retry.inner()["idem-history"].as_long_string().unwrap().to_string();
     assert!(history.split(':').take(3).eq(HISTORY.split(':')), "{history}");

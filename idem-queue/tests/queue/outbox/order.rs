@@ -129,3 +129,17 @@ async fn a_relay_of_3193f33_is_not_elected_during_a_publish() {
     outbox.relay_to(0, |_| elected.set(outbox.postgres.psql(elect).unwrap()).is_ok()).await;
     assert_eq!(elected.get().unwrap(), "f");
 }
+
+#[tokio::test]
+async fn adjacent_rows_of_one_key_do_not_split_the_batches_of_others() {
+    let Some(outbox) = Outbox::start().await else { return };
+    insert(&outbox, "q", "n / 2", 100).await;
+    let sizes = Mutex::new(Vec::new());
+    outbox
+        .relay_to(0, |batch| {
+            sizes.lock().unwrap().push(batch.len());
+            true
+        })
+        .await;
+    assert_eq!(sizes.into_inner().unwrap(), [50, 50]);
+}

@@ -130,3 +130,19 @@ async fn configuration_errors_are_not_retried() {
         assert!(error.contains(expected) && !error.contains("secret"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn requests_start_small_after_a_failure() {
+    let server = RedisServer::start().unwrap();
+    let proxy = Proxy::start(server.port()).unwrap();
+    let source = open(&proxy.url()).await;
+    proxy.cut();
+    RedisStreamsPublisher::connect(connector(&server.url())).await.unwrap().publish("q", &numbers(6)).await.unwrap();
+    let mut batches = Vec::new();
+    until(async || {
+        batches.extend(Some(source.receive(16).await.unwrap()).filter(|batch| !batch.is_empty()));
+        batches.iter().flatten().count() == 6
+    })
+    .await;
+    assert_eq!(batches.iter().map(Vec::len).collect::<Vec<_>>(), [1, 2, 3]);
+}
