@@ -37,9 +37,14 @@ pub(super) async fn subscribe(
 ) -> lapin::Result<(Channel, lapin::Consumer)> {
     let channel = connection.create_channel().await?;
     channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
-    let consumer =
-        channel.basic_consume(name.into(), "".into(), BasicConsumeOptions::default(), FieldTable::default()).await?;
-    Ok((channel, consumer))
+    // lapin leaks the subscription and its connection if this request is cancelled, so it always runs to completion.
+    let name = name.into();
+    let subscribing = tokio::spawn(async move {
+        let consumer =
+            channel.basic_consume(name, "".into(), BasicConsumeOptions::default(), FieldTable::default()).await?;
+        Ok((channel, consumer))
+    });
+    subscribing.await.map_err(std::io::Error::from)?
 }
 
 pub(super) async fn ready_count(channel: &Channel, name: &str) -> lapin::Result<usize> {

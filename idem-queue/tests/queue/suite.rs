@@ -3,10 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use futures_util::future::{TryFutureExt as _, join_all, try_join_all};
 use idem::{Engine, RedisStore};
-use idem_queue::{Consumer, Message, Reason, Source, json};
+use idem_queue::{Consumer, Disposition, Message, Reason, Source, json};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use test_support::{Proxy, RedisServer};
 use tokio::time::sleep;
@@ -254,7 +256,7 @@ pub(crate) async fn shutdown_settles_running_handlers_and_leaves_the_rest(broker
 }
 
 pub(crate) async fn terminal_results_run_once_and_hold_up_nothing(broker: &impl Broker) {
-    let (ledger, declines) = (&Ledger::new(), &Cell::new(0));
+    let (ledger, declines, dead) = (&Ledger::new(), &Cell::new(0), Arc::new(AtomicU32::new(0)));
     broker
         .publish(&[vec![Message::new("not JSON"); 30], vec![Message::new("\u{feff}99"); 12], numbers(20)].concat())
         .await;
@@ -264,9 +266,13 @@ pub(crate) async fn terminal_results_run_once_and_hold_up_nothing(broker: &impl 
     });
     let done = async {
         ledger.handled(20).await;
-        assert_eq!(peek(broker.dead_letter_source().await, 42).await.len(), 42);
+        until(async || dead.load(Relaxed) == 42).await;
     };
-    consumer(broker.source().await).run(handler, done).await.unwrap();
+    let counter = Arc::clone(&dead);
+    let consumer = consumer(broker.source().await).on_failure(move |failure| {
+        counter.fetch_add(matches!(failure.disposition, Disposition::DeadLetter(_)).into(), Relaxed);
+    });
+    consumer.run(handler, done).await.unwrap();
     assert_eq!(declines.get(), 12);
     ledger.assert_booked_once(20, broker).await;
 }

@@ -118,3 +118,15 @@ async fn a_user_who_cannot_publish_is_rejected_by_connect_and_loses_nothing_with
     let error = RabbitMq::connect(dial(&url.replace("secret", "mistyped")), &broker.queue).await.unwrap_err();
     assert!(error.to_string().contains("ACCESS") && !format!("{error:?}").contains("mistyped"), "{error}");
 }
+
+#[tokio::test]
+async fn a_shutdown_while_subscribing_leaves_no_connection_behind() {
+    let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
+    let url = format!("amqp://127.0.0.1:{}/%2f", proxy.port());
+    for step in 0..24 {
+        let mut source = started(RabbitMq::connect(dial(&url), &broker.queue).await.unwrap()).await;
+        sleep(ms(4 * step)).await;
+        source.close().await.unwrap();
+    }
+    until(async || proxy.connections().open == 0).await;
+}
