@@ -18,6 +18,7 @@ use std::any::TypeId;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::fmt;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -68,6 +69,8 @@ struct Inner {
     /// The running calls, and what they left to be sent.
     running: TaskTracker,
     deferred: Arc<Semaphore>,
+    /// Whether `ready` has found that the server supports the durability level of claims.
+    supports_claim_level: AtomicBool,
     instrumentation: Instrumentation,
 }
 
@@ -106,6 +109,7 @@ impl Engine {
             fallbacks,
             deferred: Arc::new(Semaphore::new(MAX_UNSENT)),
             instrumentation: Instrumentation::default(),
+            supports_claim_level: AtomicBool::new(false),
         }))
     }
 
@@ -113,6 +117,9 @@ impl Engine {
     ///
     /// The check times out after ten seconds, regardless of [`store_timeout`](EngineBuilder::store_timeout). Settings
     /// that could lose records only produce a warning. A custom store is checked only if it implements `ready`.
+    ///
+    /// The check fails if the server's version, settings or permissions rule out the engine's
+    /// [`claim_durability`](Policy::claim_durability), but not if a replica is down.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem_core::store::NotReady> {
@@ -130,6 +137,12 @@ impl Engine {
     ///
     /// This method is cancel safe. Later calls reuse any connections that it opened.
     pub async fn ready(&self) -> Result<(), NotReady> {
+        let deadline = tokio::time::Instant::now() + READY_LIMIT;
+        self.check_stores().await?;
+        Ok(tokio::time::timeout_at(deadline, self.check_claim_level()).await.unwrap_or(Ok(()))?)
+    }
+
+    async fn check_stores(&self) -> Result<(), NotReady> {
         let all = async {
             self.store().store().ready().await?;
             for old in self.old_engines() {

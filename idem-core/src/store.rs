@@ -103,7 +103,8 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Grades the deployment for calls at `level`, for [`Engine::preflight`](crate::Engine::preflight). By default,
-    /// every grade is unknown.
+    /// every grade is unknown. Return a boxed [`StoreError::Config`] if the server cannot provide `level` until its
+    /// setup changes.
     fn preflight(&self, level: Durability) -> impl Future<Output = Result<Preflight, Cause>> + Send {
         let _ = level;
         async { Ok(Preflight::new()) }

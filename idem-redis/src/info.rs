@@ -44,6 +44,10 @@ impl Info {
         field(&self.0, name).filter(|value| !value.is_empty())
     }
 
+    pub(crate) fn number(&self, name: &str) -> Option<u64> {
+        self.field(name)?.parse().ok()
+    }
+
     /// `standalone`, `cluster` or `sentinel`.
     pub(crate) fn mode(&self) -> Option<&str> {
         self.field("redis_mode").or_else(|| self.field("server_mode"))
@@ -61,6 +65,19 @@ impl Info {
             Some((numbers.next()??, numbers.next()??))
         };
         version("valkey_version") >= Some((8, 1)) || version("redis_version") >= Some((8, 4))
+    }
+
+    /// Whether `WAITAOF` is known never to answer before the fsync. Redis 7.4.0 and Valkey do with `everysec`.
+    pub(crate) fn has_sound_waitaof(&self) -> bool {
+        let is_fork = ["valkey_version", "server_name"].iter().any(|name| self.field(name).is_some());
+        let version = self.field("redis_version").filter(|_| !is_fork).unwrap_or_default();
+        match version.split('.').map_while(|number| number.parse().ok()).collect::<Vec<u32>>()[..] {
+            // Valkey can claim this version in `HELLO`, so it counts only if it came from `INFO`.
+            [7, 2, 4] => self.field("run_id").is_some(),
+            // Development builds of any age have the version 255.255.255.
+            [7, 2, _] | [7, 4, 7..=u32::MAX] | [8..255, _, _] => true,
+            _ => false,
+        }
     }
 
     /// Rejects a server that could accept writes which other processes would not see.
@@ -85,6 +102,17 @@ impl Info {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn waitaof_is_trusted_only_on_known_versions_of_redis() {
+        let is_trusted = |version| Info(format!("redis_version:{version}")).has_sound_waitaof();
+        for version in ["7.2.4\nrun_id:1", "7.2.11", "7.4.7", "8.0.0", "10.0.0"] {
+            assert!(is_trusted(version), "{version}");
+        }
+        for version in ["", "7.2.4", "7.2.4\nrun_id:1\nvalkey_version:9.1.0", "7.4.0", "7.9.224", "255.255.255"] {
+            assert!(!is_trusted(version), "{version}");
+        }
+    }
 
     #[test]
     fn ifeq_needs_redis_8_4_or_valkey_8_1() {

@@ -1,30 +1,33 @@
-//! Collects the settings of each primary for `Engine::preflight`.
+//! Examines each primary and its replicas for `Engine::preflight`.
 
 mod grades;
+mod server;
 
-use std::collections::HashMap;
+use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use idem_core::Durability;
 use idem_core::preflight::Preflight;
-use redis::Value;
+use idem_core::store::{Cause, StoreError};
 
 use self::grades::{Primary, Replicas};
-use crate::connection::{Connection, Node, Purpose, Wait};
-use crate::error::RequestError;
-use crate::info::{Info, text};
+use self::server::{Server, query};
+use crate::address::Address;
+use crate::connection::{Node, Purpose, Wait};
+use crate::error::{RedisCause, RequestError};
+use crate::info::text;
 use crate::keyspace::Keyspace;
 use crate::ready::{SCRATCH_TTL, scratch_key};
 use crate::topology::Topology;
 
-pub(crate) async fn check(
-    topology: &Topology,
-    keyspace: &Keyspace,
-    level: Durability,
-) -> Result<Preflight, RequestError> {
-    let nodes = topology.primaries().await?;
+pub(crate) async fn check(topology: &Topology, keyspace: &Keyspace, level: Durability) -> Result<Preflight, Cause> {
+    let nodes = topology.primaries().await.map_err(RedisCause::from)?;
+    let primaries = try_join_all(nodes.iter().map(|node| examine(topology, keyspace, node, level))).await;
     let mut preflight = Preflight::new();
-    for primary in try_join_all(nodes.iter().map(|node| examine(topology, keyspace, node, level))).await? {
+    for primary in primaries.map_err(RedisCause::from)? {
+        if let Wait::Unsupported(why) = primary.trial {
+            return Err(StoreError::Config(RedisCause::Setup(primary.located(why)).into()).into());
+        }
         primary.report(level, &mut preflight);
     }
     Ok(preflight)
@@ -36,33 +39,47 @@ async fn examine(
     node: &Node,
     level: Durability,
 ) -> Result<Primary, RequestError> {
-    let connection = node.connection(Purpose::Calls).await?;
-    let (mut info, mut config) = (Info::default(), HashMap::new());
-    // Redis 6.2 accepts only one section or setting per command.
-    for section in ["memory", "persistence", "replication"] {
-        info.0.extend(query(&connection, &["INFO", section]).await?.map(text));
+    let key = &scratch_key(topology, keyspace, node)?;
+    let mut server = Server::read(node).await?;
+    if server.may_be_creating_aof {
+        // `INFO` does not distinguish the first rewrite from later ones, but `WAITAOF` times out during the first.
+        let fsynced = Durability::Fsynced { timeout: Duration::from_secs(2) };
+        server.may_be_creating_aof = trial(topology, key, fsynced).await? != Wait::Reached;
     }
-    for setting in ["appendfsync", "no-appendfsync-on-rewrite", "cluster-require-full-coverage"] {
-        let reply = query(&connection, &["CONFIG", "GET", setting]).await?;
-        config.extend(reply.and_then(|reply| redis::from_redis_value::<HashMap<_, _>>(reply).ok()).unwrap_or_default());
-    }
+    let trial = if matches!(level, Durability::Fsynced { .. }) && server.setting("appendfsync") == Some("no") {
+        Wait::Unsupported("Durability::Fsynced cannot be reached with `appendfsync no`; set `appendfsync always`")
+    } else {
+        match trial(topology, key, level).await? {
+            // One slow acknowledgement should not keep a service from starting.
+            Wait::TimedOut => trial(topology, key, level).await?,
+            wait => wait,
+        }
+    };
+    let mut members = String::new();
     let replicas = if topology.is_cluster() {
-        Replicas::Cluster(query(&connection, &["CLUSTER", "NODES"]).await?.and_then(|nodes| replicas_in(&text(nodes))))
+        members.extend(query(&node.connection(Purpose::Calls).await?, &["CLUSTER", "NODES"]).await?.map(text));
+        Replicas::Cluster(replicas_in(&members))
     } else if let Some(sentinels) = topology.sentinels() {
         Replicas::Sentinel(sentinels.replicas().await)
     } else {
         Replicas::Unmanaged
     };
-    let trial = trial(topology, &scratch_key(topology, keyspace, node)?, level).await?;
-    Ok(Primary { address: node.address().filter(|_| topology.is_cluster()), info, config, replicas, trial })
+    let online = join_all(server.replicas().map(|(address, is_online)| {
+        let replica = server.read_replica(node.endpoint().at(&address, hostname_in(&members, &address)));
+        async move {
+            // A replica can be in sync before its primary lists it as online.
+            let replica = replica.await;
+            (is_online || replica.is_some()).then_some((address, replica))
+        }
+    }));
+    let online = online.await.into_iter().flatten().collect();
+    Ok(Primary { address: node.address().filter(|_| topology.is_cluster()), server, replicas, online, trial })
 }
 
-/// Returns `None` if the server denies the command.
-async fn query(connection: &Connection, words: &[&str]) -> Result<Option<Value>, RequestError> {
-    match connection.send(redis::cmd(words[0]).arg(&words[1..]).take()).await {
-        Err(error) if error.is_denied() => Ok(None),
-        reply => reply.map(Some),
-    }
+/// Finds the name that a node's certificate may need in a reply to `CLUSTER NODES`.
+fn hostname_in<'a>(nodes: &'a str, Address { host, port }: &Address) -> Option<&'a str> {
+    let (_, rest) = nodes.split_once(&format!(" {host}:{port}@"))?;
+    rest.split(' ').next()?.split(',').nth(1).filter(|name| !name.is_empty())
 }
 
 /// Counts a node's replicas in its reply to `CLUSTER NODES`, including those that are down.
@@ -75,14 +92,10 @@ fn replicas_in(nodes: &str) -> Option<usize> {
 async fn trial(topology: &Topology, key: &str, level: Durability) -> Result<Wait, RequestError> {
     let mut route = topology.route(key, Purpose::Calls).await?;
     let write = || redis::cmd("SET").arg(key).arg("").arg("PX").arg(SCRATCH_TTL).take();
-    let (_, mut wait) = match level {
+    let (_, wait) = match level {
         Durability::Acknowledged => (route.send(write).await?, Wait::Reached),
         _ => route.send_and_wait(write, level).await?,
     };
-    // One slow acknowledgement should not keep a service from starting.
-    if wait == Wait::TimedOut {
-        (_, wait) = route.send_and_wait(write, level).await?;
-    }
     route.send(|| redis::cmd("DEL").arg(key).take()).await?;
     Ok(wait)
 }

@@ -200,7 +200,7 @@ impl Store for RedisStore {
     }
 
     async fn preflight(&self, level: Durability) -> Result<Preflight, Cause> {
-        let mut report = preflight::check(&self.topology, &self.keyspace, level).await.map_err(RedisCause::from)?;
+        let mut report = preflight::check(&self.topology, &self.keyspace, level).await?;
         if let Some(warning) = self.pool_warning().await {
             report.warn(warning);
         }

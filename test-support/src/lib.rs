@@ -19,6 +19,7 @@
 //! that runtime instead of calling [`expect_within`].
 
 mod cluster;
+mod disk;
 mod error;
 pub mod http;
 mod lifeline;
@@ -36,6 +37,7 @@ mod sentinels;
 mod wait;
 
 pub use cluster::Cluster;
+pub use disk::Disk;
 pub use error::Error;
 pub use monitor::{Command, Monitor};
 pub use postgres::Postgres;

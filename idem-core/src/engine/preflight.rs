@@ -1,5 +1,6 @@
 //! Checks at startup which faults the deployment survives.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Engine;
@@ -7,7 +8,7 @@ use super::fallback::Source;
 use crate::durability::Durability;
 use crate::policy::Policy;
 use crate::preflight::{Fault, Grade, Preflight};
-use crate::store::{Cause, NotReady};
+use crate::store::{Cause, NotReady, StoreError};
 
 /// How long a store may take to grade one level, in addition to its trial waits.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -31,7 +32,8 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// Returns [`NotReady`] if the store is unreachable or denies a command that calls need.
+    /// Returns [`NotReady`] if the store is unreachable, denies a command that calls need, or cannot provide the
+    /// durability level until its setup changes.
     ///
     /// # Cancellation
     ///
@@ -48,11 +50,11 @@ impl Engine {
     pub async fn preflight_for(&self, policy: Policy) -> Result<Preflight, NotReady> {
         let policy = policy.inherit_from(self.policy());
         policy.check_for(|level| self.store().store().supports(level)).map_err(Cause::from)?;
-        self.ready().await?;
+        self.check_stores().await?;
         let mut report = self.grade_policy(policy).await?;
         for Source { rule, engine } in self.fallbacks() {
             let Some(engine) = engine else { continue };
-            let old = engine.grade_policy(policy).await.unwrap_or_else(|cause| {
+            let old = engine.grade_old_store(policy).await.unwrap_or_else(|cause| {
                 let mut unknown = Preflight::new();
                 unknown.warn(format!("the checks failed: {cause}"));
                 unknown
@@ -70,6 +72,38 @@ impl Engine {
             }
         }
         Ok(report)
+    }
+
+    /// Fails if no claim can be confirmed until the setup changes. Success is remembered, to keep health checks cheap.
+    pub(super) async fn check_claim_level(&self) -> Result<(), Cause> {
+        let level = match self.policy().claim_durability {
+            _ if self.0.supports_claim_level.load(Ordering::Relaxed) => return Ok(()),
+            Durability::Acknowledged => return Ok(()),
+            // Whether the replicas answer makes no difference here.
+            Durability::Replicated { replicas, .. } => {
+                Durability::Replicated { replicas, timeout: Duration::from_millis(1) }
+            }
+            level @ Durability::Fsynced { .. } => level,
+        };
+        match self.grade(level).await {
+            Err(cause) if rules_out_level(&cause) => return Err(cause),
+            // A server that rejects the trial write for now still replays results.
+            Err(_) => {}
+            Ok(_) => self.0.supports_claim_level.store(true, Ordering::Relaxed),
+        }
+        Ok(())
+    }
+
+    /// An old store that cannot provide the level is graded without it.
+    async fn grade_old_store(&self, policy: Policy) -> Result<Preflight, Cause> {
+        match self.grade_policy(policy).await {
+            Err(cause) if rules_out_level(&cause) => {
+                let mut report = self.grade(Durability::Acknowledged).await?;
+                report.warn(cause.to_string());
+                Ok(report)
+            }
+            report => report,
+        }
     }
 
     async fn grade_policy(&self, policy: Policy) -> Result<Preflight, Cause> {
@@ -96,6 +130,10 @@ impl Engine {
         let report = tokio::time::timeout(limit, self.store().store().preflight(level)).await;
         report.map_err(|_| format!("the store did not finish the preflight checks within {limit:?}"))?
     }
+}
+
+fn rules_out_level(cause: &Cause) -> bool {
+    matches!(cause.downcast_ref(), Some(StoreError::Config(_)))
 }
 
 impl Preflight {

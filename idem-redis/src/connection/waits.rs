@@ -3,6 +3,8 @@
 //! These commands block their connection, and consecutive timeouts add up. Each durability level therefore has its
 //! own connection with one batch in flight, and the writes that arrive in the meantime form the next batch.
 
+mod fsync;
+
 use std::collections::HashMap;
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -14,10 +16,12 @@ use metrics::{Gauge, gauge};
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, Value};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use self::fsync::Disk;
 use super::connector::Connector;
 use crate::error::{RedisCause, RequestError};
+use crate::info::Info;
 
 /// How late a server may end a wait. It checks timeouts ten times per second by default.
 const OVERSHOOT: Duration = Duration::from_millis(250);
@@ -27,6 +31,7 @@ const IDLE: Duration = Duration::from_secs(60);
 /// How the wait that followed a write ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wait {
+    /// Whatever the server had acknowledged before the write was queued has reached the level.
     Reached,
     TimedOut,
     /// The server cannot provide the level until its configuration changes.
@@ -96,7 +101,7 @@ async fn send_batch(
 ) -> Result<Vec<Waited>, RequestError> {
     let mut connection = match open.take() {
         Some(connection) => connection,
-        None => connector.open(|client, _, _| Open::new(client)).await?,
+        None => connector.open(|client, info, _| Open::new(client, &info)).await?,
     };
     let mut pipeline = Pipeline::with_capacity(batch.len() + 1);
     for write in &mut *batch {
@@ -105,17 +110,13 @@ async fn send_batch(
         }
         pipeline.add_command(write.command.take());
     }
-    pipeline.add_command(wait_command(level));
-    let mut replies = tokio::select! {
+    let (replies, wait) = tokio::select! {
         biased;
-        replies = connection.client.send_packed_commands(&pipeline, 0, pipeline.len()) => {
-            replies.map_err(|error| RequestError::sending(&error))?
-        }
+        answer = connection.send(pipeline, level) => answer?,
         () = abandoned(batch, level) => {
             return Err(RequestError::Unanswered(RedisCause::Connection(io::ErrorKind::TimedOut)));
         }
     };
-    let wait = read_wait(replies.pop().ok_or_else(RequestError::undeclared)?, level);
     *open = wait.is_ok().then_some(connection);
     let mut replies = replies.into_iter();
     let reply_to = |write: &Write| {
@@ -134,9 +135,10 @@ async fn abandoned(batch: &mut [Write], level: Durability) {
     }
 }
 
-fn wait_command(level: Durability) -> Cmd {
+fn wait_command(level: Durability, deadline: Instant) -> Cmd {
     // A timeout of 0 would wait forever.
-    let millis = u64::try_from(level.timeout().as_millis()).unwrap_or(u64::MAX).max(1);
+    let millis =
+        u64::try_from(deadline.saturating_duration_since(Instant::now()).as_millis()).unwrap_or(u64::MAX).max(1);
     match level {
         Durability::Replicated { replicas, .. } => redis::cmd("WAIT").arg(replicas).arg(millis).take(),
         Durability::Fsynced { .. } => redis::cmd("WAITAOF").arg(1).arg(0).arg(millis).take(),
@@ -157,7 +159,9 @@ fn read_wait(reply: Value, level: Durability) -> Result<Wait, RequestError> {
                 _ if error.code() == Some("NOPERM") => {
                     "the Redis user needs +wait for Replicated, and +waitaof for Fsynced"
                 }
-                _ if says("appendonly") => "Durability::Fsynced needs `appendonly yes`",
+                _ if says("appendonly") => {
+                    "Durability::Fsynced needs an AOF; run `CONFIG SET appendonly yes` before you change the config file"
+                }
                 Durability::Fsynced { .. } if says("unknown command") => {
                     "Durability::Fsynced needs the WAITAOF command of Redis 7.2 or Valkey"
                 }
@@ -169,17 +173,94 @@ fn read_wait(reply: Value, level: Durability) -> Result<Wait, RequestError> {
     Ok(if is_reached { Wait::Reached } else { Wait::TimedOut })
 }
 
+/// The replies to a batch, and the outcome of its wait.
+type Answer = (Vec<Value>, Result<Wait, RequestError>);
+
 /// A connection that counts toward `idem_connections`.
 struct Open {
     client: MultiplexedConnection,
     gauge: Gauge,
+    has_sound_waitaof: bool,
+    /// Whether `appendfsync` was `always` when it was last read.
+    syncs_always: bool,
 }
 
 impl Open {
-    fn new(client: MultiplexedConnection) -> Self {
+    fn new(client: MultiplexedConnection, info: &Info) -> Self {
         let gauge = gauge!(CONNECTIONS);
         gauge.increment(1.0);
-        Self { client, gauge }
+        Self { client, gauge, has_sound_waitaof: info.has_sound_waitaof(), syncs_always: false }
+    }
+
+    async fn send(&mut self, writes: Pipeline, level: Durability) -> Result<Answer, RequestError> {
+        let deadline = Instant::now() + level.timeout();
+        if self.has_sound_waitaof || !matches!(level, Durability::Fsynced { .. }) {
+            return self.send_and_wait(writes, level, deadline).await;
+        }
+        if !self.syncs_always {
+            self.syncs_always =
+                fsync::is_always(self.query(redis::pipe().add_command(fsync::policy_command())).await?.pop());
+        }
+        if self.syncs_always {
+            let answer = self.send_and_wait(writes.clone(), level, deadline).await?;
+            if self.syncs_always {
+                return Ok(answer);
+            }
+        }
+        self.send_and_observe(writes, level, deadline).await
+    }
+
+    /// Accepts the reply to `WAITAOF` only with the evidence that [`fsync`] describes. May repeat `writes`.
+    async fn send_and_observe(
+        &mut self,
+        writes: Pipeline,
+        level: Durability,
+        deadline: Instant,
+    ) -> Result<Answer, RequestError> {
+        loop {
+            let before = if level.timeout() < fsync::MIN_TIMEOUT {
+                Disk::Hidden
+            } else {
+                fsync::outlast_interval(&mut self.client, deadline).await?
+            };
+            // Even without evidence, the replies can reveal a redirect or a more specific error.
+            let (replies, wait) = self.send_and_wait(writes.clone(), level, deadline).await?;
+            if !matches!(wait, Ok(Wait::Reached)) {
+                return Ok((replies, wait));
+            }
+            let wait = match (before, fsync::until_idle(&mut self.client, deadline).await?) {
+                (Disk::Hidden, _) | (_, Disk::Hidden) => Wait::Unsupported(fsync::NO_EVIDENCE),
+                (Disk::TimedOut, _) | (_, Disk::TimedOut) => Wait::TimedOut,
+                (Disk::Idle { rewrites: old, .. }, Disk::Idle { rewrites: new, .. }) if old == new => Wait::Reached,
+                // A rewrite starts with an fsync that `INFO` does not count as pending.
+                _ => continue,
+            };
+            return Ok((replies, Ok(wait)));
+        }
+    }
+
+    async fn send_and_wait(
+        &mut self,
+        mut pipeline: Pipeline,
+        level: Durability,
+        deadline: Instant,
+    ) -> Result<Answer, RequestError> {
+        pipeline.add_command(wait_command(level, deadline));
+        // The setting can change at any time, so it is read with each wait that relies on it.
+        if self.syncs_always {
+            pipeline.add_command(fsync::policy_command());
+        }
+        let mut replies = self.query(&pipeline).await?;
+        self.syncs_always = self.syncs_always && fsync::is_always(replies.pop());
+        let wait = read_wait(replies.pop().ok_or_else(RequestError::undeclared)?, level);
+        Ok((replies, wait))
+    }
+
+    async fn query(&mut self, pipeline: &Pipeline) -> Result<Vec<Value>, RequestError> {
+        self.client
+            .send_packed_commands(pipeline, 0, pipeline.len())
+            .await
+            .map_err(|error| RequestError::sending(&error))
     }
 }
 

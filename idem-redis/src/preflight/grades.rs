@@ -1,22 +1,21 @@
-//! Turns the settings of one primary into grades and warnings.
-
-use std::collections::HashMap;
+//! Turns the settings of one primary and its replicas into grades and warnings.
 
 use idem_core::Durability;
 use idem_core::preflight::Grade::{Loses, Survives, Unknown};
 use idem_core::preflight::{Fault, Grade, Preflight};
 
+use super::server::Server;
 use crate::address::Address;
 use crate::connection::Wait;
-use crate::info::Info;
 
-/// What a primary has revealed. Fields and settings are missing if it denies the command.
+/// What a primary has revealed.
 pub(super) struct Primary {
     /// Identifies the shard, in a cluster.
     pub(super) address: Option<Address>,
-    pub(super) info: Info,
-    pub(super) config: HashMap<String, String>,
+    pub(super) server: Server,
     pub(super) replicas: Replicas,
+    /// The replicas that are online, with their settings if those could be read.
+    pub(super) online: Vec<(Address, Option<Server>)>,
     /// The outcome of a trial write at the policy's level.
     pub(super) trial: Wait,
 }
@@ -31,30 +30,70 @@ pub(super) enum Replicas {
 
 impl Primary {
     pub(super) fn report(&self, level: Durability, preflight: &mut Preflight) {
-        let located = |text: &str| match &self.address {
-            Some(Address { host, port }) => format!("{text} (on {}:{port})", host.escape_debug()),
-            None => text.to_owned(),
-        };
         let (grade, reason) = self.failover(level);
-        for (fault, (grade, reason)) in [
-            (Fault::FullMemory, self.full_memory()),
-            (Fault::ServerCrash, self.server_crash()),
-            (Fault::HostCrash, self.host_crash(level)),
-            (Fault::Failover, (grade, &*reason)),
-        ] {
-            preflight.report(fault, grade, if grade == Survives { reason.to_owned() } else { located(reason) });
-        }
+        let mut report = |(fault, (grade, reason)): (Fault, (Grade, &str))| {
+            preflight.report(fault, grade, if grade == Survives { reason.to_owned() } else { self.located(reason) });
+        };
+        report((Fault::Failover, (grade, &reason)));
+        self.server.grades(level, Some(self.trial)).into_iter().for_each(report);
         for warning in self.warnings(level) {
-            preflight.warn(located(warning));
+            preflight.warn(self.located(warning));
+        }
+        self.report_replicas(level, preflight);
+    }
+
+    /// Any failover makes a replica's settings those of the primary.
+    fn report_replicas(&self, level: Durability, preflight: &mut Preflight) {
+        let has_priorities = !matches!(self.replicas, Replicas::Cluster(_));
+        for (Address { host, port }, replica) in &self.online {
+            let located = |text: &str| format!("{text} (on replica {}:{port})", host.escape_debug());
+            let unread = located("the settings cannot be read; verify that they match the primary's");
+            match replica {
+                Some(replica) if has_priorities && replica.info.number("slave_priority") == Some(0) => {}
+                Some(replica) => {
+                    for (fault, (grade, reason)) in replica.grades(level, None) {
+                        preflight.report(fault, grade, located(reason));
+                    }
+                }
+                // Clients may never be meant to reach this replica.
+                None if matches!(self.replicas, Replicas::Unmanaged) => preflight.warn(unread),
+                None => {
+                    for fault in [Fault::FullMemory, Fault::ServerCrash, Fault::HostCrash] {
+                        preflight.report(fault, Unknown, &unread);
+                    }
+                }
+            }
         }
     }
 
-    fn setting(&self, name: &str) -> Option<&str> {
-        self.config.get(name).map(String::as_str)
+    pub(super) fn located(&self, text: &str) -> String {
+        match &self.address {
+            Some(Address { host, port }) => format!("{text} (on {}:{port})", host.escape_debug()),
+            None => text.to_owned(),
+        }
+    }
+
+    fn connected(&self) -> Option<usize> {
+        self.server.info.field("connected_slaves")?.parse().ok()
+    }
+
+    /// Advice to wait for a replica that has been retired would make every call fail.
+    fn replica_advice(&self, known: usize) -> String {
+        let connected = self.connected().unwrap_or(known);
+        let level = format!("use Durability::Replicated with `replicas: {}`", connected.max(1));
+        if connected == known {
+            return level;
+        }
+        let forget = if matches!(self.replicas, Replicas::Cluster(_)) { "CLUSTER FORGET" } else { "SENTINEL RESET" };
+        let add = if connected == 0 { ", add a replica" } else { "" };
+        format!(
+            "{connected} of {known} replicas are connected, so restore the rest and wait for all, or remove them with \
+             `{forget}`{add} and {level}"
+        )
     }
 
     fn replica_count(&self) -> Option<usize> {
-        let connected = self.info.field("connected_slaves").and_then(|count| count.parse().ok());
+        let connected = self.connected();
         match self.replicas {
             // `WAIT` also counts a replica that has not been discovered yet.
             Replicas::Cluster(known) | Replicas::Sentinel(known) => Some(known?.max(connected.unwrap_or(0))),
@@ -62,64 +101,18 @@ impl Primary {
         }
     }
 
-    fn full_memory(&self) -> (Grade, &'static str) {
-        match self.info.field("maxmemory_policy") {
-            Some("noeviction") => (Survives, "`maxmemory-policy` is `noeviction`"),
-            Some(_) => (Loses, "the server evicts records; set `maxmemory-policy noeviction`"),
-            None => (Unknown, "INFO is unavailable; verify `maxmemory-policy noeviction`"),
-        }
-    }
-
-    fn server_crash(&self) -> (Grade, &'static str) {
-        match self.info.field("aof_enabled") {
-            Some("1") => (Survives, "`appendonly` is enabled"),
-            Some(_) => (Loses, "writes since the last snapshot exist only in memory; set `appendonly yes`"),
-            None => (Unknown, "INFO is unavailable; verify `appendonly yes`"),
-        }
-    }
-
-    fn host_crash(&self, level: Durability) -> (Grade, &'static str) {
-        match (self.server_crash(), level, self.trial) {
-            ((Loses, _), ..) => {
-                (Loses, "set `appendonly yes`, and either set `appendfsync always` or use Durability::Fsynced")
-            }
-            (_, Durability::Fsynced { .. }, Wait::Reached) => (Survives, "calls wait for the fsync"),
-            (_, Durability::Fsynced { .. }, Wait::TimedOut) => {
-                (Loses, "a trial WAITAOF timed out; set `appendfsync always` or raise the level's timeout")
-            }
-            (_, Durability::Fsynced { .. }, Wait::Unsupported(why)) => (Unknown, why),
-            ((Survives, _), ..) => match (self.setting("appendfsync"), self.setting("no-appendfsync-on-rewrite")) {
-                (Some("always"), Some("no")) => (Survives, "`appendfsync` is `always`"),
-                (Some("always"), Some(_)) => {
-                    (Loses, "background saves suspend fsync; set `no-appendfsync-on-rewrite no`")
-                }
-                (Some("always"), None) | (None, _) => {
-                    (Unknown, "CONFIG GET is unavailable; verify `appendfsync always`, or use Durability::Fsynced")
-                }
-                (Some(_), _) => (
-                    Loses,
-                    "writes are acknowledged before the fsync; set `appendfsync always` or use Durability::Fsynced",
-                ),
-            },
-            (unknown, ..) => unknown,
-        }
-    }
-
     fn failover(&self, level: Durability) -> (Grade, String) {
         let awaited = if let Durability::Replicated { replicas, .. } = level { usize::from(replicas) } else { 0 };
         match (self.replica_count(), self.trial) {
             (Some(0), _) => (Loses, "the primary has no replica; add one and use Durability::Replicated".into()),
-            (Some(count), _) if count > awaited => (
-                Loses,
-                format!(
-                    "a promoted replica may lack recent writes; use Durability::Replicated with `replicas: {count}`"
-                ),
-            ),
+            (Some(count), _) if count > awaited => {
+                (Loses, format!("a promoted replica may lack recent writes; {}", self.replica_advice(count)))
+            }
             (None, _) if awaited == 0 => (
                 Unknown,
                 "the replicas cannot be listed; if replication is asynchronous, use Durability::Replicated".into(),
             ),
-            (_, Wait::Unsupported(why)) => (Unknown, why.into()),
+            (_, Wait::Unsupported(why)) => (Loses, why.into()),
             (_, Wait::TimedOut) => (
                 Loses,
                 format!(
@@ -138,18 +131,20 @@ impl Primary {
         let is_unmanaged = matches!(self.replicas, Replicas::Unmanaged);
         let has_replicas = self.replica_count() > Some(0);
         // `INFO` has this field only if the setting is enabled.
-        let writes_alone = self.info.field("role").is_some() && self.info.field("min_slaves_good_slaves").is_none();
-        let has_aof = self.server_crash().0;
+        let writes_alone =
+            self.server.info.field("role").is_some() && self.server.info.field("min_slaves_good_slaves").is_none();
+        let has_aof = self.server.server_crash().0;
         [
             (
                 self.trial != Wait::Reached,
                 "a trial write did not reach the policy's durability level, so calls won't either",
             ),
             (self.replica_count() == Some(0), "the primary has no replica, so calls fail while it is down"),
+            (self.replica_count() > Some(self.online.len()), "replicas that are not online were not examined"),
             (has_replicas && writes_alone, "an isolated primary keeps accepting writes; set `min-replicas-to-write 1`"),
             (
                 has_replicas && has_aof == Loses,
-                "a primary that restarts empty before a failover also empties its replicas; set `appendonly yes`",
+                "a primary that restarts empty before a failover also empties its replicas; run `CONFIG SET appendonly yes`",
             ),
             (
                 is_replicated && is_unmanaged,
@@ -157,17 +152,84 @@ impl Primary {
             ),
             (
                 has_aof == Survives
-                    && self.setting("appendfsync") == Some("everysec")
+                    && self.server.setting("appendfsync") == Some("everysec")
                     && !matches!(level, Durability::Fsynced { .. }),
                 "with `appendfsync everysec`, a server crash during a slow fsync can lose up to 2 s of writes",
             ),
             (
                 matches!(self.replicas, Replicas::Cluster(_))
-                    && self.setting("cluster-require-full-coverage") == Some("yes"),
+                    && self.server.setting("cluster-require-full-coverage") == Some("yes"),
                 "one failed shard stops all shards; set `cluster-require-full-coverage no`",
             ),
         ]
         .into_iter()
         .filter_map(|(applies, warning)| applies.then_some(warning))
+    }
+}
+
+impl Server {
+    /// `trial` is `None` for a replica.
+    fn grades(&self, level: Durability, trial: Option<Wait>) -> [(Fault, (Grade, &'static str)); 3] {
+        [
+            (Fault::FullMemory, self.full_memory()),
+            (Fault::ServerCrash, self.server_crash()),
+            (Fault::HostCrash, self.host_crash(level, trial)),
+        ]
+    }
+
+    fn full_memory(&self) -> (Grade, &'static str) {
+        match self.info.field("maxmemory_policy") {
+            Some("noeviction") => (Survives, "`maxmemory-policy` is `noeviction`"),
+            Some(_) => (Loses, "the server evicts records; set `maxmemory-policy noeviction`"),
+            None => (Unknown, "INFO is unavailable; verify `maxmemory-policy noeviction`"),
+        }
+    }
+
+    fn server_crash(&self) -> (Grade, &'static str) {
+        match self.info.field("aof_enabled") {
+            Some("1") if self.may_be_creating_aof => (
+                Unknown,
+                "the AOF is incomplete if the pending rewrite is its first; check again when that has finished",
+            ),
+            Some("1") => (Survives, "`appendonly` is enabled"),
+            Some(_) => (
+                Loses,
+                "writes since the last snapshot exist only in memory; run `CONFIG SET appendonly yes` and let the \
+                 rewrite finish before you change the config file, or the next restart drops all records",
+            ),
+            None => (Unknown, "INFO is unavailable; verify `appendonly yes`"),
+        }
+    }
+
+    fn host_crash(&self, level: Durability, trial: Option<Wait>) -> (Grade, &'static str) {
+        match (self.server_crash(), level, trial) {
+            ((Loses, _), ..) => (
+                Loses,
+                "run `CONFIG SET appendonly yes`, and either set `appendfsync always` or use Durability::Fsynced",
+            ),
+            (_, Durability::Fsynced { .. }, Some(Wait::Reached)) => (Survives, "calls wait for the fsync"),
+            (unknown, ..) if self.may_be_creating_aof => unknown,
+            (_, Durability::Fsynced { .. }, Some(_)) => {
+                (Loses, "a trial WAITAOF timed out; set `appendfsync always` or raise the level's timeout")
+            }
+            ((Survives, _), Durability::Fsynced { .. }, None) => match self.setting("appendfsync") {
+                Some("no") => (Loses, "the server never calls fsync; set `appendfsync always`"),
+                _ => (Survives, "calls wait for the fsync"),
+            },
+            ((Survives, _), ..) => match (self.setting("appendfsync"), self.setting("no-appendfsync-on-rewrite")) {
+                (Some("always"), Some("no")) => (Survives, "`appendfsync` is `always`"),
+                (Some("always"), Some(_)) => {
+                    (Loses, "background saves suspend fsync; set `no-appendfsync-on-rewrite no`")
+                }
+                (Some("always"), None) | (None, _) => {
+                    (Unknown, "CONFIG GET is unavailable; verify `appendfsync always`, or use Durability::Fsynced")
+                }
+                (Some(_), _) => (
+                    Loses,
+                    "writes are acknowledged before the fsync; set `appendfsync always` or use Durability::Fsynced",
+                ),
+            },
+            (unknown, ..) => unknown,
+        }
     }
 }

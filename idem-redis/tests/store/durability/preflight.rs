@@ -19,12 +19,94 @@ fn warns(preflight: &Preflight, about: &str) -> bool {
     preflight.warnings().iter().any(|warning| warning.contains(about))
 }
 
-fn set(server: &RedisServer, setting: &str, value: &str) {
+pub(super) fn set(server: &RedisServer, setting: &str, value: &str) {
     server.accepts(&["CONFIG", "SET", setting, value]).expect("CONFIG SET");
 }
 
-fn acl(server: &RedisServer, rule: &str) {
+pub(super) fn acl(server: &RedisServer, rule: &str) {
     server.accepts(&["ACL", "SETUSER", "default", rule]).expect("ACL SETUSER");
+}
+
+/// Makes a rewrite last a minute, unless `appendonly no` ends it.
+pub(super) fn slow_down_saves(server: &RedisServer) {
+    server.accepts(&["SET", "ballast", ""]).expect("SET");
+    set(server, "rdb-key-save-delay", "60000000");
+}
+
+async fn until_rewritten(server: &RedisServer) {
+    until(|| stat(server, "aof_rewrite_scheduled:") + stat(server, "aof_rewrite_in_progress:") == 0).await;
+}
+
+fn engine_with(server: &RedisServer, policy: Policy) -> Engine {
+    let store = RedisStore::from_url(&server.url()).expect("a URL");
+    Engine::builder(store).store_timeout(Duration::from_secs(10)).policy(policy).build().expect("a valid engine")
+}
+
+async fn assert_cannot_start(server: &RedisServer, policy: Policy, mentions: &str) {
+    let engine = engine_with(server, policy);
+    for error in [engine.ready().await.expect_err(mentions), engine.preflight().await.expect_err(mentions)] {
+        assert!(error.to_string().contains(mentions), "{error}");
+    }
+    engine.preflight_for(POLICY.durability(Durability::Acknowledged)).await.expect("another policy");
+    let results_only = engine_with(server, policy.claim_durability(Durability::Acknowledged));
+    results_only.ready().await.expect("calls still run");
+    results_only.preflight().await.expect_err(mentions);
+}
+
+#[tokio::test]
+async fn a_missing_replica_does_not_fail_ready() {
+    engine_with(&primary(), replicated(1, LONG)).ready().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_old_store_without_the_level_is_still_graded() {
+    let (old, (new, _replica)) = (primary(), pair());
+    acl(&old, "-wait");
+    let [old, new] = [&old, &new].map(|server| RedisStore::from_url(&server.url()).unwrap());
+    let fallback = idem_core::Fallback::new().store(old).overlap();
+    let engine = Engine::builder(new).store_timeout(LONG).fallback(fallback).build().unwrap();
+    assert_eq!(expect(&engine, replicated(1, LONG), FullMemory, Survives, "").await.grade(Failover), Loses);
+}
+
+#[tokio::test]
+async fn aof_advice_keeps_existing_records() {
+    let server = primary();
+    for fault in [ServerCrash, HostCrash] {
+        expect(&engine_at(&server.url()), POLICY, fault, Loses, "CONFIG SET appendonly yes").await;
+    }
+}
+
+#[tokio::test]
+async fn the_aof_counts_once_its_first_rewrite_has_finished() {
+    let server = with_aof("always");
+    let engine = &engine_at(&server.url());
+    slow_down_saves(&server);
+    if has_waitaof(&server) {
+        server.accepts(&["BGREWRITEAOF"]).unwrap();
+        expect(engine, POLICY, ServerCrash, Survives, "").await;
+    }
+    set(&server, "appendonly", "no");
+    set(&server, "appendonly", "yes");
+    let report = engine.preflight().await.unwrap();
+    set(&server, "appendonly", "no");
+    assert_eq!([ServerCrash, HostCrash].map(|fault| report.grade(fault)), [Unknown; 2], "{report}");
+}
+
+#[tokio::test]
+async fn replicas_that_can_be_promoted_are_graded() {
+    let primary = with_aof("always");
+    set(&primary, "repl-diskless-sync-delay", "0");
+    let replica = replica_of(primary.port());
+    let engine = &engine_at(&primary.url());
+    expect(engine, replicated(1, LONG), ServerCrash, Loses, &format!("replica 127.0.0.1:{}", replica.port())).await;
+    set(&replica, "appendonly", "yes");
+    until_rewritten(&replica).await;
+    expect(engine, POLICY, ServerCrash, Survives, "").await;
+    expect(engine, POLICY, HostCrash, Loses, "appendfsync always").await;
+    set(&replica, "replica-priority", "0");
+    expect(engine, POLICY, HostCrash, Survives, "").await;
+    acl(&replica, "-info");
+    assert!(warns(&engine.preflight().await.unwrap(), "cannot be read"));
 }
 
 #[tokio::test]
@@ -42,6 +124,7 @@ async fn memory_and_persistence_settings_are_graded() {
         set(&server, setting, bad);
         expect(engine, POLICY, fault, Loses, &format!("{setting} {good}")).await;
         set(&server, setting, good);
+        until_rewritten(&server).await;
     }
     assert!(warns(&expect(engine, POLICY, Failover, Loses, "no replica").await, "no replica"));
     acl(&server, "-config");
@@ -61,11 +144,14 @@ async fn fsynced_is_graded_by_a_trial_write() {
     if has_waitaof(&server) {
         expect(engine, fsynced(LONG), HostCrash, Survives, "fsync").await;
         set(&server, "appendfsync", "no");
+        assert_cannot_start(&server, fsynced(SHORT), "appendfsync always").await;
+        assert_cannot_start(&primary(), fsynced(SHORT), "CONFIG SET appendonly yes").await;
+        acl(&server, "-config");
         expect(engine, fsynced(SHORT), HostCrash, Loses, "appendfsync always").await;
         acl(&server, "-waitaof");
-        expect(engine, fsynced(SHORT), HostCrash, Unknown, "+waitaof").await;
+        assert_cannot_start(&server, fsynced(SHORT), "+waitaof").await;
     } else {
-        expect(engine, fsynced(SHORT), HostCrash, Unknown, "Redis 7.2").await;
+        assert_cannot_start(&server, fsynced(SHORT), "Redis 7.2").await;
     }
     assert_eq!(server.command(&["DBSIZE"]).unwrap().int(), Some(0));
 }
@@ -79,7 +165,7 @@ async fn replicated_is_graded_by_a_trial_write() {
     assert!(!warns(&expect(engine, POLICY, Failover, Loses, "replicas: 1").await, "min-replicas-to-write"));
     expect(engine, replicated(2, SHORT), Failover, Loses, "timed out").await;
     acl(&primary, "-wait");
-    expect(engine, replicated(1, SHORT), Failover, Unknown, "+wait").await;
+    assert_cannot_start(&primary, replicated(1, SHORT), "+wait").await;
 }
 
 #[tokio::test]
@@ -87,9 +173,15 @@ async fn sentinels_reveal_a_replica_that_is_down() {
     let servers = Sentinels::start(2).unwrap();
     let engine = &engine_on(RedisStore::from_sentinels(servers.urls(), &format!("redis://{MASTER_NAME}")).unwrap());
     expect(engine, replicated(2, LONG), Failover, Survives, "").await;
+    set(&servers.primary, "appendonly", "yes");
+    until_rewritten(&servers.primary).await;
     servers.replicas[0].kill().unwrap();
     until(|| stat(&servers.primary, "connected_slaves:") == 1).await;
-    expect(engine, replicated(1, LONG), Failover, Loses, "replicas: 2").await;
+    expect(engine, replicated(1, LONG), Failover, Loses, "SENTINEL RESET").await;
+    expect(engine, POLICY, Failover, Loses, "replicas: 1").await;
+    expect(engine, POLICY, ServerCrash, Loses, "replica").await;
+    acl(&servers.replicas[1], "-info");
+    expect(engine, POLICY, ServerCrash, Unknown, "replica").await;
 }
 
 #[tokio::test]
@@ -97,6 +189,8 @@ async fn the_worst_shard_decides() {
     let cluster = Cluster::start(2, 2).unwrap();
     let (engine, other) = (&engine_at(&cluster.masters[0].url()), &cluster.masters[1]);
     assert!(!warns(&expect(engine, replicated(1, LONG), Failover, Survives, "").await, "full-coverage"));
+    set(&cluster.replicas[1], "maxmemory-policy", "allkeys-lru");
+    expect(engine, POLICY, FullMemory, Loses, "replica").await;
     set(other, "maxmemory-policy", "allkeys-lru");
     set(other, "cluster-require-full-coverage", "yes");
     let address = format!("127.0.0.1:{}", other.port());

@@ -1,0 +1,85 @@
+//! Reads the settings of one primary or replica.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use redis::Value;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::address::Address;
+use crate::connection::{Connection, Deployment, Endpoint, Node, Purpose};
+use crate::error::RequestError;
+use crate::info::{Expected, Info, text};
+
+/// How long to wait for a rewrite that may be the first.
+const REWRITE_LIMIT: Duration = Duration::from_secs(2);
+const REPLICA_LIMIT: Duration = Duration::from_secs(3);
+
+/// What a server has revealed. Fields and settings are missing if it denies the command.
+#[derive(Default)]
+pub(super) struct Server {
+    pub(super) info: Info,
+    config: HashMap<String, String>,
+    /// Whether a rewrite is pending that may be the first. Until that one finishes, a restart cannot load the AOF.
+    pub(super) may_be_creating_aof: bool,
+}
+
+impl Server {
+    pub(super) async fn read(node: &Node) -> Result<Self, RequestError> {
+        let connection = node.connection(Purpose::Calls).await?;
+        let mut server = Self::default();
+        let deadline = Instant::now() + REWRITE_LIMIT;
+        loop {
+            server.info = Info(query(&connection, &["INFO", "persistence"]).await?.map(text).unwrap_or_default());
+            let is = |name| server.info.field(name) == Some("1");
+            server.may_be_creating_aof =
+                is("aof_enabled") && (is("aof_rewrite_in_progress") || is("aof_rewrite_scheduled"));
+            if !server.may_be_creating_aof || Instant::now() >= deadline {
+                break;
+            }
+            sleep(REWRITE_LIMIT / 20).await;
+        }
+        // Redis 6.2 accepts only one section or setting per command.
+        for section in ["memory", "replication"] {
+            server.info.0.extend(query(&connection, &["INFO", section]).await?.map(text));
+        }
+        for setting in ["appendfsync", "no-appendfsync-on-rewrite", "cluster-require-full-coverage"] {
+            let reply = query(&connection, &["CONFIG", "GET", setting]).await?;
+            server.config.extend(
+                reply.and_then(|reply| redis::from_redis_value::<HashMap<_, _>>(reply).ok()).unwrap_or_default(),
+            );
+        }
+        Ok(server)
+    }
+
+    /// Returns `None` unless `endpoint` leads to a replica of this server. Behind NAT, it can lead elsewhere.
+    pub(super) async fn read_replica(&self, endpoint: Option<Endpoint>) -> Option<Self> {
+        // A separate deployment, so that replicas affect neither routing nor the detection of incidents.
+        let node = Node::new(endpoint?, &Deployment::new(Expected::Any));
+        let replica = timeout(REPLICA_LIMIT, Self::read(&node)).await.ok()?.ok()?;
+        // A replica turns its AOF off during a full resynchronization.
+        let is_in_sync = replica.info.field("master_link_status") == Some("up");
+        (is_in_sync && replica.info.field("master_replid") == self.info.field("master_replid")).then_some(replica)
+    }
+
+    pub(super) fn setting(&self, name: &str) -> Option<&str> {
+        self.config.get(name).map(String::as_str)
+    }
+
+    /// Returns each connected replica, and whether it is known to have received the data set.
+    pub(super) fn replicas(&self) -> impl Iterator<Item = (Address, bool)> {
+        (0..usize::MAX).map_while(|number| self.info.field(&format!("slave{number}"))).filter_map(|line| {
+            let value = |name| line.split(',').find_map(|pair| pair.strip_prefix(name));
+            let address = Address { host: value("ip=")?.to_owned(), port: value("port=")?.parse().ok()? };
+            Some((address, value("state=")? == "online"))
+        })
+    }
+}
+
+/// Returns `None` if the server denies the command.
+pub(super) async fn query(connection: &Connection, words: &[&str]) -> Result<Option<Value>, RequestError> {
+    match connection.send(redis::cmd(words[0]).arg(&words[1..]).take()).await {
+        Err(error) if error.is_denied() => Ok(None),
+        reply => reply.map(Some),
+    }
+}
