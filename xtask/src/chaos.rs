@@ -5,6 +5,7 @@ use std::process::{Command, ExitCode};
 
 use crate::cargo::cargo;
 use crate::error::Error;
+use crate::servers::Server;
 use crate::setup;
 
 #[derive(clap::Args)]
@@ -12,7 +13,7 @@ pub(crate) struct Args {
     /// How long to inject faults, up to an hour. All setups run concurrently [default: 60]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: Option<u64>,
-    /// Determines the sequence of faults [default: random]
+    /// Determines the options and the sequence of faults [default: random]
     #[arg(long)]
     seed: Option<u64>,
     /// The setups to run, separated by commas: redis, redis-aof, sentinel, sentinel-replicated, cluster,
@@ -22,13 +23,32 @@ pub(crate) struct Args {
     /// Calls per second and setup, up to 1000 [default: 40]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1000))]
     rate: Option<u64>,
+    /// The workers' options, separated by commas: long-lease, fsynced, cache, compression, max-attempts, wait, cancel,
+    /// threads, or none [default: drawn from the seed]
+    #[arg(long)]
+    options: Option<String>,
+    /// The faults to inject, separated by commas, such as planned-failover,kill-worker [default: all]
+    #[arg(long, value_delimiter = ',')]
+    fault: Vec<String>,
+    /// Make every body succeed after this many milliseconds, up to 10000 [default: a mix of bodies]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(..=10_000))]
+    body_ms: Option<u64>,
     /// Print one line of JSON to standard output, and everything else to standard error
     #[arg(long)]
     json: bool,
 }
 
 /// The run of `cargo xtask ci`. Starting the servers and checking the keys bring it to about two minutes.
-pub(crate) const CI: Args = Args { seconds: Some(90), seed: Some(1), setup: Vec::new(), rate: None, json: false };
+pub(crate) const CI: Args = Args {
+    seconds: Some(80),
+    seed: Some(1),
+    setup: Vec::new(),
+    rate: None,
+    options: None,
+    fault: Vec::new(),
+    body_ms: None,
+    json: false,
+};
 
 /// Replaces this process with the chaos run, so it returns only on failure.
 pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
@@ -38,10 +58,22 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
 pub(crate) fn command(args: &Args) -> Result<Command, Error> {
     let mut chaos = cargo(&["run"]);
     chaos.args(["--package", "demo", "--", "chaos"]).args(args.json.then_some("--json"));
-    for (flag, value) in [("seconds", args.seconds), ("seed", args.seed), ("rate", args.rate)] {
+    for (flag, value) in
+        [("seconds", args.seconds), ("seed", args.seed), ("rate", args.rate), ("body-ms", args.body_ms)]
+    {
         chaos.args(value.map(|value| format!("--{flag}={value}")));
     }
     chaos.args(args.setup.iter().map(|setup| format!("--setup={setup}")));
+    chaos.args(args.options.iter().map(|options| format!("--options={options}")));
+    chaos.args(args.fault.iter().map(|fault| format!("--fault={fault}")));
+    if args.setup.is_empty() || args.setup.iter().any(|setup| setup == "redis-aof") {
+        match Server::Redis8.program() {
+            Ok(program) => {
+                chaos.env("IDEM_WAITAOF_SERVER", program);
+            }
+            Err(error) => eprintln!("xtask: the `fsynced` option will not be drawn: {error}"),
+        }
+    }
     let uses_postgres = |setup: &String| setup == "postgres" || setup == "tx";
     if args.setup.is_empty() || !args.setup.iter().all(uses_postgres) {
         chaos.env("IDEM_REDIS_SERVER", setup::redis_server()?);

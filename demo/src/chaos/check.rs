@@ -3,6 +3,7 @@
 //! A repeated side effect or a lost result is acceptable only if `docs/guarantees.md` lists it as an exception, and a
 //! fault that causes this exception could reach the key at that time. A wrong replay is never acceptable.
 
+mod attempts;
 #[cfg(test)]
 mod tests;
 
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use idem::Durability;
 
 use super::fault::{Fault, Harm, Kind, Reach};
-use super::journal::{CallId, Entry, Event, LEASE, Reply, SECOND, Step, Time};
+use super::journal::{CallId, Entry, Event, Reply, SECOND, Step, Time};
 use super::setup::Setup;
 
 /// How far a healthy replica may lag behind its primary.
@@ -22,6 +23,7 @@ const RECONNECT: Time = SECOND;
 /// Everything that happened in one run.
 pub(super) struct History {
     setup: Setup,
+    lease: Time,
     pub(super) keys: BTreeMap<u32, Vec<Event>>,
     faults: Vec<Fault>,
     /// The hash slot of each key, on a cluster.
@@ -43,6 +45,8 @@ pub(super) enum Anomaly {
     /// A call returned a result that no body of its key had produced.
     WrongReplay,
     UnexpectedError,
+    /// A claim under which nothing ran was counted as an attempt.
+    PhantomAttempt,
     /// A worker did not serve the key although the faults had ended.
     NoRecovery,
     /// A committed message left the outbox, but is not in the stream.
@@ -74,12 +78,13 @@ struct Execution {
     effect: Time,
     finished: Option<Time>,
     returned: Option<Time>,
+    cancelled: bool,
     /// When any caller first received this call's result as a stored one.
     stored: Option<Time>,
 }
 
 impl History {
-    pub(super) fn new(setup: Setup, entries: Vec<Entry>, mut faults: Vec<Fault>) -> Self {
+    pub(super) fn new(setup: Setup, lease: Time, entries: Vec<Entry>, mut faults: Vec<Fault>) -> Self {
         let mut keys = BTreeMap::<_, Vec<_>>::new();
         for entry in entries {
             match entry {
@@ -90,12 +95,13 @@ impl History {
                         reach: Reach::Worker(worker),
                         harm: Harm::Interrupts,
                         start,
+                        restored: end,
                         end,
                     });
                 }
             }
         }
-        Self { setup, keys, faults, slots: HashMap::new(), committed: None }
+        Self { setup, lease, keys, faults, slots: HashMap::new(), committed: None }
     }
 
     pub(super) fn check(&self) -> Vec<Finding> {
@@ -104,14 +110,17 @@ impl History {
             let executions = self.executions(events);
             let invalid = events.iter().filter_map(|event| invalid_reply(event, &executions));
             findings.extend(invalid.map(|anomaly| Finding { key, anomaly, cause: None }));
+            if events.iter().any(|event| attempts::is_overcounted(event, events, self.lease)) {
+                findings.push(Finding { key, anomaly: Anomaly::PhantomAttempt, cause: None });
+            }
             if let Some(moved) = executions.iter().find(|execution| execution.identity != executions[0].identity) {
-                let cause = self.abandoned_claim(events, &executions[0], moved).map(|fault| fault.kind);
+                let cause = self.abandoned_claim(events, &executions[0], moved);
                 findings.push(Finding { key, anomaly: Anomaly::Relocated, cause });
             }
             for (index, first) in executions.iter().enumerate() {
                 if let Some((anomaly, fault)) = self.explain(first, &executions[index + 1..]) {
                     // Transactions have no exceptions.
-                    let cause = fault.filter(|_| !self.setup.is_transactional()).map(|fault| fault.kind);
+                    let cause = fault.filter(|_| !self.setup.is_transactional());
                     findings.push(Finding { key, anomaly, cause });
                 }
             }
@@ -124,7 +133,7 @@ impl History {
         let first =
             |matches: &dyn Fn(&Event) -> bool| events.iter().filter(|event| matches(event)).map(|event| event.at).min();
         let execution = |event: &Event| {
-            let Event { at, worker, call, step: Step::Effect { fence, takeover, ref identity } } = *event else {
+            let Event { at, worker, call, step: Step::Effect { fence, takeover, ref identity, .. } } = *event else {
                 return None;
             };
             self.committed.as_ref().is_none_or(|committed| committed.contains(&call.number)).then(|| Execution {
@@ -136,7 +145,9 @@ impl History {
                 called: first(&|event| event.call == call).unwrap_or(at),
                 effect: at,
                 finished: first(&|event| event.call == call && event.step == Step::Finished),
-                returned: first(&|event| event.call == call && matches!(event.step, Step::Returned(_))),
+                returned: first(&|event| event.call == call && has_ended(event)),
+                cancelled: first(&|event| event.call == call && event.step == Step::Returned(Reply::Cancelled))
+                    .is_some(),
                 stored: first(&|event| event.step == Step::Returned(Reply::Stored { of: call })),
             })
         };
@@ -146,7 +157,7 @@ impl History {
     }
 
     /// Classifies the repetition of `first` by the `later` executions, and looks for the fault that allowed it.
-    fn explain(&self, first: &Execution, later: &[Execution]) -> Option<(Anomaly, Option<&Fault>)> {
+    fn explain(&self, first: &Execution, later: &[Execution]) -> Option<(Anomaly, Option<Kind>)> {
         let next = later.first()?;
         if let Some(stored) = first.stored {
             for other in later {
@@ -162,8 +173,9 @@ impl History {
         }
         let both_ran = first.effect.max(next.effect);
         let lost_claim = |of: &Execution| self.loss(of, of.called, of.effect, both_ran);
-        if next.takeover && next.effect >= first.called + LEASE {
-            return Some((Anomaly::Takeover, self.interruption(first, next.effect).or_else(|| lost_claim(first))));
+        if next.takeover && next.effect >= first.called + self.lease {
+            let lost_write = || self.loss(first, first.called, first.returned.unwrap_or(both_ran), both_ran);
+            return Some((Anomaly::Takeover, self.interruption(first, next.effect).or_else(lost_write)));
         }
         // Fencing tokens do not order two concurrent claims if the store lost one of them.
         let reversed = || lost_claim(next).filter(|_| next.called < first.effect);
@@ -171,36 +183,53 @@ impl History {
     }
 
     /// Finds a fault that could keep a call that raced with `first` from withdrawing the claim that `moved` took over.
-    fn abandoned_claim(&self, events: &[Event], first: &Execution, moved: &Execution) -> Option<&Fault> {
+    fn abandoned_claim(&self, events: &[Event], first: &Execution, moved: &Execution) -> Option<Kind> {
         let raced = |event: &&Event| {
             event.step == Step::Called && event.at <= first.effect && ![first.call, moved.call].contains(&event.call)
         };
         events.iter().filter(raced).filter(|_| moved.takeover).find_map(|loser| {
-            let returned =
-                events.iter().find(|event| event.call == loser.call && matches!(event.step, Step::Returned(_)));
+            let returned = events.iter().find(|event| event.call == loser.call && has_ended(event));
+            if returned.is_some_and(|event| event.step == Step::Returned(Reply::Cancelled)) {
+                // The withdrawal can overtake a claim that is still in flight.
+                return Some(Kind::Cancellation);
+            }
             let until = returned.map_or(moved.effect, |event| event.at);
-            self.faults.iter().find(|fault| fault.reaches(loser.worker, None) && interrupts(fault, loser.at, until))
+            let mut reaching = self.faults.iter().filter(|fault| fault.reaches(loser.worker, None));
+            reaching.find(|fault| interrupts(fault, loser.at, until)).map(|fault| fault.kind)
         })
     }
 
-    fn lost_result(&self, of: &Execution, noticed: Time) -> Option<&Fault> {
+    fn lost_result(&self, of: &Execution, noticed: Time) -> Option<Kind> {
         self.loss(of, of.finished?, of.stored?, noticed)
     }
 
     /// Finds a fault that began before `noticed` and could lose a write made between `from` and `to`.
-    fn loss(&self, of: &Execution, from: Time, to: Time, noticed: Time) -> Option<&Fault> {
+    fn loss(&self, of: &Execution, from: Time, to: Time, noticed: Time) -> Option<Kind> {
         let unreplicated = self.setup.durability() == Durability::Acknowledged;
-        self.reaching(of).filter(|fault| fault.start <= noticed && from <= fault.end).find(|fault| match fault.harm {
-            Harm::LosesAll => true,
-            Harm::LosesUnreplicated => unreplicated && to >= fault.start - REPLICATION_LAG,
-            Harm::None | Harm::Interrupts => false,
-        })
+        self.reaching(of)
+            .filter(|fault| fault.start <= noticed && from <= fault.end)
+            .find(|fault| match fault.harm {
+                Harm::LosesAll => true,
+                Harm::LosesUnreplicated => unreplicated && to >= fault.start - REPLICATION_LAG,
+                Harm::None | Harm::Interrupts => false,
+            })
+            .map(|fault| fault.kind)
     }
 
-    /// Finds a fault that could keep a running call from renewing its lease or storing its result.
-    fn interruption(&self, of: &Execution, taken_over: Time) -> Option<&Fault> {
-        let until = of.returned.map_or(taken_over, |returned| returned.min(taken_over));
-        self.reaching(of).find(|fault| interrupts(fault, of.called, until))
+    /// Finds what ended a call, or kept it from the store for so long that its lease could expire.
+    fn interruption(&self, of: &Execution, taken_over: Time) -> Option<Kind> {
+        if of.cancelled && of.finished.is_none() {
+            return Some(Kind::Cancellation);
+        }
+        // A worker repeats an unfinished write for up to a lease after its call has returned.
+        let until = of.returned.or(of.finished).map_or(taken_over, |ended| (ended + self.lease).min(taken_over));
+        let mut faults: Vec<_> = self.reaching(of).filter(|fault| interrupts(fault, of.called, until)).collect();
+        if faults.iter().any(|fault| fault.kind == Kind::KillWorker) {
+            return Some(Kind::KillWorker);
+        }
+        faults.sort_by_key(|fault| fault.start);
+        // Two thirds of a lease remain before a renewal, and backoff can use some of that.
+        faults.first().filter(|_| longest_outage(&faults) >= self.lease / 2).map(|fault| fault.kind)
     }
 
     fn reaching(&self, execution: &Execution) -> impl Iterator<Item = &Fault> + use<'_> {
@@ -217,7 +246,8 @@ impl History {
         let mut lines: Vec<_> = events.iter().map(describe).collect();
         for fault in &self.faults {
             let reaches = events.iter().any(|event| fault.reaches(event.worker, self.slots.get(&key).copied()));
-            let is_near = events.iter().any(|event| (fault.start - LEASE..fault.end + LEASE).contains(&event.at));
+            let is_near =
+                events.iter().any(|event| (fault.start - self.lease..fault.end + self.lease).contains(&event.at));
             if reaches && is_near {
                 let target =
                     if let Reach::Worker(worker) = fault.reach { format!(" (worker {worker})") } else { String::new() };
@@ -228,6 +258,23 @@ impl History {
         lines.sort_by_key(|(at, _)| *at);
         lines.into_iter().map(|(at, line)| format!("{:>8} ms  {line}", (at - origin) / 1000)).collect()
     }
+}
+
+/// Returns the longest time that `faults`, which are sorted by their start, cover without a gap.
+fn longest_outage(faults: &[&Fault]) -> Time {
+    let (mut start, mut end, mut longest) = (Time::MIN, Time::MIN, 0);
+    for fault in faults {
+        if fault.start > end {
+            start = fault.start;
+        }
+        end = end.max(fault.restored + RECONNECT);
+        longest = longest.max(end - start);
+    }
+    longest
+}
+
+fn has_ended(event: &Event) -> bool {
+    matches!(&event.step, Step::Returned(reply) if *reply != Reply::Disconnected)
 }
 
 fn interrupts(fault: &Fault, from: Time, until: Time) -> bool {

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use serde::Serialize;
 
 use super::journal::{LEASE, Time};
 
-/// Long enough for a lease to expire and for a duplicate to take over.
+/// Long enough for the short lease to expire and for a duplicate to take over.
 pub(super) const OUTAGE: Duration = Duration::from_micros(2 * LEASE.unsigned_abs());
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Kind {
     KillWorker,
@@ -28,7 +29,11 @@ pub(super) enum Kind {
     FlushScripts,
     FullMemory,
     /// Observed by a worker rather than injected.
+    #[value(skip)]
     Stall,
+    /// A caller dropped its call.
+    #[value(skip)]
+    Cancellation,
 }
 
 /// The calls that a fault can affect.
@@ -58,6 +63,8 @@ pub(super) struct Fault {
     pub(super) reach: Reach,
     pub(super) harm: Harm,
     pub(super) start: Time,
+    /// When a primary was available again. In a failover, that is before the old one has rejoined.
+    pub(super) restored: Time,
     pub(super) end: Time,
 }
 

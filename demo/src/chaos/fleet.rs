@@ -12,6 +12,7 @@ use tempfile::NamedTempFile;
 
 use super::fault::{Fault, Harm, Kind, OUTAGE, Reach};
 use super::journal::{CallId, Entry, Event, Reader, Reply, Step, Time, now};
+use super::options::Options;
 use super::service::{Job, Work};
 use super::setup::Setup;
 use crate::error::Error;
@@ -23,6 +24,7 @@ const BURST: usize = 100;
 
 pub(super) struct Fleet {
     setup: Setup,
+    pub(super) options: Options,
     workers: Vec<Mutex<Worker>>,
     journal: NamedTempFile,
     log: Mutex<Log>,
@@ -40,11 +42,12 @@ struct Log {
 impl Fleet {
     pub(super) const FAULTS: [Kind; 3] = [Kind::FreezeWorker, Kind::KillWorker, Kind::Overload];
 
-    pub(super) fn start(setup: Setup, urls: impl Fn(usize) -> Vec<String>) -> Result<Self, Error> {
+    pub(super) fn start(setup: Setup, options: Options, urls: impl Fn(usize) -> Vec<String>) -> Result<Self, Error> {
         let journal = NamedTempFile::with_prefix("idem-chaos-")?;
         let log =
             Log { reader: Reader::open(journal.path())?, entries: Vec::new(), replies: HashMap::new(), last_stall: 0 };
-        let mut fleet = Self { setup, workers: Vec::new(), journal, log: log.into(), keys: 0.into(), calls: 0.into() };
+        let mut fleet =
+            Self { setup, options, workers: Vec::new(), journal, log: log.into(), keys: 0.into(), calls: 0.into() };
         for worker in 0..WORKERS {
             fleet.workers.push(fleet.spawn(worker, &urls(worker))?.into());
         }
@@ -53,7 +56,7 @@ impl Fleet {
 
     fn spawn(&self, worker: usize, urls: &[String]) -> Result<Worker, Error> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["chaos-worker", &self.setup.to_string(), &worker.to_string()]);
+        command.args(["chaos-worker", &self.setup.to_string(), &self.options.to_string(), &worker.to_string()]);
         // In its own process group, a frozen worker receives SIGHUP if this process dies.
         Worker::run(command.arg(self.journal.path()).args(urls).process_group(0))
     }
@@ -128,7 +131,8 @@ impl Fleet {
             }
             _ => unreachable!("{kind:?} is not a worker fault"),
         };
-        Ok(Fault { kind, reach: Reach::Worker(worker), harm, start, end: now() })
+        let end = now();
+        Ok(Fault { kind, reach: Reach::Worker(worker), harm, start, restored: end, end })
     }
 
     /// Stops the workers and returns the whole journal.

@@ -12,7 +12,7 @@ use crate::error::Error;
 /// Microseconds on the monotonic clock, which all processes on a host share.
 pub(super) type Time = i64;
 pub(super) const SECOND: Time = 1_000_000;
-/// The lease of every call.
+/// The lease of a call, unless an option extends it.
 pub(super) const LEASE: Time = 2 * SECOND;
 
 pub(super) fn now() -> Time {
@@ -52,9 +52,12 @@ pub(super) enum Step {
     /// The body performed its side effect.
     Effect {
         fence: u64,
+        attempt: u32,
         takeover: bool,
         identity: String,
     },
+    /// The body failed before its side effect.
+    Declined,
     /// The body returned its result to idem.
     Finished,
     Returned(Reply),
@@ -63,13 +66,22 @@ pub(super) enum Step {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Reply {
     /// The result of the call `of`, stored at the policy's durability level.
-    Stored { of: CallId },
+    Stored {
+        of: CallId,
+    },
     /// The result of the call `of`, which idem reported as not stored or not durable.
-    Unconfirmed { of: CallId },
+    Unconfirmed {
+        of: CallId,
+    },
     /// The body failed on request, before its side effect.
     Declined,
     /// The store was reachable, but could not confirm the claim.
     NotDurable,
+    Exhausted,
+    /// The caller dropped the call, and with it the body.
+    Cancelled,
+    /// The caller dropped an HTTP request, whose handler continues.
+    Disconnected,
     /// A conflict, or an error that faults are expected to cause.
     Failed(String),
     /// An error that no fault should cause, such as a mismatch or a corrupt record.

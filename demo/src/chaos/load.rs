@@ -9,11 +9,12 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::fleet::{Fleet, WORKERS};
-use super::journal::{CallId, LEASE, Reply, SECOND, Time, now};
+use super::journal::{CallId, Reply, SECOND, Time, now};
+use super::options::Choice;
 use super::service::Work;
 use crate::error::Error;
 
-/// How long workers may take to serve calls again after a fault or a stall.
+/// How long workers may take to serve calls again after a fault or a stall, once abandoned leases have expired.
 const RECOVERY: Time = 20 * SECOND;
 /// The limit even if stalls continue.
 const MAX_RECOVERY: Time = 120 * SECOND;
@@ -22,7 +23,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const PROBES: usize = 12;
 
 /// Delivers `rate` calls per second until the sender of `stop` is dropped.
-pub(super) fn steady(fleet: &Fleet, rate: u32, mut rng: StdRng, stop: &Receiver<()>) -> Result<(), Error> {
+pub(super) fn steady(
+    fleet: &Fleet,
+    rate: u32,
+    body_ms: Option<u64>,
+    mut rng: StdRng,
+    stop: &Receiver<()>,
+) -> Result<(), Error> {
+    let lease = fleet.options.lease();
     let mut due = BTreeSet::new();
     let mut next_key = now();
     while stop.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout) {
@@ -30,7 +38,7 @@ pub(super) fn steady(fleet: &Fleet, rate: u32, mut rng: StdRng, stop: &Receiver<
         next_key = next_key.max(fleet.last_stall()? + SECOND);
         while next_key <= now() {
             // The duplicates race with the original, arrive just after its first lease, and arrive much later.
-            let delays = [0, 1, rng.random_range(LEASE..LEASE * 3 / 2), rng.random_range(2..15 * SECOND)];
+            let delays = [0, 1, rng.random_range(lease..lease + SECOND), rng.random_range(2..15 * SECOND)];
             let key = fleet.new_key();
             due.extend(delays.map(|delay| (next_key + delay, key)));
             next_key += 4 * SECOND / Time::from(rate);
@@ -40,11 +48,12 @@ pub(super) fn steady(fleet: &Fleet, rate: u32, mut rng: StdRng, stop: &Receiver<
             let work = match rng.random_range(0..10) {
                 0 => Work::Decline,
                 // This body keeps its claim only if the lease is renewed.
-                1 => Work::Take(LEASE.unsigned_abs() / 1000 * 3 / 2),
+                1 => Work::Take((lease + SECOND).unsigned_abs() / 1000),
                 2..=4 => Work::Take(700),
+                5 if fleet.options.has(Choice::Cancel) => Work::Cancel(rng.random_range(1..=5)),
                 _ => Work::Take(5),
             };
-            fleet.deliver(rng.random_range(0..WORKERS), key, work)?;
+            fleet.deliver(rng.random_range(0..WORKERS), key, body_ms.map_or(work, Work::Take))?;
         }
     }
     Ok(())
@@ -70,18 +79,18 @@ pub(super) fn audit(fleet: &Fleet) -> Result<Vec<u32>, Error> {
     Ok(Vec::new())
 }
 
-/// Retries each key on its worker until it returns a stored result, and returns the keys that never do.
+/// Retries each key on its worker until it returns a stored result or is exhausted, and returns the keys that never do.
 fn unserved(fleet: &Fleet, mut pending: Vec<(usize, u32)>, degraded: bool) -> Result<Vec<u32>, Error> {
     let start = now();
     loop {
         let calls = pending.iter().map(|&(worker, key)| fleet.deliver(worker, key, Work::Take(0)));
         let mut replies = await_replies(fleet, &calls.collect::<Result<Vec<_>, _>>()?)?.into_iter();
         pending.retain(|_| match replies.next().flatten() {
-            Some(Reply::Stored { .. }) => false,
+            Some(Reply::Stored { .. } | Reply::Exhausted) => false,
             Some(Reply::NotDurable) => !degraded,
             _ => true,
         });
-        let deadline = (start.max(fleet.last_stall()?) + RECOVERY).min(start + MAX_RECOVERY);
+        let deadline = (start.max(fleet.last_stall()?) + RECOVERY + fleet.options.lease()).min(start + MAX_RECOVERY);
         if pending.is_empty() || now() > deadline {
             return Ok(pending.into_iter().map(|(_, key)| key).collect());
         }

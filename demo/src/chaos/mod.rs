@@ -9,6 +9,7 @@ mod fault;
 mod fleet;
 mod journal;
 mod load;
+mod options;
 mod rollout;
 mod run;
 pub(crate) mod service;
@@ -22,17 +23,19 @@ use std::thread;
 use clap::{ValueEnum, value_parser};
 use serde_json::json;
 
+use self::fault::Kind;
+use self::options::Options;
 use self::run::Run;
 use self::setup::Setup;
 use crate::error::Error;
 use crate::out::Out;
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
     /// How long to inject faults, up to an hour. All setups run concurrently
     #[arg(long, default_value_t = 60, value_parser = value_parser!(u32).range(1..=3600))]
     seconds: u32,
-    /// Determines the sequence of faults [default: random]
+    /// Determines the options and the sequence of faults [default: random]
     #[arg(long)]
     seed: Option<u64>,
     /// The setups to run, separated by commas [default: all]
@@ -41,15 +44,28 @@ pub(crate) struct Args {
     /// Calls per second and setup, up to 1000
     #[arg(long, default_value_t = 40, value_parser = value_parser!(u32).range(1..=1000))]
     rate: u32,
+    /// The workers' options, separated by commas: long-lease, fsynced, cache, compression, max-attempts, wait, cancel,
+    /// threads, or none [default: drawn from the seed]
+    #[arg(long)]
+    options: Option<Options>,
+    /// The faults to inject, separated by commas, such as planned-failover,kill-worker [default: all]
+    #[arg(long, value_delimiter = ',')]
+    fault: Vec<Kind>,
+    /// Make every body succeed after this many milliseconds, up to 10000 [default: a mix of bodies]
+    #[arg(long, value_parser = value_parser!(u64).range(..=10_000))]
+    body_ms: Option<u64>,
 }
 
 /// Returns status 1 if anything is unexplained, and otherwise 2 if a setup could not be run.
 pub(crate) fn run(args: &Args, out: Out, json: bool) -> ExitCode {
-    let Args { seconds, rate, .. } = *args;
+    let seconds = args.seconds;
     let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
     out.line(format_args!("Injecting faults for {seconds} s with seed {seed}"));
     let setups = Setup::value_variants().iter().filter(|setup| args.setup.is_empty() || args.setup.contains(setup));
-    let spawn = |&setup| (setup, thread::spawn(move || Run { setup, seconds, rate, seed, out }.execute()));
+    let spawn = |&setup| {
+        let args = args.clone();
+        (setup, thread::spawn(move || Run { setup, args: &args, seed, out }.execute()))
+    };
     let threads: Vec<_> = setups.map(spawn).collect();
     let (mut runs, mut errors) = (Vec::new(), Vec::new());
     for (setup, thread) in threads {

@@ -3,16 +3,18 @@
 //! Workers roll forward and back at staggered times. Going more than one phase in either direction can require records to
 //! expire first, which would hide lost results, so each key stays within one pair of adjacent phases.
 
-use idem::{Engine, Fallback, Policy, RedisStore};
+use idem::{Engine, Fallback, RedisStore};
 
 use super::journal::{SECOND, Time};
+use super::options::Options;
+use super::setup::Setup;
 
 /// The old and new name of the HTTP operation.
 pub(super) const HTTP_NAMES: [&str; 2] = ["chaos.http.charge", "chaos.http.pay"];
 
 /// Builds the engine of each phase.
-pub(super) fn engines(old: &str, new: &str, policy: Policy) -> Result<Vec<Engine>, axum::BoxError> {
-    let builder = |url| RedisStore::from_url(url).map(|store| Engine::builder(store).policy(policy));
+pub(super) fn engines(old: &str, new: &str, options: &Options) -> Result<Vec<Engine>, axum::BoxError> {
+    let builder = |url| RedisStore::from_url(url).map(|store| options.engine(Setup::Migration, store));
     let fallback = || {
         let renamed = Fallback::new().renamed("chaos.charge", "chaos.pay").renamed(HTTP_NAMES[0], HTTP_NAMES[1]);
         RedisStore::from_url(old).map(|store| renamed.store(store))

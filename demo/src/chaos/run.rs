@@ -15,12 +15,13 @@ use super::deployment::outbox::Outbox;
 use super::deployment::postgres::Postgres;
 use super::deployment::sentinel::Sentinel;
 use super::deployment::{Deployment, Round, single::Single};
-use super::fault::Fault;
+use super::fault::{Fault, Kind};
 use super::fleet::{Fleet, WORKERS};
 use super::journal::{SECOND, Time, now};
-use super::load;
+use super::options::{Choice, Options, names};
 use super::setup::Setup;
 use super::summary::Summary;
+use super::{Args, load};
 use crate::error::Error;
 use crate::out::Out;
 
@@ -28,24 +29,24 @@ use crate::out::Out;
 const TIMELINES: usize = 3;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Run {
+pub(super) struct Run<'a> {
     pub(super) setup: Setup,
-    pub(super) seconds: u32,
-    pub(super) rate: u32,
+    pub(super) args: &'a Args,
     pub(super) seed: u64,
     pub(super) out: Out,
 }
 
-impl Run {
+impl Run<'_> {
     pub(super) fn execute(self) -> Result<Summary, Error> {
-        let mut deployment = self.deploy()?;
-        let fleet = Fleet::start(self.setup, |worker| deployment.urls(worker))?;
         let mut rng = StdRng::seed_from_u64(self.seed ^ ((self.setup as u64) << 56));
+        let options = self.options(&mut rng)?;
+        let mut deployment = self.deploy(&options)?;
+        let fleet = Fleet::start(self.setup, options.clone(), |worker| deployment.urls(worker))?;
         let origin = now();
         let (faults, mut unserved) = thread::scope(|scope| {
             let (running, stop) = mpsc::channel();
             let (fleet, load_rng) = (&fleet, StdRng::from_rng(&mut rng));
-            let load = scope.spawn(move || load::steady(fleet, self.rate, load_rng, &stop));
+            let load = scope.spawn(move || load::steady(fleet, self.args.rate, self.args.body_ms, load_rng, &stop));
             let injected = self.inject_faults(&mut *deployment, fleet, &mut rng, origin);
             drop(running);
             load.join().map_err(|_| Error::Panicked)?.and(injected)
@@ -56,25 +57,52 @@ impl Run {
 
         let (calls, keys) = (fleet.calls(), fleet.keys());
         let kinds: Vec<_> = faults.iter().map(|fault| fault.kind).collect();
-        let mut history = History::new(self.setup, fleet.finish()?, faults);
+        let mut history = History::new(self.setup, options.lease(), fleet.finish()?, faults);
         deployment.annotate(&mut history)?;
         findings.extend(history.check());
         findings.extend(unserved.into_iter().map(|key| Finding { key, anomaly: Anomaly::NoRecovery, cause: None }));
         let mut unexplained: Vec<_> = findings.iter().filter(|finding| finding.cause.is_none()).collect();
         unexplained.dedup();
         for Finding { key, anomaly, .. } in unexplained.into_iter().take(TIMELINES) {
-            let Self { setup, seconds, rate, seed, out } = self;
-            out.line(format_args!(
-                "\n{setup}: unexplained {anomaly:?} on key {key}\n{}\n\
-                 To repeat: cargo xtask chaos --setup {setup} --seed {seed} --seconds {seconds} --rate {rate}",
-                history.timeline(*key, origin).join("\n")
+            self.out.line(format_args!(
+                "\n{}: unexplained {anomaly:?} on key {key}\n{}\nTo repeat: {}",
+                self.setup,
+                history.timeline(*key, origin).join("\n"),
+                self.command(&options)
             ));
         }
-        Ok(Summary::new(self.setup, calls, keys, &kinds, &findings))
+        Ok(Summary::new(self.setup, options, calls, keys, &kinds, &findings))
     }
 
-    fn deploy(self) -> Result<Box<dyn Deployment>, Error> {
+    fn options(self, rng: &mut StdRng) -> Result<Options, Error> {
+        // Always drawn, so that `--options` does not change the sequence of faults.
+        let drawn = Options::draw(self.setup, rng);
+        match &self.args.options {
+            None => Ok(drawn),
+            Some(options) if !options.suit(self.setup) => {
+                Err(Error::Setup("an option does not apply to this setup".into()))
+            }
+            Some(options) => Ok(options.clone()),
+        }
+    }
+
+    fn command(self, options: &Options) -> String {
+        let Self { setup, seed, args: Args { seconds, rate, fault, body_ms, .. }, .. } = self;
+        let faults = if fault.is_empty() { String::new() } else { format!(" --fault {}", names(fault)) };
+        let body = body_ms.map(|millis| format!(" --body-ms {millis}")).unwrap_or_default();
+        format!(
+            "cargo xtask chaos --setup {setup} --seed {seed} --seconds {seconds} --rate {rate} \
+             --options {options}{faults}{body}"
+        )
+    }
+
+    fn injects(self, kind: Kind) -> bool {
+        self.args.fault.is_empty() || self.args.fault.contains(&kind)
+    }
+
+    fn deploy(self, options: &Options) -> Result<Box<dyn Deployment>, Error> {
         Ok(match self.setup {
+            Setup::RedisAof if options.has(Choice::Fsynced) => Box::new(Single::fsynced()?),
             Setup::Redis | Setup::RedisAof => Box::new(Single::start(self.setup == Setup::RedisAof)?),
             Setup::Sentinel | Setup::SentinelReplicated => Box::new(Sentinel::start()?),
             Setup::Cluster | Setup::ClusterReplicated => Box::new(Cluster::start()?),
@@ -95,31 +123,42 @@ impl Run {
         origin: Time,
     ) -> Result<(Vec<Fault>, Vec<u32>), Error> {
         let (mut faults, mut unserved, mut deck) = (Vec::new(), Vec::new(), Vec::new());
-        for worker_kind in Fleet::FAULTS.into_iter().cycle() {
+        let kinds: Vec<_> = deployment.faults().into_iter().filter(|&kind| self.injects(kind)).collect();
+        if kinds.is_empty() {
+            return Err(Error::Setup("--fault names no server or link fault of this setup".into()));
+        }
+        for worker_kind in Fleet::FAULTS.map(|kind| self.injects(kind).then_some(kind)).into_iter().cycle() {
             if deck.is_empty() {
-                deck = deployment.faults();
+                deck.clone_from(&kinds);
                 deck.shuffle(rng);
+                // Even a short run includes the fault that routine maintenance causes.
+                deck.sort_by_key(|&kind| kind != Kind::PlannedFailover);
             }
             let kind = deck.remove(0);
             let (worker, delay) = (rng.random_range(0..WORKERS), Duration::from_millis(rng.random_range(0..1500)));
             let urls = deployment.urls(worker);
             thread::sleep(Duration::from_millis(rng.random_range(1000..3000)));
-            self.progress(fleet, origin, &format!("{kind:?} and {worker_kind:?}"));
+            let also = worker_kind.map(|kind| format!(" and {kind:?}")).unwrap_or_default();
+            self.progress(fleet, origin, &format!("{kind:?}{also}"));
             thread::scope(|scope| {
                 let worker_fault = scope.spawn(|| {
                     thread::sleep(delay);
-                    fleet.inject(worker_kind, worker, &urls)
+                    worker_kind.map(|kind| fleet.inject(kind, worker, &urls)).transpose()
                 });
-                let start = now();
-                let mut probe = || load::probe(fleet, true).map(|keys| unserved.extend(keys));
+                let (start, mut restored) = (now(), None);
+                let mut probe = || {
+                    restored = Some(now());
+                    load::probe(fleet, true).map(|keys| unserved.extend(keys))
+                };
                 let (reach, harm) =
                     deployment.inject(kind, Round { rng, next_key: fleet.keys(), probe: &mut probe })?;
-                let server_fault = Fault { kind, reach, harm, start, end: now() };
-                faults.extend([worker_fault.join().map_err(|_| Error::Panicked)??, server_fault]);
+                let end = now();
+                faults.extend(worker_fault.join().map_err(|_| Error::Panicked)??);
+                faults.push(Fault { kind, reach, harm, start, restored: restored.unwrap_or(end), end });
                 Ok::<_, Error>(())
             })?;
             unserved.extend(load::probe(fleet, false)?);
-            if !unserved.is_empty() || now() - origin >= Time::from(self.seconds) * SECOND {
+            if !unserved.is_empty() || now() - origin >= Time::from(self.args.seconds) * SECOND {
                 break;
             }
         }

@@ -1,7 +1,10 @@
 //! The service that a chaos worker runs. Even keys use the attribute, and odd keys use the HTTP layer.
 
+use std::future::poll_fn;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
@@ -11,16 +14,18 @@ use axum::routing::post;
 use axum::{Extension, Json, Router};
 use idem::http::IdempotencyLayer;
 use idem::postgres::PostgresStore;
-use idem::{Attempt, Engine, OnUnrecorded, Outcome, Policy, RedisStore, idempotent};
+use idem::{Attempt, Engine, OnUnrecorded, Outcome, RedisStore, idempotent};
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
 use test_support::MASTER_NAME;
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::runtime::Builder;
 use tokio::sync::Semaphore;
 use tower::ServiceExt;
 
 use super::journal::{CallId, Entry, Event, LEASE, Reply, Step, Writer, now};
+use super::options::{Choice, Options};
 use super::setup::Setup;
 use super::{rollout, shipping};
 use crate::error::Error;
@@ -31,6 +36,7 @@ const POOL_SIZE: u8 = 10;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     setup: Setup,
+    options: Options,
     worker: usize,
     journal: PathBuf,
     #[arg(required = true)]
@@ -47,6 +53,15 @@ pub(super) enum Work {
     /// Performs the side effect, then takes this many milliseconds to return.
     Take(u64),
     Decline,
+    /// Like a short `Take`, but the caller drops the call after polling it this many times.
+    Cancel(u8),
+}
+
+/// A body's result, with padding that makes it worth compressing.
+#[derive(Debug, Serialize, Deserialize)]
+struct Receipt {
+    call: CallId,
+    padding: String,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -71,14 +86,22 @@ impl Service {
         self.journal.append(&Entry::Event(Event { at: now(), worker: self.worker, call, step }));
     }
 
-    async fn body(&self, Job(call, work): Job) -> Result<CallId, CallError> {
-        let Work::Take(millis) = work else { return Err(CallError::Declined) };
+    async fn body(&self, Job(call, work): Job) -> Result<Receipt, CallError> {
+        let millis = match work {
+            Work::Take(millis) => millis,
+            Work::Cancel(_) => 5,
+            Work::Decline => {
+                self.log(call, Step::Declined);
+                return Err(CallError::Declined);
+            }
+        };
         let attempt = Attempt::current();
         let identity = attempt.identity().text().to_owned();
-        self.log(call, Step::Effect { fence: attempt.fence().get(), takeover: attempt.is_takeover(), identity });
+        let (fence, takeover) = (attempt.fence().get(), attempt.is_takeover());
+        self.log(call, Step::Effect { fence, attempt: attempt.number(), takeover, identity });
         tokio::time::sleep(Duration::from_millis(millis)).await;
         self.log(call, Step::Finished);
-        Ok(call)
+        Ok(Receipt { call, padding: "-".repeat(200) })
     }
 
     async fn report_stalls(self: Arc<Self>) {
@@ -103,23 +126,23 @@ pub(super) fn charge_identity(key: u32) -> String {
 }
 
 #[idempotent(name = "chaos.charge", key = key, skip(service, job))]
-async fn charge(service: &Service, key: u32, job: Job) -> Result<Outcome<CallId>, CallError> {
+async fn charge(service: &Service, key: u32, job: Job) -> Result<Outcome<Receipt>, CallError> {
     Ok(service.body(job).await?.into())
 }
 
 /// Replaces [`charge`] after the first phase of a migration.
 #[idempotent(name = "chaos.pay", key = key, engine = engine, skip(engine, service, job))]
-async fn pay(engine: &Engine, service: &Service, key: u32, job: Job) -> Result<Outcome<CallId>, CallError> {
+async fn pay(engine: &Engine, service: &Service, key: u32, job: Job) -> Result<Outcome<Receipt>, CallError> {
     Ok(service.body(job).await?.into())
 }
 
 #[idempotent(name = "chaos.book", key = key, tx = tx, skip(service, job))]
-async fn book(tx: &mut PgConnection, service: &Service, key: u32, job: Job) -> Result<Outcome<CallId>, CallError> {
+async fn book(tx: &mut PgConnection, service: &Service, key: u32, job: Job) -> Result<Outcome<Receipt>, CallError> {
     sqlx::query("INSERT INTO effects VALUES ($1)").bind(i64::from(job.0.number)).execute(tx).await?;
     Ok(service.body(job).await?.into())
 }
 
-async fn transact(pool: &PgPool, service: &Service, job: Job) -> Result<Outcome<CallId>, CallError> {
+async fn transact(pool: &PgPool, service: &Service, job: Job) -> Result<Outcome<Receipt>, CallError> {
     // Sheds load in front of the pool. The pool's own timeout would abandon half-open connections, and a slow server
     // would then spend its time on those instead of recovering.
     let admitted = tokio::time::timeout(Duration::from_secs(1), service.transactions.acquire()).await;
@@ -136,7 +159,7 @@ async fn transact(pool: &PgPool, service: &Service, job: Job) -> Result<Outcome<
 async fn handle(
     State(service): State<Arc<Service>>,
     Extension(job): Extension<Job>,
-) -> Result<Json<CallId>, StatusCode> {
+) -> Result<Json<Receipt>, StatusCode> {
     service.body(job).await.map(Json).map_err(|_| StatusCode::BAD_GATEWAY)
 }
 
@@ -147,7 +170,7 @@ async fn request(router: Router, job: Job) -> Result<Reply, axum::BoxError> {
     let status = response.status();
     let body = to_bytes(response.into_body(), 4096).await?;
     Ok(match status {
-        StatusCode::OK => Reply::Stored { of: serde_json::from_slice(&body)? },
+        StatusCode::OK => Reply::Stored { of: serde_json::from_slice::<Receipt>(&body)?.call },
         StatusCode::BAD_GATEWAY => Reply::Declined,
         _ => {
             let problem: serde_json::Value = serde_json::from_slice(&body)?;
@@ -157,10 +180,10 @@ async fn request(router: Router, job: Job) -> Result<Reply, axum::BoxError> {
     })
 }
 
-fn reply(result: Result<Outcome<CallId>, CallError>) -> Reply {
+fn reply(result: Result<Outcome<Receipt>, CallError>) -> Reply {
     match result {
-        Ok(outcome) if outcome.is_durable() => Reply::Stored { of: *outcome },
-        Ok(outcome) => Reply::Unconfirmed { of: *outcome },
+        Ok(outcome) if outcome.is_durable() => Reply::Stored { of: outcome.call },
+        Ok(outcome) => Reply::Unconfirmed { of: outcome.call },
         Err(CallError::Declined) => Reply::Declined,
         Err(CallError::Sql(error)) => Reply::Failed(error.to_string()),
         Err(CallError::Idem(error)) => classify(error.kind().as_str(), format!("{error:?}")),
@@ -170,6 +193,7 @@ fn reply(result: Result<Outcome<CallId>, CallError>) -> Reply {
 fn classify(kind: &str, details: String) -> Reply {
     match kind {
         "not_durable" => Reply::NotDurable,
+        "exhausted" => Reply::Exhausted,
         "conflict" | "lease_lost" | "unrecorded" => Reply::Failed(kind.into()),
         "store_error" => Reply::Failed(details),
         _ => Reply::Unexpected(details),
@@ -177,23 +201,41 @@ fn classify(kind: &str, details: String) -> Reply {
 }
 
 /// Builds the engine, or one for each phase of a migration, and, for `tx`, the application's pool.
-fn connect(Args { setup, urls, .. }: &Args) -> Result<(Vec<Engine>, Option<PgPool>), axum::BoxError> {
-    let lease = Duration::from_micros(LEASE.unsigned_abs());
-    let policy = Policy::new().lease(lease).durability(setup.durability());
+fn connect(Args { setup, options, urls, .. }: &Args) -> Result<(Vec<Engine>, Option<PgPool>), axum::BoxError> {
     let pool = || PgPoolOptions::new().max_connections(POOL_SIZE.into()).connect_lazy(&urls[0]);
     let builder = match setup {
-        Setup::Postgres | Setup::Tx | Setup::Outbox => Engine::builder(PostgresStore::new(&pool()?)),
+        Setup::Postgres | Setup::Tx | Setup::Outbox => options.engine(*setup, PostgresStore::new(&pool()?)),
         Setup::Sentinel | Setup::SentinelReplicated => {
-            Engine::builder(RedisStore::from_sentinels(urls, &format!("redis://{MASTER_NAME}"))?)
+            options.engine(*setup, RedisStore::from_sentinels(urls, &format!("redis://{MASTER_NAME}"))?)
         }
-        Setup::Migration => return Ok((rollout::engines(&urls[0], &urls[urls.len() - 1], policy)?, None)),
-        _ => Engine::builder(RedisStore::from_url(&urls[0])?),
+        Setup::Migration => return Ok((rollout::engines(&urls[0], &urls[urls.len() - 1], options)?, None)),
+        _ => options.engine(*setup, RedisStore::from_url(&urls[0])?),
     };
-    Ok((vec![builder.policy(policy).build()?], setup.is_transactional().then(pool).transpose()?))
+    Ok((vec![builder.build()?], setup.is_transactional().then(pool).transpose()?))
 }
 
-#[tokio::main(flavor = "current_thread")]
-pub(crate) async fn run(args: &Args) -> Result<(), Error> {
+/// Runs `call`, unless its job cancels it. Counting polls reaches each await point regardless of the host's speed.
+async fn cancellable(Job(id, work): Job, call: impl Future<Output = Reply>) -> Reply {
+    let mut call = pin!(call);
+    let Work::Cancel(mut polls) = work else { return call.await };
+    poll_fn(|cx| {
+        polls -= 1;
+        match call.as_mut().poll(cx) {
+            Poll::Pending if polls == 0 && id.key % 2 == 0 => Poll::Ready(Reply::Cancelled),
+            Poll::Pending if polls == 0 => Poll::Ready(Reply::Disconnected),
+            poll => poll,
+        }
+    })
+    .await
+}
+
+pub(crate) fn run(args: &Args) -> Result<(), Error> {
+    let mut runtime =
+        if args.options.has(Choice::Threads) { Builder::new_multi_thread() } else { Builder::new_current_thread() };
+    runtime.worker_threads(2).enable_all().build()?.block_on(serve(args))
+}
+
+async fn serve(args: &Args) -> Result<(), Error> {
     let (engines, pool) = connect(args).map_err(Error::Setup)?;
     let service = Arc::new(Service {
         setup: args.setup,
@@ -222,7 +264,7 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
         let phase = if args.setup == Setup::Migration { rollout::phase(args.worker, call.key, now()) } else { 0 };
         let (engine, router) = (engines[phase].clone(), routers[phase].clone());
         let (callee, pool) = (Arc::clone(&service), pool.clone());
-        let task = tokio::spawn(async move {
+        let calling = Box::pin(async move {
             match pool {
                 Some(pool) => reply(transact(&pool, &callee, job).await),
                 None if call.key % 2 == 0 && phase > 0 => reply(pay(&engine, &callee, call.key, job).await),
@@ -230,6 +272,7 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
                 None => request(router, job).await.unwrap_or_else(|error| Reply::Unexpected(error.to_string())),
             }
         });
+        let task = tokio::spawn(cancellable(job, calling));
         let service = Arc::clone(&service);
         tokio::spawn(async move {
             let reply = task.await.unwrap_or_else(|panic| Reply::Unexpected(panic.to_string()));

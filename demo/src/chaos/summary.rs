@@ -6,12 +6,14 @@ use serde::Serialize;
 
 use super::check::{Anomaly, Finding};
 use super::fault::Kind;
+use super::options::Options;
 use super::setup::Setup;
 use crate::out::Out;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Summary {
     setup: Setup,
+    options: Options,
     calls: u32,
     keys: u32,
     #[serde(flatten)]
@@ -30,7 +32,14 @@ struct Counts {
 }
 
 impl Summary {
-    pub(super) fn new(setup: Setup, calls: u32, keys: u32, faults: &[Kind], findings: &[Finding]) -> Self {
+    pub(super) fn new(
+        setup: Setup,
+        options: Options,
+        calls: u32,
+        keys: u32,
+        faults: &[Kind],
+        findings: &[Finding],
+    ) -> Self {
         let counts = |includes: &dyn Fn(Kind) -> bool| {
             let count = |anomaly| {
                 findings.iter().filter(|found| found.anomaly == anomaly && found.cause.is_some_and(includes)).count()
@@ -48,16 +57,16 @@ impl Summary {
             by_fault.entry(kind).or_insert_with(|| counts(&|other| other == kind));
         }
         let unexplained = findings.iter().filter(|finding| finding.cause.is_none()).count();
-        Self { setup, calls, keys, total: counts(&|_| true), unexplained, by_fault }
+        Self { setup, options, calls, keys, total: counts(&|_| true), unexplained, by_fault }
     }
 }
 
 pub(super) fn print_table(runs: &[Summary], out: Out) {
-    out.line("\nsetup                  calls  faults  takeovers  lost claims  lost results  unexplained");
-    for Summary { setup, calls, total, unexplained, .. } in runs {
+    out.line("\nsetup                  calls  faults  takeovers  lost claims  lost results  unexplained  options");
+    for Summary { setup, options, calls, total, unexplained, .. } in runs {
         let Counts { faults, takeovers, lost_claims, lost_results } = total;
         out.line(format_args!(
-            "{setup:<19} {calls:>8} {faults:>7} {takeovers:>10} {lost_claims:>12} {lost_results:>13} {unexplained:>12}"
+            "{setup:<19} {calls:>8} {faults:>7} {takeovers:>10} {lost_claims:>12} {lost_results:>13} {unexplained:>12}  {options}"
         ));
     }
 }

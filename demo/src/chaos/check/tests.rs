@@ -1,6 +1,7 @@
 //! Small histories of one key. Times are in seconds, and call `n` runs on worker `n`.
 
 use super::*;
+use crate::chaos::journal::LEASE;
 
 const KEY: u32 = 7;
 const SLOT: usize = 70;
@@ -15,7 +16,7 @@ fn event(number: u32, at: Time, step: Step) -> Event {
 
 /// A call that performs its side effect at `start` and, unless it crashes, stores its result at `end`.
 fn runs(number: u32, start: Time, end: Option<Time>, takeover: bool) -> Vec<Event> {
-    let effect = Step::Effect { fence: number.into(), takeover, identity: String::new() };
+    let effect = Step::Effect { fence: number.into(), attempt: 1, takeover, identity: String::new() };
     let mut events = vec![event(number, start, Step::Called), event(number, start, effect)];
     if let Some(end) = end {
         events.push(event(number, end, Step::Finished));
@@ -29,11 +30,12 @@ fn replays(number: u32, at: Time, of: CallId) -> Vec<Event> {
 }
 
 fn fault(harm: Harm, reach: Reach, start: Time) -> Fault {
-    Fault { kind: Kind::Partition, reach, harm, start: start * SECOND, end: (start + 1) * SECOND }
+    let end = (start + 1) * SECOND;
+    Fault { kind: Kind::Partition, reach, harm, start: start * SECOND, restored: end, end }
 }
 
 fn history(setup: Setup, calls: &[Vec<Event>], fault: Fault) -> History {
-    let mut history = History::new(setup, calls.concat().into_iter().map(Entry::Event).collect(), vec![fault]);
+    let mut history = History::new(setup, LEASE, calls.concat().into_iter().map(Entry::Event).collect(), vec![fault]);
     history.slots.insert(KEY, SLOT);
     history
 }
@@ -132,10 +134,64 @@ fn a_timeline_interleaves_calls_and_faults() {
 #[test]
 fn a_changed_identity_needs_a_fault_that_interrupted_the_loser_of_a_race() {
     let mut moved = runs(1, 13, Some(13), true);
-    moved[1].step = Step::Effect { fence: 1, takeover: true, identity: "renamed".into() };
+    moved[1].step = Step::Effect { fence: 1, attempt: 1, takeover: true, identity: "renamed".into() };
     for (called, reach, explained) in [(10, Reach::All, true), (11, Reach::All, false), (10, Reach::Worker(0), false)] {
         let calls = [runs(0, 10, None, false), vec![event(2, called, Step::Called)], moved.clone()];
         let found = check(Setup::Migration, &calls, fault(Harm::Interrupts, reach, 10));
         assert_eq!(found, [(Anomaly::Relocated, explained), (Anomaly::Takeover, true)]);
+    }
+}
+
+#[test]
+fn a_live_worker_is_excused_only_by_a_long_outage() {
+    let unconfirmed =
+        vec![event(0, 11, Step::Finished), event(0, 11, Step::Returned(Reply::Unconfirmed { of: id(0) }))];
+    let calls = [runs(0, 10, None, false), unconfirmed, runs(1, 40, Some(40), true)];
+    let failover = Fault { end: 30 * SECOND, ..fault(Harm::LosesUnreplicated, Reach::All, 10) };
+    let brief = |start| fault(Harm::Interrupts, Reach::Worker(0), start);
+    let kill = |start| Fault { kind: Kind::KillWorker, ..brief(start) };
+    for (others, cause) in [
+        (vec![], None),
+        (vec![brief(10), brief(11)], None),
+        (vec![brief(14), brief(18)], None),
+        (vec![brief(14), brief(12)], Some(Kind::Partition)),
+        (vec![kill(12)], Some(Kind::KillWorker)),
+        (vec![kill(25)], None),
+    ] {
+        let mut history =
+            History { lease: 10 * SECOND, ..history(Setup::SentinelReplicated, &calls, failover.clone()) };
+        history.faults.extend(others);
+        assert_eq!(history.check(), [Finding { key: KEY, anomaly: Anomaly::Takeover, cause }], "{:?}", history.faults);
+    }
+}
+
+#[test]
+fn a_dropped_call_explains_a_takeover_only_if_its_body_was_dropped() {
+    for (reply, finished, explained) in
+        [(Reply::Cancelled, false, true), (Reply::Cancelled, true, false), (Reply::Disconnected, false, false)]
+    {
+        let mut first = runs(0, 10, None, false);
+        first.extend(finished.then(|| event(0, 10, Step::Finished)));
+        first.push(event(0, 10, Step::Returned(reply)));
+        let found = check(Setup::Redis, &[first, runs(1, 13, Some(13), true)], fault(Harm::None, Reach::All, 10));
+        assert_eq!(found, [(Anomaly::Takeover, explained)]);
+    }
+}
+
+#[test]
+fn only_bodies_and_abandoned_claims_count_as_attempts() {
+    let third = |takeover| Step::Effect { fence: 3, attempt: 3, takeover, identity: String::new() };
+    let (withdrawn, exhausted) = (Step::Returned(Reply::NotDurable), Step::Returned(Reply::Exhausted));
+    for (earlier, at, last, is_phantom) in [
+        (&withdrawn, 20, third(false), true),
+        (&withdrawn, 20, third(true), false),
+        (&Step::Declined, 11, third(false), false),
+        (&withdrawn, 11, exhausted.clone(), true),
+        (&withdrawn, 20, exhausted.clone(), false),
+        (&Step::Declined, 11, exhausted, false),
+    ] {
+        let calls = [vec![event(0, 10, earlier.clone()), event(1, 10, earlier.clone()), event(2, at, last)]];
+        let found = check(Setup::Redis, &calls, fault(Harm::LosesAll, Reach::All, 10));
+        assert_eq!(found, is_phantom.then_some((Anomaly::PhantomAttempt, false)).as_slice(), "{calls:?}");
     }
 }

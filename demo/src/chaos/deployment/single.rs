@@ -8,6 +8,7 @@ use test_support::{Proxy, RedisServer};
 use super::{Deployment, LINK_FAULTS, REDIS_FAULTS, Round, fill_memory, flush_scripts, link_fault};
 use crate::chaos::fault::{Harm, Kind, OUTAGE, Reach};
 use crate::chaos::fleet::WORKERS;
+use crate::chaos::options::WAITAOF_SERVER;
 use crate::error::Error;
 
 pub(crate) struct Single {
@@ -21,6 +22,18 @@ impl Single {
         // The page cache survives a killed process, so an fsync would only make the run depend on the disk's speed.
         let builder = RedisServer::builder().option("appendfsync", "no");
         let server = builder.option("appendonly", if has_aof { "yes" } else { "no" }).start()?;
+        Self::behind_proxies(server, has_aof)
+    }
+
+    pub(crate) fn fsynced() -> Result<Self, Error> {
+        let mut builder = RedisServer::builder().option("appendonly", "yes").option("appendfsync", "always");
+        if let Some(program) = std::env::var_os(WAITAOF_SERVER) {
+            builder = builder.program(program);
+        }
+        Self::behind_proxies(builder.start()?, true)
+    }
+
+    fn behind_proxies(server: RedisServer, has_aof: bool) -> Result<Self, Error> {
         let proxies = (0..WORKERS).map(|_| Proxy::start(server.port())).collect::<Result<_, _>>()?;
         Ok(Self { proxies, server, has_aof })
     }
