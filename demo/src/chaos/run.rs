@@ -79,9 +79,7 @@ impl Run<'_> {
         let drawn = Options::draw(self.setup, rng);
         match &self.args.options {
             None => Ok(drawn),
-            Some(options) if !options.suit(self.setup) => {
-                Err(Error::Setup("an option does not apply to this setup".into()))
-            }
+            Some(options) if !options.suit(self.setup) => Err(Error::UnsuitableOption),
             Some(options) => Ok(options.clone()),
         }
     }
@@ -125,7 +123,7 @@ impl Run<'_> {
         let (mut faults, mut unserved, mut deck) = (Vec::new(), Vec::new(), Vec::new());
         let kinds: Vec<_> = deployment.faults().into_iter().filter(|&kind| self.injects(kind)).collect();
         if kinds.is_empty() {
-            return Err(Error::Setup("--fault names no server or link fault of this setup".into()));
+            return Err(Error::NoFault);
         }
         for worker_kind in Fleet::FAULTS.map(|kind| self.injects(kind).then_some(kind)).into_iter().cycle() {
             if deck.is_empty() {
