@@ -39,9 +39,10 @@ pub(crate) struct Args {
 }
 
 /// The run of `cargo xtask ci`. Starting the servers and checking the keys bring it to about two minutes.
+/// Its seed draws every option, and the short lease for most setups.
 pub(crate) const CI: Args = Args {
     seconds: Some(80),
-    seed: Some(1),
+    seed: Some(10),
     setup: Vec::new(),
     rate: None,
     options: None,

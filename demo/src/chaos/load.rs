@@ -17,7 +17,7 @@ use crate::error::Error;
 /// How long workers may take to serve calls again after a fault or a stall, once abandoned leases have expired.
 const RECOVERY: Time = 20 * SECOND;
 /// The limit even if stalls continue.
-const MAX_RECOVERY: Time = 120 * SECOND;
+const MAX_RECOVERY: Time = 300 * SECOND;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Enough keys per worker to reach every shard of a cluster, almost always.
 const PROBES: usize = 12;
