@@ -51,8 +51,10 @@ impl<S: Store> Suite<'_, S> {
     /// Asserts that of all writes, only `held` is confirmed, and only for the attempt with `fence`.
     async fn confirms_only(&self, claim: &Claim, fence: Fence, held: Option<Written>) {
         let writes = [Written::Claim(claim.token), Written::Claim(Token::random()), Written::Result, Written::Unknown];
+        // Stores that predate this variant still pass `all`.
+        let writes = writes.into_iter().chain(self.must_reach.then_some(Written::Released));
         let others = [fence.get() - 1, fence.get() + 1].map(|other| Some((Fence::new(other), held?)));
-        let cases = writes.map(|written| (fence, written)).into_iter().chain(others.into_iter().flatten());
+        let cases = writes.map(|written| (fence, written)).chain(others.into_iter().flatten());
         join_all(cases.map(|(asked, written)| async move {
             let is_held = asked == fence && held == Some(written);
             let expected = if is_held { ConfirmReply::Durable } else { ConfirmReply::Changed };
@@ -98,7 +100,7 @@ impl<S: Store> Suite<'_, S> {
 
         let (claim, grant) = intent.won(store).await;
         answered(store.release(&intent.release(&claim, Some(grant))).await);
-        self.confirms_only(&claim, grant.fence, None).await;
+        self.confirms_only(&claim, grant.fence, self.must_reach.then_some(Written::Released)).await;
 
         let (claim, grant) = intent.unknown(store).await;
         self.confirms_only(&claim, grant.fence, Some(Written::Unknown)).await;
