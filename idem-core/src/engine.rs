@@ -23,13 +23,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::runtime;
-use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use self::builder::{EngineBuilder, Settings};
 use self::confirm::Required;
-use self::deferred::MAX_UNSENT;
+use self::deferred::Room;
 use self::fallback::Source;
 use self::names::Names;
 use self::renewer::Renewer;
@@ -68,7 +67,7 @@ struct Inner {
     renewers: Mutex<HashMap<runtime::Id, Renewer>>,
     /// The running calls, and what they left to be sent.
     running: TaskTracker,
-    deferred: Arc<Semaphore>,
+    deferred: Room,
     /// Whether `ready` has found that the server supports the durability level of claims.
     supports_claim_level: AtomicBool,
     instrumentation: Instrumentation,
@@ -107,7 +106,7 @@ impl Engine {
             renewers: Mutex::default(),
             running,
             fallbacks,
-            deferred: Arc::new(Semaphore::new(MAX_UNSENT)),
+            deferred: Room::new(),
             instrumentation: Instrumentation::default(),
             supports_claim_level: AtomicBool::new(false),
         }))
@@ -249,10 +248,6 @@ impl Engine {
 
     pub(crate) fn instrumentation(&self) -> &Instrumentation {
         &self.0.instrumentation
-    }
-
-    fn deferred(&self) -> &Arc<Semaphore> {
-        &self.0.deferred
     }
 
     /// The renewer of this runtime's claims. The first call starts it.

@@ -178,6 +178,9 @@ impl Redirect {
     }
 }
 
+const ONLY_DATABASE_0: &str = "this cluster only has database 0; remove the database number from the URL";
+const NO_SUCH_DATABASE: &str = "the database number in the URL is out of range";
+
 impl RequestError {
     /// No connection was made in time.
     pub(crate) fn unconnected_in_time() -> Self {
@@ -198,12 +201,16 @@ impl RequestError {
         matches!(self, Self::Word("ERR" | "NOPERM") | Self::Syntax)
     }
 
-    /// Whether a server rejected the credentials or their permissions.
+    /// Whether a server rejected the credentials, their permissions or the database number.
     pub(crate) fn denies_access(&self) -> bool {
         ["NOAUTH", "WRONGPASS", "NOPERM"].into_iter().any(|code| match self {
             Self::Word(word) => *word == code,
             // A diagnosis quotes the refusals that led to it, such as those of the sentinels.
-            Self::Unconnected(RedisCause::Setup(problem)) => problem.contains(&RedisCause::Refused(code).to_string()),
+            Self::Unconnected(RedisCause::Setup(problem)) => {
+                [&RedisCause::Refused(code).to_string()[..], ONLY_DATABASE_0, NO_SUCH_DATABASE]
+                    .iter()
+                    .any(|text| problem.contains(text))
+            }
             _ => false,
         })
     }
@@ -232,12 +239,8 @@ impl RequestError {
     pub(crate) fn connecting(error: &RedisError) -> Self {
         if error.to_string().contains("refused to switch database") {
             return match error.detail().unwrap_or_default() {
-                detail if detail.contains("cluster mode") => {
-                    Self::setup("this cluster only has database 0; remove the database number from the URL")
-                }
-                detail if detail.contains("out of range") => {
-                    Self::setup("the database number in the URL is out of range")
-                }
+                detail if detail.contains("cluster mode") => Self::setup(ONLY_DATABASE_0),
+                detail if detail.contains("out of range") => Self::setup(NO_SUCH_DATABASE),
                 detail if detail.contains("Authentication") => Self::Word("NOAUTH"),
                 detail if detail.contains("permissions") => Self::Word("NOPERM").of_command("SELECT"),
                 _ => Self::setup("the server refused to select the database in the URL"),

@@ -50,7 +50,7 @@ impl RedisStore {
     /// has `post_create` hooks, see [`RedisStoreBuilder::run_pool_hooks`].
     #[must_use]
     pub fn new(pool: Pool) -> Self {
-        let topology = Topology::new(vec![Endpoint::Pool { pool, runs_hooks: false }], Vec::new());
+        let topology = Topology::new(vec![Endpoint::Pool { pool, hooks: None }], Vec::new());
         Self { topology, keyspace: Keyspace::default(), scripts_only: false }
     }
 

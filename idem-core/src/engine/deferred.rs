@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Engine;
@@ -12,7 +13,8 @@ use super::renewer::{Renewal, Renewer};
 use crate::clock::Instant;
 use crate::error::Failure;
 use crate::metrics::UNRECORDED;
-use crate::protocol::{Complete, CompleteReply, GivenUp, Release, ReleaseReply, Written};
+use crate::protocol::locate::Finding;
+use crate::protocol::{Complete, CompleteReply, GivenUp, InspectReply, Release, ReleaseReply, Written};
 use crate::telemetry::instruments::Instruments;
 
 /// What an ended call leaves to be sent.
@@ -26,10 +28,42 @@ pub(crate) enum Unsent {
 }
 
 /// No more than this piles up while a store cannot be reached.
-pub(crate) const MAX_UNSENT: usize = 4096;
+const MAX_UNSENT: usize = 4096;
+/// The memory for repeated writes, in KiB. While a replica is away, every call leaves one for the length of a lease.
+const MAX_REPEATED: usize = 256 << 10;
+/// About what a repeated write needs besides its result, in KiB.
+const TASK_SIZE: usize = 4;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// During a failover, a write and its confirmation can reach different servers for about this long.
+const SETTLING: Duration = Duration::from_secs(3);
+
+/// Bounds the background writes of an engine.
+pub(super) struct Room {
+    unsent: Arc<Semaphore>,
+    repeated: Arc<Semaphore>,
+}
+
+impl Room {
+    pub(super) fn new() -> Self {
+        Self { unsent: Semaphore::new(MAX_UNSENT).into(), repeated: Semaphore::new(MAX_REPEATED).into() }
+    }
+
+    fn reserve(&self, unsent: &Unsent, progress: Progress) -> Option<OwnedSemaphorePermit> {
+        let bytes = if let Unsent::Complete(complete, _) = unsent { complete.kept.payload.len() } else { 0 };
+        let (room, capacity, size) = if progress == Progress::Written {
+            (&self.repeated, MAX_REPEATED, TASK_SIZE + bytes / 1024)
+        } else {
+            (&self.unsent, MAX_UNSENT, 1)
+        };
+        // Withdrawals pile up by the thousand during an outage, and must leave room for outcomes.
+        if matches!(unsent, Unsent::Retract(..)) && room.available_permits() <= capacity / 2 {
+            return None;
+        }
+        Arc::clone(room).try_acquire_many_owned(size.try_into().ok()?).ok()
+    }
+}
 
 /// How far a call got with its write.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,21 +85,31 @@ impl Engine {
         renewer: &Renewer,
         until_done: (Option<Renewal>, TaskTrackerToken),
     ) {
-        // Withdrawals and repeats pile up by the thousand during an outage, and must leave room for unwritten outcomes.
-        let reserved = match (&unsent, progress) {
-            (Unsent::Retract(..), _) => MAX_UNSENT / 2,
-            (_, Progress::Written) => MAX_UNSENT / 4,
-            _ => 0,
-        };
-        let has_room = self.deferred().available_permits() > reserved;
+        let permit = self.0.deferred.reserve(&unsent, progress);
         let entry = Entry { unsent, progress };
-        let permit = has_room.then(|| Arc::clone(self.deferred()).try_acquire_owned().ok()).flatten();
         let Some(permit) = permit else { return };
         let engine = self.clone();
         renewer.home().spawn(async move {
             // Capture the whole entry so that its `Drop` impl reports the lost write if this task is cancelled.
             let (mut entry, _until_done) = (entry, (until_done, permit));
             entry.finish(&engine, until).await;
+        });
+    }
+
+    /// Repeats an acknowledged withdrawal until `until`, because its claim may still appear: after a delay, a stalled commit
+    /// or a failover. A shutdown does not wait for this.
+    pub(crate) fn keep_withdrawing(&self, release: Release, instruments: Arc<Instruments>, until: Instant) {
+        let (engine, mut unsent) = (self.downgrade(), Unsent::Retract(release, instruments));
+        let Some(permit) = self.0.deferred.reserve(&unsent, Progress::Written) else { return };
+        self.renewer().home().spawn(async move {
+            let (_permit, mut pause) = (permit, LONGEST_PAUSE);
+            while let Some(left) = until.checked_duration_since(Instant::now()).filter(|left| *left > LONGEST_PAUSE / 2)
+            {
+                tokio::time::sleep(pause.min(left / 2).mul_f64(rand::random_range(0.8..1.0))).await;
+                let Some(engine) = engine.upgrade() else { return };
+                unsent.send(&engine, Instant::now()).await;
+                pause *= 2;
+            }
         });
     }
 }
@@ -77,22 +121,30 @@ struct Entry {
 }
 
 impl Entry {
-    async fn finish(&mut self, engine: &Engine, until: Instant) {
-        let (mut pause, mut has_changed) = (FIRST_PAUSE, false);
+    async fn finish(&mut self, engine: &Engine, mut until: Instant) {
+        let (mut pause, mut changed_at) = (FIRST_PAUSE, None::<Instant>);
+        if let (Unsent::Complete(complete, _), Progress::Written) = (&self.unsent, self.progress) {
+            until = until.min(Instant::now() + Duration::from_millis(complete.retention));
+        }
         loop {
-            let (reply, outcome) = (self.unsent.send(engine, until).await, self.unsent.outcome());
-            let Some((claim, written)) = outcome else { return };
+            let reply = if self.has_result(engine).await { Some(true) } else { self.unsent.send(engine, until).await };
+            if let (Unsent::Retract(release, instruments), Some(false)) = (&self.unsent, reply) {
+                engine.keep_withdrawing(release.clone(), Arc::clone(instruments), until);
+            }
+            let Some((claim, written)) = self.unsent.outcome() else { return };
             match reply {
                 Some(true) => self.progress = Progress::Written,
                 // Repeating a release changes nothing, so only its confirmation shows whether it has been superseded.
-                Some(false) if written == Written::Released && !has_changed => {}
+                Some(false) if written == Written::Released && changed_at.is_none_or(|at| at.elapsed() < SETTLING) => {}
                 Some(false) => return self.on_superseded(written),
                 None => {}
             }
             if reply.is_some() {
                 let write = (&claim.claim.identity, claim.grant.fence, written);
                 match engine.confirm_quietly(write, claim.policy.result_durability, &claim.instruments).await {
-                    Err(Failure::NotDurable(cause)) => has_changed = cause.is::<Changed>(),
+                    Err(Failure::NotDurable(cause)) => {
+                        changed_at = cause.is::<Changed>().then(|| changed_at.unwrap_or_else(Instant::now));
+                    }
                     _ => return,
                 }
             }
@@ -107,6 +159,21 @@ impl Entry {
             tokio::time::sleep(rand::random_range(pause / 2..=pause)).await;
             pause = (pause * 2).min(LONGEST_PAUSE).min(left / 4).max(FIRST_PAUSE);
         }
+    }
+
+    /// Returns whether the store still holds an acknowledged result, which then need not be sent again.
+    async fn has_result(&self, engine: &Engine) -> bool {
+        let (Unsent::Complete(complete, claim), Progress::Written) = (&self.unsent, self.progress) else {
+            return false;
+        };
+        let store = engine.store();
+        let reply = store
+            .ask("inspect", 1, store.timeout() / 2, &claim.instruments, |store| store.inspect(&complete.identity))
+            .await;
+        reply.is_ok_and(|reply| {
+            Finding::of(&reply) == Finding::Finished
+                && matches!(reply, InspectReply::Known(known) if known.fence == claim.grant.fence)
+        })
     }
 
     /// An acknowledged result that is gone has been lost, while an unknown outcome may simply have been resolved.

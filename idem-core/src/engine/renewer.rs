@@ -233,7 +233,10 @@ async fn renew(engine: Engine, shared: Arc<Shared>, at: usize, claim: Arc<OwnedC
 
 /// Returns `false` if a renewal may have gone to a primary that has been replaced. The wait lets the store notice that.
 async fn is_replicated(engine: &Engine, claim: &OwnedClaim) -> bool {
-    let level @ Durability::Replicated { .. } = claim.policy.claim_durability else { return true };
+    let levels = [claim.policy.claim_durability, claim.policy.result_durability];
+    let Some(level) = levels.into_iter().find(|level| matches!(level, Durability::Replicated { .. })) else {
+        return true;
+    };
     let write = (&claim.claim.identity, claim.grant.fence, Written::Claim(claim.claim.token));
     engine.confirm_quietly(write, level, &claim.instruments).await.is_ok()
 }

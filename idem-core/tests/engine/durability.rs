@@ -138,6 +138,34 @@ async fn shutdown_waits_for_an_unconfirmed_result_while_its_lease_lasts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn thousands_of_unconfirmed_results_are_all_repeated() {
+    let engine = Confirming::new(&vec![TIMES_OUT; 50_000]).engine(POLICY.result_durability(LEVEL));
+    for key in 0..5000 {
+        engine.operation("pay").key(&key).run(async |_| Ok::<_, Error>(())).await.unwrap();
+    }
+    assert_eq!(engine.shutdown(Duration::ZERO).await, 5000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_withdrawal_that_a_failover_loses_is_repeated() {
+    let store = Confirming::new(&[Wait::Takes(LEASE * 100)]);
+    let engine = store.clone().engine(DURABLE.lease(10 * LEASE).max_attempts(NonZeroU32::MIN));
+    let replicate = async {
+        sleep(TIMEOUT).await;
+        let identity = store.page(&List::first(None)).await.unwrap().found.remove(0).identity;
+        let copy = |stored: Stored<'_>| Write::Put { record: stored.record.clone(), life: stored.left.unwrap() };
+        let claim = store.update(&identity, |stored| Step { reply: stored.map(copy), write: Write::Nothing }).await;
+        (identity, claim.unwrap().unwrap())
+    };
+    let (first, (identity, claim)) = tokio::join!(must_not_run(&engine), replicate);
+    assert_eq!(first.unwrap_err().kind(), ErrorKind::NotDurable);
+    sleep(LEASE).await;
+    store.update(&identity, |_| Step { reply: (), write: claim.clone() }).await.unwrap();
+    sleep(11 * LEASE).await;
+    assert_eq!(run(&engine).await.unwrap().attempt(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn claims_and_results_have_separate_levels() {
     let durable =
         async |policy, script: &[Wait]| run(&Confirming::new(script).engine(policy)).await.unwrap().is_durable();

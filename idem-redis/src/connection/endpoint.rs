@@ -19,7 +19,7 @@ pub(crate) enum Endpoint {
     /// The server of an application's pool. A pool hides its settings, so they can't be used for another server.
     Pool {
         pool: Pool,
-        runs_hooks: bool,
+        hooks: Option<super::pool::Hooks>,
     },
     Direct(Box<Direct>),
 }
@@ -67,8 +67,8 @@ impl Endpoint {
     /// Connects without a timeout, unless a pool has its own.
     pub(super) async fn connect(&self) -> Result<MultiplexedConnection, RequestError> {
         let opened = match self {
-            Self::Pool { pool, runs_hooks: true } => return super::pool::take_new(pool).await,
-            Self::Pool { pool, runs_hooks: false } => pool.manager().create().await,
+            Self::Pool { pool, hooks: Some(hooks) } => return Box::pin(hooks.connect(pool)).await,
+            Self::Pool { pool, hooks: None } => pool.manager().create().await,
             Self::Direct(direct) => direct.connect().await,
         };
         opened.map_err(|error| RequestError::connecting(&error))

@@ -93,11 +93,6 @@ impl Connection {
         self.0.rotation.get_or_init(|| tokio::spawn(rotate).abort_handle());
     }
 
-    /// Retires this server's connections as `NOREPLICAS` does, in case its address leads to another server by now.
-    pub(crate) fn on_missing_replicas(&self) {
-        self.health().on_error(&RequestError::Word("NOREPLICAS"));
-    }
-
     pub(super) fn health(&self) -> &Health {
         &self.0.health
     }

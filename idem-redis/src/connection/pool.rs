@@ -2,9 +2,10 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use deadpool::managed::{HookError, Object, PoolError, Timeouts};
+use deadpool::managed::{HookError, Manager as _, Object, PoolError, Timeouts};
 use deadpool_redis::Pool;
 use redis::Value;
 use redis::aio::MultiplexedConnection;
@@ -13,9 +14,37 @@ use super::connector::CONNECT_TIMEOUT;
 use super::endpoint::Endpoint;
 use super::node::{Node, Purpose};
 use crate::error::RequestError;
+use crate::info::text;
+
+/// Remembers which database the hooks select.
+#[derive(Clone, Default)]
+pub(crate) struct Hooks(Arc<OnceLock<u32>>);
+
+impl Hooks {
+    pub(super) async fn connect(&self, pool: &Pool) -> Result<MultiplexedConnection, RequestError> {
+        // Running bodies may hold every slot, and would lose their leases if renewals waited for one.
+        let status = pool.status();
+        if let Some(database) =
+            self.0.get().filter(|_| status.size + status.waiting >= status.max_size + status.available)
+        {
+            let mut connection = pool.manager().create().await.map_err(|error| RequestError::connecting(&error))?;
+            if redis::cmd("SELECT").arg(database).exec_async(&mut connection).await.is_ok() {
+                return Ok(connection);
+            }
+        }
+        let mut connection = take_new(pool).await?;
+        if self.0.get().is_none()
+            && let Ok(info) = connection.send_packed_command(redis::cmd("CLIENT").arg("INFO")).await
+            && let Some(database) = text(info).split(' ').find_map(|field| field.strip_prefix("db=")?.parse().ok())
+        {
+            self.0.get_or_init(|| database);
+        }
+        Ok(connection)
+    }
+}
 
 /// Takes a new connection out of `pool`. A used one could have another user's state, or belong to another runtime.
-pub(super) async fn take_new(pool: &Pool) -> Result<MultiplexedConnection, RequestError> {
+async fn take_new(pool: &Pool) -> Result<MultiplexedConnection, RequestError> {
     // This handle yields plain objects, which expose their metrics.
     let pool = pool.weak().upgrade().expect("the caller holds the pool");
     loop {
@@ -45,7 +74,7 @@ pub(super) async fn take_new(pool: &Pool) -> Result<MultiplexedConnection, Reque
 
 /// Returns a warning if the store skips hooks, and a pooled connection can't see a write to the unique `scratch_key`.
 pub(crate) async fn check_database(node: &Node, scratch_key: &str) -> Option<&'static str> {
-    let Endpoint::Pool { pool, runs_hooks: false } = node.endpoint() else { return None };
+    let Endpoint::Pool { pool, hooks: None } = node.endpoint() else { return None };
     let probe = async {
         let own = node.connection(Purpose::Calls).await.ok()?;
         let mut pooled = pool.timeout_get(&Timeouts { wait: Some(Duration::ZERO), ..pool.timeouts() }).await.ok()?;

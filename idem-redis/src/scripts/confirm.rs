@@ -38,7 +38,13 @@ pub(crate) async fn confirm(route: &mut Route<'_>, key: &str, request: &Confirm)
         ("touched", Wait::Reached) => Ok(ConfirmReply::Durable),
         ("touched", Wait::TimedOut) => Ok(ConfirmReply::NotYet),
         ("touched", Wait::Unsupported(why)) => Err(StoreError::Config(RedisCause::Setup(why.into()).into())),
-        ("changed", _) => Ok(ConfirmReply::Changed),
+        ("changed", _) => {
+            // Waits have their own connection, which may have reached a new primary first. A release is often just retried.
+            if request.written != Written::Released {
+                route.connection.give_up();
+            }
+            Ok(ConfirmReply::Changed)
+        }
         _ => Err(RequestError::undeclared().into()),
     }
 }

@@ -99,8 +99,8 @@ impl RedisStoreBuilder {
 
     /// Runs the pool's `post_create` hooks on the store's connections.
     ///
-    /// To connect, the store then waits for a free slot in the pool and closes the pool's idle connections. An open
-    /// connection occupies no slot.
+    /// To connect, the store briefly takes a slot of the pool and closes its idle connections. If the pool is exhausted
+    /// later on, the store connects without the hooks, to the database that they selected before. That needs `+client|info`.
     ///
     /// Without this option, records are stored in the database of the pool's URL. If a hook selects another one, pass
     /// [`RedisStore::new`] with the same pool as a [`Fallback`](idem_core::Fallback), or finished calls will run again.
@@ -159,7 +159,9 @@ impl RedisStoreBuilder {
         let keyspace = self.prefix.map_or_else(|| Ok(Keyspace::default()), Keyspace::new)?;
         let topology = match self.target {
             Target::Pool(_) if !self.settings.is_default() => return Err(BuildError::Pool),
-            Target::Pool(pool) => Topology::new(vec![Endpoint::Pool { pool, runs_hooks: self.runs_hooks }], Vec::new()),
+            Target::Pool(pool) => {
+                Topology::new(vec![Endpoint::Pool { pool, hooks: self.runs_hooks.then(Default::default) }], Vec::new())
+            }
             Target::Urls { .. } if self.runs_hooks => return Err(BuildError::NoPool),
             Target::Urls { seeds, sentinels } => {
                 let seeds = endpoints(seeds, &self.settings)?;

@@ -165,7 +165,7 @@ impl Route<'_> {
         // A replaced primary can keep accepting writes, but its replicas have left it.
         if matches!((&reply, level), (Ok((_, Wait::TimedOut)), Durability::Replicated { .. })) {
             if self.topology.map.standalone().is_some() {
-                self.connection.on_missing_replicas();
+                self.connection.give_up();
             } else {
                 drop(self.topology.map.refresh_without(&self.node, self.topology.patience));
             }

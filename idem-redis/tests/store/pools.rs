@@ -68,3 +68,14 @@ async fn migrating_to_the_selected_database_repeats_nothing() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_exhausted_pool_does_not_keep_the_store_from_reconnecting() {
+    let server = server();
+    let pool = selecting(&server, 1);
+    let engine = patient(with_hooks(&pool));
+    assert!(call(&engine, "k").await.unwrap());
+    let _only_slot = pool.get().await.unwrap();
+    server.accepts(&["CLIENT", "KILL", "TYPE", "normal"]).unwrap();
+    assert!(!call(&engine, "k").await.unwrap());
+}

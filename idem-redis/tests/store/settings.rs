@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use deadpool_redis::{Config, Runtime};
+use idem_core::{Error, OnOutage, Policy};
 use idem_redis::{BuildError, RedisStoreBuilder};
 use test_support::{Cluster, Proxy};
 
@@ -49,4 +50,12 @@ fn settings_that_cannot_be_applied_are_rejected() {
     ] {
         assert_eq!(builder.build().unwrap_err(), expected);
     }
+}
+
+#[tokio::test]
+async fn a_wrong_database_number_is_not_an_outage() {
+    let server = server();
+    let engine = patient(idem_redis::RedisStore::from_url(&format!("redis://127.0.0.1:{}/99", server.port())).unwrap());
+    let lenient = engine.operation("job").policy(Policy::inherit().on_outage(OnOutage::RunUnprotected));
+    lenient.key("k").run(async |_| Ok::<_, Error>(())).await.expect_err("the body must not run");
 }

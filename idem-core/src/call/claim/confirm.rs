@@ -3,6 +3,7 @@
 //! This runs after the outage policy has been applied, so no failure here can lead to an unprotected run.
 
 use std::pin::pin;
+use std::sync::Arc;
 
 use super::locate::Lookup;
 use super::{Claiming, Target, Won};
@@ -10,7 +11,7 @@ use crate::engine::Engine;
 use crate::error::Failure;
 use crate::lease::Lease;
 use crate::policy::OnUnrecorded;
-use crate::protocol::{Claim, Grant, Written};
+use crate::protocol::{Claim, Grant, Release, Written};
 use crate::record::Ending;
 
 impl Claiming {
@@ -56,6 +57,9 @@ impl Claiming {
         };
         // A failed release is retried in the background.
         let _ = unused.withdraw(claim.ttl).await;
+        if let Failure::NotDurable(_) = failure {
+            engine.keep_withdrawing(Release::unused(claim), Arc::clone(instruments), lease.sure_until());
+        }
         Err(failure)
     }
 }

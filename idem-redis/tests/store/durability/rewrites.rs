@@ -108,5 +108,8 @@ async fn renewals_follow_the_new_primary_behind_one_address() {
         assert!(matches!(status(&replica, "slow").await, Some(Status::InFlight { .. })));
         Ok::<_, Error>(())
     };
-    job(&engine, replicated(1, lease / 8).lease(lease), "slow").run(body).await.unwrap();
+    job(&engine, replicated(1, lease / 16).claim_durability(Durability::Acknowledged).lease(lease), "slow")
+        .run(body)
+        .await
+        .unwrap();
 }
