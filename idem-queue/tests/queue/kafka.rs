@@ -6,14 +6,14 @@ mod redrive;
 use std::cell::{Cell, RefCell};
 use std::future::ready;
 
-use idem_queue::{Delivery, Kafka, KafkaPublisher, Message, Publisher, Source, json};
+use idem_queue::{Kafka, KafkaPublisher, Message, Publisher, Source, json};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use rdkafka::{ClientConfig, TopicPartitionList};
 
-use crate::suite::{Broker, Ledger, consumer, numbers, shared_tests};
+use crate::suite::{Broker, Ledger, consumer, next, numbers, shared_tests};
 use crate::{AppError, ms, until};
 
 const PARTITIONS: i32 = 4;
@@ -172,16 +172,6 @@ async fn a_record_above_the_default_producer_limit_can_be_dead_lettered_and_redr
 async fn started(mut source: Kafka) -> Kafka {
     source.start(1).await.unwrap();
     source
-}
-
-async fn next<S: Source>(source: &S) -> Delivery<S::Receipt> {
-    let mut delivery = None;
-    until(async || {
-        delivery = source.receive(1).await.unwrap().pop();
-        delivery.is_some()
-    })
-    .await;
-    delivery.unwrap()
 }
 
 /// Acknowledges the next record and returns its payload.

@@ -8,13 +8,13 @@ use std::sync::{Arc, LazyLock};
 
 use futures_util::future::{BoxFuture, join_all};
 use idem::idempotent;
-use idem_queue::{Delivery, Message, Publisher, QueueError, RabbitMq, RabbitMqPublisher, Source, json};
+use idem_queue::{Message, Publisher, QueueError, RabbitMq, RabbitMqPublisher, Source, json};
 use lapin::options::{BasicGetOptions, BasicPublishOptions, QueueDeclareOptions, QueueDeleteOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Connection, ConnectionProperties};
 use test_support::RabbitMqServer;
 
-use crate::suite::{Broker, Ledger, consumer, numbers, shared_tests};
+use crate::suite::{Broker, Ledger, consumer, next, numbers, shared_tests};
 use crate::{AppError, until};
 
 pub(crate) static SERVER: LazyLock<RabbitMqServer> = LazyLock::new(|| RabbitMqServer::start().unwrap());
@@ -63,16 +63,6 @@ fn dial(url: &str) -> impl Fn() -> BoxFuture<'static, lapin::Result<Connection>>
 async fn started(mut source: RabbitMq) -> RabbitMq {
     source.start(16).await.unwrap();
     source
-}
-
-async fn next<S: Source>(source: &S) -> Delivery<S::Receipt> {
-    let mut delivery = None;
-    until(async || {
-        delivery = source.receive(1).await.unwrap().pop();
-        delivery.is_some()
-    })
-    .await;
-    delivery.unwrap()
 }
 
 impl Broker for Rabbit {

@@ -3,15 +3,13 @@
 mod deliveries;
 mod outages;
 
-use idem_queue::{
-    Delivery, History, Message, Publisher, QueueError, RedisStreams, RedisStreamsPublisher, Source, json,
-};
+use idem_queue::{History, Message, Publisher, QueueError, RedisStreams, RedisStreamsPublisher, Source, json};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, FromRedisValue, Value};
 use test_support::RedisServer;
 use tokio::time::{Instant, sleep};
 
-use crate::suite::{Broker, Ledger, consumer, numbers, peek, shared_tests};
+use crate::suite::{Broker, Ledger, consumer, next, numbers, peek, shared_tests};
 use crate::{ms, until};
 
 pub(crate) struct Streams {
@@ -79,16 +77,6 @@ impl Broker for Streams {
 }
 
 shared_tests!(Streams);
-
-async fn next<S: Source>(source: &S) -> Delivery<S::Receipt> {
-    let mut found = None;
-    until(async || {
-        found = source.receive(1).await.unwrap().pop();
-        found.is_some()
-    })
-    .await;
-    found.unwrap()
-}
 
 #[tokio::test]
 async fn a_retry_keeps_its_history_and_a_delay_beyond_the_visibility_timeout() {

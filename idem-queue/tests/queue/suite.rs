@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use futures_util::future::{TryFutureExt as _, join_all, try_join_all};
 use idem::{Engine, RedisStore};
-use idem_queue::{Consumer, Disposition, Message, Reason, Source, json};
+use idem_queue::{Consumer, Delivery, Disposition, Message, Reason, Source, json};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use test_support::{Proxy, RedisServer};
 use tokio::time::sleep;
@@ -101,6 +101,16 @@ pub(crate) fn numbers(count: u32) -> Vec<Message> {
 
 pub(crate) fn consumer<S: Source>(source: S) -> Consumer<S, AppError> {
     Consumer::new(source).concurrency(4).rules(app_rules().backoff(ms(20), ms(100)))
+}
+
+pub(crate) async fn next<S: Source>(source: &S) -> Delivery<S::Receipt> {
+    let mut found = None;
+    until(async || {
+        found = source.receive(1).await.unwrap().pop();
+        found.is_some()
+    })
+    .await;
+    found.unwrap()
 }
 
 /// Reads `count` messages without settling them, sorted by id.
