@@ -6,6 +6,7 @@ mod credentials;
 mod diagnose;
 mod endpoint;
 mod health;
+mod hooks;
 mod multiplexed;
 mod node;
 mod pipeline;

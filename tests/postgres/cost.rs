@@ -27,7 +27,8 @@ async fn no_claim_reads_the_whole_table() {
     let stats = "SELECT idx_scan, seq_scan FROM pg_stat_user_tables WHERE relname = 'idem_records'";
     let whole = loop {
         let (by_index, whole): (i64, i64) = sqlx::query_as(stats).fetch_one(&db.pool).await.unwrap();
-        if by_index + whole >= 42 {
+        // Each call looks its key up twice.
+        if by_index + whole >= 82 {
             break whole;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;

@@ -12,7 +12,6 @@ use std::time::Duration;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::locations::{Location, Locations};
-use super::prepare::Prepared;
 use super::replay::Answer;
 use super::run::Run;
 use super::span::CallSpan;
@@ -30,6 +29,15 @@ use crate::policy::{OnConflict, OnOutage, Policy};
 use crate::protocol::{Claim, ClaimReply, Grant, Release, Replay};
 use crate::record::{Fence, Origin, Token};
 use crate::store::StoreErrorKind;
+
+/// A valid call.
+pub(super) struct Prepared {
+    pub(super) policy: Policy,
+    pub(super) claim: Claim,
+    /// `None` without fallbacks and earlier forms.
+    pub(super) locations: Option<Box<Locations>>,
+    pub(super) has_key: bool,
+}
 
 /// A checked call that is about to claim.
 pub(crate) struct Claiming {

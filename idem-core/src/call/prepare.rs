@@ -1,6 +1,6 @@
 //! Validates a call, and determines its policy, claim and locations.
 
-use super::claim::Claiming;
+use super::claim::{Claiming, Prepared};
 use super::locations::{Locations, Parts};
 use super::span::{self, CallSpan};
 use super::{Arguments, Call, attempt, transaction};
@@ -12,15 +12,6 @@ use crate::key::{InvalidKey, Key};
 use crate::policy::{ConfigError, Policy, millis};
 use crate::protocol::{Claim, OnCrash};
 use crate::record::Token;
-
-/// A valid call.
-pub(super) struct Prepared {
-    pub(super) policy: Policy,
-    pub(super) claim: Claim,
-    /// `None` without fallbacks and earlier forms.
-    pub(super) locations: Option<Box<Locations>>,
-    pub(super) has_key: bool,
-}
 
 impl Call {
     pub(super) fn check(mut self, may_be_unknown: bool, in_tx: bool) -> Result<Claiming, Error> {

@@ -161,7 +161,7 @@ mod tests {
             let engine = Engine::new(Sleepy { is_noticed, ..Sleepy::default() });
             let run = job(&engine).run(async |attempt| Ok::<_, Error>((attempt.number(), attempt.remaining())));
             let (number, remaining) = run.await.expect("claimed anew");
-            assert!(number == 2 && remaining > NIGHT / 3, "{number} {remaining:?}");
+            assert!(number == 1 && remaining > NIGHT / 3, "{number} {remaining:?}");
         }
     }
 

@@ -19,7 +19,7 @@ pub(crate) enum Endpoint {
     /// The server of an application's pool. A pool hides its settings, so they can't be used for another server.
     Pool {
         pool: Pool,
-        hooks: Option<super::pool::Hooks>,
+        hooks: Option<super::hooks::Hooks>,
     },
     Direct(Box<Direct>),
 }
