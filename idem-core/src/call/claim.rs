@@ -332,9 +332,10 @@ impl Unused<'_> {
 impl Drop for Unused<'_> {
     fn drop(&mut self) {
         if self.may_have_won {
-            let Claiming { span, renewer, running, .. } = self.call;
+            let Claiming { policy, span, renewer, running, .. } = self.call;
             let until = Instant::now() + Duration::from_millis(self.claim.lease);
-            let unsent = Unsent::Retract(Release::unused(self.claim), Arc::clone(span.instruments()));
+            let unsent =
+                Unsent::Retract(Release::unused(self.claim), Arc::clone(span.instruments()), policy.claim_durability);
             self.engine.send_later((unsent, Progress::Unanswered), until, renewer, (None, running.clone()));
         }
     }

@@ -73,7 +73,8 @@ impl Run {
         if self.claim.is_protected() {
             self.renewal = Some(self.renewer.renew(Arc::clone(&self.claim)));
             let unused = Release::unused(&self.claim.claim);
-            self.unsent = Some(Unsent::Retract(unused, Arc::clone(&self.claim.instruments)));
+            self.unsent =
+                Some(Unsent::Retract(unused, Arc::clone(&self.claim.instruments), self.claim.policy.claim_durability));
         }
         self
     }

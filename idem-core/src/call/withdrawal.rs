@@ -61,7 +61,11 @@ impl Run {
             self.claim.is_ending.store(true, Ordering::Release);
             self.renewal = None;
             let unused = Release::unused(&self.claim.claim);
-            self.unsent = Some(Unsent::Retract(unused.clone(), Arc::clone(&self.claim.instruments)));
+            self.unsent = Some(Unsent::Retract(
+                unused.clone(),
+                Arc::clone(&self.claim.instruments),
+                self.claim.policy.claim_durability,
+            ));
             let sent = self.engine.store().release(&unused, Instant::now(), &self.claim.instruments);
             if self.span.inside(pin!(sent)).await.is_ok() {
                 self.unsent = None;

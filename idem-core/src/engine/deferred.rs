@@ -11,6 +11,7 @@ use super::confirm::Changed;
 use super::owned::OwnedClaim;
 use super::renewer::{Renewal, Renewer};
 use crate::clock::Instant;
+use crate::durability::Durability;
 use crate::error::Failure;
 use crate::metrics::UNRECORDED;
 use crate::protocol::locate::Finding;
@@ -19,8 +20,8 @@ use crate::telemetry::instruments::Instruments;
 
 /// What an ended call leaves to be sent.
 pub(crate) enum Unsent {
-    /// Nothing ran under its claim, which may not even have been answered.
-    Retract(Release, Arc<Instruments>),
+    /// Nothing ran under its claim, which may not even have been answered. The level is that of the claim.
+    Retract(Release, Arc<Instruments>, Durability),
     /// Its body ended with an error.
     Release(Release, Arc<OwnedClaim>),
     /// Its body has a result.
@@ -99,7 +100,7 @@ impl Engine {
     /// Repeats an acknowledged withdrawal until `until`, because its claim may still appear: after a delay, a stalled commit
     /// or a failover. A shutdown does not wait for this.
     pub(crate) fn keep_withdrawing(&self, release: Release, instruments: Arc<Instruments>, until: Instant) {
-        let (engine, mut unsent) = (self.downgrade(), Unsent::Retract(release, instruments));
+        let (engine, mut unsent) = (self.downgrade(), Unsent::Retract(release, instruments, Durability::Acknowledged));
         let Some(permit) = self.0.deferred.reserve(&unsent, Progress::Written) else { return };
         self.renewer().home().spawn(async move {
             let (_permit, mut pause) = (permit, LONGEST_PAUSE);
@@ -128,7 +129,10 @@ impl Entry {
         }
         loop {
             let reply = if self.has_result(engine).await { Some(true) } else { self.unsent.send(engine, until).await };
-            if let (Unsent::Retract(release, instruments), Some(false)) = (&self.unsent, reply) {
+            // The claim may arrive later, or may already be on a replica that a failover promotes without its withdrawal.
+            if let (Unsent::Retract(release, instruments, level), Some(is_accepted)) = (&self.unsent, reply)
+                && (!is_accepted || *level != Durability::Acknowledged)
+            {
                 engine.keep_withdrawing(release.clone(), Arc::clone(instruments), until);
             }
             let Some((claim, written)) = self.unsent.outcome() else { return };
@@ -196,7 +200,7 @@ impl Unsent {
     /// Returns whether the store accepted the write, or `None` if it did not reply.
     async fn send(&mut self, engine: &Engine, until: Instant) -> Option<bool> {
         Some(match self {
-            Self::Retract(release, instruments) => {
+            Self::Retract(release, instruments, _) => {
                 engine.store().release(release, until, instruments).await.ok()? != ReleaseReply::Unchanged
             }
             Self::Release(release, claim) => {

@@ -148,21 +148,24 @@ async fn thousands_of_unconfirmed_results_are_all_repeated() {
 
 #[tokio::test(start_paused = true)]
 async fn a_withdrawal_that_a_failover_loses_is_repeated() {
-    let store = Confirming::new(&[Wait::Takes(LEASE * 100)]);
-    let engine = store.clone().engine(DURABLE.lease(10 * LEASE).max_attempts(NonZeroU32::MIN));
-    let replicate = async {
-        sleep(TIMEOUT).await;
-        let identity = store.page(&List::first(None)).await.unwrap().found.remove(0).identity;
-        let copy = |stored: Stored<'_>| Write::Put { record: stored.record.clone(), life: stored.left.unwrap() };
-        let claim = store.update(&identity, |stored| Step { reply: stored.map(copy), write: Write::Nothing }).await;
-        (identity, claim.unwrap().unwrap())
-    };
-    let (first, (identity, claim)) = tokio::join!(must_not_run(&engine), replicate);
-    assert_eq!(first.unwrap_err().kind(), ErrorKind::NotDurable);
-    sleep(LEASE).await;
-    store.update(&identity, |_| Step { reply: (), write: claim.clone() }).await.unwrap();
-    sleep(11 * LEASE).await;
-    assert_eq!(run(&engine).await.unwrap().attempt(), 1);
+    // The second caller cancels while its claim waits for confirmation.
+    for (patience, error) in [(100 * LEASE, Some(ErrorKind::NotDurable)), (TIMEOUT * 3 / 2, None)] {
+        let store = Confirming::new(&[Wait::Takes(LEASE * 100)]);
+        let engine = store.clone().engine(DURABLE.lease(10 * LEASE).max_attempts(NonZeroU32::MIN));
+        let replicate = async {
+            sleep(TIMEOUT).await;
+            let identity = store.page(&List::first(None)).await.unwrap().found.remove(0).identity;
+            let copy = |stored: Stored<'_>| Write::Put { record: stored.record.clone(), life: stored.left.unwrap() };
+            let claim = store.update(&identity, |stored| Step { reply: stored.map(copy), write: Write::Nothing }).await;
+            (identity, claim.unwrap().unwrap())
+        };
+        let (first, (identity, claim)) = tokio::join!(timeout(patience, must_not_run(&engine)), replicate);
+        assert_eq!(first.ok().map(|first| first.unwrap_err().kind()), error);
+        sleep(LEASE).await;
+        store.update(&identity, |_| Step { reply: (), write: claim.clone() }).await.unwrap();
+        sleep(11 * LEASE).await;
+        assert_eq!(run(&engine).await.unwrap().attempt(), 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]
