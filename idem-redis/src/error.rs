@@ -9,6 +9,8 @@ use std::time::Duration;
 use idem_core::store::StoreError;
 use redis::{ErrorKind, RedisError, ServerErrorKind};
 
+use crate::mistakes::{self, NO_SUCH_DATABASE, ONLY_DATABASE_0};
+
 /// An invalid [`RedisStore`](crate::RedisStore) configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -178,9 +180,6 @@ impl Redirect {
     }
 }
 
-const ONLY_DATABASE_0: &str = "this cluster only has database 0; remove the database number from the URL";
-const NO_SUCH_DATABASE: &str = "the database number in the URL is out of range";
-
 impl RequestError {
     /// No connection was made in time.
     pub(crate) fn unconnected_in_time() -> Self {
@@ -201,15 +200,14 @@ impl RequestError {
         matches!(self, Self::Word("ERR" | "NOPERM") | Self::Syntax)
     }
 
-    /// Whether a server rejected the credentials, their permissions or the database number.
+    /// Whether a server rejected the credentials or their permissions, or revealed one of the [`mistakes`].
     pub(crate) fn denies_access(&self) -> bool {
         ["NOAUTH", "WRONGPASS", "NOPERM"].into_iter().any(|code| match self {
             Self::Word(word) => *word == code,
             // A diagnosis quotes the refusals that led to it, such as those of the sentinels.
             Self::Unconnected(RedisCause::Setup(problem)) => {
-                [&RedisCause::Refused(code).to_string()[..], ONLY_DATABASE_0, NO_SUCH_DATABASE]
-                    .iter()
-                    .any(|text| problem.contains(text))
+                problem.contains(&RedisCause::Refused(code).to_string())
+                    || mistakes::ALL.iter().any(|text| problem.contains(text))
             }
             _ => false,
         })

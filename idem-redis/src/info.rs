@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use redis::Value;
 
 use crate::error::RequestError;
+use crate::mistakes;
 
 /// The reply to `INFO`, or the reply to `HELLO` in the same format. Empty if the server rejects both commands.
 #[derive(Default)]
@@ -85,10 +86,10 @@ impl Info {
         let Some(mode) = self.mode() else { return Ok(()) };
         let problem = match (expected, mode) {
             (Expected::Sentinel, "sentinel") | (Expected::Any | Expected::ClusterNode, "cluster") => return Ok(()),
-            (Expected::Sentinel, _) => "the server is not a sentinel; check its port",
-            (_, "sentinel") => "the server is a sentinel; list it among the sentinels of RedisStore::from_sentinels",
-            (Expected::ClusterNode, _) => "expected a cluster node, but the server is not in cluster mode",
-            (Expected::Primary, "cluster") => "the sentinels name a cluster node as the primary",
+            (Expected::Sentinel, _) => mistakes::NOT_A_SENTINEL,
+            (_, "sentinel") => mistakes::IS_A_SENTINEL,
+            (Expected::ClusterNode, _) => mistakes::NOT_A_CLUSTER,
+            (Expected::Primary, "cluster") => mistakes::IS_A_CLUSTER,
             _ if !self.is_replica() => return Ok(()),
             // A read-only replica rejects writes by itself, and can still be inspected.
             (Expected::Any, _) if self.field("slave_read_only") == Some("1") => return Ok(()),

@@ -12,6 +12,7 @@ mod incidents;
 mod info;
 mod keyspace;
 mod list;
+mod mistakes;
 mod preflight;
 mod ready;
 mod scripts;

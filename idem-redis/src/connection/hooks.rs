@@ -10,6 +10,7 @@ use redis::aio::MultiplexedConnection;
 
 use crate::error::RequestError;
 use crate::info::text;
+use crate::mistakes;
 
 /// Remembers which database the hooks select.
 #[derive(Clone, Default)]
@@ -50,9 +51,11 @@ async fn take_new(pool: &Pool) -> Result<MultiplexedConnection, RequestError> {
             checkout.as_mut().poll(context)
         });
         let object = checkout.await.map_err(|error| match error {
-            PoolError::Backend(error) | PoolError::PostCreateHook(HookError::Backend(error)) => {
-                RequestError::connecting(&error)
-            }
+            PoolError::Backend(error) => RequestError::connecting(&error),
+            PoolError::PostCreateHook(HookError::Backend(error)) => match RequestError::connecting(&error) {
+                RequestError::Word("ERR") | RequestError::Syntax => RequestError::setup(mistakes::HOOK_REJECTED),
+                error => error,
+            },
             PoolError::PostCreateHook(HookError::Message(text)) => match crate::error::word(&text) {
                 "ERR" => RequestError::setup("a post_create hook of the pool failed"),
                 code => RequestError::Word(code),

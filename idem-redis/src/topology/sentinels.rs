@@ -14,6 +14,7 @@ use crate::address::Address;
 use crate::connection::{Deployment, Endpoint, Node};
 use crate::error::{RedisCause, RequestError};
 use crate::info::Expected;
+use crate::mistakes;
 
 /// The longest wait for a majority after the first vote. Sentinels that are down cost this much in every round.
 const MAX_GRACE: Duration = Duration::from_millis(400);
@@ -94,7 +95,7 @@ impl Sentinels {
         let [state, address] = sentinel.query(commands, patience).await?;
         let address = address.map_err(|error| error.of_command("SENTINEL GET-MASTER-ADDR-BY-NAME"))?;
         if address == Value::Nil {
-            return Err(RequestError::setup("unknown primary name; the URL's host must match `sentinel monitor`"));
+            return Err(RequestError::setup(mistakes::UNKNOWN_PRIMARY));
         }
         let state = state.map_err(|error| error.of_command("SENTINEL MASTER"))?;
         Vote::parse(state, address).ok_or_else(RequestError::undeclared)

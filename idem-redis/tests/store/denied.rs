@@ -9,7 +9,7 @@ use test_support::Cluster;
 use crate::callers::until_it_succeeds;
 use crate::servers::{PRIMARY, patient, run, sentinel, server};
 
-async fn assert_denied(engine: &Engine) {
+pub(crate) async fn assert_denied(engine: &Engine) {
     let call = engine.operation("pay").policy(Policy::new().on_outage(OnOutage::RunUnprotected)).key("k");
     let error = call.run(async |_| Ok::<_, Error>(())).await.expect_err("the body must not run");
     assert!(matches!(error.kind(), ErrorKind::Store { .. }) && error.is_retryable(), "{error:?}");
@@ -57,4 +57,17 @@ async fn denied_discovery_is_not_an_outage() {
     run(&cluster.masters[0], "ACL SETUSER app on >password ~* +@all -cluster");
     let seed = as_app(&cluster.masters[0].url());
     assert_denied(&patient(RedisStoreBuilder::from_seeds([&seed, &seed]).unwrap().build().unwrap())).await;
+}
+
+#[tokio::test]
+async fn the_wrong_kind_of_server_or_an_unknown_primary_is_not_an_outage() {
+    let primary = server();
+    let sentinel = sentinel(&primary, 1);
+    for store in [
+        RedisStore::from_url(&sentinel.url()),
+        RedisStore::from_sentinels([primary.url()], PRIMARY),
+        RedisStore::from_sentinels([sentinel.url()], "redis://misspelled"),
+    ] {
+        assert_denied(&patient(store.unwrap())).await;
+    }
 }

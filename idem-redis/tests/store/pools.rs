@@ -6,6 +6,7 @@ use idem_redis::RedisStore;
 use test_support::RedisServer;
 
 use crate::callers::{AMPLE, call};
+use crate::denied::assert_denied;
 use crate::servers::{has_record, patient, server};
 
 fn selecting(server: &RedisServer, database: u8) -> Pool {
@@ -35,8 +36,13 @@ async fn pools_on_different_databases_share_no_results() {
         let _only_slot = pool.get().await.unwrap();
         assert!(!call(&engine, "k").await.unwrap());
     }
-    call(&patient(with_hooks(&selecting(&server, 99))), "k").await.expect_err("the hook fails");
     assert!(!has_record(&server, "k"));
+}
+
+#[tokio::test]
+async fn a_hook_that_the_server_rejects_is_not_an_outage() {
+    let server = server();
+    assert_denied(&patient(with_hooks(&selecting(&server, 99)))).await;
 }
 
 #[tokio::test]
