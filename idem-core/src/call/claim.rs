@@ -107,9 +107,12 @@ impl Claiming {
 
     /// Claims. The body may run under what it returns.
     #[expect(clippy::manual_async_fn, reason = "the future of an async function would hold the call twice")]
-    pub(crate) fn claim(self) -> impl Future<Output = Result<Box<Run>, Answer>> + Send {
+    pub(crate) fn claim(mut self) -> impl Future<Output = Result<Box<Run>, Answer>> + Send {
         async move {
             let (at, mut won) = self.span.inside(pin!(self.win())).await;
+            if let Some(engine) = self.locations.as_ref().and_then(|locations| locations.all[at].engine.as_ref()) {
+                self.policy = engine.adapt(self.policy);
+            }
             if self.policy.confirms_writes()
                 && let Ok(unconfirmed) = &mut won
                 && let Err(failure) = Box::pin(self.confirm(at, unconfirmed)).await

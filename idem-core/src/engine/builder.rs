@@ -140,9 +140,10 @@ impl EngineBuilder {
         };
         let source = |Fallback { rule, store, durability }| Source {
             rule,
-            engine: store.map(|store| build(store, Required::of_old_store(durability), Vec::new())),
+            engine: store.map(|store| build(store, Required::of_old_store(durability, &*self.store), Vec::new())),
         };
-        build(self.store, Required::Policy, self.fallbacks.into_iter().map(source).collect())
+        let sources = self.fallbacks.into_iter().map(source).collect();
+        build(self.store, Required::Policy, sources)
     }
 }
 

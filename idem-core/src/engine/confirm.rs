@@ -9,11 +9,11 @@ use crate::clock::Instant;
 use crate::durability::Durability;
 use crate::error::Failure;
 use crate::identity::Identity;
-use crate::policy::ConfigError;
+use crate::policy::{ConfigError, Policy};
 use crate::protocol::{Confirm, ConfirmReply, Written};
 use crate::record::Fence;
-use crate::store::StoreError;
 use crate::store::client::Client;
+use crate::store::{AnyStore, StoreError};
 use crate::telemetry::instruments::Instruments;
 
 #[derive(Debug, thiserror::Error)]
@@ -26,13 +26,19 @@ pub(super) enum Required {
     Policy,
     /// This one, where the policy asks for any.
     Level(Durability),
+    /// This one for every call. No policy can ask for it, because the current store does not support it.
+    Always(Durability),
     /// The policy's, once the store has shown that it can. An old store may never have had replicas or an AOF.
     OnceProven { proven: Mutex<HashSet<Durability>>, warning: Once },
 }
 
 impl Required {
-    pub(super) fn of_old_store(level: Option<Durability>) -> Self {
-        level.map_or(Self::OnceProven { proven: Mutex::default(), warning: Once::new() }, Self::Level)
+    pub(super) fn of_old_store(level: Option<Durability>, current: &dyn AnyStore) -> Self {
+        match level {
+            None => Self::OnceProven { proven: Mutex::default(), warning: Once::new() },
+            Some(level) if level == Durability::Acknowledged || current.supports(level) => Self::Level(level),
+            Some(level) => Self::Always(level),
+        }
     }
 }
 
@@ -41,8 +47,14 @@ impl Engine {
     pub(super) fn level_for(&self, level: Durability) -> Durability {
         match self.0.required {
             Required::Level(own) if level != Durability::Acknowledged => own,
+            Required::Always(own) => own,
             _ => level,
         }
+    }
+
+    /// Returns the policy of a call whose record is in this store.
+    pub(crate) fn adapt(&self, policy: Policy) -> Policy {
+        if let Required::Always(level) = self.0.required { policy.durability(level) } else { policy }
     }
 
     /// Returns whether a write to this store may stay below its level.

@@ -188,6 +188,18 @@ async fn an_old_store_is_held_to_a_level_that_it_has_reached_or_was_given() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_old_store_keeps_a_level_that_the_new_one_does_not_support() {
+    let old = Confirming::new(&[TIMES_OUT, Wait::Succeeds, TIMES_OUT]);
+    let engine = Shared::default().with(Fallback::new().store(old).durability(LEVEL).overlap());
+    assert_eq!(run(pay(&engine, "a"), 1).await, Err(ErrorKind::NotDurable));
+    for (key, is_durable) in [("b", false), ("c", true)] {
+        let outcome = pay(&engine, key).run(async |_| Ok::<Outcome<()>, Error>(().into())).await;
+        assert_eq!(outcome.unwrap().is_durable(), is_durable, "{key}");
+    }
+    assert!(!engine.preflight().await.unwrap().to_string().contains("Acknowledged"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn preflight_grades_an_old_store_while_it_takes_new_keys_and_warns_afterwards() {
     let weak = || Fallback::new().store(Confirming::default()).durability(Durability::Acknowledged);
     assert_eq!(replicated(weak().overlap()).preflight().await.unwrap().grade(Fault::Failover), Grade::Loses);
