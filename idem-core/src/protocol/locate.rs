@@ -71,15 +71,16 @@ impl Finding {
 
 /// Returns the index of the location to claim in, or `None` if an unreachable one prevents a choice.
 ///
-/// The first finding is the current location's. The most restrictive record decides, and the first one wins a tie. A key
-/// without a record goes to `home`. With `fails_open`, unreachable locations are ignored.
+/// The first finding is the current location's. The most restrictive record decides. A tie goes to `home`, which may be
+/// the only location that other processes know, or else to the first. A key without a record also goes to `home`.
+/// With `fails_open`, unreachable locations are ignored.
 #[must_use]
 pub fn locate(findings: &[Finding], home: usize, fails_open: bool) -> Option<usize> {
     let highest = *findings.iter().max()?;
     if highest < Finding::Running && !fails_open && findings.contains(&Finding::Unreachable) {
         None
     } else if highest > Finding::Absent {
-        findings.iter().position(|finding| *finding == highest)
+        [home].into_iter().chain(0..findings.len()).find(|at| findings.get(*at) == Some(&highest))
     } else {
         [home, 0].into_iter().find(|at| findings.get(*at) == Some(&Finding::Absent))
     }

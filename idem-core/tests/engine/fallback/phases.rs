@@ -53,6 +53,23 @@ async fn consecutive_phases_run_a_key_once_and_with_one_downstream_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_overlap_retries_in_the_old_store_if_the_new_one_has_a_copy_of_the_record() {
+    let (old, new) = (Shared::default(), Shared::default());
+    for store in [&old, &new] {
+        fail(pay(&store.engine(), "released"), Errors::new()).await;
+        interrupt(pay(&store.engine(), "crashed")).await;
+    }
+    sleep(60 * SECOND).await;
+    let overlapping = new.with(Fallback::new().store(old.clone()).overlap());
+    let switched = new.with(Fallback::new().store(old.clone()));
+    for key in ["released", "crashed"] {
+        for (engine, value) in [(&overlapping, 1), (&old.engine(), 2), (&switched, 3)] {
+            assert_eq!(run(pay(engine, key), value).await, Ok(1), "{key}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_operation_narrows_a_fallback() {
     let old = Shared::default();
     for (name, key) in [("refund", "k"), ("charge", "before"), ("pay", "after")] {
