@@ -112,7 +112,8 @@ impl<R> Admission<R> {
             && crashes >= IS_HELD_ALONE
             && let Some(mut neighbor) = self.held.remove(1)
         {
-            forgive(&mut neighbor.history);
+            // Neighbors return together. With a higher count, each would send all the others away again.
+            neighbor.history.crashes = neighbor.history.crashes.min(RUNS_ALONE);
             return Step::HandBack(neighbor, NEIGHBOR_DELAY);
         }
         if must_wait {

@@ -306,3 +306,23 @@ async fn a_slow_handler_and_a_suspect_do_not_stop_other_messages() {
         assert_eq!(queue.state().acked, 99);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_neighbors_of_a_suspect_are_postponed_only_once() {
+    for crashes in [3, 4] {
+        let queue = Queue::of(16);
+        for (_, delivery) in &mut queue.state().waiting {
+            delivery.crashes = crashes;
+        }
+        let running = &Cell::new(0);
+        let handler = json(|_: u32| async move {
+            let others = running.replace(1);
+            sleep(ms(100)).await;
+            running.set(0);
+            fail_if(others > 0, AppError::Invalid).await
+        });
+        queue.consumer().run(handler, sleep(ms(600_000))).await.unwrap();
+        let state = queue.state();
+        assert_eq!((state.acked, state.dead.len(), state.delays.len()), (16, 0, 15));
+    }
+}
