@@ -16,7 +16,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use idem_core::ErrorKind;
 use tokio::task::coop::consume_budget;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::disposition::Disposition;
 use crate::error::{QueueError, require};
@@ -178,7 +178,7 @@ impl<S: Source, E> Consumer<S, E> {
         let mut next_probe = pin!(Fuse::terminated());
         let mut deadline = pin!(Fuse::terminated());
         let mut next_report = pin!(sleep(REPORT_INTERVAL));
-        let mut admission = Admission::new(self.concurrency);
+        let (mut admission, mut extended_at) = (Admission::new(self.concurrency), Instant::now());
         let (mut state, mut paused) = (processor.flow().state(), None);
         let probe_interval = self.rules.backoff.initial.min(MAX_PROBE_INTERVAL);
         let mut exit = Exit::default();
@@ -232,6 +232,9 @@ impl<S: Source, E> Consumer<S, E> {
                     }
                     Err(error) => exit.observe(Err(error)),
                 },
+                () = processor.extend_held(&admission, extended_at), if admission.len() > 0 => {
+                    extended_at = Instant::now();
+                }
                 () = &mut next_probe => {}
                 () = &mut deadline => return Err(exit.error.unwrap_or(QueueError::ShutdownTimeout)),
             }

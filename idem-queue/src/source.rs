@@ -77,7 +77,7 @@ pub trait Source: Send + Sync {
         reason: &Reason,
     ) -> impl Future<Output = Result<(), QueueError>> + Send;
 
-    /// Returns how often to call [`extend`](Self::extend) while a handler runs. The default is never.
+    /// Returns how often to call [`extend`](Self::extend) while a handler runs or waits to start. The default is never.
     fn extend_interval(&self) -> Option<Duration> {
         None
     }

@@ -82,6 +82,10 @@ impl<R> Admission<R> {
         self.held.len()
     }
 
+    pub(super) fn held(&self) -> impl Iterator<Item = &Delivery<R>> {
+        self.held.iter()
+    }
+
     /// Returns whether a suspect has waited long enough for the `running` handlers.
     fn has_waited(&mut self, running: usize, crashes: u32) -> bool {
         if self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= patience(crashes) {

@@ -11,9 +11,10 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::time::sleep;
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, sleep_until};
 
-use super::admission::{MAX_CRASHES, forgive};
+use super::admission::{Admission, MAX_CRASHES, forgive};
 use super::ages::{Ages, lock};
 use super::flow::{Flow, State};
 use super::instruments::Instruments;
@@ -172,9 +173,22 @@ impl<S: Source, E> Processor<'_, S, E> {
         let Some(interval) = self.source.extend_interval() else { return pending().await };
         loop {
             sleep(interval).await;
-            if let Err(error) = self.source.extend(delivery).await {
-                tracing::warn!(queue = self.source.name(), %error, "failed to extend a visibility timeout");
-            }
+            self.extend(delivery).await;
+        }
+    }
+
+    /// Extends the deliveries that are waiting to start, one interval after `last`. Otherwise, another consumer would
+    /// receive them and count a crash.
+    pub(super) async fn extend_held(&self, admission: &Admission<S::Receipt>, last: Instant) {
+        let due = self.source.extend_interval().and_then(|interval| last.checked_add(interval));
+        let Some(due) = due else { return pending().await };
+        sleep_until(due).await;
+        join_all(admission.held().map(|delivery| self.extend(delivery))).await;
+    }
+
+    async fn extend(&self, delivery: &Delivery<S::Receipt>) {
+        if let Err(error) = self.source.extend(delivery).await {
+            tracing::warn!(queue = self.source.name(), %error, "failed to extend a visibility timeout");
         }
     }
 

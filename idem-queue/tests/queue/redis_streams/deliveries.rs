@@ -1,10 +1,12 @@
 //! Which group receives an entry, and what it knows about earlier deliveries.
 
+use std::cell::Cell;
+
 use idem_queue::{Message, Publisher, Reason, RedisStreams, RedisStreamsPublisher, Source, json};
 
 use super::{Streams, next};
-use crate::ms;
 use crate::suite::{Broker, Ledger, consumer, numbers, peek};
+use crate::{ms, until};
 
 async fn reject_next(source: &impl Source) {
     let delivery = next(source).await;
@@ -70,6 +72,34 @@ async fn crashes_are_counted_since_the_last_retry_or_redrive() {
         reject_next(&broker.open("q", 100).await).await;
         assert_eq!(broker.redrive(1).await, 1);
     }
+}
+
+#[tokio::test]
+async fn an_entry_that_waits_for_a_suspect_is_not_redelivered() {
+    let (broker, ledger, started) = (Streams::start().await, &Ledger::new(), &Cell::new(0));
+    let (source, rival) = (broker.source().await, broker.source().await);
+    for line in [
+        "XADD q 1-0 payload 0",
+        "XADD q 2-0 payload 1",
+        "XREADGROUP GROUP g crashed STREAMS q >",
+        "XCLAIM q g crashed 0 1-0 2-0 TIME 1 RETRYCOUNT 2 JUSTID",
+    ] {
+        broker.query::<()>(line).await;
+    }
+    // The first handler runs alone for five seconds, which exceeds the visibility timeout.
+    let handler = json(|n| async move {
+        started.update(|count| count + 1);
+        until(async || started.get() == 2).await;
+        ledger.book(n).await
+    });
+    let compete = async {
+        until(async || started.get() > 0).await;
+        while ledger.calls.get() < 2 {
+            assert!(rival.receive(16).await.unwrap().is_empty());
+        }
+    };
+    consumer(source).run(handler, compete).await.unwrap();
+    ledger.assert_booked_once(2, &broker).await;
 }
 
 #[tokio::test]
