@@ -16,12 +16,13 @@ pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&
     }
     let mut arguments = FieldTable::default();
     arguments.insert("x-queue-type".into(), long("quorum"));
+    // By default, a `max-length` policy deletes the oldest messages.
+    arguments.insert("x-overflow".into(), long("reject-publish"));
     if let Some(target) = target {
         arguments.insert("x-dead-letter-exchange".into(), long(""));
         arguments.insert("x-dead-letter-routing-key".into(), long(target));
         // The default strategy can lose messages, and this one requires `reject-publish`.
         arguments.insert("x-dead-letter-strategy".into(), long("at-least-once"));
-        arguments.insert("x-overflow".into(), long("reject-publish"));
     } else {
         // With the default limit, viewing a dead letter 21 times would delete it.
         arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));

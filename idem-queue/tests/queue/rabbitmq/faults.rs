@@ -105,6 +105,21 @@ async fn an_expires_policy_does_not_delete_retries() {
 }
 
 #[tokio::test]
+async fn a_length_limit_does_not_delete_dead_letters() {
+    SERVER.control(&["set_policy", "limited", r"^limited\.dead$", r#"{"max-length": 2}"#]).unwrap();
+    let broker = Rabbit::connect(&SERVER.url(), "limited").await;
+    let source = started(broker.open("").await).await;
+    broker.publish(&numbers(8)).await;
+    let mut confirmed = 0;
+    for _ in 0..8 {
+        let written = source.dead_letter(&next(&source).await, &Reason::unparsable("")).await;
+        confirmed += usize::from(written.is_ok());
+    }
+    assert!(confirmed >= 2);
+    assert_eq!(broker.ready(".dead").await, confirmed);
+}
+
+#[tokio::test]
 async fn a_user_who_cannot_publish_is_rejected_by_connect_and_loses_nothing_with_new() {
     SERVER.control(&["add_user", "reader", "secret"]).unwrap();
     SERVER.control(&["set_permissions", "reader", ".*", "^$", ".*"]).unwrap();
