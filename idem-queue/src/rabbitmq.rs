@@ -231,7 +231,9 @@ impl Source for RabbitMq {
             let delivery = delivery?;
             // On a classic queue, only a copy can carry the count through the next crash. With a single connection,
             // that copy would stall a consumer that was restarted to relieve an alarm.
-            let needs_copy = self.broker.link.reconnects() && properties::is_uncounted(&delivery.receipt.inner);
+            let is_uncounted = self.broker.link.reconnects() && properties::is_uncounted(&delivery.receipt.inner);
+            // A copy without a delay restarts the broker's count, so that later crashes are counted exactly.
+            let needs_copy = is_uncounted || properties::is_inflated(&delivery.receipt.inner);
             if !needs_copy || self.broker.postpone(&delivery, Duration::ZERO, delivery.crashes).await.is_err() {
                 return Ok(vec![delivery]);
             }

@@ -36,6 +36,11 @@ impl DelayQueue {
         TIERS.map(tier).into()
     }
 
+    /// Returns whether `name` is a delay queue in which a message can outlast several subscribers.
+    pub(super) fn is_long(name: &str) -> bool {
+        name.rsplit_once(".retry.").is_some_and(|(_, millis)| millis.parse().is_ok_and(|max| TIERS[1..].contains(&max)))
+    }
+
     /// Subscribes unless a subscription is active. With a `target`, declares the queue if it is missing.
     pub(super) async fn keep(&self, connection: &Connection, target: Option<&str>) -> lapin::Result<()> {
         let mut keeper = self.keeper.lock().await;

@@ -9,6 +9,7 @@ use lapin::types::generation::gen_value;
 use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{BasicProperties, Connection};
 
+use super::delays::DelayQueue;
 use crate::disposition::Reason;
 use crate::error::QueueError;
 use crate::history::History;
@@ -122,10 +123,22 @@ fn header<'a>(delivery: &'a lapin::message::Delivery, name: &str) -> Option<&'a 
     delivery.properties.headers().as_ref()?.inner().get(name)
 }
 
+fn count(delivery: &lapin::message::Delivery, name: &str) -> u32 {
+    header(delivery, name).and_then(scalar).and_then(|value| parse(&value).ok()).unwrap_or(0)
+}
+
 pub(super) fn crashes(delivery: &lapin::message::Delivery) -> u32 {
-    let count = |name| header(delivery, name).and_then(scalar).and_then(|value| parse(&value).ok()).unwrap_or(0_u32);
-    let redeliveries = if delivery.redelivered { count(DELIVERY_COUNT_HEADER).max(1) } else { 0 };
-    count(CRASHES_HEADER).saturating_add(redeliveries)
+    let counted = if is_inflated(delivery) { 1 } else { count(delivery, DELIVERY_COUNT_HEADER).max(1) };
+    count(delivery, CRASHES_HEADER).saturating_add(if delivery.redelivered { counted } else { 0 })
+}
+
+/// Returns whether the broker's count may come from a delay queue. It then includes every subscriber that exited while
+/// the retry was waiting, and nothing distinguishes those from crashes.
+pub(super) fn is_inflated(delivery: &lapin::message::Delivery) -> bool {
+    let origin = || header(delivery, "x-first-death-queue").and_then(scalar);
+    delivery.redelivered
+        && count(delivery, DELIVERY_COUNT_HEADER) > 1
+        && origin().is_some_and(|queue| str::from_utf8(&queue).is_ok_and(DelayQueue::is_long))
 }
 
 /// Returns whether this is a redelivery from a classic queue, which has a flag instead of a count.

@@ -135,6 +135,27 @@ async fn a_user_who_cannot_publish_is_rejected_by_connect_and_loses_nothing_with
 }
 
 #[tokio::test]
+async fn restarts_while_a_retry_waits_count_as_one_crash_at_most() {
+    let broker = Rabbit::start().await;
+    let mut source = started(broker.open("").await).await;
+    broker.publish(&numbers(1)).await;
+    source.retry(&next(&source).await, ms(15_000)).await.unwrap();
+    for _ in 0..6 {
+        sleep(ms(300)).await;
+        source.close().await.unwrap();
+        source = started(broker.open("").await).await;
+    }
+    let before = next(&source).await.crashes;
+    assert!(before <= 1, "{before}");
+    for crashes in 1..=3 {
+        // The last delivery is unsettled.
+        source.close().await.unwrap();
+        source = started(broker.open("").await).await;
+        assert_eq!(next(&source).await.crashes, before + crashes);
+    }
+}
+
+#[tokio::test]
 async fn a_shutdown_while_subscribing_leaves_no_connection_behind() {
     let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
     let url = format!("amqp://127.0.0.1:{}/%2f", proxy.port());
