@@ -91,7 +91,8 @@ impl<S: Source, E> Consumer<S, E> {
 
     /// Cancels a handler after `limit`, which counts as a failure of its message. By default, there is no limit.
     ///
-    /// An idempotent function that is cancelled counts as crashed, unless it uses `detach` or `tx`.
+    /// An idempotent function that is cancelled counts as crashed, unless it uses `detach` or `tx`. Choose a limit well above the
+    /// engine's `store_timeout`, or a handler is cancelled before it can report that the store is down.
     pub fn handler_timeout(mut self, limit: Duration) -> Self {
         self.handler_timeout = Some(limit);
         self
