@@ -60,6 +60,18 @@ impl Sentinel {
         probe()
     }
 
+    /// Repeats `SENTINEL FAILOVER` until the primary has changed. A sentinel rejects it without an eligible replica, and abandons
+    /// it for good after `failover-timeout`, for example if the host stalls.
+    fn request_failover(&self) -> Result<(), Error> {
+        wait_for("a planned Sentinel failover", || {
+            let primary = self.agreed_primary();
+            if primary == Some(0) {
+                let _ = self.sentinels[0].accepts(&["SENTINEL", "FAILOVER", MASTER_NAME]);
+            }
+            primary.is_some_and(|primary| primary != 0)
+        })
+    }
+
     /// Waits for a healthy deployment, and returns whether its primary has changed.
     fn settle(&mut self) -> Result<bool, Error> {
         let mut primary = 0;
@@ -110,10 +122,8 @@ impl Deployment for Sentinel {
                 partition(proxy, false);
             }
             Kind::PlannedFailover => {
-                wait_for("an eligible replica", || {
-                    self.sentinels[0].accepts(&["SENTINEL", "FAILOVER", MASTER_NAME]).is_ok()
-                })?;
-                self.await_failover(probe)?;
+                self.request_failover()?;
+                probe()?;
                 thread::sleep(OUTAGE / 2);
             }
             Kind::FlushScripts => harm = flush_scripts(primary)?,
