@@ -75,6 +75,8 @@ pub(crate) enum Failure {
     Unrecorded(Kept),
     #[error("the operation already ran, but its result could not be stored")]
     ResultNotKept,
+    #[error("the operation already ran, and its policy stores no result")]
+    Discarded,
     #[error("the stored result cannot be decoded as this function's return type")]
     Undecodable(#[source] DecodeError),
     #[error("the record for this key is corrupt or has an unsupported format")]
@@ -118,7 +120,8 @@ pub enum ErrorKind {
     /// The body ran, but writing its result failed and the policy is [`OnUnrecorded::Fail`](crate::OnUnrecorded::Fail).
     /// [`Error::value`] returns the result.
     Unrecorded,
-    /// An earlier call finished, but its result was too large or could not be serialized without loss.
+    /// An earlier call finished, but its result was [discarded](crate::Policy::discard_result), was too large, or could not be
+    /// serialized without loss.
     ResultNotKept,
     /// An earlier call finished, but its stored result cannot be decoded, usually because the return type changed.
     Undecodable,
@@ -172,7 +175,7 @@ impl Error {
             Failure::TooLate => ErrorKind::Store(StoreErrorKind::Unavailable),
             Failure::ShutDown => ErrorKind::ShutDown,
             Failure::Unrecorded(_) => ErrorKind::Unrecorded,
-            Failure::ResultNotKept => ErrorKind::ResultNotKept,
+            Failure::ResultNotKept | Failure::Discarded => ErrorKind::ResultNotKept,
             Failure::Undecodable(_) => ErrorKind::Undecodable,
             Failure::Corrupt(_) => ErrorKind::Corrupt,
             Failure::NotDurable(_) => ErrorKind::NotDurable,
@@ -253,10 +256,10 @@ impl Error {
         self.kind().may_have_run()
     }
 
-    /// See [`ErrorKind::status`].
+    /// Returns [`ErrorKind::status`], or 409 for a duplicate under [`Policy::discard_result`](crate::Policy::discard_result).
     #[must_use]
     pub fn status(&self) -> u16 {
-        self.kind().status()
+        if matches!(self.0.failure, Failure::Discarded) { 409 } else { self.kind().status() }
     }
 
     /// Searches `error` and its chain of sources for an idem error. Use it with `anyhow::Error` or `Box<dyn Error>`.

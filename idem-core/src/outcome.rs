@@ -107,7 +107,8 @@ impl<T> Outcome<T> {
         self.answered.replayed
     }
 
-    /// Returns `true` if the value is stored for duplicates. Otherwise the log gives one of two reasons:
+    /// Returns `true` if the value is stored for duplicates. Otherwise the policy
+    /// [discards results](crate::Policy::discard_result), or the log gives one of two reasons:
     ///
     /// - The write failed, or the call ran unprotected. A duplicate may run the body again.
     /// - The value exceeds [`max_result`](crate::Policy::max_result) or cannot be serialized without loss. Duplicates

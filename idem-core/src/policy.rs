@@ -147,6 +147,19 @@ impl Policy {
         self.naming(Setting::MaxResult)
     }
 
+    /// Records that a call has finished, but stores no result. Use it for tokens and other secrets.
+    ///
+    /// A duplicate does not run. It fails with [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and
+    /// [status](crate::Error::status) 409, and metrics count it as a replay. This is a [`max_result`](Self::max_result) of 0.
+    #[must_use]
+    pub const fn discard_result(self) -> Self {
+        self.max_result(0)
+    }
+
+    pub(crate) const fn discards_result(&self) -> bool {
+        self.max_result == 0
+    }
+
     /// Compresses stored results, errors and HTTP responses that are larger than `bytes` with zstd. Off by default;
     /// 512 suits JSON.
     ///

@@ -124,12 +124,14 @@ impl Run {
         #[cfg(feature = "compression")]
         let encoded = encoded.map(|kept| kept.compressed_above(self.claim.policy.compress_above));
         let mut kept = encoded.unwrap_or_else(|error| {
-            tracing::warn!(
-                parent: self.span.span(),
-                operation = self.claim.claim.identity.name(),
-                error = &error as &dyn std::error::Error,
-                "the result cannot be stored; duplicates will fail with `ResultNotKept`"
-            );
+            if !self.claim.policy.discards_result() {
+                tracing::warn!(
+                    parent: self.span.span(),
+                    operation = self.claim.claim.identity.name(),
+                    error = &error as &dyn std::error::Error,
+                    "the result cannot be stored; duplicates will fail with `ResultNotKept`"
+                );
+            }
             Kept::nothing()
         });
         if kept.codec.is_some() {

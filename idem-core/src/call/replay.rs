@@ -44,11 +44,18 @@ impl Answer {
             Ok(kept) => kept,
             Err(error) => return Self::Refused(span.refuse(Failure::Undecodable(error))),
         };
-        let Some(codec) = kept.codec else { return Self::Refused(span.refuse(Failure::ResultNotKept)) };
         let age = clock::age(fence);
         let answered =
             Answered { replayed: true, recorded: true, durable, restored: false, attempt, fence: Some(fence), age };
         let is_late = age > policy.retention / 4 * 3;
+        let Some(codec) = kept.codec else {
+            if !policy.discards_result() {
+                return Self::Refused(span.refuse(Failure::ResultNotKept));
+            }
+            // This is the intended outcome, so it must not raise an alert.
+            span.replayed(&answered, is_late);
+            return Self::Refused(span.refuse(Failure::Discarded));
+        };
         Self::Replayed(Replayed { engine, span, ending, codec, kept, answered, is_late })
     }
 

@@ -1,5 +1,7 @@
 //! Policies that change some settings and inherit the rest.
 
+use std::time::Duration;
+
 use super::{OnUnrecorded, Policy};
 use crate::durability::Durability;
 use crate::lease::Loss;
@@ -97,6 +99,13 @@ impl Policy {
         self
     }
 
+    /// Sets the retention unless this policy names one. Not public API.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn or_retention(self, retention: Duration) -> Self {
+        if self.named.has(Setting::Retention) { self } else { self.retention(retention) }
+    }
+
     pub(super) const fn naming(mut self, setting: Setting) -> Self {
         self.named.settings |= 1 << setting as u16;
         self
@@ -108,7 +117,7 @@ impl Policy {
         let settings = [
             (Setting::Lease, "lease", self.lease < base.lease),
             (Setting::Retention, "retention", self.retention < base.retention),
-            (Setting::MaxResult, "max_result", self.max_result < base.max_result),
+            (Setting::MaxResult, "max_result", self.max_result < base.max_result || base.discards_result()),
             (Setting::MaxRun, "max_run", base.max_run.is_some()),
             (Setting::MaxAttempts, "max_attempts", base.max_attempts.is_some()),
             (Setting::CancelOn, "cancel_on", base.cancel_on == Some(Loss::Expired)),
