@@ -13,7 +13,7 @@ use crate::store::Transaction;
 
 pub use crate::call::earlier::Alias;
 pub use crate::call::withdrawal::Withdrawn;
-pub use crate::engine::current::{RuntimeEngine, carried, test_engine};
+pub use crate::engine::current::{RuntimeEngine, carried, enter_engine, test_engine};
 pub use crate::fingerprint::{Argument, FingerprintBuilder};
 pub use crate::key::KeyOnly;
 pub use crate::returns::{Returns, returns};

@@ -1,65 +1,43 @@
-//! actix-web doesn't use tower layers, so the handler reads the key and calls an annotated function.
+//! actix-web, with the middleware on one route and an annotated function behind another.
 //!
 //! ```text
 //! cargo run -p idem-http --example actix_service
 //! curl -i localhost:8080/charges -H 'authorization: Bearer token-of-acme' -H 'idempotency-key: order-1' --json 4200
 //! ```
 
-use actix_web::http::StatusCode;
-use actix_web::{App, HttpRequest, HttpResponse, HttpServer, ResponseError, web};
-use idem::http::{Problem, parse_key};
+use actix_web::error::ErrorUnauthorized;
+use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
+use idem::http::{IdempotencyLayer, Problem, parse_key};
 use idem::{Engine, Outcome, idempotent};
 use uuid::Uuid;
 
-#[derive(Debug, thiserror::Error)]
-enum ApiError {
-    #[error("missing or invalid credentials")]
-    Unauthorized,
-    #[error("{}", .0.title())]
-    Idem(Problem),
-}
-
-impl From<idem::Error> for ApiError {
-    fn from(error: idem::Error) -> Self {
-        Self::Idem(error.into())
-    }
-}
-
-impl ResponseError for ApiError {
-    fn status_code(&self) -> StatusCode {
-        match self {
-            Self::Unauthorized => StatusCode::UNAUTHORIZED,
-            // actix-web uses another version of the `http` crate.
-            Self::Idem(problem) => StatusCode::from_u16(problem.status().as_u16()).expect("a valid status"),
-        }
-    }
-
-    fn error_response(&self) -> HttpResponse {
-        let mut response = HttpResponse::build(self.status_code());
-        let Self::Idem(problem) = self else { return response.body(self.to_string()) };
-        let (head, body) = problem.response().into_parts();
-        for (name, value) in &head.headers {
-            response.append_header((name.as_str(), value.as_bytes()));
-        }
-        response.body(body)
-    }
-}
-
-// With `detach`, the charge finishes even if the handler is dropped.
-#[idempotent(name = "payments.charge", scope = account, key = key, detach)]
-async fn charge(account: String, key: Option<String>, cents: u64) -> Result<Outcome<String>, ApiError> {
-    Ok(format!("receipt {} for {cents} cents", Uuid::new_v4()).into())
-}
+#[derive(Clone)]
+struct Account(String);
 
 /// Stands in for real authentication.
-fn account(request: &HttpRequest) -> Option<String> {
-    Some(request.headers().get("authorization")?.to_str().ok()?.strip_prefix("Bearer token-of-")?.to_owned())
+fn account(request: &HttpRequest) -> Option<Account> {
+    let token = request.headers().get("authorization")?.to_str().ok()?;
+    Some(Account(token.strip_prefix("Bearer token-of-")?.to_owned()))
 }
 
-async fn post_charge(request: HttpRequest, cents: web::Json<u64>) -> Result<HttpResponse, ApiError> {
-    let account = account(&request).ok_or(ApiError::Unauthorized)?;
-    let key = parse_key(request.headers().get_all("idempotency-key")).map_err(ApiError::Idem)?;
-    let receipt = charge(account, key, *cents).await?;
+async fn post_charge(cents: web::Json<u64>) -> HttpResponse {
+    HttpResponse::Created().body(format!("receipt {} for {cents} cents", Uuid::new_v4()))
+}
+
+// With `detach`, the refund finishes even if the handler is dropped.
+#[idempotent(name = "payments.refund", engine = engine, scope = account, key = key, skip(engine), detach)]
+async fn refund(engine: Engine, account: String, key: Option<String>, cents: u64) -> Result<Outcome<String>, Problem> {
+    Ok(format!("refund {} of {cents} cents", Uuid::new_v4()).into())
+}
+
+async fn post_refund(
+    request: HttpRequest,
+    engine: web::Data<Engine>,
+    cents: web::Json<u64>,
+) -> actix_web::Result<HttpResponse> {
+    let Account(account) = account(&request).ok_or_else(|| ErrorUnauthorized("invalid credentials"))?;
+    let key = parse_key(request.headers().get_all("idempotency-key"))?;
+    let receipt = refund(Engine::clone(&engine), account, key, *cents).await?;
     let mut response = HttpResponse::Created();
     if receipt.is_replayed() {
         response.insert_header(("idempotent-replayed", "true"));
@@ -67,12 +45,21 @@ async fn post_charge(request: HttpRequest, cents: web::Json<u64>) -> Result<Http
     Ok(response.body(receipt.into_inner()))
 }
 
-pub(crate) fn routes(config: &mut web::ServiceConfig) {
-    config.route("/charges", web::post().to(post_charge));
+pub(crate) fn routes(config: &mut web::ServiceConfig, engine: &Engine) {
+    let idempotency = IdempotencyLayer::new(engine, |request| Some(request.extensions.get::<Account>()?.0.clone()))
+        .name("payments.charge")
+        .required()
+        .for_actix()
+        .extension(|request| account(request.request()));
+    config
+        .app_data(web::Data::new(engine.clone()))
+        .service(web::resource("/charges").wrap(idempotency).post(post_charge))
+        .route("/refunds", web::post().to(post_refund));
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    idem::install(Engine::in_memory())?;
-    Ok(HttpServer::new(|| App::new().configure(routes)).bind("127.0.0.1:8080")?.run().await?)
+async fn main() -> std::io::Result<()> {
+    // All workers share one engine, so create it outside the closure.
+    let engine = Engine::in_memory();
+    HttpServer::new(move || App::new().configure(|config| routes(config, &engine))).bind("127.0.0.1:8080")?.run().await
 }

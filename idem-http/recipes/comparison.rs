@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use http::HeaderName;
 use idem::http::IdempotencyLayer;
 use prost::Message;
 use serde_json::value::RawValue;
@@ -12,11 +11,6 @@ fn members_except(body: &[u8], ignored: &str) -> Option<BTreeMap<String, String>
     let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(body).ok()?;
     members.remove(ignored);
     Some(members.into_iter().map(|(name, value)| (name, value.get().to_owned())).collect())
-}
-
-/// For webhooks that carry a new timestamp with each delivery. Verify their signature outside the layer.
-pub(crate) fn webhooks(layer: IdempotencyLayer) -> IdempotencyLayer {
-    layer.header(HeaderName::from_static("webhook-id")).compare_with(|_, body| members_except(body, "sent_at"))
 }
 
 /// For JSON-RPC clients that give each retry a new `id`. A replay carries the `id` of the original request.

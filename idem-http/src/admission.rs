@@ -1,122 +1,108 @@
-//! Everything before the claim: checks the key, finds the scope, and fingerprints the request.
+//! Decides whether a request is protected, and under which key: [`Admission`].
 
-use std::sync::Arc;
+use std::fmt;
 
+use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderValue, Response};
-use http_body::Body as _;
-use idem_core::{Attempt, Error, ErrorKind, Operation};
+use http_body::Body as HttpBody;
 
-use crate::body::{self, Body};
+use crate::body::{Body, BoxError};
 use crate::config::Config;
 use crate::key::parse_key;
-use crate::nesting::{Hold, Inbox, Level, Protection};
+use crate::nesting::Protection;
 use crate::problem::Problem;
-use crate::request::Routing;
-use crate::target::{Address, Target};
+use crate::webhook;
 
 const SHORTEST_SHARED_KEY: usize = 16;
 
-pub(crate) enum Admission {
-    Protect(Box<Target>, Inbox, Arc<Protection>, Body),
-    /// An enclosing layer holds the record, and applies this layer's options.
-    Forward(Attempt, Arc<Protection>, Body),
-    /// The scope function rejected the request with this response.
-    Deny(Response<Body>),
+/// What the layer does with a request, as decided by [`IdempotencyLayer::admit`](crate::IdempotencyLayer::admit).
+#[must_use]
+pub struct Admission(Option<Result<String, Refusal>>);
+
+/// Why a request doesn't reach the handler.
+pub(crate) enum Refusal {
+    Problem(Box<Problem>),
+    /// A response from one of the user's functions.
+    Response(Box<Response<Body>>),
 }
 
-pub(crate) fn operation(config: &Config, parts: &Parts) -> Operation {
-    config.engine.operation(Routing::of(config, parts).name()).policy(config.policy())
+impl From<Problem> for Refusal {
+    fn from(problem: Problem) -> Self {
+        Self::Problem(problem.into())
+    }
 }
 
-/// Admits a request that has a key or requires one.
-pub(crate) async fn admit(config: Arc<Config>, parts: &Parts, body: Body) -> Result<Admission, Problem> {
-    let outer = parts.extensions.get::<Arc<Protection>>();
-    let admission = prepare(&config, outer.map(Arc::as_ref), parts, body).await;
-    if let Some(outer) = outer
-        && !matches!(admission, Ok(Admission::Forward(..)))
+impl Admission {
+    /// Protects the request under `key`, which is text or a header value of any length and format.
+    ///
+    /// Bytes that are not UTF-8 are read as ISO 8859-1. A blank key fails with 400.
+    pub fn key(key: impl AsRef<[u8]>) -> Self {
+        let key = key.as_ref();
+        let text = str::from_utf8(key).map_or_else(|_| key.iter().copied().map(char::from).collect(), str::to_owned);
+        Self(Some(Ok(text)))
+    }
+
+    /// Runs the handler without this layer's protection, like a request without a key.
+    pub fn pass() -> Self {
+        Self(None)
+    }
+
+    /// Sends `response` instead of running the handler. Nothing is stored.
+    pub fn refuse<B>(response: Response<B>) -> Self
+    where
+        B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        outer.hold.delegate();
+        Self(Some(Err(Refusal::Response(response.map(Body::new).into()))))
     }
-    if admission.as_ref().is_err_and(|problem| problem.code() == ErrorKind::InvalidKey.as_str()) {
-        // The engine fails a blank key under every policy, which counts the request as `invalid_key`.
-        let _ = operation(&config, parts).key("").run(async |_| Ok::<_, Error>(())).await;
-    }
-    admission
 }
 
-async fn prepare(
-    own: &Arc<Config>,
-    outer: Option<&Protection>,
-    parts: &Parts,
-    body: Body,
-) -> Result<Admission, Problem> {
-    let config = match outer {
-        None => Arc::clone(own),
-        Some(outer) => Arc::new(own.inside(&outer.config).map_err(|option| {
-            tracing::error!(
-                option,
-                "this option has no effect inside another idempotency layer: set it on the outer one"
-            );
-            ErrorKind::Config
-        })?),
+impl fmt::Debug for Admission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.0 {
+            Some(Ok(_)) => "Admission::key(..)",
+            Some(Err(_)) => "Admission::refuse(..)",
+            None => "Admission::pass()",
+        })
+    }
+}
+
+/// The path that a request takes through the layer.
+pub(crate) enum Path {
+    /// Its method is not protected, or an enclosing layer has it.
+    Untouched,
+    /// `None` if it runs without a key.
+    Admitted(Option<Result<String, Refusal>>),
+}
+
+pub(crate) fn decide(config: &Config, parts: &Parts) -> Path {
+    let (is_listed, outer) = (config.methods.contains(&parts.method), Protection::of(parts));
+    let key = if is_listed { read_key(config, parts, outer).map_err(Refusal::from).transpose() } else { None };
+    let Admission(key) = match &config.admit {
+        Some(admit) => admit(parts, Admission(key)),
+        None => Admission(key),
     };
-    let key = key(&config, parts, config.scope.is_some() || outer.is_some_and(Protection::is_scoped))?;
-    let routing = Routing::of(&config, parts);
-    let name = routing.name();
-    let operation = config.engine.operation(name.clone());
-    let (operation, scope) = match &config.scope {
-        None => (operation, None),
-        Some(scope) => match (scope.apply)(parts, operation).await {
-            Ok((_, None)) => {
-                tracing::warn!("a request with an idempotency key has no scope: authenticate it outside the layer");
-                return Err(Problem::no_scope());
-            }
-            Ok(scoped) => scoped,
-            Err(response) => return Ok(Admission::Deny(response)),
-        },
-    };
-    if body.size_hint().lower() > config.max_request as u64 {
-        return Err(Problem::too_large());
+    match key {
+        Some(Ok(key)) if config.is_webhook => Path::Admitted(Some(Ok(webhook::delivery(config, parts, key)))),
+        None if !is_listed || outer.is_some() => Path::Untouched,
+        key => Path::Admitted(key),
     }
-    let body = body::read(body, config.max_request).await.map_err(Problem::unreadable)?;
-    let level = Level::new(own, scope.as_ref(), outer);
-    if !level.joins {
-        routing.warn_if_unrouted();
-    }
-    let mut address = Address { operation, key, names: routing.aliases(&name), scopes: Vec::new() };
-    if let Some(outer) = outer {
-        address = outer.enclose(address, own, &level, scope);
-    }
-    let target = Box::new(Target::new(address, &config, parts, &body.data)?);
-    let mut levels: Vec<_> = outer.iter().flat_map(|outer| &outer.levels).cloned().collect();
-    if let Some(Protection { hold, config: enclosing, .. }) = outer {
-        config.warn_of_overrides(&hold.owner, level.joins);
-        if !level.joins {
-            hold.delegate();
-            hold.withdraw().await;
-        } else if let Some(attempt) = parts.extensions.get::<Attempt>()
-            && let Some(attempt) = Box::pin(hold.join(&config, &target, attempt.clone())).await?
-        {
-            let config = if level.is_counted { config } else { Arc::clone(enclosing) };
-            levels.push(level);
-            let protection = Protection { config, hold: Arc::clone(hold), levels };
-            return Ok(Admission::Forward(attempt, protection.into(), body.into()));
+}
+
+fn read_key(config: &Config, parts: &Parts, outer: Option<&Protection>) -> Result<Option<String>, Problem> {
+    let may_be_short = config.is_webhook || config.scope.is_some() || outer.is_some_and(Protection::is_scoped);
+    let header = config.headers().iter().find(|name| parts.headers.contains_key(*name));
+    let values = header.into_iter().flat_map(|name| parts.headers.get_all(name));
+    let detail = match parse_key(values.map(HeaderValue::as_bytes))? {
+        None if config.is_webhook => "This endpoint requires a header with the ID of the webhook message.",
+        None if config.is_required => {
+            "This endpoint requires an idempotency key, such as a UUID. Send the same key with every retry."
         }
-    }
-    levels.push(level.counted());
-    let (hold, inbox) = Hold::new(Arc::clone(&config), name);
-    Ok(Admission::Protect(target, inbox, Protection { config, hold, levels }.into(), body.into()))
-}
-
-fn key(config: &Config, parts: &Parts, is_scoped: bool) -> Result<String, Problem> {
-    let detail = match parse_key(parts.headers.get_all(&config.header).iter().map(HeaderValue::as_bytes))? {
-        None => "This endpoint requires an idempotency key, such as a UUID. Send the same key with every retry.",
-        Some(key) if !is_scoped && key.len() < SHORTEST_SHARED_KEY => "The key must have at least 16 characters.",
+        Some(key) if !may_be_short && key.len() < SHORTEST_SHARED_KEY => "The key must have at least 16 characters.",
         Some(key) if !config.key_checks.iter().all(|accepts| accepts(&key)) => {
             "The key does not have the format that this service requires."
         }
-        Some(key) => return Ok(key),
+        key => return Ok(key),
     };
     Err(Problem::invalid_key(detail))
 }

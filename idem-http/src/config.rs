@@ -2,18 +2,21 @@
 
 use std::any::TypeId;
 use std::borrow::Cow;
-use std::fmt;
 use std::sync::{Arc, Once};
+use std::{fmt, slice};
 
 use futures_util::future::BoxFuture;
 use http::request::Parts;
-use http::{HeaderName, Method, Response, StatusCode, Uri};
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode, Uri};
 use idem_core::{Engine, Key, OnConflict, OnCrash, OnOutage, Operation, Policy};
 
+use crate::admission::Admission;
 use crate::body::Body;
-use crate::fingerprint::Comparison;
+use crate::context::TaskLocal;
+use crate::fingerprint::{Comparison, Content};
 use crate::problem::Problem;
 use crate::verdict::Verdict;
+use crate::{timeout, webhook};
 
 /// Applies the request's scope to an operation and returns that scope too, or rejects the request.
 pub(crate) type ApplyScope =
@@ -21,7 +24,10 @@ pub(crate) type ApplyScope =
 pub(crate) type Scoped = (Operation, Option<Key>);
 pub(crate) type Route = dyn Fn(&Parts) -> (Option<&str>, Option<&Uri>) + Send + Sync;
 pub(crate) type Render = dyn Fn(Problem, &Parts) -> Response<Body> + Send + Sync;
+pub(crate) type Admit = dyn Fn(&Parts, Admission) -> Admission + Send + Sync;
 type Predicate<T> = Arc<dyn Fn(&T) -> bool + Send + Sync>;
+
+static IDEMPOTENCY_KEY: [HeaderName; 1] = [HeaderName::from_static("idempotency-key")];
 
 pub(crate) struct Scope {
     pub(crate) apply: Box<ApplyScope>,
@@ -32,12 +38,12 @@ pub(crate) struct Scope {
 /// The warnings that a layer and its clones have logged.
 pub(crate) struct Warnings {
     pub(crate) no_route: Once,
-    overrides: [Once; 6],
+    overrides: [Once; 7],
 }
 
 impl Default for Warnings {
     fn default() -> Self {
-        Self { no_route: Once::new(), overrides: [const { Once::new() }; 6] }
+        Self { no_route: Once::new(), overrides: [const { Once::new() }; 7] }
     }
 }
 
@@ -48,17 +54,23 @@ pub(crate) struct Config {
     /// `None` if all clients share their keys.
     pub(crate) scope: Option<Arc<Scope>>,
     pub(crate) name: Option<Cow<'static, str>>,
-    pub(crate) header: HeaderName,
+    pub(crate) header: Option<HeaderName>,
     pub(crate) methods: Arc<[Method]>,
     pub(crate) is_required: bool,
     pub(crate) key_checks: Vec<Predicate<str>>,
-    pub(crate) max_request: usize,
+    pub(crate) admit: Option<Arc<Admit>>,
+    pub(crate) is_webhook: bool,
+    /// Whether actix-web serves the requests. Its handlers can't leave their thread.
+    pub(crate) is_actix: bool,
+    pub(crate) max_request: Option<usize>,
     pub(crate) warnings: Arc<Warnings>,
     // An inner layer inherits the remaining options unless it sets them. Clones of a layer share these pointers.
     pub(crate) storage: Option<Arc<Storage>>,
     pub(crate) comparison: Option<Arc<Comparison>>,
     pub(crate) render: Option<Arc<Render>>,
     pub(crate) route: Option<Arc<Route>>,
+    pub(crate) replay_header: Option<(HeaderName, HeaderValue)>,
+    pub(crate) locals: Vec<Arc<dyn TaskLocal>>,
     pub(crate) overlaps: bool,
     pub(crate) cancels: bool,
     pub(crate) keeps_engine: bool,
@@ -78,8 +90,39 @@ impl Config {
         self.storage.as_ref().and_then(|storage| storage.policy).map_or(base, |policy| policy.inherit_from(base))
     }
 
-    pub(crate) fn verdict(&self) -> fn(StatusCode) -> Verdict {
-        self.storage.as_ref().and_then(|storage| storage.verdict).unwrap_or(Verdict::from)
+    /// Returns the headers that may carry the key, in order of preference.
+    pub(crate) fn headers(&self) -> &[HeaderName] {
+        match &self.header {
+            Some(header) => slice::from_ref(header),
+            None if self.is_webhook => &webhook::HEADERS,
+            None => &IDEMPOTENCY_KEY,
+        }
+    }
+
+    /// Whether the key may be something other than the header's value.
+    pub(crate) fn derives_key(&self) -> bool {
+        self.admit.is_some() || self.is_webhook
+    }
+
+    pub(crate) fn comparison(&self) -> Cow<'_, Comparison> {
+        let mut comparison = self.comparison.as_deref().map(Cow::Borrowed).unwrap_or_default();
+        if self.is_webhook && matches!(comparison.content, Content::Everything) {
+            comparison.to_mut().content = Content::Nothing;
+        }
+        comparison
+    }
+
+    /// Classifies a response that has no verdict of its own.
+    pub(crate) fn verdict(&self, status: StatusCode) -> Verdict {
+        match self.storage.as_ref().and_then(|storage| storage.verdict).unwrap_or(Verdict::from)(status) {
+            Verdict::Release if timeout::is_status(status) => self.timeout_verdict(),
+            verdict => verdict,
+        }
+    }
+
+    /// A timeout inside the layer may have cancelled the handler, so the crash policy applies.
+    pub(crate) fn timeout_verdict(&self) -> Verdict {
+        if self.policy().get_on_crash() == OnCrash::Rerun { Verdict::Release } else { Verdict::Unknown }
     }
 
     pub(crate) fn omits(&self, name: &HeaderName) -> bool {
@@ -97,7 +140,7 @@ impl Config {
     /// Whether this layer finds its store, name, scope and key as `outer` does.
     pub(crate) fn locates_like(&self, outer: &Self) -> bool {
         self.engine.id() == outer.engine.id()
-            && self.header == outer.header
+            && self.headers() == outer.headers()
             && (self.name.is_none() || self.name == outer.name)
             && self.scopes_like(outer)
     }
@@ -127,7 +170,9 @@ impl Config {
         let Self { comparison, render, cancels, keeps_engine, .. } = outer.clone();
         let (route, overlaps) =
             (self.route.as_ref().or(outer.route.as_ref()).cloned(), self.overlaps || outer.overlaps);
-        let combined = Self { storage, comparison, render, route, overlaps, cancels, keeps_engine, ..self.clone() };
+        let mut combined = Self { storage, comparison, render, route, overlaps, cancels, keeps_engine, ..self.clone() };
+        combined.replay_header = self.replay_header.as_ref().or(outer.replay_header.as_ref()).cloned();
+        combined.locals.extend(outer.locals.iter().cloned());
         let defeated = [
             ("compare_*", !inherits(self.comparison.as_ref(), outer.comparison.as_ref())),
             ("render_errors", !inherits(self.render.as_ref(), outer.render.as_ref())),
@@ -158,6 +203,7 @@ impl Config {
             ("max_attempts", joins && attempts(own) > attempts(first)),
             ("route", joins && self.route.is_some() && outer.route.is_none()),
             ("overlap", joins && self.overlaps && !outer.overlaps),
+            ("replay_header", joins && self.replay_header != outer.replay_header),
         ];
         for ((option, is_overridden), warning) in overrides.into_iter().zip(&self.warnings.overrides) {
             if is_overridden {

@@ -5,26 +5,34 @@ use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
+use tokio::task::spawn_local;
 use tracing::{Instrument as _, Span};
+
+use crate::config::Config;
 
 /// Polls a future in its caller's task, so that it sees the caller's task-locals, and spawns it if it is dropped unfinished.
 pub(crate) struct Detachable<T: Send + 'static> {
     future: Option<BoxFuture<'static, T>>,
-    runtime: Handle,
+    /// `None` if the future must stay on this thread's `LocalSet`.
+    runtime: Option<Handle>,
     span: Span,
     cancels: bool,
 }
 
 impl<T: Send + 'static> Detachable<T> {
-    /// If `cancels` is set, only [`detach`](Self::detach) spawns the future.
-    pub(crate) fn new(future: BoxFuture<'static, T>, cancels: bool) -> Self {
-        Self { future: Some(future), runtime: Handle::current(), span: Span::current(), cancels }
+    /// With `cancel_on_disconnect`, only [`detach`](Self::detach) spawns the future.
+    pub(crate) fn new(future: BoxFuture<'static, T>, config: &Config) -> Self {
+        let runtime = (!config.is_actix).then(Handle::current);
+        Self { future: Some(future), runtime, span: Span::current(), cancels: config.cancels }
     }
 
     pub(crate) fn detach(&mut self) {
-        if let Some(future) = self.future.take() {
-            self.runtime.spawn(future.instrument(self.span.clone()));
-        }
+        let Some(future) = self.future.take() else { return };
+        let future = future.instrument(self.span.clone());
+        match &self.runtime {
+            Some(runtime) => runtime.spawn(future),
+            None => spawn_local(future),
+        };
     }
 }
 

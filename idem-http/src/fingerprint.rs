@@ -41,6 +41,10 @@ pub(crate) enum Content {
 }
 
 impl Comparison {
+    pub(crate) fn covers_body(&self) -> bool {
+        !matches!(self.content, Content::Nothing)
+    }
+
     pub(crate) fn digest(&self, parts: &Parts, uri: &Uri, body: &[u8]) -> Result<blake3::Hash, FingerprintError> {
         let mut out = Canonical::default();
         for name in &self.headers {

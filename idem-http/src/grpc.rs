@@ -159,7 +159,7 @@ impl StatusReader {
     }
 
     /// Applies `classify` to the HTTP equivalent of the status. A reply without a readable status is no reason to run again.
-    pub(crate) fn verdict(mut self, classify: fn(StatusCode) -> Verdict) -> Verdict {
+    pub(crate) fn verdict(mut self, classify: impl FnOnce(StatusCode) -> Verdict) -> Verdict {
         let frame = std::mem::take(&mut self.frame);
         let trailers = String::from_utf8_lossy(frame.get(FRAME_HEADER..).unwrap_or_default());
         for (name, value) in trailers.lines().filter_map(|line| line.split_once(':')) {

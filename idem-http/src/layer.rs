@@ -8,18 +8,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderName, Method, Response, StatusCode, Uri};
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode, Uri};
 use http_body::Body as HttpBody;
 use idem_core::{Engine, Fingerprint, IdempotencyKey, Key, Operation, Policy};
 use serde::Serialize;
+use tokio::task::LocalKey;
 use tower_layer::Layer;
 
+use crate::admission::Admission;
 use crate::body::{Body, BoxError};
 use crate::config::{ApplyScope, Config, Scope, Scoped, Storage};
 use crate::fingerprint::{Comparison, Content};
 use crate::problem::Problem;
 use crate::service::Idempotency;
 use crate::verdict::Verdict;
+use crate::webhook;
 
 /// Runs a handler once per `Idempotency-Key`, and replays its response to duplicates.
 ///
@@ -30,7 +33,7 @@ use crate::verdict::Verdict;
 /// **A replay skips the handler, including its extractors and permission checks.** Authorize requests outside this layer or in
 /// [`with_async_scope`](Self::with_async_scope), and choose a scope whose members may all see each other's responses.
 #[derive(Clone)]
-pub struct IdempotencyLayer(Arc<Config>);
+pub struct IdempotencyLayer(pub(crate) Arc<Config>);
 
 fn scoped(operation: Operation, scope: &impl IdempotencyKey) -> Scoped {
     (operation.scope(scope), Key::of(scope).ok())
@@ -98,23 +101,28 @@ impl IdempotencyLayer {
             engine: engine.clone(),
             scope,
             name: None,
-            header: HeaderName::from_static("idempotency-key"),
+            header: None,
             methods: [Method::POST, Method::PATCH].into(),
             is_required: false,
             key_checks: Vec::new(),
-            max_request: 2 << 20,
+            admit: None,
+            is_webhook: false,
+            is_actix: false,
+            max_request: None,
             warnings: Arc::default(),
             storage: None,
             comparison: None,
             render: None,
             route: None,
+            replay_header: None,
+            locals: Vec::new(),
             overlaps: false,
             cancels: false,
             keeps_engine: false,
         }))
     }
 
-    fn with(mut self, change: impl FnOnce(&mut Config)) -> Self {
+    pub(crate) fn with(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(Arc::make_mut(&mut self.0));
         self
     }
@@ -125,6 +133,52 @@ impl IdempotencyLayer {
 
     fn with_comparison(self, change: impl FnOnce(&mut Comparison)) -> Self {
         self.with(|config| change(Arc::make_mut(config.comparison.get_or_insert_default())))
+    }
+
+    /// Changes the defaults to suit a webhook receiver. Other options still apply, before or after this one.
+    ///
+    /// - The key is the `webhook-id` or `svix-id` header, and is required.
+    /// - Each path and query is a separate endpoint, which handles a message once. The host is ignored.
+    /// - The body is not compared, because senders change timestamps between deliveries.
+    /// - The retention is 30 days, or the engine's if that is longer.
+    ///
+    /// Verify the sender's signature outside the layer.
+    ///
+    /// ```
+    /// # let engine = idem_core::Engine::in_memory();
+    /// let layer = idem_http::IdempotencyLayer::shared(&engine).name("webhooks.billing").webhook();
+    /// ```
+    #[must_use]
+    pub fn webhook(self) -> Self {
+        let engine = self.0.engine.clone();
+        let layer = self.with_storage(|storage| storage.policy = Some(webhook::policy(&engine, storage.policy)));
+        layer.with(|config| config.is_webhook = true)
+    }
+
+    /// Decides for every request whether it is protected under a key, passes through, or is refused.
+    ///
+    /// `decide` also receives what the layer would do by itself, according to [`methods`](Self::methods), [`header`](Self::header),
+    /// [`required`](Self::required) and [`validate_key`](Self::validate_key). Return that to keep it. If you call this method again,
+    /// the next function receives the decision of this one. The scope is only evaluated for a request that gets a key.
+    ///
+    /// ```
+    /// use idem_http::Admission;
+    /// # let layer = idem_http::IdempotencyLayer::shared(&idem_core::Engine::in_memory());
+    ///
+    /// let layer = layer.admit(|request, default| match request.headers.get("x-legacy-key") {
+    ///     _ if !request.headers.contains_key("authorization") => Admission::pass(),
+    ///     Some(key) if request.method == "POST" => Admission::key(key),
+    ///     _ => default,
+    /// });
+    /// ```
+    #[must_use]
+    pub fn admit(self, decide: impl Fn(&Parts, Admission) -> Admission + Send + Sync + 'static) -> Self {
+        self.with(|config| {
+            config.admit = Some(match config.admit.take() {
+                Some(earlier) => Arc::new(move |parts, default| decide(parts, earlier(parts, default))),
+                None => Arc::new(decide),
+            });
+        })
     }
 
     /// Responds with 400 to requests without a key, even under [`Policy::run_without_key`].
@@ -183,7 +237,7 @@ impl IdempotencyLayer {
     /// Sets the header that carries the key. The default is `Idempotency-Key`.
     #[must_use]
     pub fn header(self, header: HeaderName) -> Self {
-        self.with(|config| config.header = header)
+        self.with(|config| config.header = Some(header))
     }
 
     /// Responds with 400 to keys for which `accepts` returns `false`, such as the `undefined` of a faulty JavaScript client.
@@ -192,18 +246,26 @@ impl IdempotencyLayer {
         self.with(|config| config.key_checks.push(Arc::new(accepts)))
     }
 
-    /// Sets the size limit, in bytes, for the body of a request with a key. The default is 2 MiB.
+    /// Sets the header that marks a replay. The default is `Idempotent-Replayed: true`.
+    #[must_use]
+    pub fn replay_header(self, name: HeaderName, value: HeaderValue) -> Self {
+        self.with(|config| config.replay_header = Some((name, value)))
+    }
+
+    /// Sets the size limit, in bytes, for the body of a request with a key. A larger one fails with 413.
     ///
-    /// The body is buffered in memory. A larger one fails with 413.
+    /// A body that is compared is buffered in memory, and the default is 2 MiB. Any other has no limit by default. If it turns out
+    /// to exceed this one, the handler gets an error while reading it.
     #[must_use]
     pub fn max_request(self, bytes: usize) -> Self {
-        self.with(|config| config.max_request = bytes)
+        self.with(|config| config.max_request = Some(bytes))
     }
 
     /// Sets the lease, the retention, the response size limit and the handling of conflicts and crashes. The default is the
     /// policy of the enclosing layer or the engine. Start from [`Policy::inherit`] to change only some of its settings.
     #[must_use]
     pub fn policy(self, policy: Policy) -> Self {
+        let policy = if self.0.is_webhook { webhook::policy(&self.0.engine, Some(policy)) } else { policy };
         self.with_storage(|storage| storage.policy = Some(policy))
     }
 
@@ -254,7 +316,7 @@ impl IdempotencyLayer {
 
     /// Treats all requests with the same operation name, scope and key as duplicates, even if their paths differ.
     ///
-    /// Only [`compare_headers`](Self::compare_headers) still applies. This replaces [`compare_with`](Self::compare_with).
+    /// The body is not buffered, and only [`compare_headers`](Self::compare_headers) still applies. This replaces [`compare_with`](Self::compare_with).
     #[must_use]
     pub fn compare_nothing(self) -> Self {
         self.with_comparison(|comparison| comparison.content = Content::Nothing)
@@ -279,6 +341,22 @@ impl IdempotencyLayer {
     #[must_use]
     pub fn cancel_on_disconnect(self) -> Self {
         self.with(|config| config.cancels = true)
+    }
+
+    /// Gives the handler a clone of a task-local that is set outside the layer, so that it still has it after a disconnect.
+    ///
+    /// A handler that outlives its client moves to another task, and loses the task-locals that are not named here. If it then
+    /// panics for lack of one, its outcome is recorded as unknown.
+    ///
+    /// ```
+    /// # let layer = idem_http::IdempotencyLayer::shared(&idem_core::Engine::in_memory());
+    /// tokio::task_local!(static TENANT: String);
+    ///
+    /// let layer = layer.task_local(&TENANT);
+    /// ```
+    #[must_use]
+    pub fn task_local<T: Clone + Send + 'static>(self, local: &'static LocalKey<T>) -> Self {
+        self.with(|config| config.locals.push(Arc::new(local)))
     }
 
     /// Lets annotated functions that the handler calls use the engine they would use without the layer.

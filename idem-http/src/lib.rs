@@ -1,7 +1,7 @@
 //! A tower layer that runs a handler once per `Idempotency-Key` and replays its response to duplicates.
 //!
-//! Applications use this crate as `idem::http`, through the `http`, `axum` and `tonic` features of `idem-rs`. The HTTP page of that
-//! crate's manual (`docs/http.md`) covers request comparison, streams, middleware order and gRPC.
+//! Applications use this crate as `idem::http`, through the `http`, `axum`, `tonic` and `actix-web` features of `idem-rs`. The HTTP
+//! page of that crate's manual (`docs/http.md`) covers request comparison, streams, middleware order and gRPC.
 //!
 //! ```
 //! # #[cfg(feature = "axum")] mod axum_only {
@@ -43,11 +43,15 @@
 //! ```
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[cfg(feature = "actix-web")]
+mod actix;
 mod admission;
 #[cfg(feature = "axum")]
 mod axum;
 mod body;
+mod client;
 mod config;
+mod context;
 mod detach;
 mod fingerprint;
 mod grpc;
@@ -55,16 +59,24 @@ mod key;
 mod layer;
 mod media;
 mod nesting;
+mod prepare;
 mod problem;
 mod recording;
 mod relay;
 mod replay;
 mod request;
 mod response;
+mod run;
 mod service;
 mod target;
+mod timeout;
+mod unread;
 mod verdict;
+mod webhook;
 
+#[cfg(feature = "actix-web")]
+pub use self::actix::{ActixMiddleware, ActixService};
+pub use self::admission::Admission;
 #[cfg(feature = "axum")]
 pub use self::axum::{KeyHeader, Replayed};
 pub use self::body::Body;

@@ -9,8 +9,10 @@ use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use http::request::Parts;
 use idem_core::{Attempt, ErrorKind, Key, OnCrash};
 use tokio::sync::{mpsc, oneshot};
+use tokio::task;
 
 use self::joined::Interruption;
 use crate::config::Config;
@@ -28,6 +30,9 @@ pub(crate) struct Inbox {
 pub(crate) struct Hold {
     pub(crate) owner: Arc<Config>,
     name: Cow<'static, str>,
+    key: String,
+    /// The task in which the request reached the outermost layer.
+    task: Option<task::Id>,
     /// The options of the innermost layer that has joined.
     options: Mutex<Arc<Config>>,
     is_delegated: AtomicBool,
@@ -37,12 +42,19 @@ pub(crate) struct Hold {
 }
 
 impl Hold {
-    pub(crate) fn new(owner: Arc<Config>, name: Cow<'static, str>) -> (Arc<Self>, Inbox) {
+    pub(crate) fn new(
+        owner: Arc<Config>,
+        name: Cow<'static, str>,
+        key: String,
+        outer: Option<&Protection>,
+    ) -> (Arc<Self>, Inbox) {
         let (withdrawals, interruptions) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         let hold = Self {
             options: Mutex::new(Arc::clone(&owner)),
             owner,
             name,
+            key,
+            task: outer.map_or_else(task::try_id, |outer| outer.hold.task),
             is_delegated: false.into(),
             is_interrupted: false.into(),
             interruptions: interruptions.0,
@@ -56,6 +68,11 @@ impl Hold {
     pub(crate) fn has_skipped_crash(&self, attempt: &Attempt) -> bool {
         let refuses = |config: &Config| config.policy().get_on_crash() == OnCrash::Refuse;
         attempt.is_takeover() && attempt.number() > 1 && refuses(&self.options()) && !refuses(&self.owner)
+    }
+
+    /// Whether the request has moved to another task.
+    pub(crate) fn has_moved(&self) -> bool {
+        task::try_id() != self.task
     }
 
     /// Whether a handler has started under this claim and did not finish.
@@ -124,9 +141,12 @@ pub(crate) struct Level {
 }
 
 impl Level {
-    pub(crate) fn new(own: &Config, scope: Option<&Key>, outer: Option<&Protection>) -> Self {
+    pub(crate) fn new(own: &Config, scope: Option<&Key>, key: &str, outer: Option<&Protection>) -> Self {
         let scope = scope.map_or("", Key::as_str).to_owned();
-        let Some(outer) = outer else { return Self { scope, joins: false, is_counted: true } };
+        let shares_key = |hold: &Hold| hold.key == key || !(own.derives_key() || hold.owner.derives_key());
+        let Some(outer) = outer.filter(|outer| shares_key(&outer.hold)) else {
+            return Self { scope, joins: false, is_counted: true };
+        };
         // Middleware between the layers can change what the same scope function returns.
         let repeats = |last: Option<&Self>| scope.is_empty() || last.is_some_and(|last| last.scope == scope);
         let is_counted =
@@ -151,6 +171,11 @@ pub(crate) struct Protection {
 }
 
 impl Protection {
+    /// Returns what the enclosing layer has left in a request.
+    pub(crate) fn of(parts: &Parts) -> Option<&Self> {
+        parts.extensions.get::<Arc<Self>>().map(Arc::as_ref)
+    }
+
     pub(crate) fn is_scoped(&self) -> bool {
         self.levels.iter().any(|level| !level.scope.is_empty())
     }

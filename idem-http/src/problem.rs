@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{io, iter};
+use std::{fmt, iter};
 
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
@@ -12,9 +12,9 @@ use http::{HeaderValue, Response, StatusCode};
 use http_body_util::LengthLimitError;
 use idem_core::{Error, ErrorKind};
 use serde_json::json;
-use tokio::time::error::Elapsed;
 
 use crate::body::BoxError;
+use crate::timeout;
 use crate::verdict::Verdict;
 
 /// An error response in the `application/problem+json` format of [RFC 9457](https://www.rfc-editor.org/rfc/rfc9457).
@@ -45,7 +45,7 @@ use crate::verdict::Verdict;
 /// | <a id="exhausted"></a>`exhausted` | 409 | no | The maximum number of attempts was reached |
 /// | <a id="lease_lost"></a>`lease_lost` | 409 | yes | A duplicate took over |
 /// | <a id="store_error"></a><a id="shut_down"></a><a id="not_durable"></a>`store_error`, `shut_down`, `not_durable` | 503 | yes | The service is unavailable |
-/// | <a id="result_not_kept"></a>`result_not_kept` | 500 | no | The handler ran, but its response was not stored |
+/// | <a id="result_not_kept"></a>`result_not_kept` | 500, or 409 under [`discard_result`](idem_core::Policy::discard_result) | no | The handler ran, but its response was not stored |
 /// | <a id="unrecorded"></a><a id="undecodable"></a><a id="corrupt"></a>`unrecorded`, `undecodable`, `corrupt` | 500 | no | The response is unavailable |
 /// | <a id="no_engine"></a><a id="config"></a>`no_engine`, `config` | 500 | no | The service is misconfigured |
 #[derive(Debug, Clone)]
@@ -89,18 +89,20 @@ impl Problem {
         }
     }
 
+    /// What a duplicate gets under `Policy::discard_result`.
+    pub(crate) fn discarded() -> Self {
+        Self { status: StatusCode::CONFLICT, ..ErrorKind::ResultNotKept.into() }
+    }
+
     /// Classifies an error of the request body.
     pub(crate) fn unreadable(error: BoxError) -> Self {
-        let causes = || iter::successors(Some(&*error as &(dyn StdError + 'static)), |&error| error.source());
-        if causes().any(<dyn StdError>::is::<LengthLimitError>) {
+        let mut causes = iter::successors(Some(&*error as &(dyn StdError + 'static)), |&error| error.source());
+        if causes.any(<dyn StdError>::is::<LengthLimitError>) {
             return Self::too_large().caused_by(error);
         }
-        let timed_out = causes().any(|cause| {
-            cause.is::<Elapsed>() || cause.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::TimedOut)
-        });
         let problem = Self {
             code: "unreadable",
-            status: if timed_out { StatusCode::REQUEST_TIMEOUT } else { StatusCode::BAD_REQUEST },
+            status: if timeout::is_cause(&*error) { StatusCode::REQUEST_TIMEOUT } else { StatusCode::BAD_REQUEST },
             title: "The request body could not be read",
             detail: RETRY,
             is_retryable: true,
@@ -247,6 +249,15 @@ impl From<&Error> for Problem {
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        Self { retry_after: error.retry_after(), ..error.kind().into() }.caused_by(error.into())
+        let problem = Self::from(error.kind());
+        let status = StatusCode::from_u16(error.status()).unwrap_or(problem.status);
+        Self { status, retry_after: error.retry_after(), ..problem }.caused_by(error.into())
+    }
+}
+
+/// Shows the [title](Problem::title).
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.title)
     }
 }

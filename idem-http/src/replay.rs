@@ -11,6 +11,7 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 
 use crate::body::{Body, Whole};
+use crate::config::Config;
 use crate::grpc::Protocol;
 use crate::response::{self, KeptResponse, list};
 
@@ -48,16 +49,18 @@ impl Accepted {
     }
 }
 
-pub(crate) fn replay(stored: KeptResponse, accepted: Accepted, omits: impl Fn(&HeaderName) -> bool) -> Response<Body> {
+pub(crate) fn replay(stored: KeptResponse, accepted: Accepted, config: &Config) -> Response<Body> {
     let (mut parts, mut body) = stored.0.into_parts();
+    let omits = |name: &HeaderName| config.omits(name);
     // The record may predate the current rules.
     for fields in [&mut parts.headers].into_iter().chain(body.trailers.as_deref_mut()) {
-        let omitted: Vec<_> = fields.keys().filter(|name| !response::is_stored(name, &omits)).cloned().collect();
+        let omitted: Vec<_> = fields.keys().filter(|name| !response::is_stored(name, omits)).cloned().collect();
         for name in omitted {
             fields.remove(name);
         }
     }
-    parts.headers.insert(REPLAYED, HeaderValue::from_static("true"));
+    let (name, value) = config.replay_header.clone().unwrap_or((REPLAYED, HeaderValue::from_static("true")));
+    parts.headers.insert(name, value);
     if Protocol::of(&parts.headers).is_none() {
         // On HTTP/1.1, hyper only sends the trailers that this header announces.
         for name in body.trailers.iter().flat_map(|trailers| trailers.keys()) {

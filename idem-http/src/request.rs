@@ -11,6 +11,10 @@ use crate::config::Config;
 /// The default name without a route.
 const UNROUTED: &str = "http";
 
+/// The route that the actix-web middleware has found, in a request's extensions.
+#[derive(Clone)]
+pub(crate) struct Pattern(pub(crate) String);
+
 /// A request's route and URI, as one layer sees them.
 pub(crate) struct Routing<'a> {
     config: &'a Config,
@@ -25,6 +29,7 @@ impl<'a> Routing<'a> {
     pub(crate) fn of(config: &'a Config, parts: &'a Parts) -> Self {
         let (supplied, supplied_uri) = config.route.as_ref().map_or((None, None), |route| route(parts));
         let matched = parts.extensions.get().map(MatchedPath::as_str);
+        let matched = matched.or_else(|| parts.extensions.get().map(|Pattern(pattern)| pattern.as_str()));
         let route = supplied.or(matched);
         Self { config, parts, route, is_supplied: route != matched, supplied_uri }
     }
@@ -32,7 +37,8 @@ impl<'a> Routing<'a> {
     /// Returns the operation name for new keys. It is never the path itself, because the engine retains every name.
     pub(crate) fn name(&self) -> Cow<'static, str> {
         // Released versions look under one name only, and the feature selects it.
-        let uses_route = !self.config.overlaps && (cfg!(feature = "axum") || self.config.route.is_some());
+        let knows_router = cfg!(feature = "axum") || self.config.route.is_some() || self.config.is_actix;
+        let uses_route = knows_router && !self.config.overlaps;
         match (&self.config.name, self.route) {
             (Some(name), _) => name.clone(),
             (None, Some(route)) if uses_route => self.name_of(route).into(),
@@ -92,10 +98,19 @@ impl<'a> Routing<'a> {
         name
     }
 
+    /// Returns the URI that the client sent, as far as the layer can tell.
+    pub(crate) fn original_uri(&self) -> &'a Uri {
+        self.supplied_uri.unwrap_or_else(|| self.known_uri())
+    }
+
+    fn known_uri(&self) -> &'a Uri {
+        self.parts.extensions.get().map_or(&self.parts.uri, |OriginalUri(uri)| uri)
+    }
+
     /// Returns the URI for new fingerprints, and the others that an existing one may have been computed from. A layer that didn't
     /// know the router saw the URI without the prefix of a nested router.
     pub(crate) fn uris(&self) -> (&'a Uri, Vec<&'a Uri>) {
-        let known = self.parts.extensions.get().map_or(&self.parts.uri, |OriginalUri(uri)| uri);
+        let known = self.known_uri();
         let current = self.supplied_uri.filter(|_| !self.config.overlaps).unwrap_or(known);
         // Under a name that several routes use, the stripped URI can be the full URI of another route.
         let accepts_stripped = self.config.route.is_some() || (self.config.name.is_none() && self.name() != UNROUTED);

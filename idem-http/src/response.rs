@@ -6,6 +6,7 @@ use idem_core::record::Kept;
 use idem_core::{Codec, DecodeError, DecodeReason, EncodeError, Keepable};
 
 use crate::body::{Body, Whole};
+use crate::problem::Problem;
 
 /// A response that idem can store, with its status, headers, body and trailers.
 ///
@@ -25,6 +26,23 @@ pub struct KeptResponse(pub(crate) Response<Whole>);
 impl<B: Into<Bytes>> From<Response<B>> for KeptResponse {
     fn from(response: Response<B>) -> Self {
         Self(response.map(|data| Whole { data: data.into(), trailers: None }))
+    }
+}
+
+/// Marks the record of a discarded response. It is stored, and therefore frozen.
+const DISCARDED: HeaderName = HeaderName::from_static("idempotent-discarded");
+
+impl KeptResponse {
+    /// Returns what is stored in place of a discarded response. A layer without that policy, such as an enclosing one, can tell
+    /// from it that nothing went wrong, and earlier releases replay it as it is.
+    pub(crate) fn discarded() -> Self {
+        let mut response = Problem::discarded().response();
+        response.headers_mut().insert(DISCARDED, HeaderValue::from_static("true"));
+        response.into()
+    }
+
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.0.headers().contains_key(DISCARDED)
     }
 }
 

@@ -12,6 +12,9 @@ use http::StatusCode;
 /// | 307, 308, and 4xx except 408 and 409 | [`Reject`](Self::Reject) |
 /// | 408, 409, 5xx | [`Release`](Self::Release) |
 ///
+/// Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), 408 and 504 are [`Unknown`](Self::Unknown) instead of `Release`, because a
+/// timeout may have cancelled the handler.
+///
 /// A handler can override this with a response extension. With axum:
 ///
 /// ```

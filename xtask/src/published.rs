@@ -19,7 +19,7 @@ const APART: [&str; 4] = [
     "",
     "http,queue,postgres-adapter",
     "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,outbox,axum,tls-native-tls",
-    "opentelemetry,testing,redis-streams,lapin,rdkafka,sqlx-09,deadpool-postgres,tonic,redis-credentials,cluster,sentinel,tls-rustls-webpki-roots",
+    "opentelemetry,testing,redis-streams,lapin,rdkafka,sqlx-09,deadpool-postgres,tonic,actix-web,redis-credentials,cluster,sentinel,tls-rustls-webpki-roots",
 ];
 
 /// Left out where the platform's library is missing.

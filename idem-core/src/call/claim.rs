@@ -269,7 +269,7 @@ impl Claiming {
     /// Repeats a mismatched claim with the fingerprints of earlier releases.
     async fn send_former(&self, engine: &Engine, claim: &mut Claim) -> Result<ClaimReply, Failure> {
         for former in self.locations.as_ref().map_or(&[][..], |locations| &locations.fingerprints) {
-            let Some(former) = former().filter(|former| *former != self.claim.fingerprint) else { continue };
+            let Some(former) = former().await.filter(|former| *former != self.claim.fingerprint) else { continue };
             (claim.fingerprint, claim.token) = (former, Token::random());
             match self.send(engine, claim, Instant::now()).await? {
                 ClaimReply::Mismatch => {}

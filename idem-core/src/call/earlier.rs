@@ -1,6 +1,8 @@
 //! The other names and encodings under which a call's record may be stored.
 
 use std::borrow::Cow;
+use std::future::ready;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use super::Call;
@@ -8,7 +10,8 @@ use crate::fingerprint::{Fingerprint, FingerprintBuilder};
 use crate::key::{IdempotencyKey, Key};
 
 /// Computes a fingerprint that an earlier release gave a call. It is called only after a mismatch.
-pub(super) type FormerFingerprint = Arc<dyn Fn() -> Option<Fingerprint> + Send + Sync>;
+pub(super) type FormerFingerprint = Arc<dyn Fn() -> Computing + Send + Sync>;
+type Computing = Pin<Box<dyn Future<Output = Option<Fingerprint>> + Send>>;
 
 /// Another name or scope of a call. Parts that are not set are the call's own. Not public API.
 #[derive(Debug, Clone, Default)]
@@ -75,7 +78,13 @@ impl Call {
     /// Also accepts a record with the fingerprint that an earlier release computed for this call. `former` is only called after a
     /// mismatch, and new records never get its result. Not public API.
     #[doc(hidden)]
-    pub fn or_fingerprint(mut self, former: Arc<dyn Fn() -> Option<Fingerprint> + Send + Sync>) -> Self {
+    pub fn or_fingerprint(self, former: Arc<dyn Fn() -> Option<Fingerprint> + Send + Sync>) -> Self {
+        self.or_async_fingerprint(Arc::new(move || Box::pin(ready(former()))))
+    }
+
+    /// Like `or_fingerprint`, for arguments that have not been read yet. Not public API.
+    #[doc(hidden)]
+    pub fn or_async_fingerprint(mut self, former: FormerFingerprint) -> Self {
         self.earlier.get_or_insert_default().fingerprints.push(former);
         self
     }

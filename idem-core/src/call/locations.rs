@@ -1,5 +1,6 @@
 //! Lists where a call's record may be, from its earlier forms and the engine's fallbacks.
 
+use std::future::ready;
 use std::iter;
 use std::sync::Arc;
 
@@ -48,7 +49,7 @@ impl Locations {
             for place in engine.places(call.identity.name(), name, call.in_tx) {
                 let identity = if place.cutoff.is_some() {
                     if let Some(first) = first_arguments.take().and_then(|first| first.finish().ok()) {
-                        fingerprints.push(Arc::new(move || Some(first)));
+                        fingerprints.push(Arc::new(move || Box::pin(ready(Some(first)))));
                     }
                     Identity::new(place.name, call.first_scope.or(scope), first_key.as_ref().unwrap_or(call.key))
                 } else {

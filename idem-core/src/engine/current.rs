@@ -129,6 +129,11 @@ pub fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {
     }
 }
 
+/// Like [`with_engine`], for one poll of something that is not a future.
+pub fn enter_engine<T>(engine: &Engine, poll: impl FnOnce() -> T) -> T {
+    OF_THIS_TASK.sync_scope(engine.clone(), poll)
+}
+
 pub(crate) fn current() -> Option<Engine> {
     OF_THIS_TASK.try_with(Clone::clone).ok().or_else(of_this_test).or_else(|| INSTALLED.get().cloned())
 }

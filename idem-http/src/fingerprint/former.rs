@@ -1,6 +1,5 @@
 //! The fingerprint that release 70c77ef stored. It is lossy, so it is only used to recognize that release's records.
 
-use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderValue, Method, Uri, header};
 use idem_core::Fingerprint;
@@ -9,10 +8,10 @@ use serde_json::Value;
 
 const MAX_JSON: usize = 64 << 10;
 
-/// Returns a function that computes the fingerprint on demand.
-pub(crate) fn lazy(parts: &Parts, uri: Uri, body: Bytes) -> impl Fn() -> Option<Fingerprint> + use<> {
+/// Returns a function that computes the fingerprint from the body on demand.
+pub(crate) fn lazy(parts: &Parts, uri: Uri) -> impl Fn(&[u8]) -> Option<Fingerprint> + Clone + use<> {
     let (method, content_type) = (parts.method.clone(), parts.headers.get(header::CONTENT_TYPE).cloned());
-    move || Fingerprint::of(&Compared::new(&method, &uri, content_type.as_ref(), &body)).ok()
+    move |body| Fingerprint::of(&Compared::new(&method, &uri, content_type.as_ref(), body)).ok()
 }
 
 #[derive(Serialize)]

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
-use futures_util::future::{BoxFuture, FutureExt as _};
+use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use http::Response;
 
 use super::Hold;
 use crate::body::Body;
+use crate::timeout;
 
 /// Why the reply that reaches the outer layer is not the handler's.
 pub(crate) enum Interruption {
-    /// Middleware, such as a timeout, stopped waiting. The rest of the handler yields `None` for a service error.
-    Dropped(BoxFuture<'static, Option<Response<Body>>>),
+    /// Middleware, such as a timeout, stopped waiting. For a service error, the rest of the handler yields whether it is a timeout.
+    Dropped(BoxFuture<'static, Result<Response<Body>, bool>>),
     /// The handler panicked or was cancelled.
     Crashed,
 }
@@ -51,8 +52,7 @@ impl<E> Drop for Joined<E> {
         let Some(hold) = self.hold.take() else { return };
         hold.is_interrupted.store(true, Relaxed);
         let rest = self.handler.take().filter(|_| !hold.owner.cancels);
-        let _ = hold
-            .interruptions
-            .send(rest.map_or(Interruption::Crashed, |rest| Interruption::Dropped(rest.map(Result::ok).boxed())));
+        let rest = rest.map(|rest| rest.map_err(|error| timeout::is_error(&error)).boxed());
+        let _ = hold.interruptions.send(rest.map_or(Interruption::Crashed, Interruption::Dropped));
     }
 }

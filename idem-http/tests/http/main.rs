@@ -1,11 +1,15 @@
 //! Real servers and clients around the layer, on the store in memory and on private Redis servers.
 
+mod admission;
+mod adopters;
 mod between;
 mod clients;
 mod comparison;
+mod context;
 mod crashes;
 mod deploys;
 mod direct;
+mod frameworks;
 mod grpc;
 mod grpc_status;
 mod layers;
@@ -23,3 +27,5 @@ mod stores;
 mod streams;
 mod support;
 mod transparency;
+mod uploads;
+mod webhooks;

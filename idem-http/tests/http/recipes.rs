@@ -15,31 +15,21 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use actix_web::test::{TestRequest, call_service, init_service, read_body};
 use axum::middleware::map_response;
 use axum::response::{IntoResponse as _, Response};
-use http::{Request, StatusCode};
-use idem::{Engine, with_engine};
+use http::StatusCode;
+use idem::Engine;
 use tower_http::decompression::RequestDecompressionLayer;
 
-use crate::direct::{JSON, KEY, call, counter, matches, post, shared, typed};
+use crate::direct::{JSON, call, counter, matches, post, shared, typed};
 use crate::grpc_status::{METHOD, Order, connect, order, shop};
 use crate::support::{routes, serve};
-
-#[tokio::test]
-async fn a_webhook_may_have_a_new_timestamp() {
-    let delivery = |(time, wei): (u8, u8)| {
-        (
-            Request::post("/").header("webhook-id", KEY),
-            format!(r#"{{"sent_at":{time},"wei":2000000000000000000{wei}}}"#),
-        )
-    };
-    assert!(matches(comparison::webhooks(shared()), [(1, 1), (2, 1)].map(delivery)).await);
-    assert!(!matches(comparison::webhooks(shared()), [(1, 1), (1, 2)].map(delivery)).await);
-}
 
 #[tokio::test]
 async fn a_json_rpc_call_may_have_a_new_id() {
     let request = |(id, cents): (u8, u8)| (typed(JSON), format!(r#"{{"id":{id},"method":"pay","params":[{cents}]}}"#));
     assert!(matches(comparison::json_rpc(shared()), [(1, 5), (2, 5)].map(request)).await);
     assert!(!matches(comparison::json_rpc(shared()), [(1, 5), (1, 6)].map(request)).await);
+    let large = |wei: u8| (typed(JSON), format!(r#"{{"id":1,"params":[2000000000000000000{wei}]}}"#));
+    assert!(!matches(comparison::json_rpc(shared()), [1, 2].map(large)).await);
     assert!(!matches(comparison::json_rpc(shared()), ["[1]", "[2]"].map(|batch| (typed(JSON), batch))).await);
 }
 
@@ -65,24 +55,27 @@ async fn decompression_outside_hides_the_gzip_timestamp() {
 
 #[test]
 fn the_actix_example_replays_and_reports_problems() {
-    actix_web::rt::System::new().block_on(with_engine(Engine::in_memory(), async {
-        let app = init_service(actix_web::App::new().configure(actix_service::routes)).await;
-        let charge = async |account: &str, key: &str, cents: u64| {
-            let request = TestRequest::post().uri("/charges").insert_header(("idempotency-key", key)).set_json(cents);
-            let request = request.insert_header(("authorization", format!("Bearer token-of-{account}")));
-            call_service(&app, request.to_request()).await
-        };
-        let receipt = read_body(charge("acme", "k", 5).await).await;
-        let replay = charge("acme", "\"k\"", 5).await;
-        assert!(replay.status() == 201 && replay.headers().contains_key("idempotent-replayed"));
-        assert_eq!(read_body(replay).await, receipt);
-        assert_ne!(read_body(charge("globex", "k", 5).await).await, receipt);
-        for (key, status) in [("k", 422), ("a,b", 400)] {
-            let response = charge("acme", key, 6).await;
-            assert_eq!(response.status(), status);
-            assert_eq!(response.headers().get("content-type").expect("a type"), "application/problem+json");
+    actix_web::rt::System::new().block_on(async {
+        let engine = Engine::in_memory();
+        let app = init_service(actix_web::App::new().configure(|config| actix_service::routes(config, &engine))).await;
+        for path in ["/charges", "/refunds"] {
+            let send = async |account: &str, key: &str, cents: u64| {
+                let request = TestRequest::post().uri(path).insert_header(("idempotency-key", key)).set_json(cents);
+                let request = request.insert_header(("authorization", format!("Bearer token-of-{account}")));
+                call_service(&app, request.to_request()).await
+            };
+            let receipt = read_body(send("acme", "k", 5).await).await;
+            let replay = send("acme", "\"k\"", 5).await;
+            assert!(replay.status() == 201 && replay.headers().contains_key("idempotent-replayed"));
+            assert_eq!(read_body(replay).await, receipt);
+            assert_ne!(read_body(send("globex", "k", 5).await).await, receipt);
+            for (key, status) in [("k", 422), ("a,b", 400)] {
+                let response = send("acme", key, 6).await;
+                assert_eq!(response.status(), status);
+                assert_eq!(response.headers().get("content-type").expect("a type"), "application/problem+json");
+            }
         }
-    }));
+    });
 }
 
 #[tokio::test]

@@ -3,11 +3,14 @@
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
-use idem::{Engine, OnOutage, Policy};
+use idem::http::{IdempotencyLayer, Problem};
+use idem::{Engine, ErrorKind, OnOutage, Policy, idempotent};
+use metrics_util::debugging::DebuggingRecorder;
+use test_support::RedisServer;
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::direct::{app, call, post, shared};
-use crate::support::{protected, send};
+use crate::direct::{app, call, post, shared, typed};
+use crate::support::{engine, protected, redis, send};
 
 /// What was logged.
 #[derive(Clone, Default)]
@@ -74,4 +77,57 @@ async fn a_missing_route_and_an_overridden_option_are_logged_once() {
     }
     let logged = String::from_utf8(log.0.lock().expect("no panic under it").clone()).expect("text");
     assert_eq!(["sees no route", "RunUnprotected"].map(|text| logged.matches(text).count()), [1, 1], "{logged}");
+}
+
+const DISCARD: Policy = Policy::inherit().discard_result();
+
+/// Returns the keys and values of all records.
+fn dump(server: &RedisServer) -> String {
+    let script = "local all = '' for _, key in ipairs(redis.call('KEYS', '*')) do all = all .. key .. redis.call('GET', key) end return all";
+    server.command(&["EVAL", script, "0"]).unwrap().text().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn a_discarded_response_is_deduplicated_but_not_stored() {
+    let server = redis();
+    let named = |name| IdempotencyLayer::shared(&engine(&server, Policy::new())).name(name);
+    let tokens = || app(|run| ([("x-token", "mark-header")], format!("mark-{run}")));
+    let outer = named("nested");
+    for app in
+        [tokens().layer(named("alone").policy(DISCARD)), tokens().layer(outer.clone().policy(DISCARD)).layer(outer)]
+    {
+        assert_eq!(call(&app, post("/"), "").await.text(), "mark-1");
+        let duplicate = call(&app, post("/"), "").await;
+        duplicate.assert_problem(409, "result_not_kept");
+        assert_eq!(duplicate.json()["retryable"], false);
+    }
+    let grpc = tokens().layer(named("grpc").policy(DISCARD));
+    call(&grpc, typed("application/grpc"), "").await;
+    assert_eq!(call(&grpc, typed("application/grpc"), "").await.header("grpc-status"), Some("9"));
+    let dump = dump(&server);
+    assert!(dump.contains("nested") && !dump.contains("mark"), "{dump}");
+}
+
+#[idempotent(name = "tokens.issue", key = request, policy = DISCARD, engine = engine, skip(engine))]
+async fn issue(engine: &Engine, request: &str) -> Result<String, idem::Error> {
+    Ok("mark-token".to_owned())
+}
+
+#[tokio::test]
+async fn a_discarded_result_is_deduplicated_without_an_alert() {
+    let (server, recorder) = (redis(), DebuggingRecorder::new());
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let engine = engine(&server, Policy::new());
+    assert_eq!(issue(&engine, "k").await.unwrap(), "mark-token");
+    let duplicate = issue(&engine, "k").await.unwrap_err();
+    assert_eq!((duplicate.kind(), Problem::from(&duplicate).status().as_u16()), (ErrorKind::ResultNotKept, 409));
+    let dump = dump(&server);
+    assert!(dump.contains("tokens.issue") && !dump.contains("mark"), "{dump}");
+
+    let metrics = recorder.snapshotter().snapshot().into_vec();
+    let counted = metrics.iter().filter(|(.., value)| *value == metrics_util::debugging::DebugValue::Counter(1));
+    let labels = counted.flat_map(|(key, ..)| key.key().labels()).filter(|label| label.key() == "outcome");
+    let mut outcomes: Vec<_> = labels.map(metrics::Label::value).collect();
+    outcomes.sort_unstable();
+    assert_eq!(outcomes, ["executed", "replayed"]);
 }

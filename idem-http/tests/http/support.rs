@@ -29,6 +29,10 @@ pub(crate) struct Shop {
 }
 
 impl Shop {
+    pub(crate) fn new() -> Self {
+        Self { runs: Arc::default(), gate: Arc::new(Semaphore::new(0)) }
+    }
+
     /// One handler more.
     pub(crate) fn run(&self) -> usize {
         self.runs.fetch_add(1, SeqCst) + 1
@@ -55,12 +59,17 @@ pub(crate) async fn eventually(condition: impl AsyncFn() -> bool) {
 
 /// Whose request it is, as an authentication finds it.
 #[derive(Clone)]
-struct Tenant(String);
+pub(crate) struct Tenant(String);
+
+impl Tenant {
+    pub(crate) fn of(authorization: &[u8]) -> Option<Self> {
+        Some(Self(str::from_utf8(authorization).ok()?.strip_prefix("Bearer token-of-")?.to_owned()))
+    }
+}
 
 async fn authenticate(mut request: Request, next: Next) -> Response {
-    let token = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    if let Some(tenant) = token.and_then(|token| token.strip_prefix("Bearer token-of-")).map(str::to_owned) {
-        request.extensions_mut().insert(Tenant(tenant));
+    if let Some(tenant) = request.headers().get(header::AUTHORIZATION).and_then(|value| Tenant::of(value.as_bytes())) {
+        request.extensions_mut().insert(tenant);
     }
     next.run(request).await
 }
@@ -123,7 +132,7 @@ pub(crate) struct Service {
 
 /// Serves `router` behind the authentication.
 pub(crate) async fn serve(router: Router<Shop>) -> Service {
-    let shop = Shop { runs: Arc::default(), gate: Arc::new(Semaphore::new(0)) };
+    let shop = Shop::new();
     let app = router.layer(from_fn(authenticate)).with_state(shop.clone());
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));

@@ -1,0 +1,214 @@
+//! Serves actix-web's requests through the same code as the tower layer.
+//!
+//! That code requires `Send`, which actix-web's types are not. They never leave their worker thread, because a handler that outlives
+//! its client is spawned locally, and `SendWrapper` checks this.
+
+mod convert;
+
+use std::cell::Cell;
+use std::fmt;
+use std::future::{Ready, ready};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use actix_web::body::{BodySize, MessageBody};
+use actix_web::dev::{Service, ServiceRequest, ServiceResponse, Transform, forward_ready};
+use actix_web::error::{ErrorBadRequest, InternalError};
+use actix_web::http::StatusCode;
+use actix_web::{Error, HttpMessage as _, HttpResponse, ResponseError};
+use futures_util::future::{LocalBoxFuture, TryFutureExt as _};
+use http::{Extensions, Request, Response};
+use idem_core::Attempt;
+use send_wrapper::SendWrapper;
+
+use crate::admission::{self, Path};
+use crate::body::Body;
+use crate::config::Config;
+use crate::layer::IdempotencyLayer;
+use crate::nesting::Protection;
+use crate::problem::Problem;
+use crate::run::Reply;
+use crate::service::serve;
+
+type CopyExtension = dyn Fn(&ServiceRequest, &mut Extensions) + Send + Sync;
+
+impl IdempotencyLayer {
+    /// Turns this layer into actix-web middleware with the same options and records. Call it last.
+    ///
+    /// ```
+    /// use actix_web::{App, HttpMessage, web};
+    /// use idem_http::IdempotencyLayer;
+    ///
+    /// #[derive(Clone)]
+    /// struct Account(String); // inserted by authentication middleware that runs first
+    ///
+    /// # let engine = idem_core::Engine::in_memory();
+    /// let idempotency = IdempotencyLayer::new(&engine, |request| Some(request.extensions.get::<Account>()?.0.clone()))
+    ///     .name("api")
+    ///     .for_actix()
+    ///     .extension(|request| request.extensions().get::<Account>().cloned());
+    /// let app = App::new().wrap(idempotency).route("/charges", web::post().to(async || "charged"));
+    /// ```
+    #[must_use]
+    pub fn for_actix(self) -> ActixMiddleware {
+        ActixMiddleware { config: self.with(|config| config.is_actix = true).0, extensions: Vec::new() }
+    }
+}
+
+/// An [`IdempotencyLayer`] as actix-web middleware, created by [`for_actix`](IdempotencyLayer::for_actix).
+///
+/// The layer's options use the types of version 1 of the `http` crate, and its functions receive a copy of the request head. A
+/// handler finds its [`Attempt`] in the request's extensions, and can put a [`Verdict`](crate::Verdict) in the response's.
+#[derive(Clone)]
+pub struct ActixMiddleware {
+    config: Arc<Config>,
+    extensions: Vec<Arc<CopyExtension>>,
+}
+
+impl ActixMiddleware {
+    /// Adds the value that `find` returns to the extensions that the scope function and the layer's other functions see.
+    ///
+    /// They can't see actix-web's own extensions, so use this to pass them the authenticated user.
+    #[must_use]
+    pub fn extension<T: Clone + Send + Sync + 'static>(
+        mut self,
+        find: impl Fn(&ServiceRequest) -> Option<T> + Send + Sync + 'static,
+    ) -> Self {
+        self.extensions.push(Arc::new(move |request, extensions| {
+            if let Some(value) = find(request) {
+                extensions.insert(value);
+            }
+        }));
+        self
+    }
+}
+
+impl fmt::Debug for ActixMiddleware {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.config.fmt(f)
+    }
+}
+
+impl<S, B> Transform<S, ServiceRequest> for ActixMiddleware
+where
+    S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = Error> + 'static,
+    B: MessageBody + 'static,
+{
+    type Response = ServiceResponse;
+    type Error = Error;
+    type Transform = ActixService<S>;
+    type InitError = ();
+    type Future = Ready<Result<ActixService<S>, ()>>;
+
+    fn new_transform(&self, service: S) -> Self::Future {
+        ready(Ok(ActixService { inner: Rc::new(service), middleware: self.clone() }))
+    }
+}
+
+/// A service wrapped by an [`ActixMiddleware`].
+#[derive(Debug)]
+pub struct ActixService<S> {
+    inner: Rc<S>,
+    middleware: ActixMiddleware,
+}
+
+/// What stays behind while the layer works on its copy of a request or response.
+#[derive(Default)]
+enum Original {
+    Request(ServiceRequest),
+    /// The handler has the request.
+    #[default]
+    Taken,
+    Response(ServiceResponse<BodySize>),
+}
+
+/// Marks the copy of the handler's own response, as opposed to a replay or a problem.
+#[derive(Clone)]
+struct Fresh;
+
+impl<S, B> Service<ServiceRequest> for ActixService<S>
+where
+    S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = Error> + 'static,
+    B: MessageBody + 'static,
+{
+    type Response = ServiceResponse;
+    type Error = Error;
+    type Future = LocalBoxFuture<'static, Result<ServiceResponse, Error>>;
+
+    forward_ready!(inner);
+
+    fn call(&self, mut request: ServiceRequest) -> Self::Future {
+        let ActixMiddleware { config, extensions } = &self.middleware;
+        let untouched = |request| Box::pin(self.inner.call(request).map_ok(ServiceResponse::map_into_boxed_body));
+        // Most requests are reads, which need no copy.
+        if config.admit.is_none() && config.methods.iter().all(|method| method != request.method().as_str()) {
+            return untouched(request);
+        }
+        let Ok(mut parts) = convert::request_head(&request) else {
+            return Box::pin(ready(Ok(request.error_response(ErrorBadRequest("invalid request target")))));
+        };
+        for copy in extensions {
+            copy(&request, &mut parts.extensions);
+        }
+        let Path::Admitted(key) = admission::decide(config, &parts) else { return untouched(request) };
+        let body = convert::request_body(&mut request);
+        let original = Rc::new(Cell::new(Original::Request(request)));
+        let local = SendWrapper::new((Rc::clone(&self.inner), Rc::clone(&original)));
+        let reply = serve(
+            Arc::clone(config),
+            key,
+            Box::new(move |copy| Box::pin(SendWrapper::new(forward(local.take(), copy)))),
+            Request::from_parts(parts, body),
+        );
+        Box::pin(async move { respond(reply.await.map_err(SendWrapper::take)?, &original) })
+    }
+}
+
+/// Calls the inner service with the original request, and returns a copy of its response.
+async fn forward<S, B>((inner, original): (Rc<S>, Rc<Cell<Original>>), copy: Request<Body>) -> Reply<SendWrapper<Error>>
+where
+    S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = Error>,
+    B: MessageBody + 'static,
+{
+    let Original::Request(mut request) = original.take() else { unreachable!("a handler is called once") };
+    let (mut parts, body) = copy.into_parts();
+    if let Some(attempt) = parts.extensions.remove::<Attempt>() {
+        request.extensions_mut().insert(attempt);
+    }
+    if let Some(protection) = parts.extensions.remove::<Arc<Protection>>() {
+        request.extensions_mut().insert(protection);
+    }
+    request.set_payload(convert::payload(body));
+    let (request, response) = inner.call(request).await.map_err(SendWrapper::new)?.into_parts();
+    let (head, body) = response.into_parts();
+    let size = body.size();
+    let mut copy = convert::from_response(&head, body.boxed());
+    copy.extensions_mut().insert(Fresh);
+    original.set(Original::Response(ServiceResponse::new(request, head.set_body(size))));
+    Ok(copy)
+}
+
+fn respond(copy: Response<Body>, original: &Cell<Original>) -> Result<ServiceResponse, Error> {
+    if copy.extensions().get::<Fresh>().is_some() {
+        // The original head has what the copy lacks, such as extensions and the error that a logger reports.
+        let Original::Response(response) = original.take() else { unreachable!("the handler has responded") };
+        return Ok(response.map_body(|_, size| convert::response_body(copy.into_body(), size)));
+    }
+    let response = convert::to_response(copy);
+    match original.take() {
+        Original::Request(request) => Ok(request.into_response(response)),
+        Original::Response(replaced) => Ok(replaced.into_response(response)),
+        // The request was dropped with its handler, and only an error can be returned without it.
+        Original::Taken => Err(InternalError::from_response("the handler was cancelled", response).into()),
+    }
+}
+
+impl ResponseError for Problem {
+    fn status_code(&self) -> StatusCode {
+        convert::to_status(self.status())
+    }
+
+    fn error_response(&self) -> HttpResponse {
+        convert::to_response(self.response().map(Body::full))
+    }
+}

@@ -1,0 +1,176 @@
+//! Converts between actix-web's messages and those of version 1 of the `http` crate.
+
+use std::error::Error;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use actix_web::body::{BodySize, BoxBody, MessageBody};
+use actix_web::dev::{Payload, ServiceRequest};
+use actix_web::error::PayloadError;
+use actix_web::http as actix;
+use actix_web::{HttpMessage as _, HttpResponse};
+use bytes::Bytes;
+use futures_util::future::ready as now;
+use futures_util::{Stream, TryStreamExt as _};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version};
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use http_body_util::{BodyDataStream, LengthLimitError, StreamBody};
+use idem_core::Attempt;
+use send_wrapper::SendWrapper;
+
+use crate::body::{Body, BoxError};
+use crate::nesting::Protection;
+use crate::request::Pattern;
+use crate::verdict::Verdict;
+
+pub(super) fn request_head(request: &ServiceRequest) -> Result<Parts, http::Error> {
+    let version = match request.version() {
+        actix::Version::HTTP_10 => Version::HTTP_10,
+        actix::Version::HTTP_2 => Version::HTTP_2,
+        _ => Version::HTTP_11,
+    };
+    let copy = Request::builder().method(request.method().as_str()).uri(request.uri().to_string()).version(version);
+    let (mut parts, ()) = copy.body(())?.into_parts();
+    parts.headers = from_headers(request.headers());
+    if let Some(pattern) = request.match_pattern() {
+        parts.extensions.insert(Pattern(pattern));
+    }
+    let extensions = request.extensions();
+    if let Some((protection, attempt)) = extensions.get::<Arc<Protection>>().zip(extensions.get::<Attempt>()) {
+        parts.extensions.insert(Arc::clone(protection));
+        parts.extensions.insert(attempt.clone());
+    }
+    Ok(parts)
+}
+
+/// Takes the payload out of `request`.
+pub(super) fn request_body(request: &mut ServiceRequest) -> Body {
+    let length = request.headers().get("content-length").and_then(|value| value.to_str().ok()?.parse().ok());
+    let frames = SendWrapper::new(request.take_payload()).map_ok(Frame::data);
+    Body::new(Announced { body: Body::new(StreamBody::new(frames)), length })
+}
+
+pub(super) fn payload(body: Body) -> Payload {
+    let chunks = BodyDataStream::new(body).try_filter(|chunk| now(!chunk.is_empty())).map_err(|error| {
+        if error.is::<LengthLimitError>() {
+            return PayloadError::Overflow;
+        }
+        error.downcast().map_or_else(|error| PayloadError::Io(io::Error::other(error)), |error| *error)
+    });
+    Payload::from(Box::pin(chunks) as Pin<Box<dyn Stream<Item = Result<Bytes, PayloadError>>>>)
+}
+
+pub(super) fn from_response(head: &HttpResponse<()>, body: BoxBody) -> Response<Body> {
+    let mut copy = Response::new(Body::new(FromActix(SendWrapper::new(body))));
+    *copy.status_mut() = StatusCode::from_u16(head.status().as_u16()).expect("both versions accept the same statuses");
+    *copy.headers_mut() = from_headers(head.headers());
+    if let Some(&verdict) = head.extensions().get::<Verdict>() {
+        copy.extensions_mut().insert(verdict);
+    }
+    copy
+}
+
+pub(super) fn to_response(copy: Response<Body>) -> HttpResponse {
+    let (parts, body) = copy.into_parts();
+    let size = body.size_hint().exact().map_or(BodySize::Stream, BodySize::Sized);
+    let mut response = HttpResponse::with_body(to_status(parts.status), response_body(body, size));
+    for (name, value) in &parts.headers {
+        if let (Ok(name), Ok(value)) = (name.as_str().try_into(), value.as_bytes().try_into()) {
+            response.headers_mut().append(name, value);
+        }
+    }
+    if let Some(&verdict) = parts.extensions.get::<Verdict>() {
+        response.extensions_mut().insert(verdict);
+    }
+    response
+}
+
+pub(super) fn response_body(body: Body, size: BodySize) -> BoxBody {
+    BoxBody::new(ToActix { body, size })
+}
+
+pub(super) fn to_status(status: StatusCode) -> actix::StatusCode {
+    actix::StatusCode::from_u16(status.as_u16()).expect("both versions accept the same statuses")
+}
+
+fn from_headers(headers: &actix::header::HeaderMap) -> HeaderMap {
+    let copies = headers.iter().filter_map(|(name, value)| {
+        let mut copy = HeaderValue::from_bytes(value.as_bytes()).ok()?;
+        copy.set_sensitive(value.is_sensitive());
+        Some((HeaderName::try_from(name.as_str()).ok()?, copy))
+    });
+    copies.collect()
+}
+
+/// A request body with its `Content-Length`, so that an oversized one is rejected without being read.
+struct Announced {
+    body: Body,
+    /// `None` once reading has begun.
+    length: Option<u64>,
+}
+
+impl HttpBody for Announced {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        self.length = None;
+        Pin::new(&mut self.body).poll_frame(cx)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.length.map(SizeHint::with_exact).unwrap_or_default()
+    }
+}
+
+struct FromActix(SendWrapper<BoxBody>);
+
+impl HttpBody for FromActix {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        // actix-web never polls a body without content.
+        if matches!(self.0.size(), BodySize::None) {
+            return Poll::Ready(None);
+        }
+        // Its error is not `Send`, so only the text remains.
+        Pin::new(&mut *self.0).poll_next(cx).map_ok(Frame::data).map_err(|error| error.to_string().into())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self.0.size() {
+            BodySize::None => SizeHint::with_exact(0),
+            BodySize::Sized(length) => SizeHint::with_exact(length),
+            BodySize::Stream => SizeHint::default(),
+        }
+    }
+}
+
+struct ToActix {
+    body: Body,
+    size: BodySize,
+}
+
+impl MessageBody for ToActix {
+    type Error = Box<dyn Error>;
+
+    fn size(&self) -> BodySize {
+        self.size
+    }
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Self::Error>>> {
+        while let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+            // actix-web sends no trailers, and takes an empty chunk for the end.
+            match frame.map(Frame::into_data) {
+                Ok(Ok(data)) if !data.is_empty() => return Poll::Ready(Some(Ok(data))),
+                Ok(_) => {}
+                Err(error) => return Poll::Ready(Some(Err(error))),
+            }
+        }
+        Poll::Ready(None)
+    }
+}

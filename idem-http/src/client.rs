@@ -1,0 +1,90 @@
+//! Turns the end of a call into the response that its client gets.
+
+use std::sync::Arc;
+
+use http::request::Parts;
+use http::{Response, header};
+use http_body::Frame;
+use idem_core::ErrorKind;
+
+use crate::body::{Body, BoxError};
+use crate::config::{Config, Render};
+use crate::grpc::{self, Protocol};
+use crate::nesting::Protection;
+use crate::problem::Problem;
+use crate::recording::Recorded;
+use crate::relay::Relay;
+use crate::replay::{Accepted, replay};
+use crate::run::{Reply, Unstored};
+
+/// What the layer needs in order to respond once the handler has consumed the request.
+pub(crate) struct Client {
+    grpc: Option<Protocol>,
+    accepted: Accepted,
+    render: Option<(Arc<Render>, Box<Parts>)>,
+}
+
+impl Client {
+    pub(crate) fn new(config: &Config, parts: &Parts) -> Self {
+        let outer = || Protection::of(parts)?.config.render.clone();
+        let render = config.render.clone().or_else(outer).map(|render| (render, parts.clone().into()));
+        Self { grpc: Protocol::of(&parts.headers), accepted: Accepted::of(&parts.headers), render }
+    }
+
+    pub(crate) fn problem(&self, problem: &Problem) -> Response<Body> {
+        let custom = self.render.as_ref().map(|(render, parts)| render(problem.clone(), parts));
+        match (custom, self.grpc) {
+            (Some(response), Some(_)) if response.headers().contains_key(grpc::STATUS) => response,
+            (_, Some(protocol)) => protocol.response(problem),
+            (Some(response), None) => problem.annotate(response),
+            (None, None) => problem.response().map(Body::full),
+        }
+    }
+
+    /// Returns the reply, or sends what is left of it through `relay` if the head has gone that way.
+    pub(crate) fn deliver<E>(
+        &self,
+        config: &Config,
+        ended: Result<Recorded, Unstored<E>>,
+        relay: Relay,
+    ) -> Option<Reply<E>> {
+        let recorded = match ended {
+            Ok(recorded) => recorded,
+            Err(Unstored::Response(_, recorded)) => *recorded,
+            Err(Unstored::Service(_, error)) => return Some(Err(error)),
+            Err(Unstored::MissingLocal) => {
+                return self.fail(ErrorKind::UnknownOutcome.into(), "the handler panicked".into(), relay).map(Ok);
+            }
+            Err(Unstored::Idem(error)) => return self.fail(Problem::from(&error), error.into(), relay).map(Ok),
+        };
+        let response = match recorded {
+            Recorded::Replayed(stored) if stored.is_discarded() => self.problem(&Problem::discarded()),
+            Recorded::Replayed(stored) => replay(stored, self.accepted, config),
+            Recorded::Fresh { unsent: Ok(response), .. } => response,
+            Recorded::Fresh { unsent: Err(error), .. } => {
+                tracing::warn!("a response body ended early and was not stored");
+                return self.fail(ErrorKind::ResultNotKept.into(), error, relay).map(Ok);
+            }
+        };
+        if relay.is_open() {
+            relay.finish(response.into_body());
+            return None;
+        }
+        Some(Ok(response))
+    }
+
+    fn fail(&self, problem: Problem, cause: BoxError, relay: Relay) -> Option<Response<Body>> {
+        if !relay.is_open() {
+            return Some(self.problem(&problem.caused_by(cause)));
+        }
+        let last = if self.grpc == Some(Protocol::Native) {
+            let mut trailers = self.problem(&problem.caused_by(cause)).into_parts().0.headers;
+            trailers.remove(header::CONTENT_TYPE);
+            Ok(Frame::trailers(trailers))
+        } else {
+            Err(cause)
+        };
+        relay.finish(Body::chunked(Some(last)));
+        None
+    }
+}

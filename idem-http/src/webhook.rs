@@ -1,0 +1,34 @@
+//! The defaults of [`IdempotencyLayer::webhook`](crate::IdempotencyLayer::webhook).
+
+use std::time::Duration;
+
+use http::HeaderName;
+use http::request::Parts;
+use http::uri::PathAndQuery;
+use idem_core::{Engine, Policy};
+
+use crate::config::Config;
+use crate::request::Routing;
+
+/// Standard Webhooks defines the first, and Svix sends the second.
+pub(crate) static HEADERS: [HeaderName; 2] =
+    [HeaderName::from_static("webhook-id"), HeaderName::from_static("svix-id")];
+
+/// Senders retry for more than three days, and their operators can resend a message for weeks.
+const RETENTION: Duration = Duration::from_secs(30 * 86_400);
+
+pub(crate) fn policy(engine: &Engine, own: Option<Policy>) -> Policy {
+    own.unwrap_or(Policy::inherit()).or_retention(RETENTION.max(engine.policy().get_retention()))
+}
+
+/// Returns the key of one message at one endpoint. Its format is stored, and therefore frozen.
+///
+/// The endpoint is hashed because its URL may contain a secret.
+pub(crate) fn delivery(config: &Config, parts: &Parts, mut id: String) -> String {
+    // The engine rejects a blank key, which the endpoint must not hide.
+    if !id.trim().is_empty() {
+        let endpoint = Routing::of(config, parts).original_uri().path_and_query().map_or("", PathAndQuery::as_str);
+        id.extend(["@", &blake3::hash(endpoint.as_bytes()).to_hex()[..32]]);
+    }
+    id
+}

@@ -1,0 +1,250 @@
+//! One suite for the tower layer and the actix-web middleware, over real sockets.
+
+pub(crate) mod apps;
+
+use std::time::Duration;
+
+use idem::call::Key;
+use idem::http::IdempotencyLayer;
+use idem::store::protocol::InspectReply;
+use idem::{Engine, Identity, OnCrash, Policy};
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::admission::verbatim;
+use crate::support::{Answer, LONG, Service, engine, eventually, layer, redis, send};
+
+const SLOW: &str = "1 true Ok(7)";
+
+/// Runs `test` on each framework, with a new engine and the layers that `configure` returns.
+async fn on_each(configure: impl Fn(IdempotencyLayer) -> Vec<IdempotencyLayer>, test: impl AsyncFn(Service, Engine)) {
+    for is_actix in [false, true] {
+        println!("actix-web: {is_actix}");
+        let server = redis();
+        let engine = engine(&server, Policy::new());
+        let layers = configure(layer(&engine));
+        test(if is_actix { apps::actix(layers) } else { apps::axum(layers).await }, engine).await;
+    }
+}
+
+fn plain(layer: IdempotencyLayer) -> Vec<IdempotencyLayer> {
+    vec![layer]
+}
+
+/// Starts a request whose client can disconnect at any point.
+async fn open(service: &Service, action: &str, length: usize, body: &str) -> TcpStream {
+    let mut socket = TcpStream::connect(service.url.trim_start_matches("http://")).await.unwrap();
+    let request = format!(
+        "POST /shop/{action} HTTP/1.1\r\nhost: shop\r\nauthorization: Bearer token-of-acme\r\nidempotency-key: k\r\n\
+         content-length: {length}\r\n\r\n{body}"
+    );
+    socket.write_all(request.as_bytes()).await.unwrap();
+    socket
+}
+
+async fn ask(service: &Service, action: &str) -> Answer {
+    send(service.post(&format!("/shop/{action}"), "k")).await
+}
+
+/// Retries until the original request is no longer in flight.
+async fn settled(service: &Service, action: &str) -> Answer {
+    eventually(async || ask(service, action).await.header("retry-after").is_none()).await;
+    ask(service, action).await
+}
+
+#[tokio::test]
+async fn a_response_is_replayed_to_the_same_client_and_request() {
+    on_each(plain, async |service, _| {
+        let echo = |body| service.post("/shop/echo", "k").header("content-type", "application/json").body(body);
+        let (first, replay) = (send(echo(r#"{"a":1,"b":2}"#)).await, send(echo(r#"{"b":2, "a":1}"#)).await);
+        assert_eq!((first.status, first.is_replay(), first.header("set-cookie")), (201, false, Some("session=secret")));
+        assert_eq!((replay.status, replay.is_replay(), replay.header("set-cookie")), (201, true, None));
+        assert_eq!(
+            (&replay.body, replay.header("location"), replay.header("content-length")),
+            (&first.body, Some("/1"), Some("13"))
+        );
+        send(echo("{}")).await.assert_problem(422, "mismatch");
+        let anonymous = || service.client.post(format!("{}/shop/echo", service.url)).header("idempotency-key", "k");
+        send(anonymous()).await.assert_problem(400, "invalid_key");
+        assert_eq!(service.runs(), 1);
+        assert!(!send(anonymous().bearer_auth("token-of-globex")).await.is_replay());
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_frameworks_share_their_records() {
+    let server = redis();
+    let layers = || vec![layer(&engine(&server, Policy::new()))];
+    let services = [apps::axum(layers()).await, apps::actix(layers())];
+    for (key, first, second) in [("a", 0, 1), ("b", 1, 0)] {
+        let request = |at: usize| services[at].post("/shop/echo?x=%7e", key).json(&json!({"cents": 5}));
+        let (original, replay) = (send(request(first)).await, send(request(second)).await);
+        assert_eq!((replay.is_replay(), replay.body), (true, original.body));
+    }
+}
+
+#[tokio::test]
+async fn verdicts_decide_what_a_duplicate_gets() {
+    on_each(plain, async |service, _| {
+        for (action, status, runs) in [("204", 204, 1), ("declined", 402, 1), ("400", 400, 2), ("503", 503, 2)] {
+            let before = service.runs();
+            for _ in 0..2 {
+                assert_eq!(send(service.post(&format!("/shop/{action}"), action)).await.status, status);
+            }
+            assert_eq!(service.runs() - before, runs, "{action}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn admission_is_the_same() {
+    on_each(plain, async |service, _| {
+        send(service.post("/shop/200", "a,b")).await.assert_problem(400, "invalid_key");
+        let url = format!("{}/shop/echo", service.url);
+        for request in [service.client.post(&url), service.client.put(&url).header("idempotency-key", "a,b")] {
+            assert_eq!(send(request.body("passed")).await.text(), "passed");
+        }
+    })
+    .await;
+    on_each(
+        |layer| vec![verbatim(layer)],
+        async |service, _| {
+            for _ in 0..2 {
+                assert_eq!(send(service.post("/shop/200", "a,b")).await.text(), "1");
+            }
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn only_a_compared_body_is_limited() {
+    on_each(
+        |layer| vec![layer.max_request(9)],
+        async |service, _| {
+            send(service.post("/shop/echo", "k").body("0123456789")).await.assert_problem(413, "too_large");
+        },
+    )
+    .await;
+    on_each(
+        |layer| vec![layer.compare_nothing()],
+        async |service, _| {
+            assert_eq!(send(service.post("/shop/200", "k").body(vec![0; 3 << 20])).await.text(), "1");
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn of_concurrent_duplicates_one_runs() {
+    on_each(plain, async |service, _| {
+        let _first = open(&service, "slow", 0, "").await;
+        service.shop.begun(1).await;
+        for duplicate in futures_util::future::join_all((0..8).map(|_| ask(&service, "slow"))).await {
+            duplicate.assert_problem(409, "conflict");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_handler_keeps_its_context_after_a_disconnect() {
+    for resets in [false, true] {
+        on_each(plain, async |service, _| {
+            let socket = open(&service, "slow", 0, "").await;
+            service.shop.begun(1).await;
+            if resets {
+                socket.set_zero_linger().unwrap();
+            }
+            drop(socket);
+            ask(&service, "slow").await.assert_problem(409, "conflict");
+            service.shop.gate.add_permits(1);
+            assert_eq!(settled(&service, "slow").await.text(), SLOW);
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_handler_outlives_an_outer_timeout_and_shutdown_waits_for_it() {
+    on_each(plain, async |service, engine| {
+        assert_eq!(send(service.post("/shop/slow", "k").header("impatient", "")).await.status, 504);
+        service.shop.begun(1).await;
+        service.shop.gate.add_permits(1);
+        assert_eq!((engine.shutdown(LONG).await, service.shop.gate.available_permits()), (0, 0));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_cancelled_handler_is_a_crash() {
+    let policy = Policy::inherit().lease(Duration::from_secs(2)).on_crash(OnCrash::Refuse);
+    on_each(
+        |layer| vec![layer.policy(policy).cancel_on_disconnect()],
+        async |service, _| {
+            let socket = open(&service, "slow", 0, "").await;
+            service.shop.begun(1).await;
+            socket.set_zero_linger().unwrap();
+            drop(socket);
+            settled(&service, "slow").await.assert_problem(409, "unknown_outcome");
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_broken_upload_runs_nothing() {
+    on_each(plain, async |service, _| {
+        let mut socket = open(&service, "echo", 10, "01234").await;
+        socket.shutdown().await.unwrap();
+        let _ = socket.read_to_end(&mut Vec::new()).await;
+        assert_eq!((send(service.post("/shop/echo", "k").body("0123456789")).await.status, service.runs()), (201, 1));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_stream_is_not_delayed_and_is_stored_after_a_disconnect() {
+    on_each(plain, async |service, _| {
+        let mut response = service.post("/shop/stream", "k").send().await.unwrap();
+        assert_eq!(response.chunk().await.unwrap().unwrap(), "a");
+        drop(response);
+        service.shop.gate.add_permits(2);
+        assert_eq!((settled(&service, "stream").await.text(), service.runs()), ("ab", 1));
+        assert_eq!(send(service.post("/shop/stream", "other")).await.text(), "ab");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_clone_on_a_route_shares_the_record() {
+    on_each(
+        |outer| vec![outer.clone().policy(Policy::inherit().discard_result()), outer],
+        async |service, _| {
+            service.shop.gate.add_permits(1);
+            assert_eq!(ask(&service, "slow").await.text(), SLOW);
+            ask(&service, "slow").await.assert_problem(409, "result_not_kept");
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_handler_that_loses_its_lease_is_cancelled() {
+    on_each(
+        |layer| vec![layer.name("pay").policy(Policy::inherit().lease(Duration::from_secs(3)))],
+        async |service, engine| {
+            let (first, ()) = tokio::join!(ask(&service, "slow"), async {
+                service.shop.begun(1).await;
+                let identity = Identity::new("pay", Key::of("acme").ok().as_ref(), &Key::of("k").unwrap());
+                let InspectReply::Known(record) = engine.inspect(&identity).await.unwrap() else { panic!("no record") };
+                engine.forget_running(&identity, record.fence).await.unwrap();
+            });
+            first.assert_problem(409, "lease_lost");
+        },
+    )
+    .await;
+}

@@ -1,0 +1,130 @@
+//! One application, served by axum and by actix-web. Nested layers are listed from the inside out.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{BoxStream, StreamExt as _, iter};
+use idem::http::{IdempotencyLayer, Verdict};
+use idem::{Attempt, idempotent};
+
+use crate::support::{Service, Shop};
+
+/// How long the outermost middleware waits for a request with the header `impatient`.
+const PATIENCE: Duration = Duration::from_millis(50);
+
+struct Reply {
+    status: u16,
+    verdict: Option<Verdict>,
+    body: Result<Bytes, BoxStream<'static, io::Result<Bytes>>>,
+}
+
+#[idempotent(name = "step", key = 1 + number)]
+async fn step(number: u8) -> Result<u8, idem::Error> {
+    Ok(number)
+}
+
+async fn pass_gate(shop: &Shop) {
+    shop.gate.acquire().await.expect("a gate").forget();
+}
+
+async fn act(shop: Shop, action: &str, attempt: Option<Attempt>, body: Bytes) -> Reply {
+    let run = shop.run();
+    let text = |status, text: String| Reply { status, verdict: None, body: Ok(text.into()) };
+    match action {
+        "echo" => Reply { status: 201, verdict: None, body: Ok(body) },
+        "declined" => Reply { verdict: Some(Verdict::Keep), ..text(402, run.to_string()) },
+        "slow" => {
+            pass_gate(&shop).await;
+            let has_attempt = attempt.is_some_and(|attempt| attempt.identity() == Attempt::current().identity());
+            text(200, format!("{run} {has_attempt} {:?}", step(7).await))
+        }
+        "stream" => {
+            let chunks = iter(["a", "", "b"]).then(move |chunk| {
+                let shop = shop.clone();
+                async move {
+                    if chunk == "b" {
+                        pass_gate(&shop).await;
+                    }
+                    Ok(Bytes::from(chunk))
+                }
+            });
+            Reply { status: 200, verdict: None, body: Err(chunks.boxed()) }
+        }
+        status => text(status.parse().expect("a status"), run.to_string()),
+    }
+}
+
+pub(crate) async fn axum(layers: Vec<IdempotencyLayer>) -> Service {
+    use axum::body::Body;
+    use axum::extract::{DefaultBodyLimit, Path, Request, State};
+    use axum::http::StatusCode;
+    use axum::middleware::{Next, from_fn};
+    use axum::response::IntoResponse as _;
+    use axum::{Extension, Router};
+
+    let handler = async |State(shop), Path(action): Path<String>, attempt: Option<Extension<Attempt>>, body| {
+        let Reply { status, verdict, body } = act(shop, &action, attempt.map(|attempt| attempt.0), body).await;
+        let headers = [("location", "/1"), ("set-cookie", "session=secret")];
+        let body = body.map_or_else(Body::from_stream, Body::from);
+        (StatusCode::from_u16(status).expect("a status"), verdict.map(Extension), headers, body)
+    };
+    let timeout = from_fn(async |request: Request, next: Next| {
+        let limit = if request.headers().contains_key("impatient") { PATIENCE } else { Duration::MAX };
+        tokio::time::timeout(limit, next.run(request)).await.map_err(|_| StatusCode::GATEWAY_TIMEOUT).into_response()
+    });
+    let routes = Router::new().route("/shop/{action}", axum::routing::any(handler)).layer(DefaultBodyLimit::disable());
+    crate::support::serve(layers.into_iter().fold(routes, Router::route_layer).layer(timeout)).await
+}
+
+pub(crate) fn actix(layers: Vec<IdempotencyLayer>) -> Service {
+    use actix_web::dev::Service as _;
+    use actix_web::error::ErrorGatewayTimeout;
+    use actix_web::http::StatusCode;
+    use actix_web::middleware::Condition;
+    use actix_web::{App, HttpMessage as _, HttpRequest, HttpResponse, HttpServer, web};
+
+    use crate::support::Tenant;
+
+    async fn handler(
+        request: HttpRequest,
+        shop: web::Data<Shop>,
+        action: web::Path<String>,
+        body: Bytes,
+    ) -> HttpResponse {
+        let attempt = request.extensions().get().cloned();
+        let Reply { status, verdict, body } = act(Shop::clone(&shop), &action, attempt, body).await;
+        // This panics unless the handler is still on its worker's `LocalSet`.
+        actix_web::rt::spawn(async {});
+        let mut response = HttpResponse::build(StatusCode::from_u16(status).expect("a status"));
+        response.insert_header(("location", "/1")).insert_header(("set-cookie", "session=secret"));
+        if let Some(verdict) = verdict {
+            response.extensions_mut().insert(verdict);
+        }
+        match body {
+            Ok(bytes) => response.body(bytes),
+            Err(chunks) => response.streaming(chunks),
+        }
+    }
+
+    let shop = Shop::new();
+    let data = web::Data::new(shop.clone());
+    let app = move || {
+        let middleware = |at: usize| {
+            let layer = layers[at.min(layers.len() - 1)].clone().for_actix();
+            let layer = layer.extension(|request| Tenant::of(request.headers().get("authorization")?.as_bytes()));
+            Condition::new(at < layers.len(), layer)
+        };
+        let route = web::resource("/{action}").wrap(middleware(0)).to(handler);
+        let app = App::new().app_data(data.clone()).app_data(web::PayloadConfig::new(usize::MAX));
+        app.service(web::scope("/shop").service(route)).wrap(middleware(1)).wrap_fn(|request, next| {
+            let limit = if request.headers().contains_key("impatient") { PATIENCE } else { Duration::MAX };
+            let response = tokio::time::timeout(limit, next.call(request));
+            async { response.await.map_err(ErrorGatewayTimeout)? }
+        })
+    };
+    let server = HttpServer::new(app).workers(2).disable_signals().bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", server.addrs()[0]);
+    tokio::spawn(server.run());
+    Service { url, shop, client: reqwest::Client::new() }
+}

@@ -1,0 +1,66 @@
+//! Request bodies that are not compared.
+
+use std::io;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{DefaultBodyLimit, Request};
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::{iter, pending};
+use http_body_util::BodyExt as _;
+use idem::Engine;
+use idem::http::{IdempotencyLayer, KeptResponse};
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::direct::{JSON, KEY, call, post, shared, typed};
+use crate::support::LONG;
+
+fn measure() -> Router {
+    Router::new().fallback(async |body: Bytes| body.len().to_string()).layer(DefaultBodyLimit::disable())
+}
+
+fn chunks(count: usize) -> Body {
+    Body::from_stream(iter((0..count).map(|_| io::Result::Ok(vec![0; 1000]))))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_that_is_not_compared_is_not_buffered() {
+    let first_chunk = async |request: Request| request.into_body().frame().await.unwrap().unwrap().into_data().unwrap();
+    let app = Router::new().fallback(first_chunk).layer(shared().compare_nothing());
+    for is_replay in [false, true] {
+        let endless = Body::from_stream(iter([io::Result::Ok("first")]).chain(pending()));
+        let answer = timeout(LONG, call(&app, post("/"), endless)).await.expect("it does not wait for the end");
+        assert_eq!((answer.text(), answer.is_replay()), ("first", is_replay));
+    }
+}
+
+#[tokio::test]
+async fn it_is_limited_only_on_request() {
+    for body in [|| Body::from(vec![0; 3_000_000]), || chunks(3000)] {
+        assert_eq!(call(&measure().layer(shared().compare_nothing()), post("/"), body()).await.text(), "3000000");
+        assert_eq!(
+            call(&measure().layer(shared().compare_nothing().max_request(9)), post("/"), body()).await.status,
+            413
+        );
+    }
+}
+
+#[tokio::test]
+async fn it_still_matches_a_record_of_70c77ef() {
+    let engine = Engine::in_memory();
+    let former = json!({"method": "POST", "path": "/", "media_type": JSON, "payload": [1]});
+    let call_of = |key| engine.operation("http").key(key).fingerprint(&former);
+    let app = measure().layer(IdempotencyLayer::shared(&engine).compare_nothing());
+
+    call_of(KEY).run(async |_| Ok::<_, idem::Error>(KeptResponse::from(http::Response::new("old")))).await.unwrap();
+    assert_eq!(call(&app, typed(JSON), "[1]").await.text(), "old");
+    assert_eq!(call(&app, typed(JSON), chunks(3000)).await.status, 422);
+
+    // After a failed attempt the handler runs, and needs the body that the layer has read.
+    let failed = "a key whose attempt failed";
+    call_of(failed).run(async |_| Err::<(), Option<idem::Error>>(None)).await.unwrap_err();
+    let retry = Request::post("/").header("idempotency-key", failed).header("content-type", JSON);
+    assert_eq!(call(&app, retry, "[1]").await.text(), "3");
+}

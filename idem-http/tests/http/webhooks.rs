@@ -1,0 +1,95 @@
+//! The webhook preset.
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::routing::post;
+use http::request::Builder;
+use http::{HeaderName, Request};
+use idem::http::IdempotencyLayer;
+use idem::{Engine, OnCrash, Policy};
+use tokio::time::sleep;
+
+use crate::direct::{KEY, call, counter, shared};
+use crate::support::{engine, redis};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+fn delivery(uri: &str) -> Builder {
+    Request::post(uri).header("webhook-id", "msg_1")
+}
+
+#[tokio::test]
+async fn either_header_identifies_a_message_whatever_its_body() {
+    let app = counter().layer(shared().name("hooks").webhook());
+    for (header, body) in [("svix-id", "sent at 1"), ("svix-id", "sent at 2"), ("webhook-id", "sent at 3")] {
+        assert_eq!(call(&app, Request::post("/").header(header, "msg_1"), body).await.text(), "1");
+    }
+    call(&app, Request::post("/"), "").await.assert_problem(400, "invalid_key");
+    assert_eq!(call(&app, Request::get("/"), "").await.text(), "2");
+}
+
+#[tokio::test]
+async fn each_endpoint_handles_a_message_once() {
+    let layer = shared().name("hooks").webhook();
+    let hook = Router::new().route("/", post(async || uuid::Uuid::new_v4().to_string()).layer(layer.clone()));
+    let nested = Router::new().nest("/a", hook.clone()).nest("/b", hook);
+    for app in [nested, counter().layer(shared().webhook())] {
+        for is_replay in [false, true] {
+            for uri in ["/a", "/b", "/a?shop=1", "/a?shop=2"] {
+                let answer = call(&app, delivery(uri), "").await;
+                assert_eq!((answer.status, answer.is_replay()), (200, is_replay), "{uri}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_explicit_retention_shortens_the_preset() {
+    let (refusing, week) = (Policy::new().on_crash(OnCrash::Refuse), Policy::inherit().retention(7 * DAY));
+    let lasting = Engine::builder(idem::MemoryStore::new()).policy(Policy::new().retention(90 * DAY)).build().unwrap();
+    for (layer, days) in [
+        (shared().webhook(), 30),
+        (shared().webhook().policy(refusing), 30),
+        (shared().policy(refusing).webhook(), 30),
+        (shared().webhook().policy(week), 7),
+        (shared().policy(week).webhook(), 7),
+        (IdempotencyLayer::shared(&lasting).webhook(), 90),
+    ] {
+        let app = counter().layer(layer);
+        for (pause, run) in [(0, "1"), (days - 1, "1"), (2, "2")] {
+            sleep(pause * DAY).await;
+            assert_eq!(call(&app, delivery("/"), "").await.text(), run, "{days} days");
+        }
+    }
+}
+
+#[tokio::test]
+async fn other_options_apply_in_any_order() {
+    let header = HeaderName::from_static("x-github-delivery");
+    let options = |layer: IdempotencyLayer| layer.header(header.clone()).compare_with(|_, body| Some(body.to_vec()));
+    for layer in [options(shared()).webhook(), options(shared().webhook())] {
+        let app = counter().layer(layer);
+        for (body, status) in [("a", 200), ("b", 422)] {
+            assert_eq!(call(&app, Request::post("/").header(&header, "1"), body).await.status, status);
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_preset_works_inside_a_general_layer() {
+    let outer = shared();
+    let app = counter().layer(outer.clone().webhook()).layer(outer);
+    for key in [KEY, "a new key for each delivery"] {
+        assert_eq!(call(&app, delivery("/").header("idempotency-key", key), key).await.text(), "1");
+    }
+}
+
+#[tokio::test]
+async fn the_stored_key_is_frozen_and_hides_the_url() {
+    let server = redis();
+    let app = counter().layer(IdempotencyLayer::shared(&engine(&server, Policy::new())).name("hooks").webhook());
+    call(&app, delivery("/hooks?token=secret"), "").await;
+    let keys = format!("{:?}", server.command(&["RANDOMKEY"]).unwrap().text());
+    assert_eq!(keys, r#"Some("idem:{hooks::msg_1@bcbcdd7e15a0e522adba63aceff28a0c}")"#);
+}
