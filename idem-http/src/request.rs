@@ -51,8 +51,8 @@ impl<'a> Routing<'a> {
         let (None, Some(route)) = (&self.config.name, self.route) else { return Vec::new() };
         let mut aliases =
             vec![if name == UNROUTED { (self.name_of(route).into(), false) } else { (UNROUTED.into(), true) }];
-        // The root of a nested router is `/prefix` with `nest`, but `/prefix/` with `nest_service`.
-        if self.parts.uri.path() == "/" && route != "/" {
+        // The root of a nested router is `/prefix` with `nest`, but `/prefix/` with `nest_service`. Any route may have been one.
+        if route != "/" && (self.parts.uri.path() == "/" || !route.ends_with('/')) {
             let other = route.strip_suffix('/').map_or_else(|| self.name_of(route) + "/", |route| self.name_of(route));
             aliases.push((other.into(), true));
         }

@@ -131,10 +131,7 @@ async fn a_layer_that_sees_a_route_finds_the_records_of_every_mounting() {
                 Router::new().nest_service("/charges", layer.layer(versions.routes())),
                 Router::new().fallback_service(layer.layer(nested)),
             ];
-            // Outside a nested router, nothing shows that `/charges` is its root, which `nest_service` calls `/charges/`.
-            if !(path == "/charges" && from == 1 && to > 1) {
-                assert_runs_once(path, [&mountings[from], &mountings[to]]).await;
-            }
+            assert_runs_once(path, [&mountings[from], &mountings[to]]).await;
         }
     }
 }
