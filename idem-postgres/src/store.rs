@@ -113,7 +113,9 @@ impl RecordStore for PostgresStore {
     }
 
     async fn check_ready(&self) -> Result<(), Cause> {
-        self.connections.pool.probe().await.map_err(|error| format!("cannot connect to Postgres: {error}"))?;
+        let pool = &self.connections.pool;
+        let unreachable = |error| format!("cannot connect to Postgres at {}: {error}", pool.address().escape_debug());
+        pool.probe().await.map_err(unreachable)?;
         self.check_schema().await.map_err(|error| match PostgresError::find(&error) {
             Some(cause) => cause.clone().into(),
             None => error.into(),

@@ -66,7 +66,7 @@ pub enum RedisCause {
     UndeclaredReply,
     /// No sentinel or cluster node named a usable primary.
     NoPrimary,
-    /// The deployment does not match the store's configuration. The message names the problem.
+    /// The deployment does not match the store's configuration, or a check could not reach it. The message names the problem.
     Setup(String),
     /// A listing could have missed records because of a restart, failover or slot migration. Start it again.
     TopologyChanged,

@@ -144,3 +144,15 @@ async fn preflight_does_not_grade_a_standby_or_a_view() {
     db.run("ALTER TABLE idem_records RENAME TO hidden; CREATE VIEW idem_records AS TABLE hidden").await;
     engine(&db.pool).preflight().await.expect_err("a view");
 }
+
+#[tokio::test]
+async fn a_refused_connection_names_postgres_and_the_address() {
+    let Some(server) = test_support::Postgres::start_or_skip(&[]) else { return };
+    let port = server.port();
+    drop(server);
+    let error = engine(&pool(&format!("postgres://app:hunter2@127.0.0.1:{port}/shop"))).ready().await.unwrap_err();
+    // This is how `main` prints it.
+    let printed = format!("{:?}", Box::<dyn std::error::Error>::from(error));
+    assert!(printed.starts_with(&format!("cannot connect to Postgres at 127.0.0.1:{port}: ")), "{printed}");
+    assert!(printed.contains("refused") && !printed.contains("hunter2") && !printed.contains("app"), "{printed}");
+}

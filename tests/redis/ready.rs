@@ -52,7 +52,10 @@ async fn each_wrong_setting_is_told_in_one_line() {
     assert!(says(RedisStore::new(pool(&node, 1))).await.contains("use RedisStore::from_url instead of a pool"));
 
     server.kill().expect("a kill");
-    assert_eq!(says_of(&url).await, "the connection failed: connection refused");
+    assert_eq!(
+        says_of(&url).await,
+        format!("cannot connect to Redis at 127.0.0.1:{}: connection refused", server.port())
+    );
 }
 
 /// Opens a port with TLS beside the server's own.

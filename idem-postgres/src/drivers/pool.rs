@@ -12,6 +12,9 @@ pub trait SqlxPool: fmt::Debug + Send + Sync + 'static {
     /// Returns the maximum number of connections.
     fn capacity(&self) -> usize;
 
+    /// Returns the server's host and port, or its socket directory and port.
+    fn address(&self) -> String;
+
     /// Returns whether connections may keep prepared statements.
     fn caches_statements(&self) -> bool;
 

@@ -40,6 +40,16 @@ impl SqlxPool for PgPool {
         self.options().get_max_connections() as usize
     }
 
+    fn address(&self) -> String {
+        let options = self.connect_options();
+        let (host, port) = (options.get_host(), options.get_port());
+        match options.get_socket() {
+            Some(directory) => format!("{}:{port}", directory.display()),
+            None if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),
+            None => format!("{host}:{port}"),
+        }
+    }
+
     fn caches_statements(&self) -> bool {
         // Only the URL exposes this setting, and building it panics on names that a URL cannot hold.
         let options = (*self.connect_options()).clone().host("localhost").username("user");

@@ -43,6 +43,10 @@ impl SqlxPool for DerivedPool {
         self.own.capacity()
     }
 
+    fn address(&self) -> String {
+        self.current().address()
+    }
+
     fn caches_statements(&self) -> bool {
         self.own.caches_statements()
     }

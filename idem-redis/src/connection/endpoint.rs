@@ -55,6 +55,16 @@ impl Endpoint {
         }
     }
 
+    /// Says where the server is, without credentials.
+    pub(super) fn location(&self) -> String {
+        match (self, self.address()) {
+            (_, Some(Address { host, port })) if host.contains(':') => format!("at [{}]:{port}", host.escape_debug()),
+            (_, Some(Address { host, port })) => format!("at {}:{port}", host.escape_debug()),
+            (Self::Direct(direct), None) => format!("at {}", direct.info.addr().to_string().escape_debug()),
+            (Self::Pool { .. }, None) => "at the pool's address".to_owned(),
+        }
+    }
+
     pub(crate) fn is_tls(&self) -> bool {
         matches!(self, Self::Direct(direct) if matches!(direct.info.addr(), ConnectionAddr::TcpTls { .. }))
     }

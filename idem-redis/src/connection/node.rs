@@ -144,14 +144,24 @@ impl Node {
         }
     }
 
-    /// Replaces [`RedisCause::Closed`] with the reason, if another connection reveals it.
+    /// Replaces [`RedisCause::Closed`] with the reason, if another connection reveals it, and [locates](Self::locate) the error.
     pub(crate) async fn explain(&self, error: RequestError) -> RequestError {
-        match (&error, self.address()) {
+        self.locate(match (&error, self.address()) {
             (RequestError::Unconnected(RedisCause::Closed), Some(address)) if !self.endpoint().is_tls() => {
                 why_closed(&address).await.map_or(error, RequestError::setup)
             }
             _ => error,
-        }
+        })
+    }
+
+    /// Adds the server's address to a failure to connect.
+    pub(crate) fn locate(&self, error: RequestError) -> RequestError {
+        let reason = match &error {
+            RequestError::Unconnected(RedisCause::Connection(kind)) => kind.to_string(),
+            RequestError::Unconnected(cause @ (RedisCause::Closed | RedisCause::Client(_))) => cause.to_string(),
+            _ => return error,
+        };
+        RequestError::setup(format!("cannot connect to Redis {}: {reason}", self.endpoint().location()))
     }
 
     fn of_this_runtime(&self) -> Arc<OfRuntime> {

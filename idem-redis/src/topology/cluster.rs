@@ -3,7 +3,7 @@
 //! A node that is cut off from the cluster keeps serving an outdated map. Nodes are therefore queried in rotation for as long
 //! as refreshes are needed, and a node that has just failed a request comes last.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -64,21 +64,28 @@ impl Rotation {
     ) -> Result<Slots, RequestError> {
         self.sort(&mut nodes);
         let (mut nodes, mut pending) = (nodes.iter(), FuturesUnordered::new());
-        let mut failure = None;
+        let (mut failure, mut unreachable) = (None, BTreeSet::new());
         loop {
             if let Some((source, node)) = nodes.next() {
                 self.histories().entry(node.address()).or_default().queried = Some(Instant::now());
-                pending.push(fetch_from(node, *source, current));
+                pending.push(async move { (node, fetch_from(node, *source, current).await) });
             }
             match timeout(patience, pending.next()).await {
-                Ok(Some(Ok(slots))) => return Ok(slots),
-                // What a reachable node says is more useful than that another one is down.
-                Ok(Some(Err(RequestError::Unconnected(RedisCause::Connection(_))))) if failure.is_some() => {}
-                Ok(Some(Err(error))) => failure = Some(error.before_any_call()),
-                Ok(None) => return Err(failure.unwrap_or(RequestError::Unconnected(RedisCause::NoPrimary))),
+                Ok(Some((_, Ok(slots)))) => return Ok(slots),
+                Ok(Some((node, Err(error @ RequestError::Unconnected(RedisCause::Connection(_)))))) => {
+                    unreachable.insert(RedisCause::from(node.locate(error)).to_string());
+                }
+                Ok(Some((node, Err(error)))) => failure = Some(node.locate(error.before_any_call())),
+                Ok(None) => break,
                 Err(_) => {}
             }
         }
+        // What a reachable node says is more useful than that another one is down.
+        Err(match failure {
+            Some(failure) => failure,
+            None if unreachable.is_empty() => RequestError::Unconnected(RedisCause::NoPrimary),
+            None => RequestError::setup(unreachable.into_iter().collect::<Vec<_>>().join(", and ")),
+        })
     }
 
     fn sort(&self, nodes: &mut [(Source, Arc<Node>)]) {

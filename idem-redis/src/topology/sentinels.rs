@@ -92,7 +92,7 @@ impl Sentinels {
         // Only the first reply has the epoch, and only the second names the new primary while a failover is in progress.
         let commands = ["MASTER", "GET-MASTER-ADDR-BY-NAME"];
         let commands = commands.map(|command| redis::cmd("SENTINEL").arg(command).arg(&self.name).take());
-        let [state, address] = sentinel.query(commands, patience).await?;
+        let [state, address] = sentinel.query(commands, patience).await.map_err(|error| sentinel.locate(error))?;
         let address = address.map_err(|error| error.of_command("SENTINEL GET-MASTER-ADDR-BY-NAME"))?;
         if address == Value::Nil {
             return Err(RequestError::setup(mistakes::UNKNOWN_PRIMARY));

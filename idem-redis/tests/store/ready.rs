@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::process::{Child, Command};
 
 use idem_core::Store;
-use idem_redis::RedisStore;
+use idem_redis::{RedisStore, RedisStoreBuilder};
 use test_support::{Cluster, RedisServer, expect_within, find_program};
 
 use crate::callers::{AMPLE, call};
@@ -48,8 +48,35 @@ async fn sentinel_misconfigurations_are_named() {
     run(&sentinels.0[0], "ACL SETUSER default >secret");
     assert_reports(via(&url, PRIMARY), "no sentinel named a primary: the server refused: NOAUTH").await;
     assert_reports(via(&url.replace("//", "//:hunter2@"), PRIMARY), "primary: the server refused: WRONGPASS").await;
+}
+
+#[tokio::test]
+async fn a_refused_connection_names_redis_and_the_address_in_every_topology() {
+    let refused =
+        |server: &RedisServer| format!("cannot connect to Redis at 127.0.0.1:{}: connection refused", server.port());
+    let secret = |server: &RedisServer| server.url().replace("//", "//app:hunter2@");
+
+    let primary = server();
+    let sentinels = Monitors::of(&primary);
+    primary.kill().unwrap();
+    assert_reports(at(&secret(&primary)), &refused(&primary)).await;
+    assert_reports(sentinels.store(), &refused(&primary)).await;
     sentinels.0[0].kill().unwrap();
-    assert_reports(via(&url, PRIMARY), "primary: the connection failed: connection refused").await;
+    let store = RedisStore::from_sentinels([secret(&sentinels.0[0])], PRIMARY).unwrap();
+    assert_reports(store, &format!("no sentinel named a primary: {}", refused(&sentinels.0[0]))).await;
+
+    let cluster = Cluster::start(2, 0).unwrap();
+    cluster.masters[1].kill().unwrap();
+    assert_reports(at(&cluster.masters[0].url()), &refused(&cluster.masters[1])).await;
+    cluster.masters[0].kill().unwrap();
+    for node in &cluster.masters {
+        let seeds = RedisStoreBuilder::from_seeds(cluster.masters.iter().map(secret)).unwrap();
+        assert_reports(seeds.build().unwrap(), &refused(node)).await;
+    }
+
+    let socket = primary.dir().join("missing.sock");
+    let store = at(&format!("redis+unix://{}?pass=hunter2", socket.display()));
+    assert_reports(store, &format!("cannot connect to Redis at {}: ", socket.display())).await;
 }
 
 #[tokio::test]
