@@ -85,6 +85,8 @@ metrics! {
         "Store requests that failed after all retries.";
     STORE_INCIDENTS: Counter = "idem_store_incidents_total" ["reason"] Count,
         "Restarts, failovers and evictions in which the store may have lost records.";
+    EVICTED_RECORDS: Counter = "idem_evicted_records_total" [] Count,
+        "Unexpired records that a bounded in-memory store evicted to make room.";
     STORE_SECONDS: Histogram = "idem_store_seconds" ["op"] Seconds,
         "Store request latency, including failed requests.";
     BODY_SECONDS: Histogram = "idem_body_seconds" ["operation"] Seconds,

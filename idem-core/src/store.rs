@@ -158,13 +158,15 @@ impl StoreError {
         }
     }
 
-    /// Returns whether the outage policy applies. It does not if the store is misconfigured or denies access.
+    /// Returns whether the outage policy applies. It does not if the store is misconfigured, denies access or is a full
+    /// `MemoryStore`.
     pub(crate) fn is_outage(&self) -> bool {
         match self {
             Self::Config(_) | Self::Denied(_) => false,
             // After a lost reply, the cause may be the error of a retry.
             Self::Ambiguous(cause) => cause.downcast_ref().is_none_or(Self::is_outage),
-            Self::Unavailable(_) | Self::Corrupt(_) => true,
+            Self::Unavailable(cause) => !cause.is::<memory::Full>(),
+            Self::Corrupt(_) => true,
         }
     }
 }

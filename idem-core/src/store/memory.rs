@@ -1,16 +1,19 @@
 //! A store in this process: the protocol under a lock.
 
-use std::collections::HashMap;
+mod entries;
+
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use self::entries::Entries;
 use crate::clock::Instant;
 use crate::durability::Durability;
 use crate::identity::Identity;
+use crate::metrics::EVICTED_RECORDS;
 use crate::preflight::{Fault, Grade, Preflight};
 use crate::protocol::{self, Confirm, ConfirmReply, Found, List, Page, Step, Stored, Write};
-use crate::record::Record;
+use crate::record::State;
 
 use super::{Cause, RecordStore, StoreError};
 
@@ -22,49 +25,41 @@ pub struct MemoryStore {
     entries: Mutex<Entries>,
 }
 
-#[derive(Default)]
-struct Entries {
-    by_text: HashMap<String, Entry>,
-    /// At this many entries the expired ones are removed.
-    sweep_at: usize,
-}
-
-struct Entry {
-    record: Record,
-    ends: Instant,
-}
+/// The cause of a claim that found no room.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the in-memory store is full of records that are in flight or have an unknown outcome; \
+     resolve them or raise its capacity"
+)]
+pub(super) struct Full;
 
 impl MemoryStore {
-    /// An empty store.
+    /// Creates an empty store that holds every record until it expires.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
+    /// Creates an empty store for at most `capacity` records.
+    ///
+    /// A new key that needs room evicts the record that was finished or released first, whose duplicates then run again.
+    /// [`EVICTED_RECORDS`] counts these evictions. Running calls, crashed calls and unknown outcomes are never evicted. If
+    /// they fill the store, new keys fail with a retryable [`Store`](crate::ErrorKind::Store) error, even under
+    /// [`RunUnprotected`](crate::OnOutage::RunUnprotected).
+    ///
+    /// ```
+    /// use idem_core::{Engine, MemoryStore};
+    ///
+    /// let engine = Engine::new(MemoryStore::bounded(10_000));
+    /// ```
+    #[must_use]
+    pub fn bounded(capacity: usize) -> Self {
+        Self { entries: Mutex::new(Entries::bounded(capacity)) }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        // A step is one `insert` after all that can panic, so a poisoned map is still whole.
+        // A step writes after all that can panic, so poisoned entries are still consistent.
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Entries {
-    fn put(&mut self, identity: &Identity, entry: Entry, now: Instant) {
-        if let Some(old) = self.by_text.get_mut(identity.text()) {
-            *old = entry;
-            return;
-        }
-        if self.by_text.len() >= self.sweep_at {
-            self.by_text.retain(|_, entry| entry.ends > now);
-            self.sweep_at = 1024.max(self.by_text.len() * 2);
-        }
-        self.by_text.insert(identity.text().to_owned(), entry);
-    }
-}
-
-impl Entry {
-    fn stored(&self, now: Instant) -> Option<Stored<'_>> {
-        let left = self.ends.checked_duration_since(now).filter(|left| !left.is_zero())?.as_millis();
-        Some(Stored { record: &self.record, left: Some(u64::try_from(left).unwrap_or(u64::MAX)) })
     }
 }
 
@@ -74,21 +69,31 @@ impl RecordStore for MemoryStore {
         identity: &Identity,
         decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
     ) -> Result<R, StoreError> {
-        let now = Instant::now();
+        let (now, text) = (Instant::now(), identity.text());
         let mut entries = self.lock();
-        let Step { reply, write } = decide(entries.by_text.get(identity.text()).and_then(|entry| entry.stored(now)));
+        let Step { reply, write } = decide(entries.get(text, now));
         let after = |life| now + Duration::from_millis(life);
+        let (mut evicted, mut fits) = (0, true);
         match write {
             Write::Nothing => {}
-            Write::Put { record, life } => entries.put(identity, Entry { record, ends: after(life) }, now),
-            Write::Extend { life } => {
-                if let Some(entry) = entries.by_text.get_mut(identity.text()) {
-                    entry.ends = after(life);
+            Write::Put { record, life } => {
+                if !entries.contains(text) {
+                    evicted = entries.make_room(now);
+                    // A result is never refused. It can be evicted, so the next claim restores the bound.
+                    fits = !entries.is_full() || !matches!(record.state, State::InFlight(_));
+                }
+                if fits {
+                    entries.put(text, record, after(life));
                 }
             }
-            Write::Delete => drop(entries.by_text.remove(identity.text())),
+            Write::Extend { life } => entries.extend(text, after(life)),
+            Write::Delete => entries.delete(text),
         }
-        Ok(reply)
+        drop(entries);
+        if evicted > 0 {
+            metrics::counter!(EVICTED_RECORDS).increment(evicted);
+        }
+        if fits { Ok(reply) } else { Err(StoreError::Unavailable(Full.into())) }
     }
 
     /// All at once: there is nobody to hold up.
@@ -96,9 +101,9 @@ impl RecordStore for MemoryStore {
         let now = Instant::now();
         let prefix = request.name.as_deref().map(Identity::prefix_of).unwrap_or_default();
         let entries = self.lock();
-        let asked_for = entries.by_text.iter().filter(|(text, _)| text.starts_with(&prefix));
-        let found = asked_for.filter_map(|(text, entry)| {
-            let reply = protocol::inspect(Some(entry.stored(now)?));
+        let asked_for = entries.live(now).filter(|(text, _)| text.starts_with(&prefix));
+        let found = asked_for.filter_map(|(text, stored)| {
+            let reply = protocol::inspect(Some(stored));
             Some(Found { identity: Identity::from_text(text)?, reply })
         });
         Ok(Page { found: found.collect(), next: None })
@@ -128,6 +133,6 @@ impl RecordStore for MemoryStore {
 
 impl fmt::Debug for MemoryStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemoryStore").field("records", &self.lock().by_text.len()).finish_non_exhaustive()
+        f.debug_struct("MemoryStore").field("records", &self.lock().len()).finish_non_exhaustive()
     }
 }

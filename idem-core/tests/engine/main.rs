@@ -3,6 +3,7 @@
 #[macro_use]
 mod support;
 
+mod capacity;
 mod choices;
 mod conformance;
 mod documented;

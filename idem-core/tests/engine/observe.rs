@@ -42,7 +42,8 @@ async fn each_call_has_one_outcome_and_what_belongs_to_it_is_counted() {
         }
         assert_eq!(usize::try_from(measured.count(CALLS, &[])), Ok(outcomes.len()), "{scenario}");
 
-        let all = ALL.iter().filter(|metric| metric.kind == MetricKind::Counter && metric.labels[0] == "operation");
+        let all =
+            ALL.iter().filter(|metric| metric.kind == MetricKind::Counter && metric.labels.contains(&"operation"));
         for counter in all.map(|metric| metric.name).filter(|name| *name != CALLS) {
             let expected = counters.iter().find(|(name, _)| *name == counter).map_or(0, |(_, times)| *times);
             let counted = measured.count(counter, &[("operation", OPERATION)]);

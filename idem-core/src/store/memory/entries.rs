@@ -1,0 +1,113 @@
+//! The records of a `MemoryStore`, indexed so that no write has to scan them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use crate::clock::Instant;
+use crate::protocol::Stored;
+use crate::record::{Record, State};
+
+/// How many expired records each new one removes. More than one, so that the store shrinks after a burst.
+const SWEEP: usize = 4;
+
+#[derive(Default)]
+pub(super) struct Entries {
+    by_text: HashMap<Arc<str>, Entry>,
+    by_expiry: BTreeMap<(Instant, u64), Arc<str>>,
+    /// The finished and released records in the order of their writes. Empty without a capacity.
+    evictable: BTreeMap<u64, Arc<str>>,
+    capacity: Option<usize>,
+    writes: u64,
+}
+
+struct Entry {
+    record: Record,
+    ends: Instant,
+    /// The number of the write that stored this record.
+    write: u64,
+}
+
+impl Entry {
+    fn stored(&self, now: Instant) -> Option<Stored<'_>> {
+        let left = self.ends.checked_duration_since(now).filter(|left| !left.is_zero())?.as_millis();
+        Some(Stored { record: &self.record, left: Some(u64::try_from(left).unwrap_or(u64::MAX)) })
+    }
+}
+
+impl Entries {
+    pub(super) fn bounded(capacity: usize) -> Self {
+        Self { capacity: Some(capacity), ..Self::default() }
+    }
+
+    /// Counts expired records too, until they are removed.
+    pub(super) fn len(&self) -> usize {
+        self.by_text.len()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.capacity.is_some_and(|capacity| self.len() >= capacity)
+    }
+
+    /// Returns whether `text` takes up room, even if its record has expired.
+    pub(super) fn contains(&self, text: &str) -> bool {
+        self.by_text.contains_key(text)
+    }
+
+    pub(super) fn get(&self, text: &str, now: Instant) -> Option<Stored<'_>> {
+        self.by_text.get(text)?.stored(now)
+    }
+
+    pub(super) fn live(&self, now: Instant) -> impl Iterator<Item = (&str, Stored<'_>)> {
+        self.by_text.iter().filter_map(move |(text, entry)| Some((&**text, entry.stored(now)?)))
+    }
+
+    pub(super) fn put(&mut self, text: &str, record: Record, ends: Instant) {
+        let text = self.take(text).map_or_else(|| text.into(), |(text, _)| text);
+        self.writes += 1;
+        self.insert(text, Entry { record, ends, write: self.writes });
+    }
+
+    pub(super) fn extend(&mut self, text: &str, ends: Instant) {
+        if let Some((text, entry)) = self.take(text) {
+            self.insert(text, Entry { ends, ..entry });
+        }
+    }
+
+    pub(super) fn delete(&mut self, text: &str) {
+        self.take(text);
+    }
+
+    /// Makes room for one record if possible, and returns how many unexpired ones were evicted.
+    pub(super) fn make_room(&mut self, now: Instant) -> u64 {
+        let (mut swept, mut evicted) = (0, 0);
+        while (swept < SWEEP || self.is_full())
+            && let Some((_, text)) = self.by_expiry.first_key_value().filter(|((ends, _), _)| *ends <= now)
+        {
+            self.delete(&Arc::clone(text));
+            swept += 1;
+        }
+        while self.is_full()
+            && let Some((_, text)) = self.evictable.pop_first()
+        {
+            self.delete(&text);
+            evicted += 1;
+        }
+        evicted
+    }
+
+    fn insert(&mut self, text: Arc<str>, entry: Entry) {
+        let is_settled = matches!(entry.record.state, State::Completed(_) | State::Failed(_) | State::Released(_));
+        if is_settled && self.capacity.is_some() {
+            self.evictable.insert(entry.write, Arc::clone(&text));
+        }
+        self.by_expiry.insert((entry.ends, entry.write), Arc::clone(&text));
+        self.by_text.insert(text, entry);
+    }
+
+    fn take(&mut self, text: &str) -> Option<(Arc<str>, Entry)> {
+        let (text, entry) = self.by_text.remove_entry(text)?;
+        self.by_expiry.remove(&(entry.ends, entry.write));
+        self.evictable.remove(&entry.write);
+        Some((text, entry))
+    }
+}
