@@ -23,8 +23,8 @@ pub mod store {
 pub mod call {
     pub use idem_core::{
         AlreadyInstalled, Argument, Call, CarriesIdem, DecodeError, DecodeReason, EncodeError, Errors, FieldsWriter,
-        Fingerprint, FingerprintBuilder, FingerprintError, InvalidKey, Judged, Keepable, Key, Operation, Recovering,
-        Reply, Resolving,
+        Fingerprint, FingerprintBuilder, FingerprintError, InvalidKey, Judged, Keepable, Key, Mapped, Operation,
+        Recovering, Reply, Resolving,
     };
 }
 

@@ -4,6 +4,7 @@ pub(crate) mod attempt;
 mod claim;
 pub(crate) mod earlier;
 mod locations;
+pub(crate) mod mapped;
 mod prepare;
 mod record;
 mod replay;
@@ -306,8 +307,15 @@ impl<E, A> Recovering<E, A> {
         A: AsyncFnOnce() -> Result<Option<T>, E>,
         B: AsyncFnOnce(Attempt) -> Result<T, E>,
     {
+        self.run_as(returns(), body).await
+    }
+
+    async fn run_as<T, B>(self, mut returns: Returns<Result<T, E>, E>, body: B) -> Result<T, E>
+    where
+        A: AsyncFnOnce() -> Result<Option<T>, E>,
+        B: AsyncFnOnce(Attempt) -> Result<T, E>,
+    {
         let Self { judged: Judged { call, errors }, recover } = self;
-        let mut returns: Returns<Result<T, E>, E> = returns();
         returns.errors = errors;
         let run = match call.recovering().begin(&returns).await {
             Ok(run) => run,

@@ -47,6 +47,8 @@ struct Inner {
 pub(crate) enum Failure {
     #[error("another call with this key is in flight")]
     InFlight { retry_after: Duration },
+    #[error("the transaction's snapshot may hide the result of a duplicate; retry in a new transaction")]
+    StaleSnapshot(#[source] Cause),
     #[error("the key was already used with different arguments")]
     Mismatch,
     #[error("invalid idempotency key")]
@@ -162,7 +164,7 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match &self.0.failure {
-            Failure::InFlight { .. } => ErrorKind::InFlight,
+            Failure::InFlight { .. } | Failure::StaleSnapshot(_) => ErrorKind::InFlight,
             Failure::Mismatch => ErrorKind::Mismatch,
             Failure::InvalidKey(_) | Failure::InvalidArguments(_) => ErrorKind::InvalidKey,
             Failure::UnknownOutcome { .. } => ErrorKind::UnknownOutcome,
@@ -213,6 +215,7 @@ impl Error {
     pub fn retry_after(&self) -> Option<Duration> {
         match self.0.failure {
             Failure::InFlight { retry_after } => Some(retry_after),
+            Failure::StaleSnapshot(_) => Some(Duration::ZERO),
             Failure::LeaseLost
             | Failure::Store(_)
             | Failure::CannotCommit(_)

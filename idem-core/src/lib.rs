@@ -34,6 +34,7 @@ pub mod store;
 mod telemetry;
 
 pub use call::attempt::Attempt;
+pub use call::mapped::Mapped;
 pub use call::{Call, Judged, Operation, Recovering};
 pub use codec::{Codec, DecodeError, DecodeReason, EncodeError};
 #[doc(hidden)]

@@ -16,7 +16,7 @@ pub use crate::call::withdrawal::Withdrawn;
 pub use crate::engine::current::{RuntimeEngine, carried, enter_engine, test_engine};
 pub use crate::fingerprint::{Argument, FingerprintBuilder};
 pub use crate::key::KeyOnly;
-pub use crate::returns::{Returns, returns};
+pub use crate::returns::{Returns, returns, returns_mapped};
 pub use crate::site::Site;
 
 impl Site {
@@ -107,7 +107,7 @@ where
     R: Send + 'static,
     F: Future<Output = R> + Send + 'static,
 {
-    spawn(call).await.unwrap_or_else(|| (returns.refuse)(Error::new(site.name.into(), None, Failure::LeaseLost)))
+    spawn(call).await.unwrap_or_else(|| returns.refuse(Error::new(site.name.into(), None, Failure::LeaseLost)))
 }
 
 /// Spawns `call` and propagates its panic. Yields `None` if the runtime shuts down first, which leaves the outcome unknown.

@@ -60,6 +60,9 @@ pub enum OnConflict {
     Refuse,
     /// Poll the store with backoff until the other call ends, then return its stored result, or run if there is none.
     /// Fail with [`InFlight`](crate::ErrorKind::InFlight) after this timeout.
+    ///
+    /// A call in a [transaction](crate::Call::run_in) keeps that transaction open while it waits, so it waits only if its
+    /// operation's own policy says so.
     Wait(Duration),
 }
 
@@ -367,8 +370,7 @@ pub enum ConfigError {
     Wait,
     /// The policy is [`OnCrash::Recover`], but the operation has no `recover`.
     NoRecover,
-    /// A call in a [transaction](crate::Call::run_in) can't [wait](OnConflict::Wait), and can't count
-    /// [attempts](Policy::max_attempts).
+    /// A call in a [transaction](crate::Call::run_in) can't count [attempts](Policy::max_attempts).
     Transaction,
     /// The store timeout is below 10 ms or above one hour.
     StoreTimeout,
@@ -390,7 +392,7 @@ impl ConfigError {
             Self::MaxRun => "max_run must be at most ten years",
             Self::Wait => "the `OnConflict::Wait` timeout must be at most ten years",
             Self::NoRecover => "on_crash is `Recover`, but the operation has no `recover`",
-            Self::Transaction => "a call in a transaction does not support `OnConflict::Wait` or `max_attempts`",
+            Self::Transaction => "a call in a transaction does not support `max_attempts`",
             Self::Fallback => {
                 "a fallback needs a different name, `store`, `before_tx` or `first_release`, and `durability` needs a `store`"
             }

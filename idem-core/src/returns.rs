@@ -55,7 +55,7 @@ impl<T: Keepable, E: CarriesIdem> Reply for Result<T, E> {
     message = "`{Self}` cannot represent idem's errors (conflicts, mismatches and store failures)",
     label = "needs `From<idem::Error>`",
     note = "add a variant: `#[error(\"{{0}}\")] Idem(#[from] idem::Error)`; `anyhow::Error` and `Box<dyn Error + Send + Sync>` work as they are",
-    note = "wrap an error type from another crate in your own, as in `enum MyError {{ Db(#[from] sqlx::Error), Idem(#[from] idem::Error) }}`"
+    note = "for an error type from another crate, convert idem's error with `map_err`, as in `map_err = std::io::Error::other`"
 )]
 pub trait CarriesIdem {
     /// The error that holds `error`.
@@ -179,7 +179,7 @@ pub(crate) enum Verdict {
 
 /// What an operation that returns `R` needs to know of it, as functions: see [`returns`].
 pub struct Returns<R, E> {
-    pub(crate) refuse: fn(Error) -> R,
+    map_err: fn(Error) -> E,
     pub(crate) answered: fn(R, Answered) -> R,
     encode: fn(&R, Codec, usize) -> Result<Encoded, &E>,
     decode: fn(Codec, &[u8]) -> Result<R, DecodeError>,
@@ -193,7 +193,7 @@ pub struct Returns<R, E> {
 #[must_use]
 pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
     Returns {
-        refuse: |error| R::from_result(Err(R::Error::carry(error))),
+        map_err: R::Error::carry,
         answered: |reply, answered| R::from_result(reply.into_result().map(|value| value.answered(answered))),
         encode: |reply, codec, max| reply.as_result().map(|value| value.encode(codec, max)),
         decode: |codec, payload| R::Value::decode(codec, payload).map(|value| R::from_result(Ok(value))),
@@ -202,7 +202,25 @@ pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
     }
 }
 
+/// Like [`returns`], for any error type.
+#[must_use]
+pub const fn returns_mapped<T: Keepable, E>(map_err: fn(Error) -> E) -> Returns<Result<T, E>, E> {
+    Returns {
+        map_err,
+        answered: |reply, answered| reply.map(|value| value.answered(answered)),
+        encode: |reply, codec, max| reply.as_ref().map(|value| value.encode(codec, max)),
+        decode: |codec, payload| T::decode(codec, payload).map(Ok),
+        of_error: Err,
+        errors: Errors::new(),
+    }
+}
+
 impl<R, E> Returns<R, E> {
+    /// Converts idem's error to the operation's reply.
+    pub(crate) fn refuse(&self, error: Error) -> R {
+        (self.of_error)((self.map_err)(error))
+    }
+
     /// The type alone.
     #[must_use]
     pub const fn typed(&self) -> Typed<R> {

@@ -23,6 +23,7 @@ pub(crate) struct Args {
     pub(crate) unknown: Option<Given<Predicate>>,
     pub(crate) keep: Option<Given<Predicate>>,
     pub(crate) reject: Option<Given<Predicate>>,
+    pub(crate) map_err: Option<Given<Conversion>>,
     pub(crate) recover: Option<Given<Expr>>,
     pub(crate) detach: Option<Given<Flag>>,
     pub(crate) tx: Option<Given<Tx>>,
@@ -31,7 +32,7 @@ pub(crate) struct Args {
 
 /// All keywords, for the error about an unknown one.
 const KEYWORDS: &str = "`key`, `name`, `scope`, `skip`, `skip_all`, `fingerprint`, `policy`, `retention`, `lease`, `engine`, \
-                        `unknown`, `keep`, `reject`, `recover`, `detach`, `tx`, `crate`";
+                        `unknown`, `keep`, `reject`, `map_err`, `recover`, `detach`, `tx`, `crate`";
 
 impl Parse for Args {
     fn parse(input: ParseStream<'_>) -> Result<Self> {
@@ -54,6 +55,7 @@ impl Parse for Args {
                 "unknown" | "hold" => set(&mut args.unknown, keyword, input)?,
                 "keep" => set(&mut args.keep, keyword, input)?,
                 "reject" => set(&mut args.reject, keyword, input)?,
+                "map_err" => set(&mut args.map_err, keyword, input)?,
                 "recover" => set(&mut args.recover, keyword, input)?,
                 "detach" => set(&mut args.detach, keyword, input)?,
                 "tx" => set(&mut args.tx, keyword, input)?,
@@ -125,6 +127,22 @@ impl Value for Predicate {
             other => Err(Error::new_spanned(
                 other,
                 "expected the path of a `fn(&E) -> bool`, as in `unknown = PayError::is_timeout`",
+            )),
+        }
+    }
+}
+
+/// A function or closure that converts idem's error: `map_err = to_status`.
+pub(crate) struct Conversion(pub(crate) Expr);
+
+impl Value for Conversion {
+    fn parse_value(input: ParseStream<'_>) -> Result<Self> {
+        match Expr::parse_value(input)? {
+            // A group is what a `macro_rules!` macro passes on. The compiler checks its type.
+            expr @ (Expr::Path(_) | Expr::Closure(_) | Expr::Group(_)) => Ok(Self(expr)),
+            other => Err(Error::new_spanned(
+                other,
+                "expected a `fn(idem::Error) -> E` as a path or a closure, as in `map_err = std::io::Error::other`",
             )),
         }
     }
@@ -270,8 +288,8 @@ mod tests {
         assert_eq!(
             error("kye = id"),
             "unknown argument `kye`; expected one of `key`, `name`, `scope`, `skip`, `skip_all`, \
-             `fingerprint`, `policy`, `retention`, `lease`, `engine`, `unknown`, `keep`, `reject`, `recover`, `detach`, \
-             `tx`, `crate`"
+             `fingerprint`, `policy`, `retention`, `lease`, `engine`, `unknown`, `keep`, `reject`, `map_err`, `recover`, \
+             `detach`, `tx`, `crate`"
         );
         assert_eq!(error("key = a, key = b"), "duplicate argument `key`");
         assert_eq!(error("skip_all, key = b, skip_all"), "duplicate argument `skip_all`");

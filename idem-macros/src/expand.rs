@@ -210,13 +210,17 @@ fn returns(operation: &Operation) -> TokenStream {
     let ty = &operation.returns;
     let there = ty.span();
     let krate = located_at(&operation.krate, there);
-    let witness = quote_spanned!(there=> #krate::__private::returns::<#ty>());
     let options = &operation.options;
+    let witness = if let Some(map_err) = &options.map_err {
+        quote_spanned!(there=> : #krate::__private::Returns<#ty, _> = #krate::__private::returns_mapped(#map_err))
+    } else {
+        quote_spanned!(there=> = #krate::__private::returns::<#ty>())
+    };
     let errors = [("unknown", &options.unknown), ("keep", &options.keep), ("reject", &options.reject)];
     let errors: Vec<_> =
         errors.into_iter().filter_map(|(method, path)| Some(errors_step(method, path.as_ref()?))).collect();
     let mutable = (!errors.is_empty()).then(|| quote_spanned!(Span::mixed_site()=> mut));
-    quote_spanned!(Span::mixed_site()=> let #mutable returns = #witness; #(#errors)* let typed = returns.typed();)
+    quote_spanned!(Span::mixed_site()=> let #mutable returns #witness; #(#errors)* let typed = returns.typed();)
 }
 
 /// `returns.errors = returns.errors.unknown(PayError::is_timeout);`. If the function or the error does not fit, that is told

@@ -17,6 +17,7 @@ pub(crate) struct Options {
     pub(crate) unknown: Option<ExprPath>,
     pub(crate) keep: Option<ExprPath>,
     pub(crate) reject: Option<ExprPath>,
+    pub(crate) map_err: Option<Expr>,
     pub(crate) recover: Option<Expr>,
     pub(crate) detach: bool,
     /// The argument that is the caller's transaction.
@@ -50,6 +51,7 @@ impl Options {
             unknown: args.unknown.take().map(|given| given.value.0),
             keep: args.keep.take().map(|given| given.value.0),
             reject: args.reject.take().map(|given| given.value.0),
+            map_err: args.map_err.take().map(|given| given.value.0),
             recover: args.recover.take().map(|given| given.value),
             detach: args.detach.take().is_some(),
             tx,

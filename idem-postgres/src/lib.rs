@@ -33,11 +33,11 @@ pub const SCHEMA: &str = include_str!("../schema.sql");
 pub mod __private {
     pub use idem_core::protocol::locate::Finding;
     pub use idem_core::protocol::{Claim, ClaimReply, Complete, CompleteReply};
-    pub use idem_core::store::{StoreError, Transaction};
+    pub use idem_core::store::{Cause, StoreError, Transaction};
 
     pub use crate::transaction::{
         claim, complete, enter_call, enter_keyless_call, find_call, finish_call, finish_keyless_call, lock_call,
-        undo_call,
+        probe_call, undo_call,
     };
 
     pub type Result<T> = std::result::Result<T, StoreError>;

@@ -35,6 +35,13 @@ macro_rules! impl_transaction {
                     __idem::enter_call::<$via, _>(self, request, depth).await
                 }
 
+                async fn probe_call(
+                    &mut self,
+                    request: &__idem::Claim,
+                ) -> __idem::Result<::core::option::Option<__idem::Cause>> {
+                    __idem::probe_call::<$via, _>(self, request).await
+                }
+
                 async fn finish_call(
                     &mut self,
                     request: &__idem::Complete,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use idem_core::protocol::locate::Finding;
 use idem_core::protocol::{self, Claim, ClaimReply, Complete, CompleteReply, Stored};
-use idem_core::store::StoreError;
+use idem_core::store::{Cause, StoreError};
 
 use crate::adapter::Adapter;
 use crate::error::{PostgresError, warn_of_old_schema};
@@ -77,6 +77,7 @@ const PROBE: &str = "
 const UNFINISHED: &str = "SELECT (SELECT 'idem: cannot commit an unfinished call; retry in a new transaction')::int";
 
 const UNIQUE_VIOLATION: &str = "23505";
+const SERIALIZATION_FAILURE: &str = "40001";
 const NO_TRANSACTION: &str = "25P01";
 
 const OVERLAPPING_CALL: &str = "another call in this transaction was cancelled or is still running";
@@ -100,11 +101,8 @@ pub async fn find_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<
 /// Locks a key whose result may be stored under another name, where the primary key cannot reject a duplicate.
 pub async fn lock_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<ClaimReply, StoreError> {
     let (reply, _) = decide(tx, request, "idem_unguarded").await?;
-    let identity = request.identity.text().as_bytes();
-    if let ClaimReply::Acquired(_) = reply
-        && !tx.query(PROBE, &[identity]).await.map_err(PostgresError::uncommitted)?.is_empty()
-    {
-        tx.query(SUPERSEDE, &[identity, b""]).await.map_err(PostgresError::uncommitted)?;
+    if let ClaimReply::Acquired(_) = reply {
+        probe(tx, request).await.map_err(PostgresError::uncommitted)?;
     }
     Ok(reply)
 }
@@ -122,6 +120,15 @@ pub async fn enter_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim, depth: u3
         }
     }
     Ok(reply)
+}
+
+/// Returns the serialization failure if the snapshot hides a record. Rolling back to the open guard clears that failure.
+pub async fn probe_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<Option<Cause>, StoreError> {
+    match probe(tx, request).await {
+        Ok(()) => Ok(None),
+        Err(error) if error.sqlstate() == Some(SERIALIZATION_FAILURE) => Ok(Some(error.into())),
+        Err(error) => Err(error.uncommitted()),
+    }
 }
 
 /// Stores the result and closes the guard.
@@ -208,6 +215,14 @@ async fn decide<V, A: Adapter<V>>(
         Err(corrupt) => ClaimReply::Corrupt(corrupt),
     };
     Ok((if matches!(reply, ClaimReply::Acquired(_)) && !has_lock { LOCKED } else { reply }, row))
+}
+
+async fn probe<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<(), PostgresError> {
+    let identity = request.identity.text().as_bytes();
+    if !tx.query(PROBE, &[identity]).await?.is_empty() {
+        tx.query(SUPERSEDE, &[identity, b""]).await?;
+    }
+    Ok(())
 }
 
 /// Deletes `row`. Returns `false` if its owner is still writing to it.

@@ -1,4 +1,4 @@
-//! The atomicity test that every driver must pass.
+//! The tests that every driver must pass.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -70,4 +70,44 @@ macro_rules! atomicity_test {
     };
 }
 
-pub(crate) use atomicity_test;
+/// Defines a test of `OnConflict::Wait`. `$connect` and `$begin` are as in `atomicity_test`, and `$lend` turns `$tx` into the
+/// argument of `run_in`.
+macro_rules! waiting_test {
+    ($name:ident, $connect:path, $begin:ident, |$tx:ident| $lend:expr) => {
+        #[tokio::test]
+        #[allow(unused_mut, reason = "some drivers take shared references")]
+        async fn $name() {
+            use std::time::Duration;
+
+            use idem::postgres::PostgresError;
+            use idem::{Engine, Error, OnConflict, Policy};
+
+            for level in ["read committed", "repeatable read", "serializable"] {
+                let setting = format!("default_transaction_isolation={level}");
+                let Some(server) = test_support::Postgres::start_or_skip(&[&setting]) else { return };
+                server.psql(idem::postgres::SCHEMA).unwrap();
+                let policy = Policy::inherit().on_conflict(OnConflict::Wait(Duration::from_secs(60)));
+                let operation = Engine::transactions_only().build().unwrap().operation("book").policy(policy);
+                let (mut first, mut second) = ($connect(&server.url()).await, $connect(&server.url()).await);
+
+                let mut $tx = first.$begin().await.unwrap();
+                operation.clone().key("a").run_in($lend, async |_, _| Ok::<u8, Error>(1)).await.unwrap();
+                let (first, mut $tx) = ($tx, second.$begin().await.unwrap());
+                // This call takes the snapshot before the first transaction commits.
+                operation.clone().key("b").run_in($lend, async |_, _| Ok::<u8, Error>(1)).await.unwrap();
+                let commit = async {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    first.commit().await.unwrap();
+                };
+                let duplicate = async {
+                    operation.key("a").run_in($lend, async |_, _| -> Result<u8, Error> { panic!("it ran") }).await
+                };
+                let (result, ()) = tokio::join!(duplicate, commit);
+                let result = result.as_ref().map_err(|error| PostgresError::find(error)?.sqlstate());
+                assert_eq!(result, if level == "read committed" { Ok(&1) } else { Err(Some("40001")) }, "{level}");
+            }
+        }
+    };
+}
+
+pub(crate) use {atomicity_test, waiting_test};

@@ -18,3 +18,4 @@ mod standby;
 mod store;
 mod support;
 mod transactions;
+mod waiting;

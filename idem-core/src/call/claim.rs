@@ -3,6 +3,7 @@
 mod confirm;
 mod locate;
 mod transaction;
+mod waiting;
 
 use std::future::Future;
 use std::pin::pin;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use self::waiting::Waiting;
 use super::locations::{Location, Locations};
 use super::replay::Answer;
 use super::run::Run;
@@ -25,7 +27,7 @@ use crate::error::{Error, Failure};
 use crate::identity::Identity;
 use crate::lease::Lease;
 use crate::metrics;
-use crate::policy::{OnConflict, OnOutage, Policy};
+use crate::policy::{OnOutage, Policy};
 use crate::protocol::{Claim, ClaimReply, Grant, Release, Replay};
 use crate::record::{Fence, Origin, Token};
 use crate::store::StoreErrorKind;
@@ -86,10 +88,6 @@ impl Won {
         })
     }
 }
-
-/// A waiting call asks again after pauses that double: two round trips each, and on average fewer than 20 a second.
-const FIRST_PAUSE: Duration = Duration::from_millis(25);
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
 impl Claiming {
     /// A call that begins now, unless the engine is closed.
@@ -164,29 +162,22 @@ impl Claiming {
         if !self.span.has_identity() {
             return (0, Ok(Won::Unprotected));
         }
-        let began = Instant::now();
-        let (mut sent, mut pause) = (began, FIRST_PAUSE);
+        let mut sent = Instant::now();
+        let mut waiting = Waiting::since(sent);
         let (at, won) = loop {
-            let rest = match (self.try_anywhere(sent).await, self.policy.on_conflict) {
-                ((_, Err(Failure::InFlight { retry_after })), OnConflict::Wait(limit)) if began.elapsed() < limit => {
-                    // Many may wait for one call. They ask apart from each other, and soon after its lease is over.
-                    let jitter = rand::random_range(0.5..1.0);
-                    let left = limit.saturating_sub(began.elapsed());
-                    pause.mul_f64(jitter).min(retry_after + FIRST_PAUSE.mul_f64(jitter)).min(left)
-                }
-                (won, _) => break won,
+            let pause = {
+                let (at, won) = self.try_anywhere(sent).await;
+                let Some(pause) = waiting.next_pause(&won, self.policy.on_conflict) else { break (at, won) };
+                pause
             };
-            tokio::time::sleep(rest).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(pause).await;
             if !self.engine.admits(self.nesting.is_step) {
                 break (0, Err(Failure::ShutDown));
             }
             sent = Instant::now();
         };
         let instruments = self.span.instruments();
-        if pause > FIRST_PAUSE {
-            instruments.record(metrics::WAIT_SECONDS, began.elapsed().as_secs_f64());
-        }
+        waiting.report(instruments);
         match won {
             Err(failure) if self.tolerates(&failure) => {
                 instruments.add_one(metrics::UNPROTECTED);

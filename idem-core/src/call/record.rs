@@ -27,7 +27,7 @@ impl Run {
     pub(super) async fn record<R, E>(mut self: Box<Self>, returns: &Returns<R, E>, ended: Result<R, Loss>) -> R {
         let reply = match ended {
             Ok(reply) => reply,
-            Err(loss) => return (returns.refuse)(self.lost(loss)),
+            Err(loss) => return returns.refuse(self.lost(loss)),
         };
         self.measure();
         if !self.claim.is_protected() {
@@ -39,7 +39,7 @@ impl Run {
                     self.span.end(if ending == Ending::Completed { "executed" } else { "failed" });
                     (returns.answered)(reply, self.answered(false, recorded))
                 }
-                Err(error) => (returns.refuse)(error),
+                Err(error) => returns.refuse(error),
             },
             Verdict::GivenUp(given_up) => {
                 self.give_up(given_up).await;
@@ -60,7 +60,7 @@ impl Run {
                 self.span.end("recovered");
                 (returns.answered)(reply, self.answered(true, recorded))
             }
-            Err(error) => (returns.refuse)(error),
+            Err(error) => returns.refuse(error),
         }
     }
 

@@ -64,7 +64,7 @@ impl Answer {
     pub(crate) fn reply<R, E>(self, returns: &Returns<R, E>) -> R {
         let replayed = match self {
             Self::Replayed(replayed) => replayed,
-            Self::Refused(error) => return (returns.refuse)(error),
+            Self::Refused(error) => return returns.refuse(error),
         };
         let Replayed { engine, span, ending, codec, kept, answered, is_late } = replayed;
         let decoded = returns.read(ending, codec, &kept.payload).or_else(|error| {
@@ -77,7 +77,7 @@ impl Answer {
                 span.replayed(&answered, is_late);
                 (returns.answered)(result, answered)
             }
-            Err(error) => (returns.refuse)(span.refuse(Failure::Undecodable(error))),
+            Err(error) => returns.refuse(span.refuse(Failure::Undecodable(error))),
         }
     }
 }

@@ -121,10 +121,10 @@ impl Run {
             // Another call may have taken over and run meanwhile. If this one is dropped, the outcome stays unknown.
             Ok(None) if !self.claim.lease.is_worth_starting() => {
                 let failure = Failure::UnknownOutcome { fence: self.claim.grant.fence };
-                Err((returns.refuse)(self.span.refuse(failure)))
+                Err(returns.refuse(self.span.refuse(failure)))
             }
             Ok(None) => Ok(self),
-            Err(loss) => Err((returns.refuse)(self.lost(loss))),
+            Err(loss) => Err(returns.refuse(self.lost(loss))),
         }
     }
 

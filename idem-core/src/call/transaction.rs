@@ -49,8 +49,19 @@ impl Call {
         X: Transaction<Via> + ?Sized,
         R: Reply,
     {
-        let returns = returns();
-        let mut run = match self.begin_in(&returns, tx).await {
+        self.run_in_as(&returns(), tx, body).await
+    }
+
+    pub(super) async fn run_in_as<Via, X, R, E>(
+        self,
+        returns: &Returns<R, E>,
+        tx: &mut X,
+        body: impl AsyncFnOnce(&mut X, Attempt) -> R,
+    ) -> R
+    where
+        X: Transaction<Via> + ?Sized,
+    {
+        let mut run = match self.begin_in(returns, tx).await {
             Ok(run) => run,
             Err(answer) => return answer,
         };
@@ -58,7 +69,7 @@ impl Call {
             let body = pin!(body(tx, run.begin()));
             run.run_unleased(body).await
         };
-        run.record_in(&returns, tx, reply).await
+        run.record_in(returns, tx, reply).await
     }
 
     /// Checks the call, then claims its key in `tx`. `Err` is the call's answer.
@@ -69,7 +80,7 @@ impl Call {
         if let Some(engine) = &self.operation.engine {
             warn_if_in_memory(engine);
         }
-        let claiming = self.check(false, true).map_err(returns.refuse)?;
+        let claiming = self.check(false, true).map_err(|error| returns.refuse(error))?;
         claiming.claim_in(tx).await.map_err(|answer| answer.reply(returns))
     }
 }
@@ -93,7 +104,7 @@ impl Run {
                 let finished = self.span.inside(pin!(tx.finish_keyless_call(depth()))).await;
                 if let Err(error) = finished {
                     self.undo_in(tx).await;
-                    return (returns.refuse)(self.span.refuse(Failure::CannotRecord(error)));
+                    return returns.refuse(self.span.refuse(Failure::CannotRecord(error)));
                 }
             }
             return (returns.answered)(reply, self.unprotected());
@@ -114,7 +125,7 @@ impl Run {
             Err(error) => Failure::CannotRecord(error),
         };
         self.undo_in(tx).await;
-        (returns.refuse)(self.span.refuse(failure))
+        returns.refuse(self.span.refuse(failure))
     }
 
     async fn undo_in<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X) {
@@ -129,7 +140,8 @@ impl Run {
     }
 }
 
-/// Resets the engine-wide defaults that apply only to calls on the store. In an operation's own policy they are errors.
+/// Resets the engine-wide defaults that apply only to calls on the store. An operation's own policy can opt to wait, which
+/// holds the transaction's connection and locks. There, the other settings are errors.
 pub(super) fn inherited(policy: Policy) -> Policy {
     let on_crash = if policy.on_crash == OnCrash::Recover { OnCrash::Refuse } else { policy.on_crash };
     Policy { on_conflict: OnConflict::Refuse, max_attempts: None, on_crash, ..policy }

@@ -176,5 +176,5 @@ where
     let name = attempt.identity().shared_name();
     let body = body(attempt);
     let ended = spawn(async move { run.run(&returns, pin!(body)).await }).await;
-    ended.unwrap_or_else(|| (returns.refuse)(Error::new(name, None, Failure::LeaseLost)))
+    ended.unwrap_or_else(|| returns.refuse(Error::new(name, None, Failure::LeaseLost)))
 }

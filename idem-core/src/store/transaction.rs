@@ -5,7 +5,7 @@ use std::future::Future;
 use crate::protocol::locate::Finding;
 use crate::protocol::{Claim, ClaimReply, Complete, CompleteReply};
 
-use super::StoreError;
+use super::{Cause, StoreError};
 
 /// A database transaction in which a side effect and its record commit together.
 ///
@@ -22,6 +22,10 @@ use super::StoreError;
 pub trait Transaction<Via>: Send {
     /// Decides a claim without writing a record or waiting for another transaction. An acquired claim holds until the
     /// transaction ends.
+    ///
+    /// Under [`OnConflict::Wait`](crate::OnConflict::Wait), idem repeats this while it returns [`ClaimReply::InFlight`]. Return
+    /// an error if the transaction's snapshot hides a committed record. Otherwise the body runs, and only
+    /// [`complete`](Self::complete) keeps it from committing.
     ///
     /// # Errors
     ///
@@ -57,6 +61,12 @@ pub trait Transaction<Via>: Send {
         _depth: u32,
     ) -> impl Future<Output = Result<ClaimReply, StoreError>> + Send {
         self.claim(request)
+    }
+
+    /// Follows `enter_call`, and returns a cause if the transaction's snapshot may hide a record. Not public API.
+    #[doc(hidden)]
+    fn probe_call(&mut self, _request: &Claim) -> impl Future<Output = Result<Option<Cause>, StoreError>> + Send {
+        async { Ok(None) }
     }
 
     /// Completes a claim from `enter_call`. Not public API.

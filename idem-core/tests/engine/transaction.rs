@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use idem_core::protocol::{self, Claim, ClaimReply, Complete, CompleteReply, Stored};
-use idem_core::record::Record;
+use idem_core::record::{Fence, Record};
 use idem_core::store::{StoreError, Transaction};
 use idem_core::{Attempt, Call, Engine, Error, ErrorKind, OnConflict, Outcome, Policy};
 
@@ -132,7 +132,6 @@ async fn a_body_has_an_attempt_without_a_lease() {
 async fn what_a_transaction_cannot_do_is_refused_before_the_body() {
     let (engine, db) = (Engine::in_memory(), Db::default());
     for policy in [
-        Policy::new().on_conflict(OnConflict::Wait(Duration::from_secs(1))),
         Policy::new().max_attempts(3.try_into().expect("not zero")),
         Policy::new().durability(crate::support::confirming::LEVEL),
     ] {
@@ -150,4 +149,39 @@ async fn a_call_that_may_run_without_a_key_leaves_no_record() {
     let outcome: Result<Outcome<u32>, Error> = call.run_in(&mut tx, async |_, _| Ok(5.into())).await;
     assert!(!outcome.expect("it runs").is_recorded());
     assert!(tx.written.is_empty());
+}
+
+/// Gives these replies to claims, and then finds the key free.
+struct Scripted(std::vec::IntoIter<ClaimReply>);
+
+impl Transaction<Db> for Scripted {
+    async fn claim(&mut self, request: &Claim) -> Result<ClaimReply, StoreError> {
+        Ok(self.0.next().unwrap_or_else(|| protocol::claim(None, request).reply))
+    }
+
+    async fn complete(&mut self, _: &Complete) -> Result<CompleteReply, StoreError> {
+        Ok(CompleteReply::Completed)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_custom_transaction_is_polled_only_under_the_operations_own_wait() {
+    const LIMIT: Duration = Duration::from_secs(5);
+    let waits = Policy::inherit().on_conflict(OnConflict::Wait(LIMIT));
+    let engine = Engine::builder(idem_core::MemoryStore::new()).policy(waits).build().expect("a valid policy");
+    let call = async |policy, replies: Vec<ClaimReply>| {
+        let call = engine.operation("payments.capture").policy(policy).key("order-1").map_err(|error| error.kind());
+        call.run_in(&mut Scripted(replies.into_iter()), async |_, _| Ok(5)).await
+    };
+    let (locked, unknown) = (ClaimReply::InFlight { left: LIMIT }, ClaimReply::Unknown { fence: Fence::new(1) });
+    assert_eq!(call(Policy::inherit(), vec![locked.clone()]).await, Err(ErrorKind::InFlight));
+    assert_eq!(call(waits, vec![locked.clone(); 3]).await, Ok(5));
+
+    let began = tokio::time::Instant::now();
+    assert_eq!(call(waits, vec![locked.clone(); 1000]).await, Err(ErrorKind::InFlight));
+    assert_eq!(began.elapsed().as_secs(), LIMIT.as_secs());
+
+    // After a wait, a snapshot may show a running call as crashed.
+    assert_eq!(call(waits, vec![locked, unknown.clone()]).await, Err(ErrorKind::InFlight));
+    assert_eq!(call(waits, vec![unknown]).await, Err(ErrorKind::UnknownOutcome));
 }

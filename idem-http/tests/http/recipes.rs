@@ -95,3 +95,15 @@ async fn the_middleware_client_uses_one_key_per_request() {
         assert_eq!(response.text().await.expect("a body"), run);
     }
 }
+
+#[tokio::test]
+async fn a_function_returns_a_tonic_status_without_a_wrapper() {
+    #[idem::idempotent(key = order, map_err = |error| idem::http::Problem::from(error).into(), detach)]
+    async fn charge(order: u32, cents: u32) -> Result<u32, tonic::Status> {
+        Ok(cents)
+    }
+
+    idem::test_engine!();
+    assert_eq!(charge(1, 5).await.expect("a result"), 5);
+    assert_eq!(charge(1, 6).await.expect_err("a mismatch").code(), tonic::Code::InvalidArgument);
+}

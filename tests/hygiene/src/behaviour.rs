@@ -18,6 +18,7 @@ mod error_types;
 mod fingerprint;
 mod generics;
 mod judged_errors;
+mod map_err;
 mod patterns;
 mod recover;
 mod renamed_facade;

@@ -2,7 +2,8 @@
 
 use futures_util::future::join_all;
 
-use super::{Claiming, FIRST_PAUSE, Target, Won};
+use super::waiting::FIRST_PAUSE;
+use super::{Claiming, Target, Won};
 use crate::call::locations::{Location, Locations};
 use crate::clock::Instant;
 use crate::error::{Error, Failure};

@@ -1,13 +1,15 @@
 //! Claims in the caller's transaction.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use super::locate::Lookup;
+use super::waiting::Waiting;
 use super::{Claiming, Won};
 use crate::call::locations::{Location, Locations};
 use crate::call::replay::Answer;
 use crate::call::run::Run;
-use crate::clock::{Instant, Moment};
+use crate::clock::{self, Instant, Moment};
 use crate::error::Failure;
 use crate::lease::Lease;
 use crate::policy::{ConfigError, OnConflict, OnOutage, Policy, millis};
@@ -20,8 +22,8 @@ use crate::store::transaction::depth;
 impl Claiming {
     /// Claims in `tx`. The claim holds until that ends, so there is no lease to renew.
     pub(crate) async fn claim_in<Via, X: Transaction<Via> + ?Sized>(self, tx: &mut X) -> Result<Box<Run>, Answer> {
-        // A transaction that waits holds up others, and one that is rolled back leaves no attempt to count.
-        let (at, won) = if self.policy.on_conflict != OnConflict::Refuse || self.policy.max_attempts.is_some() {
+        // A transaction that is rolled back leaves no attempt to count.
+        let (at, won) = if self.policy.max_attempts.is_some() {
             (0, Err(Failure::Policy(ConfigError::Transaction)))
         } else if self.policy.confirms_writes() {
             (0, Err(Failure::Policy(ConfigError::UnsupportedDurability)))
@@ -31,12 +33,37 @@ impl Claiming {
             let mut run = self.own(0, entered.map(|_| Won::Unprotected).map_err(Failure::CannotCommit))?;
             run.is_guarded = is_guarded;
             return Ok(run);
-        } else if let Some(locations) = self.several_locations() {
-            self.span.inside(Box::pin(self.locate_and_enter(tx, locations)).as_mut()).await
         } else {
-            (0, self.span.inside(pin!(enter(tx, self.claim.clone(), false))).await)
+            self.span.inside(pin!(self.win_in(tx))).await
         };
         self.own(at, won)
+    }
+
+    /// Claims, and polls if the policy waits. No statement or guard is open during a pause, so cancelling it is harmless.
+    async fn win_in<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X) -> (usize, Result<Won, Failure>) {
+        let mut waiting = Waiting::since(Instant::now());
+        let (at, won) = loop {
+            let pause = {
+                let (at, won) = match self.several_locations() {
+                    Some(locations) => Box::pin(self.locate_and_enter(tx, locations)).await,
+                    None => (0, self.enter(tx, self.claim.clone(), false).await),
+                };
+                let Some(pause) = waiting.next_pause(&won, self.policy.on_conflict) else { break (at, won) };
+                pause
+            };
+            tokio::time::sleep(pause).await;
+            if !self.engine.admits(self.nesting.is_step) {
+                break (0, Err(Failure::ShutDown));
+            }
+        };
+        waiting.report(self.span.instruments());
+        match won {
+            // A snapshot hides the renewals of a store call, which then looks crashed. Only a new transaction can tell.
+            Err(Failure::UnknownOutcome { .. }) if waiting.has_paused() => {
+                (at, Err(Failure::InFlight { retry_after: Duration::ZERO }))
+            }
+            won => (at, won),
+        }
     }
 
     async fn locate_and_enter<Via, X: Transaction<Via> + ?Sized>(
@@ -96,26 +123,42 @@ impl Claiming {
             }
         }
         let recorded = if chosen.engine.is_none() { chosen } else { &locations.all[locations.home] };
-        enter(tx, self.claim_at(recorded), follows_crash).await
+        self.enter(tx, self.claim_at(recorded), follows_crash).await
     }
 
     fn claim_at(&self, location: &Location) -> Claim {
         Claim { identity: location.identity.clone(), ..self.claim.clone() }
     }
+
+    async fn enter<Via, X: Transaction<Via> + ?Sized>(
+        &self,
+        tx: &mut X,
+        mut claim: Claim,
+        follows_crash: bool,
+    ) -> Result<Won, Failure> {
+        // The attempt starts now, however long the call has waited.
+        claim.proposed = clock::proposed_fence();
+        let mut grant = match tx.enter_call(&claim, depth()).await.map_err(Failure::CannotCommit)? {
+            ClaimReply::Acquired(grant) => grant,
+            reply => return Won::without_claim(reply, claim.lease),
+        };
+        if self.policy.on_conflict != OnConflict::Refuse {
+            check_snapshot(tx, &claim).await?;
+        }
+        if follows_crash && !grant.origin.follows_takeover() {
+            grant.origin = Origin::Takeover;
+        }
+        Ok(Won::Claim(claim, grant, Lease::since(Moment::now(), millis(Policy::MAX_DURATION))))
+    }
 }
 
-async fn enter<Via, X: Transaction<Via> + ?Sized>(
-    tx: &mut X,
-    claim: Claim,
-    follows_crash: bool,
-) -> Result<Won, Failure> {
-    match tx.enter_call(&claim, depth()).await.map_err(Failure::CannotCommit)? {
-        ClaimReply::Acquired(mut grant) => {
-            if follows_crash && !grant.origin.follows_takeover() {
-                grant.origin = Origin::Takeover;
-            }
-            Ok(Won::Claim(claim, grant, Lease::since(Moment::now(), millis(Policy::MAX_DURATION))))
-        }
-        reply => Won::without_claim(reply, claim.lease),
-    }
+/// Undoes an entered call if its key only looks free because the transaction cannot see a duplicate's commit.
+async fn check_snapshot<Via, X: Transaction<Via> + ?Sized>(tx: &mut X, claim: &Claim) -> Result<(), Failure> {
+    let failure = match tx.probe_call(claim).await {
+        Ok(None) => return Ok(()),
+        Ok(Some(cause)) => Failure::StaleSnapshot(cause),
+        Err(error) => Failure::CannotCommit(error),
+    };
+    tx.undo_call(depth()).await.map_err(Failure::CannotCommit)?;
+    Err(failure)
 }

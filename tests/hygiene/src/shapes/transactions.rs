@@ -87,3 +87,16 @@ fn a_body_borrows_the_transaction() {
     runs_once(7, async || Payments.refund(&mut tx, 7).await);
     assert_eq!(tx.rows, ["row"]);
 }
+
+#[idempotent(key = order, tx = tx, map_err = std::io::Error::other)]
+async fn foreign_error(tx: &mut Tx<'_>, order: u64) -> std::io::Result<u64> {
+    ran();
+    tx.rows.push("row");
+    Ok(order)
+}
+
+#[test]
+fn a_function_in_a_transaction_converts_errors() {
+    let mut tx = Tx::default();
+    runs_once(7, async || foreign_error(&mut tx, 7).await);
+}

@@ -12,7 +12,7 @@ use sea_orm::{
 use sqlx::{Connection, PgConnection, PgPool};
 use test_support::postgres::{PgBouncer, Postgres};
 
-use driver_suite::atomicity_test;
+use driver_suite::{atomicity_test, waiting_test};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -43,6 +43,8 @@ async fn book_sea(tx: &DatabaseTransaction, order: &str, fails: bool) -> Result<
 
 atomicity_test!(sqlx_09_pays_once_wherever_a_call_is_cancelled, connect_sqlx, begin, book_sqlx);
 atomicity_test!(sea_orm_pays_once_wherever_a_call_is_cancelled, connect_sea, begin, book_sea);
+waiting_test!(sqlx_09_waits_for_a_duplicate, connect_sqlx, begin, |tx| &mut tx);
+waiting_test!(sea_orm_waits_for_a_duplicate, connect_sea, begin, |tx| &mut &tx);
 
 #[tokio::test]
 async fn an_adapter_reports_the_sqlstate() {

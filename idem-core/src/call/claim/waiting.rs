@@ -1,0 +1,47 @@
+//! Paces the claims of a call that waits for a concurrent one.
+
+use std::time::Duration;
+
+use crate::clock::Instant;
+use crate::error::Failure;
+use crate::metrics;
+use crate::policy::OnConflict;
+use crate::telemetry::instruments::Instruments;
+
+/// With this exponential backoff, a waiting call averages fewer than 20 commands per second.
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(25);
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+
+pub(super) struct Waiting {
+    began: Instant,
+    pause: Duration,
+}
+
+impl Waiting {
+    pub(super) fn since(began: Instant) -> Self {
+        Self { began, pause: FIRST_PAUSE }
+    }
+
+    /// Returns how long to sleep before the next claim, or `None` if `result` is final.
+    pub(super) fn next_pause<T>(&mut self, result: &Result<T, Failure>, on_conflict: OnConflict) -> Option<Duration> {
+        let (Err(Failure::InFlight { retry_after }), OnConflict::Wait(limit)) = (result, on_conflict) else {
+            return None;
+        };
+        let left = limit.checked_sub(self.began.elapsed()).filter(|left| !left.is_zero())?;
+        // Jitter spreads out the waiters of one call. They all retry soon after its lease expires.
+        let jitter = rand::random_range(0.5..1.0);
+        let pause = self.pause.mul_f64(jitter).min(*retry_after + FIRST_PAUSE.mul_f64(jitter)).min(left);
+        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        Some(pause)
+    }
+
+    pub(super) fn has_paused(&self) -> bool {
+        self.pause > FIRST_PAUSE
+    }
+
+    pub(super) fn report(&self, instruments: &Instruments) {
+        if self.has_paused() {
+            instruments.record(metrics::WAIT_SECONDS, self.began.elapsed().as_secs_f64());
+        }
+    }
+}
