@@ -1,0 +1,112 @@
+//! Transaction middleware inside the layer, as in the example, and what goes wrong if it is outside.
+
+#[path = "../../../examples/sqlx_transaction.rs"]
+#[expect(dead_code, reason = "the tests replace `main`")]
+mod example;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::Request;
+use axum::middleware::{Next, from_fn};
+use axum::routing::post;
+use idem::postgres::{PostgresStore, SCHEMA};
+use idem::{Engine, OnConflict, Policy};
+use sqlx::PgPool;
+use test_support::Postgres;
+use tokio::net::TcpListener;
+use tokio::sync::Mutex;
+
+use crate::support::{Answer, LONG, eventually, send};
+
+#[derive(Clone, Copy)]
+enum Transaction {
+    Inside,
+    Outside,
+}
+
+struct Shop {
+    url: String,
+    pool: PgPool,
+    /// Locked for as long as the server has not dropped a request's future.
+    serving: Arc<Mutex<()>>,
+    _server: Postgres,
+}
+
+impl Shop {
+    async fn start(position: Transaction) -> Option<Self> {
+        let server = Postgres::start_or_skip(&[])?;
+        server.psql(SCHEMA).expect("idem's schema");
+        server.psql(example::TABLES).expect("the example's schema");
+        let pool = PgPool::connect(&server.url()).await.expect("a pool");
+        let engine = Engine::builder(PostgresStore::new(&pool)).store_timeout(LONG);
+        let engine = engine.policy(Policy::new().on_conflict(OnConflict::Wait(LONG))).build().expect("valid settings");
+        let app = match position {
+            Transaction::Inside => example::app(&engine, pool.clone()),
+            Transaction::Outside => {
+                let (state, transaction) = example::Tx::setup(pool.clone());
+                let routes = Router::new().route("/orders", post(example::create_order));
+                routes.layer(example::idempotency(&engine)).layer(transaction).with_state(state)
+            }
+        };
+        let serving = Arc::new(Mutex::new(()));
+        let lock = Arc::clone(&serving);
+        let app = app.layer(from_fn(move |request: Request, next: Next| {
+            let lock = Arc::clone(&lock);
+            async move {
+                let _serving = lock.lock().await;
+                next.run(request).await
+            }
+        }));
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("http://{}/orders", listener.local_addr().expect("an address"));
+        tokio::spawn(async { axum::serve(listener, app).await });
+        Some(Self { url, pool, serving, _server: server })
+    }
+
+    async fn order(&self) -> Answer {
+        send(reqwest::Client::new().post(&self.url).header("idempotency-key", "order-1").body("book")).await
+    }
+
+    async fn run(&self, sql: &str) {
+        sqlx::raw_sql(sql).execute(&self.pool).await.expect("valid SQL");
+    }
+
+    async fn count(&self, rows: &str) -> i64 {
+        sqlx::query_scalar(&format!("SELECT count(*) FROM {rows}")).fetch_one(&self.pool).await.expect("a count")
+    }
+
+    /// Retries, and returns the status, whether it was replayed, and the number of orders.
+    async fn retry(&self) -> (u16, bool, i64) {
+        let answer = self.order().await;
+        (answer.status, answer.is_replay(), self.count("orders").await)
+    }
+}
+
+#[tokio::test]
+async fn after_a_disconnect_the_order_exists_only_if_the_transaction_is_inside() {
+    for (position, expected) in [(Transaction::Inside, (201, true, 1)), (Transaction::Outside, (201, true, 0))] {
+        let Some(shop) = Shop::start(position).await else { return };
+        let mut blocker = shop.pool.begin().await.expect("a transaction");
+        sqlx::query("LOCK TABLE orders").execute(&mut *blocker).await.expect("a lock");
+        tokio::select! {
+            answer = shop.order() => panic!("the insert was not blocked: {answer:?}"),
+            () = eventually(async || shop.count("pg_locks WHERE NOT granted").await > 0) => {}
+        }
+        eventually(async || shop.serving.try_lock().is_ok()).await;
+        blocker.rollback().await.expect("a rollback");
+        assert_eq!(shop.retry().await, expected);
+    }
+}
+
+#[tokio::test]
+async fn after_a_failed_commit_the_retry_runs_only_if_the_transaction_is_inside() {
+    for (position, expected) in [(Transaction::Inside, (201, false, 1)), (Transaction::Outside, (201, true, 0))] {
+        let Some(shop) = Shop::start(position).await else { return };
+        shop.run("CREATE TABLE items (name text PRIMARY KEY)").await;
+        shop.run("ALTER TABLE orders ADD FOREIGN KEY (item) REFERENCES items DEFERRABLE INITIALLY DEFERRED").await;
+        assert_eq!(shop.retry().await, (500, false, 0));
+        shop.run("INSERT INTO items VALUES ('book')").await;
+        assert_eq!(shop.retry().await, expected);
+    }
+}
