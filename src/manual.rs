@@ -20,7 +20,7 @@ macro_rules! page {
 }
 
 // Basics
-page!(getting_started, "getting-started.md", features: ["axum"]);
+page!(getting_started, "getting-started.md", features: ["axum", "postgres"]);
 page!(concepts, "concepts.md", images: [
     "diagrams/states.svg", "diagrams/replay.svg", "diagrams/conflict.svg", "diagrams/takeover.svg"
 ]);

@@ -6,3 +6,5 @@ mod examples;
 mod expressions;
 mod futures;
 mod names;
+mod switching;
+mod tutorial;
