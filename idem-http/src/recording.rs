@@ -52,12 +52,17 @@ impl Keepable for Recorded {
 }
 
 /// Classifies a response, and reads it if it may be stored. Opens `relay` as soon as the body has to be waited for.
-pub(crate) async fn record(config: &Config, response: Response<Body>, relay: &mut Relay) -> (Verdict, Recorded) {
+pub(crate) async fn record(
+    config: &Config,
+    response: Response<Body>,
+    classify: impl Fn(StatusCode) -> Verdict,
+    relay: &mut Relay,
+) -> (Verdict, Recorded) {
     let explicit = response.extensions().get::<Verdict>().copied();
     let status =
         StatusReader::new(response.headers()).filter(|_| explicit.is_none() && response.status() == StatusCode::OK);
     if status.is_none() {
-        let verdict = explicit.unwrap_or_else(|| config.verdict(response.status()));
+        let verdict = explicit.unwrap_or_else(|| classify(response.status()));
         if verdict != Verdict::Keep || media::starts_with(response.headers(), "text/event-stream") {
             return (verdict, Recorded::unread(response));
         }
@@ -97,10 +102,7 @@ pub(crate) async fn record(config: &Config, response: Response<Body>, relay: &mu
         None => (Err("the client disconnected".into()), Ok(Kept::nothing())),
     };
     let unsent = rest.map(|rest| Response::from_parts(parts, rest.after(excess).after(data.slice(sent..))));
-    (
-        status.map_or(Verdict::Keep, |status| status.verdict(|status| config.verdict(status))),
-        Recorded::Fresh { unsent, kept },
-    )
+    (status.map_or(Verdict::Keep, |status| status.verdict(classify)), Recorded::Fresh { unsent, kept })
 }
 
 enum End {

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::pin::{Pin, pin};
 
 use futures_util::future::{BoxFuture, Either, FutureExt as _, TryFutureExt as _, maybe_done, select};
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use idem_core::macros::{Withdrawn, returns};
 use idem_core::{Attempt, Codec, Error, Errors, Keepable as _};
 use tokio::sync::oneshot;
@@ -104,7 +104,7 @@ pub(crate) async fn run<E: 'static>(
                 }
                 Err(_) => {}
             }
-            Some(judge(&hold.options(), reply, relay).await)
+            Some(judge(&hold.options(), target, reply, relay).await)
         });
         let attempt = pin!(guarded(attempt, || hold.has_moved()).unwrap_or_else(|end| Some(Err(end))));
         let running = target.call(hold.options().policy()).run_or_withdraw(&returns, attempt, previous.take());
@@ -151,12 +151,21 @@ fn of_failure(config: &Config, is_timeout: bool) -> Verdict {
 }
 
 /// Decides whether the handler's reply is stored, and reads it if so.
-async fn judge<E: 'static>(config: &Config, reply: Reply<E>, relay: &mut Relay) -> Result<Recorded, Unstored<E>> {
+async fn judge<E: 'static>(
+    config: &Config,
+    target: &Target,
+    reply: Reply<E>,
+    relay: &mut Relay,
+) -> Result<Recorded, Unstored<E>> {
     let response = reply.map_err(|error| Unstored::Service(of_failure(config, timeout::is_error(&error)), error))?;
     if !Attempt::current().is_protected() {
         return Ok(Recorded::unread(response));
     }
-    match record(config, response, relay).await {
+    // An error that follows a broken upload says nothing about the request, so it must not be what the retry gets.
+    let is_retried =
+        |status: StatusCode| target.has_broken_upload() && (status.is_client_error() || status.is_server_error());
+    let classify = |status| if is_retried(status) { Verdict::Release } else { config.verdict(status) };
+    match record(config, response, classify, relay).await {
         (Verdict::Keep, Recorded::Fresh { unsent, .. }) if config.policy().get_max_result() == 0 => {
             Ok(Recorded::Fresh { unsent, kept: KeptResponse::discarded().encode(Codec::Bytes, usize::MAX) })
         }

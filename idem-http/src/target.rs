@@ -71,6 +71,7 @@ pub(crate) struct Target {
     address: Address,
     digest: blake3::Hash,
     earlier: Vec<LazyFingerprint>,
+    body: Payload,
 }
 
 impl Target {
@@ -98,7 +99,12 @@ impl Target {
                 Box::pin(ready(digest.and_then(|digest| Fingerprint::of(digest.to_hex().as_str()).ok())))
             }));
         }
-        Ok(Self { address, digest, earlier })
+        Ok(Self { address, digest, earlier, body: body.clone() })
+    }
+
+    /// Whether the handler has had an error in place of the rest of the body.
+    pub(crate) fn has_broken_upload(&self) -> bool {
+        matches!(&self.body, Payload::Unread(peek) if peek.has_failed())
     }
 
     pub(crate) fn call(&self, policy: Policy) -> Call {

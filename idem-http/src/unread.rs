@@ -2,6 +2,7 @@
 
 use std::mem;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 
@@ -11,22 +12,32 @@ use http_body_util::BodyExt as _;
 
 use crate::body::{Body, BoxError};
 
-/// Reads ahead in a body that the handler has not started on. Records of release 70c77ef need that, because their fingerprint
-/// always covers the body.
+/// The layer's view of a body that the handler owns.
 #[derive(Clone)]
 pub(crate) struct Peek {
     body: Weak<Mutex<Body>>,
+    has_failed: Arc<AtomicBool>,
     max: usize,
 }
 
 impl Peek {
     /// Also returns the body for the handler.
     pub(crate) fn new(body: Body, max: usize) -> (Self, Body) {
-        let body = Arc::new(Mutex::new(body));
-        (Self { body: Arc::downgrade(&body), max }, Body::new(Shared(body)))
+        let has_failed = Arc::new(AtomicBool::new(false));
+        let failure = Arc::clone(&has_failed);
+        let body = Arc::new(Mutex::new(Body::new(body.map_err(move |error| {
+            failure.store(true, Relaxed);
+            error
+        }))));
+        (Self { body: Arc::downgrade(&body), has_failed, max }, Body::new(Shared(body)))
     }
 
-    /// Returns the whole body, unless it fails or exceeds the limit. The handler still gets all of it.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed.load(Relaxed)
+    }
+
+    /// Returns the whole body, unless it fails or exceeds the limit. The handler still gets all of it. Records of release 70c77ef
+    /// need this, because their fingerprint always covers the body.
     pub(crate) async fn read(self) -> Option<Bytes> {
         let shared = Shared(self.body.upgrade()?);
         let (mut body, mut data) = (mem::take(&mut *shared.lock()), BytesMut::new());

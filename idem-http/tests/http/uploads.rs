@@ -10,7 +10,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{iter, pending};
 use http_body_util::BodyExt as _;
 use idem::Engine;
-use idem::http::{IdempotencyLayer, KeptResponse};
+use idem::http::{IdempotencyLayer, KeptResponse, Verdict};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -45,6 +45,14 @@ async fn it_is_limited_only_on_request() {
             413
         );
     }
+}
+
+#[tokio::test]
+async fn the_response_to_a_broken_upload_is_not_stored() {
+    let app = measure().layer(shared().compare_nothing().verdict(|_| Verdict::Keep));
+    let broken = Body::from_stream(iter([Ok("half"), Err(io::Error::other("reset"))]));
+    assert_eq!(call(&app, post("/"), broken).await.status, 400);
+    assert_eq!(call(&app, post("/"), "all of it").await.text(), "9");
 }
 
 #[tokio::test]
