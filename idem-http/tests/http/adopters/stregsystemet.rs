@@ -5,10 +5,10 @@ use http::{Method, Request, StatusCode};
 use idem::http::{Admission, IdempotencyLayer, Verdict};
 use idem::{Engine, MemoryStore};
 
-use crate::direct::{app, call};
+use crate::direct::{app, call, counter};
 
 fn idempotency() -> IdempotencyLayer {
-    let engine = Engine::new(MemoryStore::new());
+    let engine = Engine::new(MemoryStore::bounded(256));
     IdempotencyLayer::new(&engine, |request| Some((request.method.to_string(), request.uri.to_string())))
         .name("api")
         .admit(|request, _| match (&request.method, request.headers.get("x-idempotency-key")) {
@@ -35,4 +35,15 @@ async fn any_response_is_replayed_for_any_key() {
         }
     }
     assert_eq!(call(&app, request("0.5,1").method("GET"), "").await.text(), "4");
+}
+
+#[tokio::test]
+async fn only_the_last_256_responses_are_remembered() {
+    let app = counter().layer(idempotency());
+    for key in 1..=257 {
+        call(&app, request(&key.to_string()), "").await;
+    }
+    for (key, run) in [("2", "2"), ("1", "258")] {
+        assert_eq!(call(&app, request(key), "").await.text(), run);
+    }
 }
