@@ -169,7 +169,7 @@ async fn shutdown_ends_a_wait_unless_it_is_nested_in_a_running_call() {
         assert_eq!(ended.unwrap_err().kind(), ErrorKind::ShutDown);
         first.commit().await.unwrap();
     };
-    assert_eq!(waits_for(outer, events).await, Ok(true));
+    assert_eq!(Box::pin(waits_for(outer, events)).await, Ok(true));
     nested.commit().await.unwrap();
     assert_eq!(db.count("*").await, 2);
 }

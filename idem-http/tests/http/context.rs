@@ -66,7 +66,7 @@ async fn as_tenant(request: Request, next: Next) -> axum::response::Response {
 }
 
 fn limit(status: u16) -> TimeoutLayer {
-    TimeoutLayer::with_status_code(StatusCode::from_u16(status).unwrap(), SECOND)
+    TimeoutLayer::with_status_code(StatusCode::from_u16(status).expect("a status"), SECOND)
 }
 
 #[tokio::test(start_paused = true)]

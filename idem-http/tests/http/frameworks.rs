@@ -18,6 +18,7 @@ use crate::support::{Answer, LONG, Service, engine, eventually, layer, redis, se
 const SLOW: &str = "1 true Ok(7)";
 
 /// Runs `test` on each framework, with a new engine and the layers that `configure` returns.
+#[expect(clippy::print_stdout, reason = "a failure should name its framework")]
 async fn on_each(configure: impl Fn(IdempotencyLayer) -> Vec<IdempotencyLayer>, test: impl AsyncFn(Service, Engine)) {
     for is_actix in [false, true] {
         println!("actix-web: {is_actix}");
@@ -34,12 +35,12 @@ fn plain(layer: IdempotencyLayer) -> Vec<IdempotencyLayer> {
 
 /// Starts a request whose client can disconnect at any point.
 async fn open(service: &Service, action: &str, length: usize, body: &str) -> TcpStream {
-    let mut socket = TcpStream::connect(service.url.trim_start_matches("http://")).await.unwrap();
+    let mut socket = TcpStream::connect(service.url.trim_start_matches("http://")).await.expect("a connection");
     let request = format!(
         "POST /shop/{action} HTTP/1.1\r\nhost: shop\r\nauthorization: Bearer token-of-acme\r\nidempotency-key: k\r\n\
          content-length: {length}\r\n\r\n{body}"
     );
-    socket.write_all(request.as_bytes()).await.unwrap();
+    socket.write_all(request.as_bytes()).await.expect("sent");
     socket
 }
 

@@ -84,7 +84,7 @@ const DISCARD: Policy = Policy::inherit().discard_result();
 /// Returns the keys and values of all records.
 fn dump(server: &RedisServer) -> String {
     let script = "local all = '' for _, key in ipairs(redis.call('KEYS', '*')) do all = all .. key .. redis.call('GET', key) end return all";
-    server.command(&["EVAL", script, "0"]).unwrap().text().unwrap().to_owned()
+    server.command(&["EVAL", script, "0"]).expect("a reply").text().expect("text")
 }
 
 #[tokio::test]

@@ -90,6 +90,6 @@ async fn the_stored_key_is_frozen_and_hides_the_url() {
     let server = redis();
     let app = counter().layer(IdempotencyLayer::shared(&engine(&server, Policy::new())).name("hooks").webhook());
     call(&app, delivery("/hooks?token=secret"), "").await;
-    let keys = format!("{:?}", server.command(&["RANDOMKEY"]).unwrap().text());
-    assert_eq!(keys, r#"Some("idem:{hooks::msg_1@bcbcdd7e15a0e522adba63aceff28a0c}")"#);
+    let key = server.command(&["RANDOMKEY"]).unwrap().text().unwrap();
+    assert_eq!(key, "idem:{hooks::msg_1@bcbcdd7e15a0e522adba63aceff28a0c}");
 }

@@ -55,15 +55,16 @@ async fn start() -> (Channel, Arc<Notify>) {
 /// Returns the code, the message and the source of a reply.
 async fn rpc(channel: &Channel, method: &str, key: &str) -> (Code, String, String) {
     let mut request = Request::new(());
-    request.metadata_mut().insert("idempotency-key", key.parse().unwrap());
+    request.metadata_mut().insert("idempotency-key", key.parse().expect("a value"));
     let mut client = tonic::client::Grpc::new(channel.clone());
-    client.ready().await.unwrap();
-    let reply = client.unary(request, format!("/users/{method}").parse().unwrap(), ProstCodec::<(), String>::default());
+    client.ready().await.expect("ready");
+    let reply =
+        client.unary(request, format!("/users/{method}").parse().expect("a path"), ProstCodec::<(), String>::default());
     let (code, message, metadata) = match reply.await {
         Ok(reply) => (Code::Ok, reply.get_ref().clone(), reply.metadata().clone()),
         Err(status) => (status.code(), status.message().to_owned(), status.metadata().clone()),
     };
-    (code, message, metadata.get(SOURCE).map_or("", |source| source.to_str().unwrap()).to_owned())
+    (code, message, metadata.get(SOURCE).map_or("", |source| source.to_str().expect("text")).to_owned())
 }
 
 #[tokio::test]
