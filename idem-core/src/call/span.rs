@@ -7,8 +7,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use tracing::Span;
 use tracing::field::{Empty, display};
-use tracing::{Span, record_all};
 
 use crate::engine::Engine;
 use crate::engine::nesting::{Listener, Nesting};
@@ -87,7 +87,7 @@ impl CallSpan {
 
     /// Notes the claim that it won.
     pub(crate) fn claimed(&self, grant: &Grant) {
-        record_all!(self.span, attempt = grant.attempt, fence = grant.fence.get());
+        self.span.record("attempt", grant.attempt).record("fence", grant.fence.get());
     }
 
     /// The end of a call that has a result of its own.
@@ -123,7 +123,8 @@ impl CallSpan {
         let outcome = "replayed";
         self.count_end(outcome);
         let fence = answered.fence.map(Fence::get);
-        record_all!(self.span, attempt = answered.attempt, fence, outcome = display(outcome), age);
+        self.span.record("attempt", answered.attempt).record("fence", fence);
+        self.span.record("outcome", display(outcome)).record("age", age);
         tracing::debug!(parent: &self.span, operation = self.operation(), age, "replayed the stored result");
     }
 

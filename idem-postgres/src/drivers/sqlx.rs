@@ -2,7 +2,7 @@
 
 use super::driver::pool::PoolConnection;
 use super::driver::{
-    ConnectOptions, Connection, Error, Executor, PgConnection, PgPool, PgTransaction, Postgres, query_scalar,
+    ConnectOptions, Connection, Error, Executor, PgConnection, PgPool, Postgres, Transaction, query_scalar,
 };
 use super::{Sqlx, trusted};
 use crate::adapter::Adapter;
@@ -22,7 +22,7 @@ impl Adapter<Sqlx> for PgConnection {
     }
 }
 
-impl Adapter<Sqlx> for PgTransaction<'_> {
+impl Adapter<Sqlx> for Transaction<'_, Postgres> {
     async fn execute(&mut self, sql: &str) -> Result<(), PostgresError> {
         Adapter::execute(&mut **self, sql).await
     }
@@ -33,7 +33,7 @@ impl Adapter<Sqlx> for PgTransaction<'_> {
 }
 
 crate::impl_transaction!(Sqlx, PgConnection);
-crate::impl_transaction!(Sqlx, PgTransaction<'_>);
+crate::impl_transaction!(Sqlx, Transaction<'_, Postgres>);
 
 impl SqlxPool for PgPool {
     fn capacity(&self) -> usize {

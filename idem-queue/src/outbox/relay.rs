@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use idem_core::metrics::{OUTBOX_OLDEST_SECONDS, describe_metrics};
-use sqlx::PgPool;
+use sqlx::{Executor as _, PgPool};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::plan::{Lane, MAX_ROWS, Plan};
@@ -138,7 +138,9 @@ impl<P: Publisher> Relay<P> {
     }
 
     async fn round(&self, age: &mut Age, plan: &mut Plan, retries: &mut Retries) -> Result<Round, sqlx::Error> {
-        let mut tx = self.pool.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+        let mut tx = self.pool.begin().await?;
+        // `begin_with` would save this round trip, but needs sqlx 0.8.4.
+        tx.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
         let (is_elected, oldest): (bool, Option<f64>) =
             sqlx::query_as(ELECT).persistent(false).fetch_one(&mut *tx).await?;
         *age = Age { seconds: oldest.unwrap_or(0.0), measured_at: Instant::now() };
