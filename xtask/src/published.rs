@@ -1,116 +1,130 @@
-//! What would be published, as an application with old dependencies meets it: with the lowest versions that our manifests
-//! allow, each group of features compiles without the others, and README's first program runs.
+//! Checks idem as an application with old dependencies gets it.
 //!
-//! Cargo leaves a locked version alone as long as it satisfies a requirement. So an application that adopts idem keeps the
-//! versions it has, and a requirement that is too low breaks there, and nowhere here.
+//! When an application adds a git dependency, cargo updates none of its locked versions. A lower bound that is too high
+//! therefore fails to resolve there, which `adoption` detects, and one that is too low fails to compile, which `lowest`
+//! detects. Neither shows in this workspace, whose lock file is recent.
 
-use std::path::Path;
+mod adoption;
+mod lowest;
+mod versions;
+
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-use crate::cargo::{Outcome, UNOPTIMIZED_C, cargo, status, workspace_root};
+use crate::cargo::{Outcome, UNOPTIMIZED_C, cargo, prepare, workspace_root};
 use crate::error::Error;
-use crate::readme::{self, write_package};
-use crate::setup;
+use crate::readme::write_package;
 
-/// The features that must compile without the others. Those of a line have nothing in common but idem's core: a run for each
-/// feature would build most dependencies anew. README's program has the default ones.
+use versions::Versions;
+
+/// Groups of features that must compile without the others. Those of a line have nothing in common but idem's core: a run for
+/// each feature would build most dependencies anew. README's program has the default ones.
+///
+/// Each group is resolved separately, and the last has the integrations that raise the versions of shared dependencies.
 const APART: [&str; 4] = [
     "",
     "http,queue,postgres-adapter",
-    "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,outbox,axum,tls-native-tls",
-    "opentelemetry,testing,redis-streams,lapin,rdkafka,sqlx-09,deadpool-postgres,tonic,actix-web,redis-credentials,cluster,sentinel,tls-rustls-webpki-roots",
+    "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,tokio-postgres,outbox,axum,\
+     tls-native-tls",
+    "opentelemetry,testing,redis-streams,lapin,rdkafka,sqlx-09,deadpool-postgres,tonic,redis-credentials,cluster,sentinel,\
+     tls-rustls-webpki-roots",
 ];
-
-/// Left out where the platform's library is missing.
-const NATIVE: &str = "tls-native-tls";
 
 /// Packages of this workspace that are never published.
 const PRIVATE: [&str; 9] =
     ["bench", "compat", "demo", "hygiene", "idem-cli", "model", "orm-tests", "test-support", "xtask"];
 
-const WORKSPACE: &str = "[workspace]\nresolver = \"3\"\nmembers = [\"*\"]\n\n[profile.dev]\ndebug = false\n";
+const WORKSPACE: &str = "[workspace]\nresolver = \"3\"\nmembers = [\"members/*\"]\n\n[profile.dev]\ndebug = false\n";
 
-/// A package that asks for every feature of `syn` that some macro uses. With it in each run, cargo builds `syn` and the macros once for
-/// all groups of features. README's program is built without it, so idem's own macros must still ask for what they need.
-const SYN: &str = r#"[package]
-name = "syn-features"
-edition = "2024"
-
-[build-dependencies]
-syn-2 = { package = "syn", version = "2", features = ["full", "extra-traits", "fold", "visit", "visit-mut"] }
-syn-3 = { package = "syn", version = "3", features = ["full", "extra-traits", "fold", "visit", "visit-mut"] }
-"#;
-
-/// Works in a workspace of its own, which stays for the next run.
 pub(crate) fn check() -> Result<Outcome, Error> {
-    eprintln!("\nxtask: published: the packages, with the lowest versions of all dependencies");
-    let target = workspace_root().join("target/published");
-    let [packages, workspace] = ["package", "workspace"].map(|folder| target.join(folder));
-    for old in [&packages, &workspace].into_iter().filter(|folder| folder.exists()) {
-        fs::remove_dir_all(old).map_err(failed)?;
+    let packages = packages()?;
+    let mut bounds = Versions::new();
+    for package in &packages {
+        bounds.extend(versions::lower_bounds(&fs::read_to_string(package.join("Cargo.toml")).map_err(failed)?));
     }
+    match adoption::check(&bounds)? {
+        Outcome::Passed => lowest::check(&packages, &bounds),
+        other => Ok(other),
+    }
+}
+
+fn target() -> PathBuf {
+    workspace_root().join("target/published")
+}
+
+/// Packages the libraries, and returns the directories that they were unpacked to.
+fn packages() -> Result<Vec<PathBuf>, Error> {
+    let [packed, unpacked] = [empty_directory("package")?, empty_directory("unpacked")?];
     let mut package = cargo(&["package", "--workspace", "--no-verify", "--allow-dirty", "--quiet"]);
-    package.args(PRIVATE.iter().flat_map(|name| ["--exclude", name])).env("CARGO_TARGET_DIR", &target);
-    if !status(&mut package)?.success() {
-        return Ok(Outcome::Failed);
+    prepare(package.args(PRIVATE.iter().flat_map(|name| ["--exclude", name])).env("CARGO_TARGET_DIR", target()))?;
+    for archive in entries(&packed)?.iter().filter(|file| file.extension().is_some_and(|it| it == "crate")) {
+        // Archives have a fixed modification time, so without `-m` cargo would not notice a change since the last run.
+        prepare(Command::new("tar").arg("-xzmf").arg(archive).arg("-C").arg(&unpacked))?;
     }
-    unpack(&packages, &workspace).map_err(failed)?;
-    let inside = |args: &[&str]| {
+    entries(&unpacked)
+}
+
+fn entries(directory: &Path) -> Result<Vec<PathBuf>, Error> {
+    fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()).map_err(failed)
+}
+
+fn empty_directory(name: &str) -> Result<PathBuf, Error> {
+    let directory = target().join(name);
+    if directory.exists() {
+        fs::remove_dir_all(&directory).map_err(failed)?;
+    }
+    fs::create_dir_all(&directory).map_err(failed)?;
+    Ok(directory)
+}
+
+/// An application's workspace. It stays for inspection until the next run, and all share one target directory.
+struct Application(PathBuf);
+
+impl Application {
+    fn new(name: &str, tables: &str) -> Result<Self, Error> {
+        let root = empty_directory(name)?;
+        fs::write(root.join("Cargo.toml"), format!("{WORKSPACE}\n{tables}")).map_err(failed)?;
+        Ok(Self(root))
+    }
+
+    fn member(&self, name: &str) -> PathBuf {
+        self.0.join("members").join(name)
+    }
+
+    /// Writes a member that has dependencies but no code.
+    fn write(&self, name: &str, tables: &str) -> Result<(), Error> {
+        let manifest = format!("[package]\nname = \"{name}\"\nedition = \"2024\"\n\n{tables}");
+        write_package(&self.member(name), &manifest, "fn main() {}\n").map_err(failed)
+    }
+
+    fn cargo(&self, args: &[&str]) -> Command {
         let mut command = cargo(args);
-        command.current_dir(&workspace).env("CARGO_TARGET_DIR", &target).envs(UNOPTIMIZED_C);
+        command.current_dir(&self.0).env("CARGO_TARGET_DIR", target()).envs(UNOPTIMIZED_C);
+        // Cargo caps the lints of registry crates, so this affects only idem's.
+        command.env("RUSTFLAGS", "-D warnings");
         command
-    };
-    let mut lock = inside(&["generate-lockfile", "--quiet", "-Z", "direct-minimal-versions"]);
-    // The option is not stable; what it writes is an ordinary lock file.
-    if !status(lock.env("RUSTC_BOOTSTRAP", "1"))?.success() {
-        return Ok(Outcome::Failed);
     }
-    write_package(&workspace.join("syn-features"), SYN, "fn main() {}\n").map_err(failed)?;
-    let has_openssl = setup::has_openssl();
-    if !has_openssl {
-        eprintln!("\nxtask: SKIPPED the feature {NATIVE}: there is no OpenSSL to build with");
+
+    /// Resolves from scratch and returns the lock file. `options` may be unstable; what they write is an ordinary lock file.
+    fn resolve(&self, options: &[&str]) -> Result<String, Error> {
+        prepare(self.cargo(&["generate-lockfile", "--quiet"]).args(options).env("RUSTC_BOOTSTRAP", "1"))?;
+        self.lock()
     }
-    for features in APART {
-        let features: Vec<_> = features.split(',').filter(|feature| has_openssl || *feature != NATIVE).collect();
-        let features = features.join(",");
-        eprintln!("\nxtask: published: the features '{features}' alone");
-        let mut lints = inside(&["clippy", "--quiet", "--package", "idem-rs", "--package", "syn-features"]);
-        lints.args(["--no-default-features", "--features", &features, "--", "-D", "warnings"]);
-        if !status(&mut lints)?.success() {
-            return Ok(Outcome::Failed);
-        }
+
+    fn lock(&self) -> Result<String, Error> {
+        fs::read_to_string(self.0.join("Cargo.lock")).map_err(failed)
     }
-    let source = concat!("version = \"", env!("CARGO_PKG_VERSION"), "\"");
-    readme::check_program(&workspace.join("readme"), source, &mut inside(&["run", "--quiet", "--package", "readme"]))
 }
 
-/// Makes a workspace of the packages, whose members depend on each other as if they were published.
-fn unpack(packages: &Path, workspace: &Path) -> io::Result<()> {
-    fs::create_dir_all(workspace)?;
-    let mut patches = Vec::new();
-    for package in fs::read_dir(packages)? {
-        let package = package?.path();
-        let Some(folder) = package.file_name().and_then(|name| name.to_str()?.strip_suffix(".crate")) else { continue };
-        if !Command::new("tar").arg("-xzf").arg(&package).arg("-C").arg(workspace).status()?.success() {
-            return Err(io::Error::other(folder));
-        }
-        let manifest = workspace.join(folder).join("Cargo.toml");
-        fs::write(&manifest, without_tests(&fs::read_to_string(&manifest)?))?;
-        let (name, _version) = folder.rsplit_once('-').unwrap_or((folder, ""));
-        patches.push(format!("{name} = {{ path = \"{folder}\" }}\n"));
-    }
-    fs::write(workspace.join("Cargo.toml"), format!("{WORKSPACE}\n[patch.crates-io]\n{}", patches.concat()))
+/// Returns the manifest line for idem from `source`, with only `features`.
+fn idem<'a>(source: &str, features: impl Iterator<Item = &'a str>) -> String {
+    let features: Vec<_> = features.filter(|feature| !feature.is_empty()).collect();
+    format!("idem-rs = {{ {source}, default-features = false, features = {features:?} }}\n")
 }
 
-/// The manifest without what only our own tests need: cargo would lower the versions of that as well.
-fn without_tests(manifest: &str) -> String {
-    let tables = manifest.split("\n[").filter(|table| !table.starts_with("dev-dependencies"));
-    tables.collect::<Vec<_>>().join("\n[")
-}
-
-fn failed(source: io::Error) -> Error {
-    Error::Run { program: "the packages".to_owned(), source }
+fn failed(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+    Error::Run { program: "the packages".to_owned(), source: io::Error::other(cause) }
 }
 
 #[cfg(test)]
@@ -124,15 +138,9 @@ mod tests {
         let (features, _) = features.split_once("\n\n").unwrap();
         let defined = features.lines().filter_map(|line| line.split_once(" = [")).map(|(name, _)| name);
         // These come with those that need them.
-        let others = ["default", "redis", "tls-rustls", "tokio-postgres"];
+        let others = ["default", "redis", "tls-rustls"];
         let checked: Vec<_> = APART.iter().flat_map(|line| line.split(',')).chain(others).collect();
         let missing: Vec<_> = defined.filter(|name| !checked.contains(name)).collect();
         assert!(missing.is_empty(), "not checked: {missing:?}");
-    }
-
-    #[test]
-    fn what_only_tests_need_is_left_out() {
-        let manifest = "[package]\nname = \"a\"\n\n[dependencies.b]\nversion = \"1\"\n\n[dev-dependencies.c]\nversion = \"1\"\n\n[lib]\n";
-        assert_eq!(without_tests(manifest), "[package]\nname = \"a\"\n\n[dependencies.b]\nversion = \"1\"\n\n[lib]\n");
     }
 }

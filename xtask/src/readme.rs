@@ -19,6 +19,11 @@ const ENGINE: &str = r#"{
 /// Writes the project to `package`, with `source` in place of README's path dependency, and starts it with `run`.
 pub(crate) fn check_program(package: &Path, source: &str, run: &mut Command) -> Result<Outcome, Error> {
     write_project(package, source).map_err(failed)?;
+    run_program(run)
+}
+
+/// Starts a project that [`write_project`] wrote with `run`.
+pub(crate) fn run_program(run: &mut Command) -> Result<Outcome, Error> {
     let server = RedisServer::builder().program(setup::redis_server()?).start().map_err(failed)?;
     let outcome = check(run.env("REDIS_URL", server.url()))?;
     if outcome == Outcome::Passed && server.command(&["DBSIZE"]).map_err(failed)?.int() != Some(1) {
@@ -27,7 +32,7 @@ pub(crate) fn check_program(package: &Path, source: &str, run: &mut Command) -> 
     Ok(outcome)
 }
 
-fn write_project(package: &Path, source: &str) -> io::Result<()> {
+pub(crate) fn write_project(package: &Path, source: &str) -> io::Result<()> {
     let readme = fs::read_to_string(workspace_root().join("README.md"))?;
     let dependencies = first_block(&readme, "toml").replace(r#"path = "../idem""#, source);
     let manifest =

@@ -15,7 +15,7 @@ pub(crate) enum Step {
     Fmt,
     /// luacheck on the Lua scripts
     Lua,
-    /// The built packages with minimal dependency versions: groups of features, and README's program
+    /// idem by git URL in a year-old lock file, and the built packages with their lowest dependency versions
     #[value(alias = "features", alias = "package")]
     Published,
     /// Clippy on all targets

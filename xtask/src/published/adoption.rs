@@ -1,0 +1,56 @@
+//! Adds idem by git URL to an application with a year-old lock file, and runs README's program there.
+
+use std::fs;
+use std::process::Command;
+
+use super::versions::{self, Versions};
+use super::{APART, Application, empty_directory, failed, idem};
+use crate::cargo::{self, Outcome, prepare, workspace_root};
+use crate::error::Error;
+use crate::readme;
+
+/// The lock file is committed, because resolving as of a past date fails once a crate of that time has been yanked.
+const LOCK: &str = include_str!("service.lock");
+const SERVICE: &str = include_str!("service.toml");
+
+/// Features whose third-party crates themselves require newer versions than the application has.
+const RECENT: [&str; 4] = ["rdkafka", "redis-credentials", "sqlx-09", "tls-native-tls"];
+
+pub(super) fn check(bounds: &Versions) -> Result<Outcome, Error> {
+    eprintln!("\nxtask: published: adding idem by git URL to a year-old lock file");
+    let before = versions::locked(LOCK);
+    if let Some((name, _)) = bounds.iter().find(|(name, _)| before.iter().all(|(locked, _)| locked != name)) {
+        return Err(failed(format!("add an old version of {name} to xtask/src/published/service.toml")));
+    }
+    let application = Application::new("adoption", "")?;
+    fs::write(application.0.join("Cargo.lock"), LOCK).map_err(failed)?;
+    let source = format!("git = {:?}", repository()?);
+    let features = APART.iter().flat_map(|group| group.split(',')).filter(|feature| !RECENT.contains(feature));
+    application.write("service", &format!("{SERVICE}{}", idem(&source, features)))?;
+    readme::write_project(&application.member("readme"), &source).map_err(failed)?;
+    if cargo::check(&mut application.cargo(&["update", "--quiet", "--workspace"]))? != Outcome::Passed {
+        return Ok(Outcome::Failed);
+    }
+    let after = versions::locked(&application.lock()?);
+    let updated: Vec<_> = before.difference(&after).collect();
+    if !updated.is_empty() {
+        return Err(failed(format!("adding idem updated the application's {updated:?}")));
+    }
+    readme::run_program(&mut application.cargo(&["run", "--quiet", "--locked", "--package", "readme"]))
+}
+
+/// Commits the working tree to a new repository and returns its URL, so that uncommitted changes are checked too.
+fn repository() -> Result<String, Error> {
+    let directory = empty_directory("idem.git")?;
+    let git = || {
+        let mut command = Command::new("git");
+        // The user's configuration could ask for signatures or run hooks.
+        command.env("GIT_CONFIG_GLOBAL", "/dev/null").env_remove("GIT_INDEX_FILE").env("GIT_DIR", &directory);
+        command.args(["-c", "user.name=xtask", "-c", "user.email=xtask@example.com"]).current_dir(workspace_root());
+        command
+    };
+    prepare(git().args(["init", "--quiet", "--bare"]))?;
+    prepare(git().args(["--work-tree", ".", "add", "--all"]))?;
+    prepare(git().args(["--work-tree", ".", "commit", "--quiet", "--message", "The working tree"]))?;
+    Ok(format!("file://{}", directory.display()))
+}
