@@ -10,10 +10,10 @@ use crate::expression::{Mention, mentions};
 use crate::files;
 
 /// What Prometheus adds to each series.
-const OF_PROMETHEUS: [&str; 2] = ["job", "instance"];
+pub(crate) const OF_PROMETHEUS: [&str; 2] = ["job", "instance"];
 
 /// All expressions, each with where it stands.
-fn expressions() -> Vec<(String, String)> {
+pub(crate) fn expressions() -> Vec<(String, String)> {
     let alerts = files::alerts().into_iter().map(|alert| (alert.name, alert.expr));
     let variables = files::dashboard().templating.list.into_iter().filter(|variable| variable.kind == "query");
     let variables = variables.map(|variable| (variable.name, variable.definition));

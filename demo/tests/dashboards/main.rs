@@ -1,6 +1,8 @@
 //! What is in `dashboards/`: held against the one list of metrics, and driven on a real Prometheus.
 
+mod bridges;
 mod drift;
+mod exposition;
 mod expression;
 mod files;
 mod live;
