@@ -22,13 +22,13 @@ use versions::Versions;
 /// each feature would build most dependencies anew. README's program has the default ones.
 ///
 /// Each group is resolved separately, and the last has the integrations that raise the versions of shared dependencies.
-const APART: [&str; 4] = [
+const APART: [&str; 5] = [
     "",
     "http,queue,postgres-adapter",
     "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,tokio-postgres,outbox,axum,\
      tls-native-tls",
-    "opentelemetry,testing,redis-streams,lapin,rdkafka,sqlx-09,deadpool-postgres,tonic,redis-credentials,cluster,sentinel,\
-     tls-rustls-webpki-roots",
+    "redis-streams,tls-rustls-webpki-roots",
+    "opentelemetry,testing,lapin,rdkafka,sqlx-09,deadpool-postgres,tonic,redis-credentials,cluster,sentinel",
 ];
 
 /// Packages of this workspace that are never published.

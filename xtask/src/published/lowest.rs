@@ -39,10 +39,15 @@ pub(super) fn check(packages: &[PathBuf], bounds: &Versions) -> Result<Outcome, 
     for (index, group) in APART.into_iter().enumerate() {
         eprintln!("\nxtask: published: the features '{group}' alone, with the lowest versions");
         let application = Application::new(&format!("lowest-{index}"), &patches)?;
-        let features = group.split(',').filter(|feature| has_openssl || *feature != NATIVE);
-        application.write("features", &format!("[dependencies]\n{}\n{SYN}", idem(SOURCE, features)))?;
-        skip_c_libraries(&application)?;
+        let enable = |without: Option<&str>| {
+            let features = group.split(',').filter(|feature| Some(*feature) != without);
+            application.write("features", &format!("[dependencies]\n{}\n{SYN}", idem(SOURCE, features)))
+        };
+        enable(None)?;
         lock_lowest(&application, &mut unproven)?;
+        // Only after resolving, or the bounds of a skipped feature would fail the check.
+        enable((!has_openssl).then_some(NATIVE))?;
+        skip_c_libraries(&application)?;
         if cargo::check(&mut application.cargo(&["check", "--quiet", "--package", "features"]))? != Outcome::Passed {
             return Ok(Outcome::Failed);
         }
