@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use idem::metrics::{ALL, MetricKind};
-use idem::{Engine, Error, ErrorKind, OnConflict, Policy, RedisStore, idempotent, with_engine};
+use idem::{Engine, Error, ErrorKind, MemoryStore, OnConflict, Policy, RedisStore, idempotent, with_engine};
 use metrics::{Label, Recorder};
 use opentelemetry_sdk::metrics::data::{AggregatedMetrics, MetricData, ScopeMetrics};
 use opentelemetry_sdk::metrics::{InMemoryMetricExporter, SdkMeterProvider, Temporality};
@@ -47,7 +47,8 @@ fn exercise<T>(recorder: &dyn Recorder, observe: impl FnOnce() -> T) -> T {
     emit_queue_metrics();
 
     let paused = Builder::new_current_thread().enable_all().start_paused(true).build().expect("the runtime starts");
-    let engine = Engine::in_memory();
+    // The last of its three keys evicts the first.
+    let engine = Engine::new(MemoryStore::bounded(2));
     paused.block_on(with_engine(engine.clone(), async {
         // The first call outlasts a renewal, and the second waits for it.
         let (first, second) = tokio::join!(charge("slow", 20), charge("slow", 20));
