@@ -28,7 +28,7 @@ page!(which_guarantee, "which-guarantee.md");
 page!(keys, "keys.md");
 page!(errors, "errors.md");
 page!(recovery, "recovery.md");
-page!(testing, "testing.md", features: ["axum", "testing"]);
+page!(testing, "testing.md", features: ["axum", "postgres", "testing"]);
 
 // Integrations
 page!(http, "http.md", features: ["axum"]);

@@ -1,66 +1,118 @@
-//! Crashes a call at each of its await points.
+//! Interrupts a call at each of its await points.
 
+use crate::clock::Clock;
 use crate::failure::Failure;
-use crate::point::{MAX_POINTS, Position, Trace, run_until_crash};
-use crate::simulation::Simulation;
-
-/// How many of the points before a crash a failure lists.
-const HISTORY: usize = 10;
+use crate::point::{MAX_POINTS, Plan, track};
+use crate::simulation::{Run, Simulation};
+use crate::trace::{Point, Position, Trace};
+use crate::world::Retry;
 
 impl<S> Simulation<'_, S> {
-    /// Crashes `call` at each await point in turn, retries it, and passes the state and the retry's result to `check`.
-    /// Returns the number of crashes tested.
+    /// Crashes `call` at each await point in turn, retries it once, and passes the state and the retry's result to
+    /// `check`. Returns the number of faults tested. Prefer [`explore`](Self::explore), which finds more bugs.
     ///
     /// A crash drops the call and every spawned task, and the retry starts when the lease has expired. Crashes happen
     /// before and after each store request, at each [`crash_point`](crate::crash_point), whenever the call is
     /// suspended or all tasks are waiting, and after the call has returned. Unlike in a real crash, destructors run.
+    /// Each [`error_point`](crate::error_point) also fails once, followed by a restart and the retry.
+    ///
+    /// ```
+    /// use std::cell::Cell;
+    ///
+    /// use idem::testing::{Simulation, crash_point};
+    ///
+    /// let result = Simulation::new(|_| Cell::new(0)).crash_at_every_await(
+    ///     async |charges| {
+    ///         charges.set(charges.get() + 1);
+    ///         crash_point("charged").await;
+    ///     },
+    ///     async |charges, ()| assert_eq!(charges.get(), 1),
+    /// );
+    /// assert!(result.unwrap_err().to_string().contains(r#"await point 1: "charged""#));
+    /// ```
     ///
     /// # Errors
     ///
-    /// Returns a [`Failure`] that names the point if the retry or `check` panics. Also fails if the call has more than
-    /// 2,000 points.
+    /// Returns a [`Failure`] that names the point if the retry or `check` panics or exceeds a time limit. Also fails if
+    /// the call has more than 2,000 points, or if the simulation was created by [`with_io`](Self::with_io).
     #[allow(clippy::needless_pass_by_value, reason = "the lint exempts `Fn` arguments, but not `AsyncFn`")]
     pub fn crash_at_every_await<T>(
         &self,
         call: impl AsyncFn(&S) -> T,
         check: impl AsyncFn(&S, T),
     ) -> Result<usize, Failure> {
-        let (process, state) = self.start()?;
-        if process.run(run_until_crash(call(&state), None))?.crashed {
-            return Err(too_many_points());
+        if self.clock == Clock::Real {
+            let reason = "a single retry can arrive before a server has noticed the crash";
+            return Err(Failure(format!("use `explore` with real I/O, because {reason}")));
         }
-        drop((process, state));
+        let first = async |state: &S| drop(call(state).await);
+        let retry = |run| {
+            let run = self.restart(run, Retry::AfterLease)?;
+            let result = run.step("the retry", &call)?;
+            run.check(async |state| check(state, result).await)
+        };
+        let (run, rehearsal, _) = self.first_call(&first, Plan::default())?;
+        run.end()?;
+        let crashes = self.each_crash(&first, Plan::default(), retry)?;
+        Ok(crashes + self.each_error(&first, Plan::default(), &rehearsal, |run, _| retry(run))?)
+    }
 
+    /// Starts a run and makes its first call. The result is `None` after a crash.
+    pub(crate) fn first_call<T>(
+        &self,
+        call: &impl AsyncFn(&S) -> T,
+        plan: Plan,
+    ) -> Result<(Run<S>, Trace, Option<T>), Failure> {
+        let run = self.start()?;
+        let (trace, result) = run.step("the call", async |state| track(call(state), plan, self.clock).await)?;
+        if trace.visits.len() > MAX_POINTS {
+            let advice = "use a smaller input, or look for a loop that polls";
+            return Err(Failure(format!("the call has more than {MAX_POINTS} await points: {advice}")));
+        }
+        if trace.ran_after_crash && !plan.unwinds && cfg!(panic = "unwind") {
+            run.end()?;
+            return self.first_call(call, Plan { unwinds: true, ..plan });
+        }
+        Ok((run, trace, result))
+    }
+
+    /// Passes `finish` one run for each point at which the call can crash. Returns their number.
+    pub(crate) fn each_crash<T>(
+        &self,
+        call: &impl AsyncFn(&S) -> T,
+        plan: Plan,
+        finish: impl Fn(Run<S>) -> Result<(), Failure>,
+    ) -> Result<usize, Failure> {
         let (mut tested, mut crashes) = (Position::default(), 0);
         loop {
-            let (process, state) = self.start()?;
-            let trace = process.run(run_until_crash(call(&state), Some(tested)))?;
-            let process = process.restart()?;
-            let checked = process.run(call(&state)).and_then(|result| {
-                process.settle();
-                process.run(check(&state, result))
-            });
-            checked.map_err(|failure| failure.context(describe(&trace)))?;
+            let (run, trace, _) = self.first_call(call, Plan { crash_after: Some(tested), ..plan })?;
+            finish(run).map_err(|failure| failure.context(&trace))?;
             crashes += 1;
-            match trace.points.last() {
-                Some(&(position, _)) if trace.crashed && position > tested => tested = position,
-                Some(_) if trace.crashed => return Err(too_many_points()),
+            match trace.visits.last() {
+                Some(last) if trace.crashed() => tested = last.position,
                 _ => return Ok(crashes),
             }
         }
     }
-}
 
-fn too_many_points() -> Failure {
-    Failure(format!("the call has more than {MAX_POINTS} await points: use a smaller input"))
-}
-
-fn describe(Trace { points, crashed }: &Trace) -> String {
-    let mut lines = vec![match points.last() {
-        Some((_, point)) if *crashed => format!("failed after a crash at await point {}: {point}", points.len()),
-        _ => "failed after a crash just after the call returned".to_owned(),
-    }];
-    let history = (1..).zip(points).skip(points.len().saturating_sub(HISTORY));
-    lines.extend(history.map(|(number, (at, point))| format!("  {number}. [{} ms] {point}", at.elapsed.as_millis())));
-    lines.join("\n")
+    /// Passes `finish` one run and its result for each error point of `rehearsal`. Returns their number.
+    pub(crate) fn each_error<T>(
+        &self,
+        call: &impl AsyncFn(&S) -> T,
+        plan: Plan,
+        rehearsal: &Trace,
+        finish: impl Fn(Run<S>, Option<T>) -> Result<(), Failure>,
+    ) -> Result<usize, Failure> {
+        let mut errors = 0;
+        for (number, point) in rehearsal.named_points().enumerate() {
+            if matches!(point, Point::Named { can_fail: true, .. }) {
+                let (run, trace, result) = self
+                    .first_call(call, Plan { error: Some(number), ..plan })
+                    .map_err(|failure| failure.context(format!("failed after an error at {point}")))?;
+                finish(run, result).map_err(|failure| failure.context(&trace))?;
+                errors += 1;
+            }
+        }
+        Ok(errors)
+    }
 }

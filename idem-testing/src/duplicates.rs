@@ -19,6 +19,28 @@ impl<S> Simulation<'_, S> {
     /// `seed` determines 16 delivery schedules. First deliveries keep their order. A duplicate arrives either
     /// concurrently with the first delivery or at any later position. The handler's return value is ignored, because
     /// a concurrent duplicate may fail with `InFlight`; assert on the returned state to check that work was done.
+    /// Different messages never overlap; race them with [`explore`](Self::explore).
+    ///
+    /// ```
+    /// use std::cell::Cell;
+    ///
+    /// use idem::{Error, idempotent, testing::Simulation};
+    ///
+    /// #[idempotent(name = "deposit", key = id, skip(balance))]
+    /// async fn deposit(balance: &Cell<u32>, id: u32, cents: u32) -> Result<(), Error> {
+    ///     balance.set(balance.get() + cents);
+    ///     Ok(())
+    /// }
+    ///
+    /// let balance = Simulation::new(|_| Cell::new(0)).duplicates(
+    ///     7,
+    ///     &[(1, 40), (2, 2)],
+    ///     async |balance, &(id, cents)| deposit(balance, id, cents).await,
+    ///     async |balance| balance.get(),
+    /// )?;
+    /// assert_eq!(balance, 42);
+    /// # Ok::<_, idem::testing::Failure>(())
+    /// ```
     ///
     /// # Errors
     ///
@@ -33,12 +55,13 @@ impl<S> Simulation<'_, S> {
         observe: impl AsyncFn(&S) -> O,
     ) -> Result<O, Failure> {
         let deliver = |schedule: &Schedule| {
-            let (process, state) = self.start()?;
+            let run = self.start()?;
             for &Delivery { message, copies } in &schedule.0 {
-                process.run(async { join_all((0..copies).map(|_| handle(&state, &messages[message]))).await })?;
+                run.step("the call", async |state| {
+                    join_all((0..copies).map(|_| handle(state, &messages[message]))).await;
+                })?;
             }
-            process.settle();
-            process.run(observe(&state))
+            run.check(&observe)
         };
         let once = Schedule((0..messages.len()).map(|message| Delivery { message, copies: 1 }).collect());
         let expected = deliver(&once)?;

@@ -33,6 +33,16 @@ const MAX_RETRIES: u32 = 60;
 /// streaming, is retried for up to a minute.
 ///
 /// The body of a picked request is buffered first. If it exceeds 2 MiB, the request is only sent once.
+///
+/// ```
+/// use axum::{Router, routing::get};
+/// use idem::testing::DuplicateLayer;
+///
+/// fn for_staging(app: Router) -> Router {
+///     let layer = DuplicateLayer::new().share(0.1);
+///     app.layer(layer.clone()).route("/duplicates", get(async move || format!("{:?}", layer.counts())))
+/// }
+/// ```
 #[derive(Clone)]
 pub struct DuplicateLayer {
     share: f64,

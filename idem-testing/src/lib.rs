@@ -2,26 +2,31 @@
 //!
 //! | To find out what happens when | Use |
 //! |---|---|
-//! | the process crashes during a call | [`Simulation::crash_at_every_await`] |
+//! | the process crashes, a step fails, or concurrent branches race | [`Simulation::explore`] |
 //! | messages are delivered more than once | [`Simulation::duplicates`] |
 //! | the store is down, is slow or loses data | [`FaultyStore`] |
 //! | clients of a staging service retry their requests | [`DuplicateLayer`] |
 //!
 //! The testing page of the manual has an example of each.
 
+mod clock;
 mod crash;
 mod duplicates;
+mod explore;
 mod failure;
 mod faults;
 mod layer;
+mod limit;
 mod point;
 mod simulation;
 mod store;
+mod trace;
+mod world;
 
 pub use failure::Failure;
 pub use faults::{Faults, StoreFault, StoreRequest};
 pub use layer::body::BufferedBody;
 pub use layer::{Duplicate, DuplicateCounts, DuplicateLayer};
-pub use point::crash_point;
+pub use point::{crash_point, error_point};
 pub use simulation::Simulation;
 pub use store::FaultyStore;

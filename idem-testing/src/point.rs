@@ -1,16 +1,17 @@
-//! Crash points. A simulation runs all its tasks on one thread, so a thread-local tracks their progress.
+//! Crash points. A simulated process runs all its tasks on one thread, so a thread-local tracks their progress.
 
 use std::cell::RefCell;
-use std::fmt;
 use std::future::{pending, poll_fn};
-use std::panic::Location;
-use std::pin::pin;
+use std::io;
+use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use crate::faults::StoreRequest;
+use crate::clock::Clock;
+use crate::limit;
+use crate::trace::{Interruption, Point, Position, Trace, Visit};
 
 /// Each point repeats the call up to that point, so the total time is quadratic in their number.
 pub(crate) const MAX_POINTS: usize = 2000;
@@ -22,89 +23,160 @@ thread_local! {
 /// Marks a place where the real implementation of a fake would wait for I/O.
 ///
 /// An in-memory fake never suspends, so a [`Simulation`](crate::Simulation) can neither crash nor run a concurrent
-/// duplicate there. Await this before and after the fake's side effect. A failure reports `name` and the source
-/// location. Outside a crash test, this only yields to the runtime.
+/// branch there. Await this before and after the fake's side effect. A failure reports `name` and the source location.
+/// Outside a crash test, this only yields to the runtime.
+///
+/// ```
+/// use idem::testing::crash_point;
+///
+/// async fn charge(charges: &std::cell::Cell<u32>) {
+///     crash_point("charging").await;
+///     charges.set(charges.get() + 1);
+///     crash_point("charged").await;
+/// }
+/// ```
 #[track_caller]
 pub fn crash_point(name: &'static str) -> impl Future<Output = ()> + Send {
-    let point = Point::Named(name, Location::caller());
-    async move { if TRACKER.with_borrow(Option::is_some) { point.pass().await } else { tokio::task::yield_now().await } }
+    let point = Point::Named { name, location: Location::caller(), can_fail: false };
+    async move { _ = point.visit().await }
 }
 
-#[derive(Clone, Copy)]
-pub(crate) enum Point {
-    Named(&'static str, &'static Location<'static>),
-    Request(StoreRequest),
-    Reply(StoreRequest),
-    /// The call returned `Pending`.
-    Suspended,
-    /// The runtime ran out of work. This reveals the awaits of spawned tasks, whose polls are not observable.
-    Idle,
+/// A [`crash_point`] at which the real implementation can also fail.
+///
+/// Before a fake's side effect, it stands for a request that was lost. After it, it stands for a lost response.
+///
+/// ```
+/// use idem::testing::error_point;
+///
+/// async fn send_mail(sent: &std::cell::Cell<u32>) -> std::io::Result<()> {
+///     error_point("sending").await?;
+///     sent.set(sent.get() + 1);
+///     error_point("sent").await
+/// }
+/// ```
+///
+/// # Errors
+///
+/// A crash test makes each error point fail in one of its runs, with [`io::ErrorKind::ConnectionReset`]. It never fails
+/// in a retry or outside a crash test.
+#[track_caller]
+pub fn error_point(name: &'static str) -> impl Future<Output = io::Result<()>> + Send {
+    let point = Point::Named { name, location: Location::caller(), can_fail: true };
+    async move {
+        if point.visit().await {
+            return Err(io::Error::new(io::ErrorKind::ConnectionReset, format!("injected error at \"{name}\"")));
+        }
+        Ok(())
+    }
 }
+
+/// What happens to the first call of a run. Named points are numbered from 0 in the order in which they are reached.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Plan {
+    /// The named point that waits for other branches.
+    pub(crate) slow: Option<usize>,
+    /// The named point that returns an error.
+    pub(crate) error: Option<usize>,
+    /// The process crashes at the first point beyond this position, or else when the call returns.
+    pub(crate) crash_after: Option<Position>,
+    /// Whether the crash unwinds the stack. Nothing else stops `join!` from polling its next branch, but unwinding
+    /// also poisons locks and can be caught, so it is used only if such a branch exists.
+    pub(crate) unwinds: bool,
+}
+
+/// The payload with which a crash unwinds.
+struct Crash;
 
 impl Point {
     /// Never returns if the process crashes here.
     pub(crate) async fn pass(self) {
-        if self.reach() {
+        self.visit().await;
+    }
+
+    /// Records a point at which no code is running.
+    pub(crate) fn reach(self) {
+        with_tracker(|tracker| tracker.record(self));
+    }
+
+    /// Applies the plan, and returns whether the point fails.
+    async fn visit(self) -> bool {
+        // The in-memory store never suspends, so a loop that polls it would never return to the runtime.
+        if limit::has_expired() {
             pending::<()>().await;
         }
-    }
-
-    /// Records the point and returns whether the process has crashed.
-    pub(crate) fn reach(self) -> bool {
-        TRACKER.with_borrow_mut(|tracker| tracker.as_mut().is_some_and(|tracker| tracker.reach(self)))
-    }
-}
-
-impl fmt::Display for Point {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Named(name, location) => write!(f, "\"{name}\" ({location})"),
-            Self::Request(request) => write!(f, "before idem {}", request.action()),
-            Self::Reply(request) => write!(f, "after idem {}", request.action()),
-            Self::Suspended => f.write_str("the call is suspended"),
-            Self::Idle => f.write_str("all tasks are waiting"),
+        let Some((delay, fails)) = with_tracker(|tracker| tracker.visit(self)) else {
+            if matches!(self, Self::Named { .. }) {
+                tokio::task::yield_now().await;
+            }
+            return false;
+        };
+        if let Some(delay) = delay {
+            sleep(delay).await;
+            with_tracker(|tracker| tracker.is_delaying = false);
+        }
+        match with_tracker(|tracker| (tracker.trace.crashed(), tracker.plan.unwinds)) {
+            Some((true, true)) => resume_unwind(Box::new(Crash)),
+            Some((true, false)) => pending().await,
+            _ => fails,
         }
     }
-}
-
-/// Identifies a point across runs. A plain count would not, because lease renewals add points at random times.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Position {
-    pub(crate) elapsed: Duration,
-    /// Counts the points at the same instant, from 1.
-    ordinal: usize,
-}
-
-/// The points that one call reached.
-#[derive(Default)]
-pub(crate) struct Trace {
-    pub(crate) points: Vec<(Position, Point)>,
-    /// Whether the call was stopped at the last point.
-    pub(crate) crashed: bool,
 }
 
 struct Tracker {
+    clock: Clock,
+    plan: Plan,
     started: Instant,
-    crash_after: Option<Position>,
+    marks: usize,
+    named: usize,
+    is_delaying: bool,
     trace: Trace,
     waker: Waker,
 }
 
 impl Tracker {
-    fn reach(&mut self, point: Point) -> bool {
-        let Trace { points, crashed } = &mut self.trace;
-        if !*crashed {
-            let elapsed = self.started.elapsed();
-            let same_instant = points.last().filter(|(last, _)| last.elapsed == elapsed);
-            let position = Position { elapsed, ordinal: same_instant.map_or(1, |(last, _)| last.ordinal + 1) };
-            points.push((position, point));
-            *crashed = self.crash_after.is_some_and(|after| position > after) || points.len() > MAX_POINTS;
-            if *crashed {
-                self.waker.wake_by_ref();
-            }
+    /// Records a named point or a store point. Returns how long it waits and whether it then fails.
+    fn visit(&mut self, point: Point) -> (Option<Duration>, bool) {
+        if self.trace.crashed() {
+            self.trace.ran_after_crash = true;
+            return (None, false);
         }
-        *crashed
+        self.trace.was_overtaken |= self.is_delaying;
+        self.marks += 1;
+        self.record(point);
+        let (Point::Named { can_fail, .. }, false) = (point, self.trace.crashed()) else { return (None, false) };
+        let (number, index) = (Some(self.named), self.trace.visits.len() - 1);
+        self.named += 1;
+        let (is_slow, fails) = (self.plan.slow == number, can_fail && self.plan.error == number);
+        if is_slow {
+            (self.trace.slow, self.is_delaying) = (Some(index), true);
+        }
+        if fails {
+            self.trace.interruption = Interruption::Error(index);
+        }
+        (is_slow.then(|| self.clock.slow_point()), fails)
     }
+
+    /// Adds `point` to the trace, and crashes if it is time.
+    fn record(&mut self, point: Point) {
+        if self.trace.crashed() {
+            return;
+        }
+        let elapsed = self.started.elapsed();
+        let simulated = if self.clock == Clock::Simulated { elapsed } else { Duration::ZERO };
+        let mut position = Position { simulated, marks: self.marks, ordinal: 1 };
+        if let Some(last) = self.trace.visits.last().filter(|last| last.position >= position) {
+            position.ordinal = last.position.ordinal + 1;
+        }
+        self.trace.visits.push(Visit { point, position, elapsed });
+        if self.plan.crash_after.is_some_and(|after| position > after) || self.trace.visits.len() > MAX_POINTS {
+            self.trace.interruption = Interruption::Crash;
+            self.waker.wake_by_ref();
+        }
+    }
+}
+
+fn with_tracker<T>(access: impl FnOnce(&mut Tracker) -> T) -> Option<T> {
+    TRACKER.with_borrow_mut(|tracker| tracker.as_mut().map(access))
 }
 
 /// Removes the tracker even if the call panics or times out.
@@ -116,17 +188,29 @@ impl Drop for Tracking {
     }
 }
 
-/// Runs `call` until it returns or any task reaches the first point beyond `crash_after`.
-pub(crate) async fn run_until_crash(call: impl Future, crash_after: Option<Position>) -> Trace {
+/// Runs `call` according to `plan`. Returns its trace, and its result unless the process crashed.
+pub(crate) async fn track<F: Future>(call: F, plan: Plan, clock: Clock) -> (Trace, Option<F::Output>) {
     let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
-    TRACKER.set(Some(Tracker { started: Instant::now(), crash_after, trace: Trace::default(), waker }));
+    let (started, trace) = (Instant::now(), Trace::default());
+    TRACKER.set(Some(Tracker { clock, plan, started, marks: 0, named: 0, is_delaying: false, trace, waker }));
     let _tracking = Tracking;
-    let mut call = pin!(call);
-    poll_fn(|cx| {
-        let crashed = TRACKER.with_borrow(|tracker| tracker.as_ref().is_some_and(|tracker| tracker.trace.crashed));
-        let ended = crashed || call.as_mut().poll(cx).is_ready() || Point::Suspended.reach();
-        if ended { Poll::Ready(()) } else { Poll::Pending }
+    let mut call = Box::pin(call);
+    let crashed = || with_tracker(|tracker| tracker.trace.crashed()) == Some(true);
+    let result = poll_fn(|cx| {
+        if !crashed() {
+            match catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(cx))) {
+                Ok(Poll::Ready(result)) => return Poll::Ready(Some(result)),
+                Ok(Poll::Pending) => Point::Suspended.reach(),
+                Err(panic) if panic.is::<Crash>() => {}
+                Err(panic) => resume_unwind(panic),
+            }
+        }
+        if crashed() { Poll::Ready(None) } else { Poll::Pending }
     })
     .await;
-    TRACKER.take().map(|tracker| tracker.trace).unwrap_or_default()
+    let mut trace = TRACKER.take().map(|tracker| tracker.trace).unwrap_or_default();
+    if plan.crash_after.is_some() && !trace.crashed() {
+        trace.interruption = Interruption::CrashAfterReturn;
+    }
+    (trace, result.filter(|_| plan.crash_after.is_none()))
 }

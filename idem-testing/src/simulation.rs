@@ -1,59 +1,168 @@
 //! The environment that crash tests and duplicate tests share.
 
 use std::fmt;
+use std::rc::Rc;
 use std::time::Duration;
 
-use idem_core::macros::RuntimeEngine;
 use idem_core::{Engine, EngineBuilder, MemoryStore};
-use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::runtime::Handle;
 
+use crate::clock::Clock;
 use crate::failure::Failure;
-use crate::faults::Faults;
-use crate::point::Point;
 use crate::store::FaultyStore;
+use crate::world::{Retry, World};
 
-const TIME_LIMIT: Duration = Duration::from_secs(3600);
-const SETTLE_TIME: Duration = Duration::from_secs(10);
+const TIME_LIMIT: Duration = Duration::from_secs(30);
 
-/// Runs a handler many times, with crashes or duplicates, against fresh state `S` and a fresh in-memory engine.
+type Setup<'a, S> = dyn Fn(&World) -> Result<S, Failure> + 'a;
+type Restart<'a, S> = dyn Fn(&mut World, S, Retry) -> Result<S, Failure> + 'a;
+
+/// Runs a handler many times, with faults or duplicates, against fresh state `S` and a fresh in-memory engine.
 ///
-/// The state stands for everything that outlives your process, such as a database or a payment provider.
+/// The state stands for everything that outlives your process, such as a database or a payment provider. Whatever a
+/// crash would erase belongs in [`app`](Self::app). Start with [`explore`](Self::explore), which has an example.
 ///
-/// A simulation creates its own runtimes, which have a paused clock and no I/O driver. Use it in a plain `#[test]`
-/// with in-memory fakes. A call that takes more than an hour of simulated time fails the test. Background tasks get
-/// ten simulated seconds to finish before the state is checked.
+/// A simulation creates its own runtimes, so use it in a plain `#[test]`.
 #[must_use = "a simulation does nothing until it is run"]
 pub struct Simulation<'a, S> {
-    setup: Box<dyn Fn(&Engine) -> S + 'a>,
+    setup: Box<Setup<'a, S>>,
+    restart: Box<Restart<'a, S>>,
     configure: Box<dyn Fn(EngineBuilder) -> EngineBuilder + 'a>,
+    time_limit: Duration,
+    pub(crate) clock: Clock,
 }
 
 impl<'a, S> Simulation<'a, S> {
-    /// Creates a simulation that calls `setup` at the start of each run.
+    /// Creates a simulation for in-memory fakes, which calls `setup` at the start of each run.
     ///
-    /// Annotated functions find the engine automatically, also in spawned tasks. `setup` receives it for code that
-    /// takes an engine explicitly, such as the HTTP layer.
+    /// The clock is paused, and there is no I/O driver. A call that takes more than an hour of simulated time fails the
+    /// test. Background tasks get ten simulated seconds to finish before the state is checked.
+    ///
+    /// Annotated functions find the engine automatically, also in spawned tasks.
     pub fn new(setup: impl Fn(&Engine) -> S + 'a) -> Self {
-        Self { setup: Box::new(setup), configure: Box::new(|builder| builder) }
+        Self::with_clock(Clock::Simulated, async move |engine: &Engine| setup(engine))
+    }
+
+    /// Creates a simulation for handlers that use sockets or a database, also with `tx`.
+    ///
+    /// `setup` starts each run and must reset the external systems. The tasks that it spawns survive crashes, so it
+    /// can start a fake server; points in those tasks have no effect. Open the handler's own connections in
+    /// [`app`](Self::app), so that a crash closes them.
+    ///
+    /// The clock is real, except that it skips ahead to expire a lease. Background tasks get 20 ms before the state is
+    /// checked, so a check that depends on one must wait for it.
+    ///
+    /// ```no_run
+    /// use idem::testing::Simulation;
+    /// use sqlx::PgPool;
+    ///
+    /// let url = "postgres://localhost/scratch";
+    /// let simulation = Simulation::with_io(async |_| {
+    ///     let db = PgPool::connect(url).await.unwrap();
+    ///     sqlx::raw_sql("TRUNCATE payments, idem_records").execute(&db).await.unwrap();
+    ///     db
+    /// })
+    /// .app(async |_, _| PgPool::connect(url).await.unwrap());
+    /// ```
+    pub fn with_io(setup: impl AsyncFn(&Engine) -> S + 'a) -> Self {
+        Self::with_clock(Clock::Real, setup)
+    }
+
+    fn with_clock(clock: Clock, setup: impl AsyncFn(&Engine) -> S + 'a) -> Self {
+        Self {
+            setup: Box::new(move |world| world.outside().run("the setup", async { setup(&world.engine).await })),
+            restart: Box::new(|world, state, retry| world.restart(retry).map(|()| state)),
+            configure: Box::new(|builder| builder),
+            time_limit: TIME_LIMIT,
+            clock,
+        }
+    }
+
+    /// Adds the part of your application that lives in memory, such as a router, a cache or a connection pool.
+    ///
+    /// `build` is called when the process starts, and again after a crash. An error leaves the application in place.
+    /// The simulation's other closures then receive the pair `(app, state)`.
+    ///
+    /// ```
+    /// use axum::{Router, routing::post};
+    /// use idem::{Engine, http::IdempotencyLayer, testing::Simulation};
+    ///
+    /// # #[derive(Clone, Default)] struct FakeBank;
+    /// # async fn pay() {}
+    /// fn router(engine: &Engine, bank: FakeBank) -> Router {
+    ///     Router::new().route("/pay", post(pay).layer(IdempotencyLayer::shared(engine))).with_state(bank)
+    /// }
+    ///
+    /// let simulation: Simulation<(Router, FakeBank)> =
+    ///     Simulation::new(|_| FakeBank::default()).app(async |engine, bank| router(engine, bank.clone()));
+    /// ```
+    pub fn app<A: 'a>(self, build: impl AsyncFn(&Engine, &S) -> A + 'a) -> Simulation<'a, (A, S)>
+    where
+        S: 'a,
+    {
+        let Self { setup, restart, configure, time_limit, clock } = self;
+        let start = Rc::new(move |world: &World, state: S| -> Result<(A, S), Failure> {
+            let app = world.process.run("the start of the app", async { build(&world.engine, &state).await })?;
+            Ok((app, state))
+        });
+        let start_again = Rc::clone(&start);
+        Simulation {
+            setup: Box::new(move |world| start(world, setup(world)?)),
+            restart: Box::new(move |world, (app, state), retry| {
+                world.process.enter(|| drop(app));
+                let state = restart(world, state, retry)?;
+                start_again(world, state)
+            }),
+            configure,
+            time_limit,
+            clock,
+        }
     }
 
     /// Configures the engine, for example with your production policy.
+    ///
+    /// ```
+    /// use idem::{OnCrash, Policy, testing::Simulation};
+    ///
+    /// let policy = Policy::new().on_crash(OnCrash::Refuse);
+    /// let simulation = Simulation::new(|_| ()).engine(|builder| builder.policy(policy));
+    /// ```
     pub fn engine(self, configure: impl Fn(EngineBuilder) -> EngineBuilder + 'a) -> Self {
         let earlier = self.configure;
-        Self { setup: self.setup, configure: Box::new(move |builder| configure(earlier(builder))) }
+        Self { configure: Box::new(move |builder| configure(earlier(builder))), ..self }
     }
 
-    pub(crate) fn start(&self) -> Result<(Process, S), Failure> {
+    /// Sets how much real time each step may take, such as the setup, one call or the check. Default: 30 s.
+    ///
+    /// A step that takes longer fails the simulation with an explanation. Code that blocks its thread cannot be
+    /// interrupted, so if it is still blocked ten seconds later, the test process prints the explanation and exits.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// let simulation = idem::testing::Simulation::with_io(async |_| ()).time_limit(Duration::from_millis(100));
+    /// let failure = simulation.explore(async |()| std::future::pending::<Result<(), ()>>().await, async |(), ()| {});
+    /// assert!(failure.unwrap_err().to_string().contains("real-time limit"));
+    /// ```
+    pub fn time_limit(self, limit: Duration) -> Self {
+        Self { time_limit: limit, ..self }
+    }
+
+    pub(crate) fn start(&self) -> Result<Run<S>, Failure> {
         if Handle::try_current().is_ok() {
             return Err(Failure("a simulation creates its own runtimes: use `#[test]`, not `#[tokio::test]`".into()));
         }
         let store = FaultyStore::new(MemoryStore::new());
         let faults = store.faults();
         let engine = (self.configure)(Engine::builder(store)).build();
-        let process = Process::new(engine.map_err(|error| Failure(format!("invalid engine: {error}")))?, faults)?;
-        let state = process.run(async { (self.setup)(&process.engine) })?;
-        Ok((process, state))
+        let engine = engine.map_err(|error| Failure(format!("invalid engine: {error}")))?;
+        let world = World::new(engine, faults, self.clock, self.time_limit)?;
+        Ok(Run { state: (self.setup)(&world)?, world })
+    }
+
+    /// Kills the process of `run`, and starts another one with a new app.
+    pub(crate) fn restart(&self, Run { state, mut world }: Run<S>, retry: Retry) -> Result<Run<S>, Failure> {
+        Ok(Run { state: (self.restart)(&mut world, state, retry)?, world })
     }
 }
 
@@ -63,46 +172,28 @@ impl<S> fmt::Debug for Simulation<'_, S> {
     }
 }
 
-/// A simulated process. Dropping it ends all its tasks, including the engine's deferred writes.
-pub(crate) struct Process {
-    runtime: Runtime,
-    engine: Engine,
-    faults: Faults,
-    _registration: RuntimeEngine,
+/// One run of a simulation.
+pub(crate) struct Run<S> {
+    state: S,
+    pub(crate) world: World,
 }
 
-impl Process {
-    fn new(engine: Engine, faults: Faults) -> Result<Self, Failure> {
-        let runtime = Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            // Return to the main future after each task, so that no other task runs after a crash.
-            .event_interval(1)
-            .on_thread_park(|| _ = Point::Idle.reach())
-            .build()
-            .map_err(|error| Failure(format!("cannot create a runtime: {error}")))?;
-        let registration = RuntimeEngine::new(runtime.handle(), engine.clone());
-        Ok(Self { runtime, engine, faults, _registration: registration })
+impl<S> Run<S> {
+    /// Runs `code` in the process under test.
+    pub(crate) fn step<T>(&self, name: &'static str, code: impl AsyncFnOnce(&S) -> T) -> Result<T, Failure> {
+        self.world.process.run(name, async { code(&self.state).await })
     }
 
-    pub(crate) fn run<F: Future>(&self, future: F) -> Result<F::Output, Failure> {
-        Failure::catch(|| self.runtime.block_on(async { timeout(TIME_LIMIT, future).await }))?
-            .map_err(|_| Failure("the call did not finish within an hour of simulated time".into()))
+    /// Lets background tasks finish, runs `check` and ends the run.
+    pub(crate) fn check<T>(self, check: impl AsyncFnOnce(&S) -> T) -> Result<T, Failure> {
+        self.world.wait(self.world.clock.settle_time())?;
+        let checked = self.step("the check", check)?;
+        self.end().map(|()| checked)
     }
 
-    /// Lets background tasks finish.
-    pub(crate) fn settle(&self) {
-        self.runtime.block_on(async { sleep(SETTLE_TIME).await });
-    }
-
-    /// Kills this process and starts another one once all leases have expired.
-    pub(crate) fn restart(self) -> Result<Self, Failure> {
-        // The store rounds leases up by a few milliseconds.
-        let downtime = self.faults.longest_lease() + Duration::from_millis(10);
-        let restart_at = self.run(async { Instant::now() + downtime })?;
-        drop(self.runtime);
-        let next = Self::new(self.engine, self.faults)?;
-        next.runtime.block_on(async { sleep_until(restart_at).await });
-        Ok(next)
+    pub(crate) fn end(self) -> Result<(), Failure> {
+        let Self { state, world } = self;
+        world.process.enter(|| drop(state));
+        world.end()
     }
 }

@@ -13,7 +13,7 @@ use idem_core::store::{Cause, StoreError};
 use idem_core::{Durability, Identity, Store};
 
 use crate::faults::{Faults, StoreFault, StoreRequest};
-use crate::point::Point;
+use crate::trace::Point;
 
 /// Starts the suffix of an alias. Escaping keeps this sequence out of real identities.
 const ALIAS_MARK: &str = "%!";
@@ -24,6 +24,22 @@ const ALIAS_MARK: &str = "%!";
 ///
 /// Losing a record deletes nothing. The wrapper uses a different key for that record from then on, so other clients of
 /// the same server still see the old one.
+///
+/// ```
+/// use idem::testing::{FaultyStore, StoreFault, StoreRequest};
+/// use idem::{Engine, MemoryStore};
+///
+/// # #[tokio::main(flavor = "current_thread")] async fn main() {
+/// let store = FaultyStore::new(MemoryStore::new());
+/// let faults = store.faults();
+/// let engine = Engine::new(store);
+///
+/// faults.always(StoreRequest::Any, StoreFault::Fail);
+/// assert!(engine.ready().await.is_err());
+/// faults.clear();
+/// assert!(engine.ready().await.is_ok());
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct FaultyStore<S> {
     inner: S,

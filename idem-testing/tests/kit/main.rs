@@ -2,7 +2,10 @@
 #![cfg(test)]
 
 mod bank;
+mod explore;
 mod handlers;
+mod io;
 mod layer;
+mod limits;
 mod simulation;
 mod store;

@@ -1,0 +1,136 @@
+//! Combines crashes, errors and branch orders with a caller that retries until the call succeeds.
+
+use std::fmt;
+
+use crate::clock::Clock;
+use crate::failure::Failure;
+use crate::point::Plan;
+use crate::simulation::{Run, Simulation};
+use crate::trace::{Point, Trace};
+use crate::world::Retry;
+
+const RETRIES: u32 = 10;
+/// Each slow point can repeat every crash, so a long call delays only an evenly spaced sample.
+const MAX_SLOW_POINTS: usize = 32;
+
+impl<S> Simulation<'_, S> {
+    /// Interrupts `call` in every way listed below, retries it until it returns `Ok`, and passes the state and that
+    /// value to `check`. Returns the number of runs.
+    ///
+    /// `call` is one delivery. Return `Ok` if the sender would stop, as after an acknowledgement or a permanent error,
+    /// and `Err` if it would retry.
+    ///
+    /// - **Crashes** happen at each [`crash_point`](crate::crash_point), before and after each store request, whenever
+    ///   the call is suspended or all tasks are waiting, and after the call has returned. A crash drops the call, all
+    ///   spawned tasks and the [`app`](Self::app). It is tested with a first retry after the lease has expired, and
+    ///   with one while the lease is valid.
+    /// - **Errors** are returned by each [`error_point`](crate::error_point) in turn.
+    /// - **Branch orders** vary, because up to 32 named points are delayed in turn, by a simulated second or 100 real
+    ///   milliseconds. If another branch overtakes the point, all crashes and errors are tested in that order too. To
+    ///   race two events, `join!` them in `call`.
+    ///
+    /// ```
+    /// use std::{cell::RefCell, collections::HashSet};
+    ///
+    /// use idem::testing::{Simulation, error_point};
+    /// use idem::{Attempt, idempotent};
+    ///
+    /// #[idempotent(name = "pay", key = order, skip(charges))]
+    /// async fn pay(charges: &RefCell<HashSet<String>>, order: u32) -> Result<(), Box<dyn std::error::Error>> {
+    ///     error_point("charging").await?;
+    ///     charges.borrow_mut().insert(Attempt::current().downstream_key("bank"));
+    ///     Ok(error_point("charged").await?)
+    /// }
+    ///
+    /// Simulation::new(|_| RefCell::default()).explore(
+    ///     async |charges| pay(charges, 7).await,
+    ///     async |charges, ()| assert_eq!(charges.borrow().len(), 1),
+    /// )?;
+    /// # Ok::<_, idem::testing::Failure>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`Failure`] that names the point if `call` or `check` panics or exceeds a time limit, or if ten retries
+    /// return `Err`. Also fails if the call has more than 2,000 points, or reaches no crash point and waits for no I/O.
+    #[allow(clippy::needless_pass_by_value, reason = "the lint exempts `Fn` arguments, but not `AsyncFn`")]
+    pub fn explore<T, E: fmt::Debug>(
+        &self,
+        call: impl AsyncFn(&S) -> Result<T, E>,
+        check: impl AsyncFn(&S, T),
+    ) -> Result<usize, Failure> {
+        let call = async |state: &S| call(state).await.map_err(|error| format!("{error:?}"));
+        let finish = |run: Run<S>, first: Option<Result<T, String>>| {
+            let value = match first {
+                Some(Ok(value)) => value,
+                _ => retry(&run, &call)?,
+            };
+            run.check(async |state| check(state, value).await)
+        };
+        let interrupt = |plan, rehearsal: &Trace| -> Result<usize, Failure> {
+            let recover = |run, retry| finish(self.restart(run, retry)?, None);
+            let mut runs = self.each_crash(&call, plan, |run| recover(run, Retry::AfterLease))?;
+            if rehearsal.points().any(|point| matches!(point, Point::Request(_))) {
+                let note = "the first retry arrived at once, before the lease of the crashed process could expire";
+                runs += self.each_crash(&call, plan, |run| recover(run, Retry::AtOnce).map_err(|f| f.context(note)))?;
+            }
+            Ok(runs + self.each_error(&call, plan, rehearsal, finish)?)
+        };
+
+        let (run, rehearsal, result) = self.first_call(&call, Plan::default())?;
+        finish(run, result).map_err(|failure| failure.context(&rehearsal))?;
+        require_points(&rehearsal, self.clock)?;
+        // Every order runs without a fault first, so that a race is not blamed on a crash.
+        let (mut runs, mut reordered) = (1, Vec::new());
+        let stride = rehearsal.named_points().count().div_ceil(MAX_SLOW_POINTS).max(1);
+        for (number, point) in rehearsal.named_points().enumerate().step_by(stride) {
+            let plan = Plan { slow: Some(number), ..Plan::default() };
+            let (run, trace, result) = self
+                .first_call(&call, plan)
+                .map_err(|failure| failure.context(format!("failed with a delay at {point}")))?;
+            finish(run, result).map_err(|failure| failure.context(&trace))?;
+            runs += 1;
+            if trace.was_overtaken {
+                reordered.push((plan, trace));
+            }
+        }
+        for (plan, trace) in [(Plan::default(), rehearsal)].into_iter().chain(reordered) {
+            runs += interrupt(plan, &trace)?;
+        }
+        Ok(runs)
+    }
+}
+
+/// Retries at once, then when the leases have expired, and from then on with exponential backoff.
+fn retry<S, T>(run: &Run<S>, call: &impl AsyncFn(&S) -> Result<T, String>) -> Result<T, Failure> {
+    let mut error = String::new();
+    for failures in 0..RETRIES {
+        if failures == 1 {
+            run.world.expire_leases()?;
+        }
+        if failures > 0 {
+            run.world.wait(run.world.clock.backoff() * 2_u32.pow(failures - 1))?;
+        }
+        match run.step("the retry", call)? {
+            Ok(value) => return Ok(value),
+            Err(latest) => error = latest,
+        }
+    }
+    Err(Failure(format!(
+        "the call still fails after {RETRIES} retries: {error}\nif the sender would not retry this error, return `Ok`"
+    )))
+}
+
+/// Rejects a test that would pass without ever interrupting the handler's own code.
+fn require_points(rehearsal: &Trace, clock: Clock) -> Result<(), Failure> {
+    let is_handlers = |point| match point {
+        Point::Named { .. } => true,
+        Point::Suspended | Point::Idle => clock == Clock::Real,
+        Point::Request(_) | Point::Reply(_) => false,
+    };
+    if rehearsal.points().any(is_handlers) {
+        return Ok(());
+    }
+    let advice = "check that the handler runs, and that your fakes await `crash_point` or `error_point`";
+    Err(Failure(format!("the call reached no crash point: {advice}")))
+}

@@ -1,0 +1,117 @@
+//! The points that a call reached, and how a failure describes them.
+
+use std::fmt;
+use std::panic::Location;
+use std::time::Duration;
+
+use crate::faults::StoreRequest;
+
+/// How many points a failure lists.
+const HISTORY: usize = 10;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Point {
+    Named {
+        name: &'static str,
+        location: &'static Location<'static>,
+        can_fail: bool,
+    },
+    Request(StoreRequest),
+    Reply(StoreRequest),
+    /// The call returned `Pending`.
+    Suspended,
+    /// The runtime ran out of work. This reveals the awaits of spawned tasks, whose polls are not observable.
+    Idle,
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Named { name, location, .. } => write!(f, "\"{name}\" ({location})"),
+            Self::Request(request) => write!(f, "before idem {}", request.action()),
+            Self::Reply(request) => write!(f, "after idem {}", request.action()),
+            Self::Suspended => f.write_str("the call is suspended"),
+            Self::Idle => f.write_str("all tasks are waiting"),
+        }
+    }
+}
+
+/// Identifies a point across runs. A plain count would not, because lease renewals and I/O add points at random.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Position {
+    /// Zero on the real clock, whose readings don't repeat.
+    pub(crate) simulated: Duration,
+    /// Counts the named points and store points so far.
+    pub(crate) marks: usize,
+    /// Counts the points that agree in the other fields, from 1.
+    pub(crate) ordinal: usize,
+}
+
+pub(crate) struct Visit {
+    pub(crate) point: Point,
+    pub(crate) position: Position,
+    pub(crate) elapsed: Duration,
+}
+
+/// How a call was interrupted.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Interruption {
+    #[default]
+    None,
+    /// The process crashed at the last visit.
+    Crash,
+    CrashAfterReturn,
+    /// The visit with this index returned an error.
+    Error(usize),
+}
+
+/// The points that one call reached.
+#[derive(Default)]
+pub(crate) struct Trace {
+    pub(crate) visits: Vec<Visit>,
+    pub(crate) interruption: Interruption,
+    /// The index of the visit that was slow.
+    pub(crate) slow: Option<usize>,
+    /// Whether another branch reached a point during the slow visit.
+    pub(crate) was_overtaken: bool,
+    /// Whether another branch reached a point after the crash.
+    pub(crate) ran_after_crash: bool,
+}
+
+impl Trace {
+    pub(crate) fn crashed(&self) -> bool {
+        self.interruption == Interruption::Crash
+    }
+
+    pub(crate) fn points(&self) -> impl Iterator<Item = Point> {
+        self.visits.iter().map(|visit| visit.point)
+    }
+
+    pub(crate) fn named_points(&self) -> impl Iterator<Item = Point> {
+        self.points().filter(|point| matches!(point, Point::Named { .. }))
+    }
+}
+
+impl fmt::Display for Trace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = |index: usize| format!("await point {}: {}", index + 1, self.visits[index].point);
+        let mut end = self.visits.len();
+        match self.interruption {
+            Interruption::None => f.write_str("failed without a crash or an injected error")?,
+            Interruption::Crash => write!(f, "failed after a crash at {}", name(end - 1))?,
+            Interruption::CrashAfterReturn => f.write_str("failed after a crash just after the call returned")?,
+            Interruption::Error(index) => {
+                end = index + 1;
+                write!(f, "failed after an error at {}", name(index))?;
+            }
+        }
+        if let Some(index) = self.slow {
+            let effect = if self.was_overtaken { "another branch overtook" } else { "the call was delayed at" };
+            write!(f, "\n{effect} {}", name(index))?;
+        }
+        for (index, visit) in self.visits[..end].iter().enumerate().skip(end.saturating_sub(HISTORY)) {
+            write!(f, "\n  {}. [{} ms] {}", index + 1, visit.elapsed.as_millis(), visit.point)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,159 @@
+//! The runtimes and the engine of one run.
+
+use std::time::Duration;
+
+use idem_core::Engine;
+use idem_core::macros::RuntimeEngine;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::{self, Instant, sleep, sleep_until, timeout};
+
+use crate::clock::Clock;
+use crate::failure::Failure;
+use crate::faults::Faults;
+use crate::limit::Watchdog;
+use crate::trace::Point;
+
+const SIMULATED_LIMIT: Duration = Duration::from_secs(3600);
+
+/// When the first retry after a crash arrives.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Retry {
+    AtOnce,
+    AfterLease,
+}
+
+pub(crate) struct World {
+    pub(crate) engine: Engine,
+    pub(crate) clock: Clock,
+    /// The process under test.
+    pub(crate) process: Process,
+    /// With real I/O, this runs the servers and connections that survive a crash.
+    outside: Option<Process>,
+    faults: Faults,
+}
+
+impl World {
+    pub(crate) fn new(engine: Engine, faults: Faults, clock: Clock, limit: Duration) -> Result<Self, Failure> {
+        let watchdog = Watchdog::start(limit)?;
+        let outside = (clock == Clock::Real)
+            .then(|| Process::new(Builder::new_multi_thread().worker_threads(1).enable_all(), &engine, &watchdog))
+            .transpose()?;
+        Ok(Self { process: Process::under_test(clock, &engine, &watchdog)?, engine, clock, outside, faults })
+    }
+
+    /// Returns the process that creates the state.
+    pub(crate) fn outside(&self) -> &Process {
+        self.outside.as_ref().unwrap_or(&self.process)
+    }
+
+    /// Kills the process and starts another one.
+    pub(crate) fn restart(&mut self, retry: Retry) -> Result<(), Failure> {
+        let crashed_at = self.process.enter(Instant::now);
+        self.process.stop()?;
+        self.process = Process::under_test(self.clock, &self.engine, &self.process.watchdog)?;
+        // Each runtime has its own clock, and the store must not see time go backwards.
+        self.skip_to(crashed_at)?;
+        if retry == Retry::AfterLease {
+            self.expire_leases()?;
+            if self.clock == Clock::Real {
+                // Servers need a moment to finish the requests of a closed connection.
+                self.wait(self.clock.settle_time())?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn expire_leases(&self) -> Result<(), Failure> {
+        // The store rounds leases up by a few milliseconds.
+        self.skip_to(self.process.enter(Instant::now) + self.faults.longest_lease() + Duration::from_millis(10))
+    }
+
+    /// Lets background tasks run.
+    pub(crate) fn wait(&self, duration: Duration) -> Result<(), Failure> {
+        self.process.block_on("the wait for background tasks", async { sleep(duration).await })
+    }
+
+    pub(crate) fn end(mut self) -> Result<(), Failure> {
+        self.process.stop()?;
+        self.outside.as_mut().map_or(Ok(()), Process::stop)
+    }
+
+    fn skip_to(&self, instant: Instant) -> Result<(), Failure> {
+        self.process.block_on("the wait for the lease", async {
+            match self.clock {
+                Clock::Simulated => sleep_until(instant).await,
+                Clock::Real => {
+                    time::pause();
+                    time::advance(instant.saturating_duration_since(Instant::now())).await;
+                    time::resume();
+                }
+            }
+        })
+    }
+}
+
+/// A simulated process. Stopping or dropping it ends all its tasks, including the engine's deferred writes.
+pub(crate) struct Process {
+    /// `None` once the process has stopped.
+    runtime: Option<Runtime>,
+    watchdog: Watchdog,
+    _registration: RuntimeEngine,
+}
+
+impl Process {
+    fn under_test(clock: Clock, engine: &Engine, watchdog: &Watchdog) -> Result<Self, Failure> {
+        let mut builder = Builder::new_current_thread();
+        match clock {
+            Clock::Simulated => builder.enable_time().start_paused(true),
+            Clock::Real => builder.enable_all(),
+        };
+        // Return to the main future after each task, so that no other task runs after a crash.
+        Self::new(builder.event_interval(1).on_thread_park(|| Point::Idle.reach()), engine, watchdog)
+    }
+
+    fn new(builder: &mut Builder, engine: &Engine, watchdog: &Watchdog) -> Result<Self, Failure> {
+        let runtime = builder.build().map_err(|error| Failure(format!("cannot create a runtime: {error}")))?;
+        let registration = RuntimeEngine::new(runtime.handle(), engine.clone());
+        Ok(Self { runtime: Some(runtime), watchdog: watchdog.clone(), _registration: registration })
+    }
+
+    /// Runs the user's code within both time limits. `step` names it in a failure.
+    pub(crate) fn run<F: Future>(&self, step: &'static str, future: F) -> Result<F::Output, Failure> {
+        let future = Box::pin(future);
+        self.block_on(step, async { timeout(SIMULATED_LIMIT, future).await })?
+            .map_err(|_| Failure(format!("{step} did not finish within an hour of simulated time")))
+    }
+
+    /// Calls `code` in the runtime's context without running any task.
+    pub(crate) fn enter<T>(&self, code: impl FnOnce() -> T) -> T {
+        let _context = self.runtime().enter();
+        code()
+    }
+
+    fn block_on<F: Future>(&self, step: &'static str, future: F) -> Result<F::Output, Failure> {
+        Failure::catch(|| self.runtime().block_on(self.watchdog.limit(step, future))).map_err(|panic| {
+            if panic.0.contains("IO is disabled") {
+                return panic
+                    .context(format!("{step} uses real I/O: create the simulation with `Simulation::with_io`"));
+            }
+            panic
+        })?
+    }
+
+    fn stop(&mut self) -> Result<(), Failure> {
+        self.runtime.take().map_or(Ok(()), |runtime| self.watchdog.shut_down(runtime))
+    }
+
+    fn runtime(&self) -> &Runtime {
+        self.runtime.as_ref().expect("a stopped process is replaced or dropped")
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The run has failed, perhaps because a blocking task never ends.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Handlers that use real sockets and a real database.
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use idem::testing::{Simulation, crash_point};
+use idem::{Attempt, Error, ErrorKind, idempotent};
+use sqlx::{PgConnection, PgPool};
+use test_support::Postgres;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::bank::{assert_fails, simulation};
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// A server that charges once for each line that it receives.
+struct Provider {
+    address: SocketAddr,
+    keys: Arc<Mutex<HashSet<String>>>,
+}
+
+impl Provider {
+    async fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let provider = Self { address: listener.local_addr().unwrap(), keys: Arc::default() };
+        let keys = Arc::clone(&provider.keys);
+        tokio::spawn(async move {
+            loop {
+                let Ok((mut client, _)) = listener.accept().await else { continue };
+                let mut key = String::new();
+                if BufReader::new(&mut client).read_line(&mut key).await.is_ok() && key.ends_with('\n') {
+                    keys.lock().unwrap().insert(key);
+                    let _ = client.write_u8(1).await;
+                }
+            }
+        });
+        provider
+    }
+
+    fn charges(&self) -> usize {
+        self.keys.lock().unwrap().len()
+    }
+}
+
+/// Waiting for this lease in real time would exceed the time limit.
+#[idempotent(key = order, skip(provider, stable), lease = "5h")]
+async fn charge(provider: &Provider, order: u32, stable: bool) -> Result<(), Error> {
+    let attempt = Attempt::current();
+    let key = if stable { attempt.downstream_key("provider") } else { attempt.fence().to_string() };
+    let mut socket = TcpStream::connect(provider.address).await.unwrap();
+    socket.write_all(format!("{key}\n").as_bytes()).await.unwrap();
+    socket.read_u8().await.unwrap();
+    Ok(())
+}
+
+fn with_provider() -> Simulation<'static, Provider> {
+    Simulation::with_io(async |_| Provider::start().await)
+}
+
+#[test]
+fn finds_bugs_in_a_handler_that_uses_a_socket() {
+    let check = async |provider: &Provider, ()| assert_eq!(provider.charges(), 1);
+    let changing_key = with_provider().explore(async |provider| charge(provider, 1, false).await, check);
+    assert_fails(changing_key, "failed after a crash at await point");
+    let acknowledges = async |provider: &Provider| match charge(provider, 1, true).await {
+        Err(error) if error.kind() == ErrorKind::InFlight => Ok(()),
+        result => result,
+    };
+    assert_fails(with_provider().explore(acknowledges, check), "the first retry arrived at once");
+    with_provider().explore(async |provider| charge(provider, 1, true).await, check).unwrap();
+}
+
+#[test]
+fn delivers_duplicates_over_a_socket() {
+    let handle = async |provider: &Provider, order: &u32| charge(provider, *order, false).await;
+    assert_eq!(with_provider().duplicates(7, &[1, 2], handle, async |provider| provider.charges()).unwrap(), 2);
+}
+
+#[test]
+fn finds_a_write_that_bypasses_tx() {
+    #[idempotent(key = order, tx = tx, skip(bypass))]
+    async fn capture(tx: &mut PgConnection, order: &str, bypass: Option<&PgPool>) -> Result<(), BoxError> {
+        let insert = sqlx::query("INSERT INTO payments VALUES ($1)").bind(order);
+        match bypass {
+            Some(pool) => insert.execute(pool).await?,
+            None => insert.execute(tx).await?,
+        };
+        crash_point("inserted").await;
+        Ok(())
+    }
+    let Some(server) = Postgres::start_or_skip(&[]) else { return };
+    server.psql(idem::postgres::SCHEMA).unwrap();
+    server.psql("CREATE TABLE payments (order_id text)").unwrap();
+    let connect = async || PgPool::connect(&server.url()).await.unwrap();
+    let simulation = Simulation::with_io(async |_| {
+        let db = connect().await;
+        sqlx::raw_sql("DELETE FROM payments; DELETE FROM idem_records").execute(&db).await.unwrap();
+        db
+    })
+    .app(async |_, _| connect().await);
+    let explore = |bypasses: bool| {
+        simulation.explore(
+            async |(pool, _)| {
+                let mut tx = pool.begin().await?;
+                capture(&mut tx, "order-1", bypasses.then_some(pool)).await?;
+                Ok::<_, BoxError>(tx.commit().await?)
+            },
+            async |(_, db), ()| {
+                let payments: i64 = sqlx::query_scalar("SELECT count(*) FROM payments").fetch_one(db).await.unwrap();
+                assert_eq!(payments, 1);
+            },
+        )
+    };
+    explore(false).unwrap();
+    assert_fails(explore(true), "failed after a crash at await point");
+}
+
+#[test]
+fn explains_which_methods_support_io() {
+    let bind = simulation().explore(async |_| TcpListener::bind("127.0.0.1:0").await, async |_, _| {});
+    assert_fails(bind, "`Simulation::with_io`");
+    assert_fails(with_provider().crash_at_every_await(async |_| {}, async |_, ()| {}), "use `explore`");
+}
