@@ -67,16 +67,21 @@ impl Watchdog {
     /// Awaits `future`, or fails when the limit has passed.
     pub(crate) async fn limit<F: Future>(&self, name: &'static str, future: F) -> Result<F::Output, Failure> {
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
-        let started = Instant::now();
-        *lock(&self.step) = Some(Step { name, started, waker, overdue_ticks: 0 });
-        DEADLINE.set(started.checked_add(self.limit));
-        let _watching = Watching(self);
+        let _watching = self.watch(name, waker);
         let mut future = pin!(future);
         poll_fn(|cx| match future.as_mut().poll(cx) {
             _ if has_expired() => Poll::Ready(Err(self.exceeded(name))),
             poll => poll.map(Ok),
         })
         .await
+    }
+
+    /// Starts a step, which ends when the guard is dropped. `waker` is woken while the step is overdue.
+    pub(crate) fn watch(&self, name: &'static str, waker: Waker) -> Watching<'_> {
+        let started = Instant::now();
+        *lock(&self.step) = Some(Step { name, started, waker, overdue_ticks: 0 });
+        DEADLINE.set(started.checked_add(self.limit));
+        Watching(self)
     }
 
     /// Drops the tasks of `runtime`, and then waits for its blocking tasks. `Runtime::shutdown_timeout` waits first,
@@ -104,7 +109,7 @@ impl Watchdog {
 }
 
 /// Ends the step even if it panics.
-struct Watching<'a>(&'a Watchdog);
+pub(crate) struct Watching<'a>(&'a Watchdog);
 
 impl Drop for Watching<'_> {
     fn drop(&mut self) {

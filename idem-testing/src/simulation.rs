@@ -109,7 +109,7 @@ impl<'a, S> Simulation<'a, S> {
         Simulation {
             setup: Box::new(move |world| start(world, setup(world)?)),
             restart: Box::new(move |world, (app, state), retry| {
-                world.process.enter(|| drop(app));
+                world.process.discard(app);
                 let state = restart(world, state, retry)?;
                 start_again(world, state)
             }),
@@ -193,7 +193,7 @@ impl<S> Run<S> {
 
     pub(crate) fn end(self) -> Result<(), Failure> {
         let Self { state, world } = self;
-        world.process.enter(|| drop(state));
+        world.process.discard(state);
         world.end()
     }
 }

@@ -1,5 +1,6 @@
 //! The runtimes and the engine of one run.
 
+use std::task::Waker;
 use std::time::Duration;
 
 use idem_core::Engine;
@@ -48,7 +49,7 @@ impl World {
 
     /// Kills the process and starts another one.
     pub(crate) fn restart(&mut self, retry: Retry) -> Result<(), Failure> {
-        let crashed_at = self.process.enter(Instant::now);
+        let crashed_at = self.process.now();
         self.process.stop()?;
         self.process = Process::under_test(self.clock, &self.engine, &self.process.watchdog)?;
         // Each runtime has its own clock, and the store must not see time go backwards.
@@ -65,7 +66,7 @@ impl World {
 
     pub(crate) fn expire_leases(&self) -> Result<(), Failure> {
         // The store rounds leases up by a few milliseconds.
-        self.skip_to(self.process.enter(Instant::now) + self.faults.longest_lease() + Duration::from_millis(10))
+        self.skip_to(self.process.now() + self.faults.longest_lease() + Duration::from_millis(10))
     }
 
     /// Lets background tasks run.
@@ -124,10 +125,16 @@ impl Process {
             .map_err(|_| Failure(format!("{step} did not finish within an hour of simulated time")))
     }
 
-    /// Calls `code` in the runtime's context without running any task.
-    pub(crate) fn enter<T>(&self, code: impl FnOnce() -> T) -> T {
+    /// Drops `value` in the runtime's context without running any task.
+    pub(crate) fn discard<T>(&self, value: T) {
         let _context = self.runtime().enter();
-        code()
+        let _watching = self.watchdog.watch("a destructor", Waker::noop().clone());
+        drop(value);
+    }
+
+    fn now(&self) -> Instant {
+        let _context = self.runtime().enter();
+        Instant::now()
     }
 
     fn block_on<F: Future>(&self, step: &'static str, future: F) -> Result<F::Output, Failure> {
