@@ -317,6 +317,7 @@ impl IdempotencyLayer {
     /// Treats all requests with the same operation name, scope and key as duplicates, even if their paths differ.
     ///
     /// The body is not buffered, and only [`compare_headers`](Self::compare_headers) still applies. This replaces [`compare_with`](Self::compare_with).
+    /// The key is in flight during the upload, so the handler gets an error if no data arrives for five minutes.
     #[must_use]
     pub fn compare_nothing(self) -> Self {
         self.with_comparison(|comparison| comparison.content = Content::Nothing)

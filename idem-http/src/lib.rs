@@ -71,6 +71,7 @@ mod service;
 mod target;
 mod timeout;
 mod unread;
+mod upload;
 mod verdict;
 mod webhook;
 

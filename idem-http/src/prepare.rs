@@ -15,6 +15,7 @@ use crate::problem::Problem;
 use crate::request::Routing;
 use crate::target::{Address, Payload, Target};
 use crate::unread::Peek;
+use crate::upload::Upload;
 
 const MAX_BUFFERED: usize = 2 << 20;
 
@@ -83,7 +84,7 @@ async fn locate(
             Err(response) => return Err(Refusal::Response(response.into())),
         },
     };
-    let (payload, body) = receive(&config, body).await?;
+    let (payload, body) = receive(&config, parts, body).await?;
     let level = Level::new(own, scope.as_ref(), &key, outer);
     if !level.joins {
         routing.warn_if_unrouted();
@@ -114,7 +115,7 @@ async fn locate(
 }
 
 /// Buffers the body if it is compared. Returns what the fingerprint needs, and the body for the handler.
-async fn receive(config: &Config, body: Body) -> Result<(Payload, Body), Problem> {
+async fn receive(config: &Config, parts: &Parts, body: Body) -> Result<(Payload, Body), Problem> {
     let (max, compares) = (config.max_request.unwrap_or(MAX_BUFFERED), config.comparison().covers_body());
     let is_limited = compares || config.max_request.is_some();
     if is_limited && body.size_hint().lower() > max as u64 {
@@ -125,5 +126,5 @@ async fn receive(config: &Config, body: Body) -> Result<(Payload, Body), Problem
         return Ok((Payload::Buffered(whole.data.clone()), whole.into()));
     }
     let (peek, body) = Peek::new(if is_limited { Body::new(Limited::new(body, max)) } else { body }, max);
-    Ok((Payload::Unread(peek), body))
+    Ok((Payload::Unread(peek), Body::new(Upload::new(body, config, parts))))
 }

@@ -140,6 +140,20 @@ async fn only_a_compared_body_is_limited() {
 }
 
 #[tokio::test]
+async fn a_duplicate_can_finish_sending_a_body_that_is_not_compared() {
+    let server = redis();
+    // actix-web decides for itself how long it lingers.
+    let service = apps::axum(vec![layer(&engine(&server, Policy::new())).compare_nothing()]).await;
+    ask(&service, "200").await;
+    let body = vec![0; 32 << 20];
+    let mut socket = open(&service, "200", body.len(), "").await;
+    socket.write_all(&body).await.expect("the connection stays open");
+    let mut status = [0; 12];
+    socket.read_exact(&mut status).await.unwrap();
+    assert_eq!((&status, service.runs()), (b"HTTP/1.1 200", 1));
+}
+
+#[tokio::test]
 async fn of_concurrent_duplicates_one_runs() {
     on_each(plain, async |service, _| {
         let _first = open(&service, "slow", 0, "").await;

@@ -1,6 +1,9 @@
 //! Request bodies that are not compared.
 
 use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
@@ -8,11 +11,12 @@ use axum::extract::{DefaultBodyLimit, Request};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{iter, pending};
+use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use idem::Engine;
 use idem::http::{IdempotencyLayer, KeptResponse, Verdict};
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::direct::{JSON, KEY, call, post, shared, typed};
 use crate::support::LONG;
@@ -45,6 +49,41 @@ async fn it_is_limited_only_on_request() {
             413
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_upload_frees_its_key_but_a_slow_one_finishes() {
+    let app = measure().layer(shared().compare_nothing());
+    let stalled = Body::from_stream(iter([io::Result::Ok("first")]).chain(pending()));
+    assert_eq!(timeout(100 * LONG, call(&app, post("/"), stalled)).await.expect("it ends").status, 400);
+    let slow = iter(0..3).then(async |_| {
+        sleep(Duration::from_secs(200)).await;
+        io::Result::Ok("a")
+    });
+    assert_eq!(call(&app, post("/"), Body::from_stream(slow)).await.text(), "3");
+}
+
+/// Ends without an error before its announced length, like a cancelled HTTP/2 request in older versions of hyper.
+struct Cancelled;
+
+impl http_body::Body for Cancelled {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        Poll::Ready(None)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(3)
+    }
+}
+
+#[tokio::test]
+async fn a_truncated_upload_is_not_stored_as_a_success() {
+    let app = measure().layer(shared().compare_nothing());
+    assert_eq!(call(&app, post("/"), Body::new(Cancelled)).await.status, 400);
+    assert_eq!(call(&app, post("/"), "abc").await.text(), "3");
 }
 
 #[tokio::test]

@@ -1,0 +1,89 @@
+//! Guards a request body that is still arriving when its key is claimed.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use std::{io, mem};
+
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Version, header};
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use http_body_util::BodyExt as _;
+use tokio::runtime::Handle;
+use tokio::time::{Sleep, sleep, timeout};
+
+use crate::body::{Body, BoxError};
+use crate::config::Config;
+
+/// How long a handler waits for more data. Without a limit, a client that vanishes would leave its key in flight forever.
+const IDLE_LIMIT: Duration = Duration::from_secs(300);
+/// How long the body of a request that never reached its handler is read and discarded.
+const LINGER_LIMIT: Duration = Duration::from_secs(30);
+
+pub(crate) struct Upload {
+    body: Body,
+    /// How many of the announced bytes have not arrived.
+    missing: u64,
+    idle: Option<Pin<Box<Sleep>>>,
+    /// Whether to read the body if nobody else does. Otherwise hyper closes the connection, and a client that is still sending
+    /// gets a reset instead of its replay.
+    lingers: bool,
+}
+
+impl Upload {
+    pub(crate) fn new(body: Body, config: &Config, parts: &Parts) -> Self {
+        // actix-web lingers by itself, HTTP/2 can stop a single stream, and a client that sends `Expect` waits for the response.
+        let lingers =
+            !config.is_actix && parts.version < Version::HTTP_2 && !parts.headers.contains_key(header::EXPECT);
+        Self { missing: body.size_hint().lower(), body, idle: None, lingers }
+    }
+}
+
+impl HttpBody for Upload {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let failure = |kind, message| Poll::Ready(Some(Err(io::Error::new(kind, message).into())));
+        self.lingers = false;
+        let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) else {
+            ready!(self.idle.get_or_insert_with(|| Box::pin(sleep(IDLE_LIMIT))).as_mut().poll(cx));
+            return failure(io::ErrorKind::TimedOut, "the client stopped sending the request body");
+        };
+        self.idle = None;
+        match &frame {
+            Some(Ok(frame)) => {
+                self.missing = self.missing.saturating_sub(frame.data_ref().map_or(0, Bytes::len) as u64);
+            }
+            // Older versions of hyper end the body of a cancelled HTTP/2 request without an error. The body must agree that data
+            // is missing, because one that decodes may have announced its encoded length.
+            None if mem::take(&mut self.missing) > 0 && self.body.size_hint().lower() > 0 => {
+                return failure(io::ErrorKind::UnexpectedEof, "the request body is incomplete");
+            }
+            _ => {}
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.missing == 0 && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        if self.lingers
+            && !self.body.is_end_stream()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let mut body = mem::take(&mut self.body);
+            let discard = async move { while let Some(Ok(_)) = body.frame().await {} };
+            runtime.spawn(async { timeout(LINGER_LIMIT, discard).await });
+        }
+    }
+}
