@@ -141,7 +141,8 @@ where
         let ActixMiddleware { config, extensions } = &self.middleware;
         let untouched = |request| Box::pin(self.inner.call(request).map_ok(ServiceResponse::map_into_boxed_body));
         // Most requests are reads, which need no copy.
-        if config.admit.is_none() && config.methods.iter().all(|method| method != request.method().as_str()) {
+        let is_unlisted = config.methods.iter().all(|method| method != request.method().as_str());
+        if is_unlisted && config.admit.is_none() && !request.extensions().contains::<Arc<Protection>>() {
             return untouched(request);
         }
         let Ok(mut parts) = convert::request_head(&request) else {

@@ -84,7 +84,12 @@ pub(crate) fn decide(config: &Config, parts: &Parts) -> Path {
     };
     match key {
         Some(Ok(key)) if config.is_webhook => Path::Admitted(Some(Ok(webhook::delivery(config, parts, key)))),
-        None if !is_listed || outer.is_some() => Path::Untouched,
+        None if !is_listed || outer.is_some() => {
+            if let Some(outer) = outer {
+                outer.hold.pass_through(config);
+            }
+            Path::Untouched
+        }
         key => Path::Admitted(key),
     }
 }

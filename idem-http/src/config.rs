@@ -90,6 +90,10 @@ impl Config {
         self.storage.as_ref().and_then(|storage| storage.policy).map_or(base, |policy| policy.inherit_from(base))
     }
 
+    pub(crate) fn discards(&self) -> bool {
+        self.policy().get_max_result() == 0
+    }
+
     /// Returns the headers that may carry the key, in order of preference.
     pub(crate) fn headers(&self) -> &[HeaderName] {
         match &self.header {

@@ -37,6 +37,7 @@ pub(crate) struct Hold {
     options: Mutex<Arc<Config>>,
     is_delegated: AtomicBool,
     is_interrupted: AtomicBool,
+    is_secret: AtomicBool,
     interruptions: mpsc::UnboundedSender<Interruption>,
     withdrawals: mpsc::UnboundedSender<oneshot::Sender<Attempt>>,
 }
@@ -57,6 +58,7 @@ impl Hold {
             task: outer.map_or_else(task::try_id, |outer| outer.hold.task),
             is_delegated: false.into(),
             is_interrupted: false.into(),
+            is_secret: false.into(),
             interruptions: interruptions.0,
             withdrawals: withdrawals.0,
         };
@@ -82,6 +84,16 @@ impl Hold {
 
     pub(crate) fn options(&self) -> Arc<Config> {
         Arc::clone(&self.options.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Notes that the request has passed through `inner` without a key. Its response is as secret as if it had one.
+    pub(crate) fn pass_through(&self, inner: &Config) {
+        self.is_secret.fetch_or(inner.discards(), Relaxed);
+    }
+
+    /// Whether the response must stay out of the record.
+    pub(crate) fn discards(&self) -> bool {
+        self.is_secret.load(Relaxed) || self.options().discards()
     }
 
     /// Whether an inner layer has taken over. This one must not store the response then, because a replay would bypass that layer.

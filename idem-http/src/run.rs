@@ -104,7 +104,7 @@ pub(crate) async fn run<E: 'static>(
                 }
                 Err(_) => {}
             }
-            Some(judge(&hold.options(), target, reply, relay).await)
+            Some(judge(hold, target, reply, relay).await)
         });
         let attempt = pin!(guarded(attempt, || hold.has_moved()).unwrap_or_else(|end| Some(Err(end))));
         let running = target.call(hold.options().policy()).run_or_withdraw(&returns, attempt, previous.take());
@@ -152,11 +152,12 @@ fn of_failure(config: &Config, is_timeout: bool) -> Verdict {
 
 /// Decides whether the handler's reply is stored, and reads it if so.
 async fn judge<E: 'static>(
-    config: &Config,
+    hold: &Hold,
     target: &Target,
     reply: Reply<E>,
     relay: &mut Relay,
 ) -> Result<Recorded, Unstored<E>> {
+    let config = &hold.options();
     let response = reply.map_err(|error| Unstored::Service(of_failure(config, timeout::is_error(&error)), error))?;
     if !Attempt::current().is_protected() {
         return Ok(Recorded::unread(response));
@@ -166,7 +167,7 @@ async fn judge<E: 'static>(
         |status: StatusCode| target.has_broken_upload() && (status.is_client_error() || status.is_server_error());
     let classify = |status| if is_retried(status) { Verdict::Release } else { config.verdict(status) };
     match record(config, response, classify, relay).await {
-        (Verdict::Keep, Recorded::Fresh { unsent, .. }) if config.policy().get_max_result() == 0 => {
+        (Verdict::Keep, Recorded::Fresh { unsent, .. }) if hold.discards() => {
             Ok(Recorded::Fresh { unsent, kept: KeptResponse::discarded().encode(Codec::Bytes, usize::MAX) })
         }
         (Verdict::Keep, recorded) => Ok(recorded),
