@@ -35,7 +35,10 @@ pub(super) fn request_head(request: &ServiceRequest) -> Result<Parts, http::Erro
     let copy = Request::builder().method(request.method().as_str()).uri(request.uri().to_string()).version(version);
     let (mut parts, ()) = copy.body(())?.into_parts();
     parts.headers = from_headers(request.headers());
-    if let Some(pattern) = request.match_pattern() {
+    // Before routing, `match_pattern` searches for the path as it was sent, but the router decodes it first.
+    let decoded = || request.resource_map().match_pattern(request.match_info().as_str());
+    let is_escaped = request.match_info().as_str() != request.path() && !request.match_info().unprocessed().is_empty();
+    if let Some(pattern) = if is_escaped { decoded() } else { request.match_pattern().or_else(decoded) } {
         parts.extensions.insert(Pattern(pattern));
     }
     let extensions = request.extensions();
