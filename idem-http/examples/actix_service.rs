@@ -5,6 +5,8 @@
 //! curl -i localhost:8080/charges -H 'authorization: Bearer token-of-acme' -H 'idempotency-key: order-1' --json 4200
 //! ```
 
+use std::time::Duration;
+
 use actix_web::error::ErrorUnauthorized;
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
 use idem::http::{IdempotencyLayer, Problem, parse_key};
@@ -61,5 +63,14 @@ pub(crate) fn routes(config: &mut web::ServiceConfig, engine: &Engine) {
 async fn main() -> std::io::Result<()> {
     // All workers share one engine, so create it outside the closure.
     let engine = Engine::in_memory();
-    HttpServer::new(move || App::new().configure(|config| routes(config, &engine))).bind("127.0.0.1:8080")?.run().await
+    let draining = engine.clone();
+    HttpServer::new(move || App::new().configure(|config| routes(config, &engine)))
+        // Stopping a worker cancels the handlers whose clients have gone, so wait for them first. In production, also await SIGTERM.
+        .shutdown_signal(async move {
+            let _ = tokio::signal::ctrl_c().await;
+            draining.shutdown(Duration::from_secs(20)).await;
+        })
+        .bind("127.0.0.1:8080")?
+        .run()
+        .await
 }
