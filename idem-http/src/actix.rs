@@ -59,6 +59,7 @@ impl IdempotencyLayer {
 ///
 /// The layer's options use the types of version 1 of the `http` crate, and its functions receive a copy of the request head. A
 /// handler finds its [`Attempt`] in the request's extensions, and can put a [`Verdict`](crate::Verdict) in the response's.
+/// Tests need actix-web's runtime, as with `#[actix_web::test]`.
 #[derive(Clone)]
 pub struct ActixMiddleware {
     config: Arc<Config>,

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use bytes::Bytes;
+use http::Response;
 use http::request::Parts;
-use http::{HeaderValue, Response};
 use http_body::Body as HttpBody;
 
 use crate::body::{Body, BoxError};
@@ -96,9 +96,11 @@ pub(crate) fn decide(config: &Config, parts: &Parts) -> Path {
 
 fn read_key(config: &Config, parts: &Parts, outer: Option<&Protection>) -> Result<Option<String>, Problem> {
     let may_be_short = config.is_webhook || config.scope.is_some() || outer.is_some_and(Protection::is_scoped);
-    let header = config.headers().iter().find(|name| parts.headers.contains_key(*name));
-    let values = header.into_iter().flat_map(|name| parts.headers.get_all(name));
-    let detail = match parse_key(values.map(HeaderValue::as_bytes))? {
+    let mut headers = config.headers().iter().filter_map(|name| parse_key(parts.headers.get_all(name)).transpose());
+    let (key, other) = (headers.next().transpose()?, headers.next().transpose()?);
+    let detail = match key {
+        // A signature covers only one of them.
+        _ if other.is_some() && other != key => "The request must have only one message ID.",
         None if config.is_webhook => "This endpoint requires a header with the ID of the webhook message.",
         None if config.is_required => {
             "This endpoint requires an idempotency key, such as a UUID. Send the same key with every retry."

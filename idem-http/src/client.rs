@@ -58,6 +58,10 @@ impl Client {
             Err(Unstored::Idem(error)) => return self.fail(Problem::from(&error), error.into(), relay).map(Ok),
         };
         let response = match recorded {
+            // A sender retries a webhook until it gets a success, and ignores the body.
+            Recorded::Replayed(stored) if stored.is_discarded() && config.is_webhook => {
+                replay(Response::new("").into(), self.accepted, config)
+            }
             Recorded::Replayed(stored) if stored.is_discarded() => self.problem(&Problem::discarded()),
             Recorded::Replayed(stored) => replay(stored, self.accepted, config),
             Recorded::Fresh { unsent: Ok(response), .. } => response,

@@ -94,7 +94,7 @@ impl Config {
         self.policy().get_max_result() == 0
     }
 
-    /// Returns the headers that may carry the key, in order of preference.
+    /// Returns the headers that may carry the key.
     pub(crate) fn headers(&self) -> &[HeaderName] {
         match &self.header {
             Some(header) => slice::from_ref(header),
@@ -119,14 +119,16 @@ impl Config {
     /// Classifies a response that has no verdict of its own.
     pub(crate) fn verdict(&self, status: StatusCode) -> Verdict {
         match self.storage.as_ref().and_then(|storage| storage.verdict).unwrap_or(Verdict::from)(status) {
-            Verdict::Release if timeout::is_status(status) => self.timeout_verdict(),
+            Verdict::Release | Verdict::Reject if timeout::is_status(status) && self.blocks_timeouts() => {
+                Verdict::Unknown
+            }
             verdict => verdict,
         }
     }
 
     /// A timeout inside the layer may have cancelled the handler, so the crash policy applies.
-    pub(crate) fn timeout_verdict(&self) -> Verdict {
-        if self.policy().get_on_crash() == OnCrash::Rerun { Verdict::Release } else { Verdict::Unknown }
+    pub(crate) fn blocks_timeouts(&self) -> bool {
+        self.policy().get_on_crash() != OnCrash::Rerun
     }
 
     pub(crate) fn omits(&self, name: &HeaderName) -> bool {

@@ -121,10 +121,11 @@ async fn receive(config: &Config, parts: &Parts, body: Body) -> Result<(Payload,
     if is_limited && body.size_hint().lower() > max as u64 {
         return Err(Problem::too_large());
     }
+    let body = Body::new(Upload::new(body, config, parts));
     if compares {
         let whole = body::read(body, max).await.map_err(Problem::unreadable)?;
         return Ok((Payload::Buffered(whole.data.clone()), whole.into()));
     }
     let (peek, body) = Peek::new(if is_limited { Body::new(Limited::new(body, max)) } else { body }, max);
-    Ok((Payload::Unread(peek), Body::new(Upload::new(body, config, parts))))
+    Ok((Payload::Unread(peek), body))
 }

@@ -147,7 +147,7 @@ fn unjudged<E>(reply: Reply<E>) -> Result<Recorded, Unstored<E>> {
 
 /// Returns the verdict for an error of the inner service.
 fn of_failure(config: &Config, is_timeout: bool) -> Verdict {
-    if is_timeout { config.timeout_verdict() } else { Verdict::Release }
+    if is_timeout && config.blocks_timeouts() { Verdict::Unknown } else { Verdict::Release }
 }
 
 /// Decides whether the handler's reply is stored, and reads it if so.

@@ -1,4 +1,4 @@
-//! Guards a request body that is still arriving when its key is claimed.
+//! Guards the body of a request with a key against stalls and truncation.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -16,7 +16,7 @@ use tokio::time::{Sleep, sleep, timeout};
 use crate::body::{Body, BoxError};
 use crate::config::Config;
 
-/// How long a handler waits for more data. Without a limit, a client that vanishes would leave its key in flight forever.
+/// How long to wait for more data. Without a limit, a client that vanishes could leave its key in flight forever.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 /// How long the body of a request that never reached its handler is read and discarded.
 const LINGER_LIMIT: Duration = Duration::from_secs(30);

@@ -122,9 +122,10 @@ async fn a_timeout_between_layers_treats_task_locals_alike() {
 #[tokio::test(start_paused = true)]
 async fn an_inner_timeout_follows_the_crash_policy() {
     for status in [408, 504] {
-        for (policy, retry, runs) in [(REFUSE, 409, 1), (Policy::inherit(), status, 2)] {
+        let rejecting = shared().policy(REFUSE).verdict(|_| Verdict::Reject);
+        for (layer, retry, runs) in [(shared().policy(REFUSE), 409, 1), (rejecting, 409, 1), (shared(), status, 2)] {
             let (app, charges) = charging(|| "done");
-            let app = app.layer(limit(status)).layer(shared().policy(policy));
+            let app = app.layer(limit(status)).layer(layer);
             assert_eq!(call(&app, post("/"), "").await.status, status);
             assert_eq!((call(&app, post("/"), "").await.status, charges.load(SeqCst)), (retry, runs));
         }

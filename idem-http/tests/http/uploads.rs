@@ -81,9 +81,11 @@ impl http_body::Body for Cancelled {
 
 #[tokio::test]
 async fn a_truncated_upload_is_not_stored_as_a_success() {
-    let app = measure().layer(shared().compare_nothing());
-    assert_eq!(call(&app, post("/"), Body::new(Cancelled)).await.status, 400);
-    assert_eq!(call(&app, post("/"), "abc").await.text(), "3");
+    for layer in [shared(), shared().compare_nothing(), shared().compare_nothing().verdict(|_| Verdict::Keep)] {
+        let app = measure().layer(layer);
+        assert_eq!(call(&app, post("/"), Body::new(Cancelled)).await.status, 400);
+        assert_eq!(call(&app, post("/"), "abc").await.text(), "3");
+    }
 }
 
 #[tokio::test]

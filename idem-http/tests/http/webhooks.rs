@@ -26,7 +26,18 @@ async fn either_header_identifies_a_message_whatever_its_body() {
         assert_eq!(call(&app, Request::post("/").header(header, "msg_1"), body).await.text(), "1");
     }
     call(&app, Request::post("/"), "").await.assert_problem(400, "invalid_key");
+    assert_eq!(call(&app, delivery("/").header("svix-id", "msg_1"), "").await.text(), "1");
+    call(&app, delivery("/").header("svix-id", "msg_2"), "").await.assert_problem(400, "invalid_key");
     assert_eq!(call(&app, Request::get("/"), "").await.text(), "2");
+}
+
+#[tokio::test]
+async fn a_duplicate_succeeds_even_if_its_response_was_discarded() {
+    let app = counter().layer(shared().webhook().policy(Policy::inherit().discard_result()));
+    for text in ["1", ""] {
+        let answer = call(&app, delivery("/"), "").await;
+        assert_eq!((answer.status, answer.text()), (200, text));
+    }
 }
 
 #[tokio::test]
