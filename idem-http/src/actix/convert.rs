@@ -17,7 +17,7 @@ use futures_util::{Stream, TryStreamExt as _};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use http_body_util::{BodyDataStream, LengthLimitError, StreamBody};
+use http_body_util::{BodyStream, LengthLimitError, StreamBody};
 use idem_core::Attempt;
 use send_wrapper::SendWrapper;
 
@@ -57,7 +57,8 @@ pub(super) fn request_body(request: &mut ServiceRequest) -> Body {
 }
 
 pub(super) fn payload(body: Body) -> Payload {
-    let chunks = BodyDataStream::new(body).try_filter(|chunk| now(!chunk.is_empty())).map_err(|error| {
+    let data = |frame: Frame<Bytes>| now(Ok(frame.into_data().ok().filter(|chunk| !chunk.is_empty())));
+    let chunks = BodyStream::new(body).try_filter_map(data).map_err(|error| {
         if error.is::<LengthLimitError>() {
             return PayloadError::Overflow;
         }
