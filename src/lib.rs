@@ -22,9 +22,9 @@ pub mod store {
 /// Types for making calls without the attribute, and for custom keys and result encodings.
 pub mod call {
     pub use idem_core::{
-        AlreadyInstalled, Argument, Call, CarriesIdem, DecodeError, DecodeReason, EncodeError, Errors, FieldsWriter,
-        Fingerprint, FingerprintBuilder, FingerprintError, InvalidKey, Judged, Keepable, Key, Mapped, Operation,
-        Recovering, Reply, Resolving,
+        AlreadyInstalled, Amending, Argument, Call, CarriesIdem, DecodeError, DecodeReason, EncodeError, Errors,
+        FieldsWriter, Fingerprint, FingerprintBuilder, FingerprintError, InvalidKey, Judged, Keepable, Key, Listing,
+        Mapped, Operation, Recovering, Reply, Resolving,
     };
 }
 

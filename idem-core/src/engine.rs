@@ -1,10 +1,12 @@
 //! The engine: what all calls of one application share.
 
+pub(crate) mod amend;
 pub(crate) mod builder;
 mod confirm;
 pub(crate) mod current;
 pub(crate) mod deferred;
 pub(crate) mod fallback;
+pub(crate) mod listing;
 mod names;
 pub(crate) mod nesting;
 pub(crate) mod owned;

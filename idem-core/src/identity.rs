@@ -108,6 +108,46 @@ impl Identity {
         &self.text
     }
 
+    /// Returns the parts of the scope as the caller passed them. There are none without a scope.
+    ///
+    /// Returns `None` if a digest has replaced the scope and key.
+    #[must_use]
+    pub fn scope_parts(&self) -> Option<Vec<String>> {
+        let (scope, _) = self.scope_and_key()?;
+        if scope.is_empty() { Some(Vec::new()) } else { scope.split(SCOPE_SEPARATOR).map(key::raw_part).collect() }
+    }
+
+    /// Returns the parts of the key as the caller passed them, with nested keys flattened.
+    ///
+    /// Returns `None` if a digest has replaced the scope and key.
+    ///
+    /// ```
+    /// use idem_core::{Key, Identity};
+    ///
+    /// let identity = Identity::new("orders.ship", None, &Key::of(&("gid://shop/Order/17", [1, 2]))?);
+    /// assert_eq!(identity.key_parts().unwrap(), ["gid://shop/Order/17", "1", "2"]);
+    /// # Ok::<_, idem_core::InvalidKey>(())
+    /// ```
+    #[must_use]
+    pub fn key_parts(&self) -> Option<Vec<String>> {
+        self.scope_and_key()?.1.split(SEPARATOR).map(key::raw_part).collect()
+    }
+
+    fn scope_and_key(&self) -> Option<(&str, &str)> {
+        self.text.split_once(SEPARATOR)?.1.split_once(SEPARATOR)
+    }
+
+    /// Returns the [downstream key](crate::Attempt::downstream_key) that attempts of this identity derive.
+    #[must_use]
+    pub fn downstream_key(&self, downstream: &str) -> String {
+        let mut digest = blake3::Hasher::new_derive_key("idem 2026-11-30 downstream key");
+        digest.update(self.text.as_bytes());
+        // In an identity's text there is no control character, so this is where it ends.
+        digest.update(b"\0");
+        digest.update(downstream.as_bytes());
+        digest.finalize().to_hex()[..32].to_owned()
+    }
+
     /// The name, for metrics. A literal isn't copied.
     pub(crate) fn shared_name(&self) -> Cow<'static, str> {
         self.name.clone()

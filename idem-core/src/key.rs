@@ -217,6 +217,11 @@ pub(crate) fn escape(text: &mut String, part: &str) {
     let _ = Escape { text, blank: &mut blank }.write_str(part);
 }
 
+/// Decodes one part of a key's text, dropping the marks of nested keys.
+pub(crate) fn raw_part(escaped: &str) -> Option<String> {
+    unescaped(&escaped.replace(OPEN, "").replace(CLOSE, ""))
+}
+
 /// The text from which [`escape`] made `escaped`; `None` if there is none.
 pub(crate) fn unescaped(escaped: &str) -> Option<String> {
     let mut pieces = escaped.split('%');

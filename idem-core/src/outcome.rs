@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::{Codec, DecodeError, EncodeError};
+use crate::codec::{Codec, DecodeError, DecodeReason, EncodeError};
 use crate::record::{Fence, Kept};
 
 /// A result that can be stored and replayed: any `Serialize + DeserializeOwned` type, or an [`Outcome`] of one.
@@ -55,6 +55,30 @@ impl<T: Keepable> Keepable for Outcome<T> {
 
     fn answered(self, answered: Answered) -> Self {
         Self { answered, ..self }
+    }
+}
+
+impl Kept {
+    /// Encodes `result` as a call with `codec` would, without a size limit or compression.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the value cannot be stored and read back.
+    pub fn encode<T: Keepable>(result: &T, codec: Codec) -> Result<Self, EncodeError> {
+        result.encode(codec, usize::MAX)
+    }
+
+    /// Decodes the result as a `T`, as a duplicate would.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the result has another type, was not stored, or needs a codec that this build lacks.
+    pub fn decode<T: Keepable>(&self) -> Result<T, DecodeError> {
+        let kept = self.clone();
+        #[cfg(feature = "compression")]
+        let kept = kept.decompressed()?;
+        let codec = kept.codec.ok_or_else(|| DecodeError::new::<T>(DecodeReason::Malformed, None))?;
+        T::decode(codec, &kept.payload)
     }
 }
 

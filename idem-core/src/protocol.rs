@@ -4,20 +4,24 @@
 //! [`MemoryStore`](crate::MemoryStore) applies them under a lock, and the Redis store mirrors them in Lua. They never
 //! read a clock; the store supplies the record's remaining TTL.
 
+mod amend;
 mod claim;
 mod complete;
 mod confirm;
 mod inspect;
 #[doc(hidden)]
 pub mod locate;
+mod read;
 mod release;
 mod renew;
 mod resolve;
 
+pub use amend::{Amend, AmendReply, Amendment, Expected, amend};
 pub use claim::{Claim, ClaimReply, Grant, OnCrash, Replay, claim, recognise};
 pub use complete::{Complete, CompleteReply, complete};
 pub use confirm::{Confirm, ConfirmReply, Written};
 pub use inspect::{Cursor, Found, InspectReply, Inspection, List, Page, Status, inspect};
+pub use read::{Reading, read};
 pub use release::{GivenUp, Release, ReleaseReply, release, release_without_memory};
 pub use renew::{Renew, RenewReply, renew};
 pub use resolve::{Resolution, Resolve, ResolveReply, resolve};
@@ -26,6 +30,9 @@ use crate::record::{Corrupt, Origin, Owner, Record, State};
 
 /// The minimum TTL of an unknown outcome in milliseconds, which gives an operator seven days to resolve it.
 pub const UNKNOWN_TTL: u64 = 7 * 86_400_000;
+
+/// The TTL that an operator's write gives a record without an expiry: ten years, the longest retention.
+const LONGEST_TTL: u64 = 3650 * 86_400_000;
 
 /// The floor of a withdrawn takeover. It exceeds every TTL, so the lease has expired, and it marks the attempt as already
 /// subtracted from the count.
@@ -81,6 +88,17 @@ impl<R> Step<R> {
 }
 
 impl Stored<'_> {
+    /// Returns the write that makes this record `record` on behalf of an operator. It never shortens the TTL unless `ttl`
+    /// `is_exact`, in which case the TTL is set even if nothing else changes.
+    fn rewrite(&self, record: Record, ttl: u64, is_exact: bool) -> Write {
+        match (record == *self.record, is_exact) {
+            (true, true) => Write::Extend { life: ttl },
+            (true, false) => Write::Nothing,
+            (false, true) => Write::Put { record, life: ttl },
+            (false, false) => Write::Put { record, life: ttl.max(self.left.unwrap_or(LONGEST_TTL)) },
+        }
+    }
+
     /// What is left of the lease of a record in flight, in milliseconds. Zero: it is over.
     fn lease_left(&self, owner: &Owner) -> Result<u64, Corrupt> {
         let left = self.left.ok_or(Corrupt::NoExpiry)?;

@@ -24,7 +24,7 @@ use futures_util::future::BoxFuture;
 use crate::durability::Durability;
 use crate::identity::Identity;
 use crate::preflight::Preflight;
-use crate::protocol::{Confirm, ConfirmReply, List, Resolve, ResolveReply};
+use crate::protocol::{Amend, AmendReply, Confirm, ConfirmReply, List, Reading, Resolve, ResolveReply};
 use crate::record::Corrupt;
 
 pub use atomic::{RecordStore, UpdateHint};
@@ -76,6 +76,23 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
 
     /// Applies an operator's resolution.
     fn resolve(&self, request: &Resolve) -> impl Future<Output = Result<ResolveReply, StoreError>> + Send;
+
+    /// Applies an operator's amendment. The default implementation fails with [`StoreError::Config`].
+    fn amend(&self, request: &Amend) -> impl Future<Output = Result<AmendReply, StoreError>> + Send {
+        let _ = request;
+        async { Err(StoreError::Config("the store does not implement `Store::amend`".into())) }
+    }
+
+    /// Returns a whole record without modifying it. The default implementation fails with [`StoreError::Config`].
+    fn read(&self, identity: &Identity) -> impl Future<Output = Result<Reading, StoreError>> + Send {
+        let _ = identity;
+        async { Err(StoreError::Config("the store does not implement `Store::read`".into())) }
+    }
+
+    /// Returns whether the store reads from a replica, whose records may be stale. The default is `false`.
+    fn is_replica(&self) -> impl Future<Output = Result<bool, StoreError>> + Send {
+        async { Ok(false) }
+    }
 
     /// Returns a record's status without modifying it.
     fn inspect(&self, identity: &Identity) -> impl Future<Output = Result<InspectReply, StoreError>> + Send;
@@ -207,6 +224,7 @@ macro_rules! any_store {
             fn supports(&self, level: Durability) -> bool;
             fn has_cached_result(&self, request: &Claim) -> bool;
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>>;
+            fn is_replica(&self) -> Answer<'_, bool>;
             $(fn $verb<'a>(&'a self, request: &'a $request) -> Answer<'a, $reply>;)*
         }
 
@@ -235,6 +253,10 @@ macro_rules! any_store {
                 Box::pin(Store::preflight(self, level))
             }
 
+            fn is_replica(&self) -> Answer<'_, bool> {
+                Box::pin(Store::is_replica(self))
+            }
+
             $(fn $verb<'a>(&'a self, request: &'a $request) -> Answer<'a, $reply> {
                 Box::pin(Store::$verb(self, request))
             })*
@@ -248,7 +270,9 @@ any_store! {
     complete: Complete => CompleteReply,
     release: Release => ReleaseReply,
     resolve: Resolve => ResolveReply,
+    amend: Amend => AmendReply,
     inspect: Identity => InspectReply,
+    read: Identity => Reading,
     list: List => Page,
     confirm: Confirm => ConfirmReply,
 }

@@ -6,6 +6,7 @@ mod connections;
 #[cfg(feature = "sqlx")]
 mod derived;
 mod list;
+mod locks;
 mod preflight;
 mod swap;
 
@@ -102,6 +103,14 @@ impl RecordStore for PostgresStore {
 
     async fn page(&self, request: &List) -> Result<Page, StoreError> {
         list::page(&self.connections, request).await
+    }
+
+    async fn check_replica(&self) -> Result<bool, StoreError> {
+        Fields::first(self.connections.read("SELECT boolsend(pg_is_in_recovery())", &[]).await?).flag()
+    }
+
+    async fn check_locked(&self, identity: &Identity) -> Result<bool, StoreError> {
+        locks::is_locked(&self.connections, identity).await
     }
 
     fn apply_timeout(&mut self, timeout: Duration) {

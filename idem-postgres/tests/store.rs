@@ -27,6 +27,7 @@ async fn it_keeps_every_promise_of_a_store() {
     let Some((_server, _, store)) = start().await else { return };
     conformance::all(&store).await;
     conformance::withdraw::all(&store).await;
+    conformance::amend::all(&store).await;
 }
 
 #[tokio::test]

@@ -56,7 +56,7 @@ if raw then
 
   local state, origin = string.sub(raw, 2, 2), string.sub(raw, 76)
   local own = string.sub(raw, 41, 62) == string.sub(proposed, 41, 62)
-  local bound = string.sub(raw, 4, 4) ~= '-'
+  local bound = string.sub(raw, 4, 4) ~= '-' and string.sub(raw, 19, 40) ~= ANY_ARGUMENTS
   if bound and string.sub(raw, 19, 40) ~= string.sub(proposed, 19, 40) then
     return 'mismatch'
   end

@@ -7,6 +7,8 @@
 local DIGITS = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
 -- The floor of a withdrawn takeover: its lease has expired, and its attempt is no longer counted.
 local WITHDRAWN_FLOOR = '9999999999999'
+-- The fingerprint that matches every call.
+local ANY_ARGUMENTS = '-any-arguments--------'
 
 -- What is wrong with a stored value, as a word; nil where it is a record of format 1.
 local function damage(raw)
@@ -75,6 +77,17 @@ end
 local function freed(raw)
   local origin = string.find(raw, '^1R') and string.sub(raw, 76) or 'a'
   return '1R' .. string.sub(raw, 3, 15) .. '---' .. string.sub(raw, 19, 75) .. origin
+end
+
+-- Replaces `raw` with an operator's `record`. The TTL never shrinks unless `ttl` is exact, in which case it is set
+-- even if nothing else changes. A record without an expiry gets ten years.
+local function rewrite(key, raw, record, ttl, is_exact)
+  if record ~= raw then
+    local left = is_exact and 0 or redis.call('PTTL', key)
+    redis.call('SET', key, record, 'PX', math.max(tonumber(ttl), left < 0 and 315360000000 or left))
+  elseif is_exact then
+    redis.call('PEXPIRE', key, ttl)
+  end
 end
 
 -- Rewrites an unfinished record that has an origin letter of the first release, and returns any other value unchanged.

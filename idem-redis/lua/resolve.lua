@@ -4,13 +4,15 @@
 -- ARGV[1]  the fence of the attempt that was looked at
 -- ARGV[2]  what became of it: 'finished' 'run_again' 'forget' 'forget_running'
 -- ARGV[3]  a finished record, of which state, codec and payload count; '' if it did not finish
--- ARGV[4]  how long the record is remembered, in ms
+-- ARGV[4]  the minimum TTL, in ms
+-- ARGV[5]  '1' to set exactly that TTL, else '0'
 --
 -- Replies: 'resolved' 'running' 'changed' 'absent' {'corrupt', word}
 
 -- include record.lua
 
 local key, fence, resolution, ending, ttl = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+local is_exact = ARGV[5] == '1'
 local forgets = resolution == 'forget' or resolution == 'forget_running'
 
 local raw = translate_origin(redis.call('GET', key))
@@ -47,12 +49,10 @@ if resolution == 'finished' then
 elseif not is_finished then
   resolved = freed(raw)
 end
-if raw == resolved then
-  return 'resolved' -- an earlier request may have done it
-end
-if is_finished or (state == 'R' and resolution == 'finished') then
+-- An earlier request may have written the same record.
+if raw ~= resolved and (is_finished or (state == 'R' and resolution == 'finished')) then
   return 'changed'
 end
 
-redis.call('SET', key, resolved, 'PX', ttl)
+rewrite(key, raw, resolved, ttl, is_exact)
 return 'resolved'

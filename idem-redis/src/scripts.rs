@@ -1,5 +1,6 @@
 //! Calls the scripts, with a file for each verb: it writes the request to `KEYS` and `ARGV`, and reads the reply.
 
+mod amend;
 mod claim;
 mod complete;
 mod confirm;
@@ -15,10 +16,11 @@ use redis::{Cmd, Value};
 use crate::error::RequestError;
 use crate::topology::Route;
 
+pub(crate) use amend::amend;
 pub(crate) use claim::claim;
 pub(crate) use complete::complete;
 pub(crate) use confirm::confirm;
-pub(crate) use inspect::{inspect, inspect_all};
+pub(crate) use inspect::{inspect, inspect_all, read};
 pub(crate) use release::release;
 pub(crate) use renew::renew;
 pub(crate) use resolve::resolve;

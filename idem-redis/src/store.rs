@@ -8,8 +8,8 @@ use std::time::Duration;
 use deadpool_redis::Pool;
 use idem_core::preflight::Preflight;
 use idem_core::protocol::{
-    Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List, Page, Release, ReleaseReply,
-    Renew, RenewReply, Resolve, ResolveReply,
+    Amend, AmendReply, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List, Page,
+    Reading, Release, ReleaseReply, Renew, RenewReply, Resolve, ResolveReply,
 };
 use idem_core::record::{Corrupt, Record};
 use idem_core::store::{Cause, Store, StoreError};
@@ -181,6 +181,28 @@ impl Store for RedisStore {
         let key = self.keyspace.key(&request.identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
         Ok(scripts::resolve(&mut route, &key, request).await?)
+    }
+
+    async fn amend(&self, request: &Amend) -> Result<AmendReply, StoreError> {
+        let key = self.keyspace.key(&request.identity);
+        let mut route = self.topology.route(&key, Purpose::Calls).await?;
+        Ok(scripts::amend(&mut route, &key, request).await?)
+    }
+
+    async fn read(&self, identity: &Identity) -> Result<Reading, StoreError> {
+        let key = self.keyspace.key(identity);
+        let mut route = self.topology.route(&key, Purpose::Calls).await?;
+        Ok(scripts::read(&mut route, &key).await?)
+    }
+
+    /// Reports the role that the server had when the store connected. Cluster and Sentinel always lead to primaries.
+    async fn is_replica(&self) -> Result<bool, StoreError> {
+        if self.topology.is_cluster() {
+            return Ok(false);
+        }
+        let key = self.keyspace.key_of("role");
+        let route = self.topology.route(&key, Purpose::Calls).await?;
+        Ok(route.connection.info().is_replica())
     }
 
     async fn inspect(&self, identity: &Identity) -> Result<InspectReply, StoreError> {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use idem_core::preflight::Preflight;
 use idem_core::protocol::{
-    Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, Found, InspectReply, List, Page, Release,
-    ReleaseReply, Renew, RenewReply, Resolve, ResolveReply,
+    Amend, AmendReply, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, Found, InspectReply, List,
+    Page, Reading, Release, ReleaseReply, Renew, RenewReply, Resolve, ResolveReply,
 };
 use idem_core::store::{Cause, StoreError};
 use idem_core::{Durability, Identity, Store};
@@ -164,6 +164,19 @@ impl<S: Store> Store for FaultyStore<S> {
 
     async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
         forward!(self.resolve(request), Resolve).await
+    }
+
+    async fn amend(&self, request: &Amend) -> Result<AmendReply, StoreError> {
+        forward!(self.amend(request), Resolve).await
+    }
+
+    async fn read(&self, identity: &Identity) -> Result<Reading, StoreError> {
+        let send = async { self.inner.read(&self.alias(identity)).await };
+        self.inject(StoreRequest::Inspect, Some(identity), send).await
+    }
+
+    async fn is_replica(&self) -> Result<bool, StoreError> {
+        self.inject(StoreRequest::Any, None, async { self.inner.is_replica().await }).await
     }
 
     async fn inspect(&self, identity: &Identity) -> Result<InspectReply, StoreError> {

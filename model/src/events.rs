@@ -1,7 +1,7 @@
 //! What happens in a world without its workers: time, losses, and people.
 
 use crate::mutation::Mutation;
-use crate::network::{FINISHED, FORGET, FORGET_RUNNING, RUN_AGAIN, Request, Verb};
+use crate::network::{BLOCK, CORRECT, DISCARD, FINISHED, FORGET, FORGET_RUNNING, RUN_AGAIN, Request, Verb};
 use crate::past::Loss;
 use crate::state::{Kind, Rec, Replica, State};
 use crate::steps::{Label, Model};
@@ -22,6 +22,7 @@ impl Model {
             self.resolve(state);
             self.forget(state);
         }
+        self.amend(state);
     }
 
     fn tick(&mut self, state: &State) {
@@ -94,10 +95,30 @@ impl Model {
         }
     }
 
+    /// An operator looks at a key, and changes it on the condition that it is still the same.
+    fn amend(&mut self, state: &State) {
+        if state.past.resolutions < self.world.amendments {
+            for (choice, what) in [
+                (CORRECT, "an operator stores a result"),
+                (BLOCK, "an operator blocks the key"),
+                (DISCARD, "an operator forgets what was seen"),
+            ] {
+                if choice == DISCARD && state.record.lease_left() > 0 && !self.world.forces {
+                    continue;
+                }
+                let mut sent = *state;
+                sent.past.resolutions += 1;
+                self.write(&mut sent, choice);
+                self.found(Label::Happens(what), sent);
+            }
+        }
+    }
+
     fn write(&self, state: &mut State, choice: u8) {
         let Rec { owner: from, fence: number, .. } = state.record;
+        let expects = if choice >= CORRECT { state.record.status() } else { 0 };
         for _ in 0..self.world.letters {
-            state.send(Request { verb: Verb::Resolve, from, number, choice, ..Request::NONE });
+            state.send(Request { verb: Verb::Resolve, from, number, choice, expects, ..Request::NONE });
         }
     }
 }

@@ -74,6 +74,8 @@ pub(crate) const GUARDS: &[(&str, Mutation, World)] = &[
     ("a freed record forgets its owner", FreedForgetsToken, RESOLVING),
     ("a freed record forgets that its attempt was not answered", FreedForgetsTakeover, THREE_RESOLVING),
     ("a freed record still counts its attempts", FreedKeepsCount, FORGETTING_LIMITED),
+    // amend
+    ("a record in any status is amended", AmendUncompared, AMENDING),
     // the worker
     ("a lease is counted from the repeated claim", LeaseFromRepeatedClaim, REPEATING),
     ("a renewed lease is counted from the reply", RenewalFromItsReply, RENEWING),

@@ -183,6 +183,17 @@ fn two_workers_and_a_person_who_forces() {
 }
 
 #[test]
+fn two_workers_and_an_operator_who_amends() {
+    println!("{}", holds(AMENDING, 110_000));
+    println!("{}", holds(AMENDING_BY_FORCE, 110_000));
+}
+
+#[test]
+fn two_workers_and_an_operator_who_takes_a_change_back() {
+    println!("{}", holds(TAKING_BACK, 190_000));
+}
+
+#[test]
 fn two_workers_and_a_record_that_is_lost() {
     println!("{}", holds(VANISHING, 110_000));
 }

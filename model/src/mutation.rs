@@ -70,6 +70,7 @@ pub(crate) enum Mutation {
     ShedsUnknown,
     ResolveUncompared,
     ResolveRunning,
+    AmendUncompared,
     ResolveOverFinished,
     FreedForgetsToken,
     FreedForgetsTakeover,
@@ -116,6 +117,7 @@ impl Mutation {
             }
             (M::ReleasedOpens, Verb::Release) if question.choice == RELEASED => Question { choice: REJECTED, ..asked },
             (M::ResolveUncompared, Verb::Resolve) => Question { fence: question.record.fence, ..asked },
+            (M::AmendUncompared, Verb::Resolve) => Question { attempt: question.record.status(), ..asked },
             _ => asked,
         }
     }

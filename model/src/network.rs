@@ -29,6 +29,8 @@ pub(crate) struct Request {
     /// See [`UNKNOWN`] and the like.
     pub(crate) choice: u8,
     pub(crate) restore: bool,
+    /// Of an amendment: the [`status`](crate::state::Rec::status) that was seen.
+    pub(crate) expects: u8,
     /// In ticks; counted only where records expire.
     pub(crate) age: u8,
 }
@@ -46,9 +48,14 @@ pub(crate) const FINISHED: u8 = 0;
 pub(crate) const RUN_AGAIN: u8 = 1;
 pub(crate) const FORGET: u8 = 2;
 pub(crate) const FORGET_RUNNING: u8 = 3;
+/// The choices of an amendment.
+pub(crate) const CORRECT: u8 = 4;
+pub(crate) const BLOCK: u8 = 5;
+pub(crate) const DISCARD: u8 = 6;
 
 impl Request {
-    pub(crate) const NONE: Self = Self { verb: Verb::None, from: 0, number: 0, choice: 0, restore: false, age: 0 };
+    pub(crate) const NONE: Self =
+        Self { verb: Verb::None, from: 0, number: 0, choice: 0, restore: false, expects: 0, age: 0 };
 }
 
 /// A reply in the network. Only those that let a worker go on: hearing any other is like crashing.
@@ -70,7 +77,8 @@ impl Heard {
 
 impl Hash for Request {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let word = [self.verb as u8, self.from, self.number, self.choice, self.restore.into(), self.age, 0, 0];
+        let word =
+            [self.verb as u8, self.from, self.number, self.choice, self.restore.into(), self.age, self.expects, 0];
         hasher.write_u64(u64::from_le_bytes(word));
     }
 }

@@ -1,9 +1,9 @@
 //! What people may do to a record: only to the attempt that they looked at, and nothing to one that runs, unless forced.
 
-use crate::network::{FINISHED, FORGET_RUNNING, Request};
+use crate::network::{BLOCK, CORRECT, DISCARD, FINISHED, FORGET_RUNNING, Request};
 use crate::past::Loss;
 use crate::replies::Reply;
-use crate::server::PERSON;
+use crate::server::{NOBODY, PERSON};
 use crate::state::{Kind, Rec, State};
 use crate::unknown;
 use crate::watch::{Verdict, need};
@@ -37,6 +37,42 @@ pub(super) fn resolved(before: Rec, request: Request, reply: Reply, state: &mut 
         return Ok(());
     }
     free(before, state)
+}
+
+/// An amendment was served.
+pub(super) fn amended(before: Rec, request: Request, reply: Reply, state: &mut State) -> Verdict {
+    let after = state.record;
+    let is_done = match request.choice {
+        CORRECT => after.kind == Kind::Completed && after.owner == PERSON,
+        BLOCK => after.kind == Kind::Unknown,
+        _ => is_free(after) || after.kind == Kind::None,
+    };
+    need(reply != Reply::Resolved || is_done, "told to be amended, and is not")?;
+    if after == before {
+        return Ok(());
+    }
+    need(reply == Reply::Resolved, "a refused amendment changes the record")?;
+    need((before.status(), before.fence) == (request.expects, request.number), "amends what was not expected")?;
+    if after.kind == Kind::None {
+        need(before.kind.is_finished(), "an unfinished record is forgotten altogether")?;
+        state.past.lose(Loss::Forgotten);
+        return Ok(());
+    }
+    need(after.fence > before.fence, "an amendment keeps the fence")?;
+    need(after.left >= before.left, "an amendment shortens the TTL")?;
+    if before.lease_left() > 0 {
+        need(request.choice == DISCARD, "an attempt that runs is amended")?;
+        state.past.note(Loss::Forced);
+    }
+    let past = &mut state.past;
+    past.fence = past.fence.max(after.fence);
+    past.result = if request.choice == CORRECT { PERSON + 1 } else { 0 };
+    if request.choice == BLOCK {
+        need(after.owner == NOBODY, "a worker can still release a key that an operator has blocked")?;
+        unknown::question(past);
+        past.let_go = 0;
+    }
+    if request.choice == DISCARD { free(before, state) } else { Ok(()) }
 }
 
 /// What changes is what the person saw: by the owner, where the protocol goes by the fence.

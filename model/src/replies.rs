@@ -1,6 +1,6 @@
 //! What a server answers, as far as a world tells replies apart.
 
-use idem_core::protocol::{ClaimReply, CompleteReply, Grant, ReleaseReply, RenewReply, ResolveReply};
+use idem_core::protocol::{AmendReply, ClaimReply, CompleteReply, Grant, ReleaseReply, RenewReply, ResolveReply};
 use idem_core::record::{Ending, Origin};
 
 use crate::network::{COMPLETED, FAILED};
@@ -125,6 +125,18 @@ impl From<ResolveReply> for Reply {
             ResolveReply::Running => Self::Running,
             ResolveReply::Changed => Self::Changed,
             ResolveReply::Absent => Self::Absent,
+            _ => Self::Corrupt,
+        }
+    }
+}
+
+impl From<AmendReply> for Reply {
+    fn from(reply: AmendReply) -> Self {
+        match reply {
+            AmendReply::Amended(_) => Self::Resolved,
+            AmendReply::Running => Self::Running,
+            AmendReply::Changed => Self::Changed,
+            AmendReply::Absent => Self::Absent,
             _ => Self::Corrupt,
         }
     }

@@ -3,16 +3,18 @@
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 
-use idem_core::Codec;
 use idem_core::conformance::Intent;
-use idem_core::protocol::{self, Claim, Grant, OnCrash, Resolution, Resolve, Step, Stored, UNKNOWN_TTL, Write};
+use idem_core::protocol::{
+    self, Amend, Amendment, Claim, Expected, Grant, OnCrash, Resolution, Resolve, Step, Stored, UNKNOWN_TTL, Write,
+};
 use idem_core::record::{Ending, Fence, Kept, Owner, Record, State as RecordState, Token};
+use idem_core::{Codec, Fingerprint};
 
 use crate::hash::Fast;
 use crate::mutation::Mutation;
-use crate::network::{FAILED, FINISHED, FORGET, GIVEN_UP, RUN_AGAIN, Request, Verb};
+use crate::network::{BLOCK, CORRECT, FAILED, FINISHED, FORGET, GIVEN_UP, RUN_AGAIN, Request, Verb};
 use crate::replies::{ORIGINS, Reply, origin, small};
-use crate::state::{FOREVER, Kind, OPEN, Rec, WITHDRAWN, Worker};
+use crate::state::{ANY, FOREVER, Kind, OPEN, Rec, WITHDRAWN, Worker};
 use crate::world::{TICK, World};
 
 /// Everything that a decision depends on.
@@ -23,7 +25,8 @@ pub(crate) struct Question {
     pub(crate) from: u8,
     pub(crate) restore: bool,
     pub(crate) choice: u8,
-    /// The fence, attempt and origin of the grant; in a claim, the proposed fence; of a person, the fence that was seen.
+    /// The fence, attempt and origin of the grant; in a claim, the proposed fence; of a person, the fence and status
+    /// that were seen.
     pub(crate) fence: u8,
     pub(crate) attempt: u8,
     pub(crate) origin: u8,
@@ -81,7 +84,7 @@ impl Server {
         let (fence, attempt, origin) = match verb {
             Verb::Claim => (sender.proposed, 0, 0),
             Verb::Retract => (0, 0, 0),
-            Verb::Resolve => (number, 0, 0),
+            Verb::Resolve => (number, request.expects, 0),
             _ => (sender.fence, sender.attempt, sender.origin),
         };
         // What does not bear on the question is left out of it.
@@ -138,6 +141,9 @@ impl Server {
                     self.outcome(shown, protocol::release(stored, &request))
                 }
             }
+            Verb::Resolve if question.choice >= CORRECT => {
+                self.outcome(shown, protocol::amend(stored, &self.amend(question, &claim)))
+            }
             Verb::Resolve => self.outcome(shown, protocol::resolve(stored, &self.resolve(question, &claim))),
             Verb::None => unreachable!("no request"),
         })
@@ -173,6 +179,24 @@ impl Server {
         request
     }
 
+    fn amend(&self, question: &Question, claim: &Claim) -> Amend {
+        use Expected::{Absent, Completed, Failed, InFlight, Released, Unknown};
+        let fence = Fence::new(question.fence.into());
+        // In the order of `Kind`.
+        let statuses = [Absent, InFlight(fence), Released(fence), Unknown(fence), Completed(fence), Failed(fence)];
+        let amendment = match question.choice {
+            CORRECT => Amendment::Finished(Ending::Completed, kept(PERSON)),
+            BLOCK => Amendment::Unknown,
+            _ => Amendment::Forget,
+        };
+        let mut request = self.intents[0].amend(statuses[usize::from(question.attempt)], amendment);
+        if request.expected == Absent {
+            request.fence = Fence::new(1);
+        }
+        (request.token, request.ttl) = (self.tokens[usize::from(NOBODY)], claim.ttl);
+        request
+    }
+
     fn record(&self, shown: Rec) -> Option<Record> {
         let token = self.tokens[usize::from(shown.owner) % self.tokens.len()];
         let floor = if shown.floor == WITHDRAWN { WITHDRAWN_FLOOR } else { shown.floor.into() };
@@ -185,8 +209,9 @@ impl Server {
             Kind::Completed => RecordState::Completed(kept(shown.owner)),
             Kind::Failed => RecordState::Failed(kept(shown.owner)),
         };
+        let bound = self.intents.get(usize::from(shown.fingerprint)).map(|intent| intent.fingerprint);
         Some(Record {
-            fingerprint: self.intents.get(usize::from(shown.fingerprint)).map(|intent| intent.fingerprint),
+            fingerprint: bound.or((shown.fingerprint == ANY).then_some(Fingerprint::ANY)),
             fence: Fence::new(shown.fence.into()),
             attempt: shown.attempt.into(),
             state,
@@ -204,7 +229,11 @@ impl Server {
     }
 
     fn seen(&self, record: &Record) -> Rec {
-        let bound = record.fingerprint.map_or(OPEN, |bound| u8::from(bound != self.intents[0].fingerprint));
+        let bound = match record.fingerprint {
+            None => OPEN,
+            Some(Fingerprint::ANY) => ANY,
+            Some(bound) => u8::from(bound != self.intents[0].fingerprint),
+        };
         let fence = small(record.fence.get());
         let base = Rec { fence, attempt: small(record.attempt.into()), fingerprint: bound, ..Rec::NONE };
         let unfinished = |kind, claimed: &Owner| {

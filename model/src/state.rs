@@ -41,6 +41,8 @@ pub(crate) struct Rec {
 
 /// The fingerprint of a record that is bound to none.
 pub(crate) const OPEN: u8 = 2;
+/// The fingerprint that matches every call.
+pub(crate) const ANY: u8 = 3;
 /// The floor of a withdrawn takeover.
 pub(crate) const WITHDRAWN: u16 = u16::MAX;
 /// The life of a record that outlives every world.
@@ -56,6 +58,11 @@ impl Rec {
             Kind::InFlight => (u64::from(self.left) * TICK).saturating_sub(self.floor.into()),
             _ => 0,
         }
+    }
+
+    /// The kind as an operator names it, for whom a crash is an unknown outcome.
+    pub(crate) fn status(&self) -> u8 {
+        (if self.kind == Kind::InFlight && self.lease_left() == 0 { Kind::Unknown } else { self.kind }) as u8
     }
 
     /// A tick later; nothing if its life is over then. Where nothing expires only a lease counts.

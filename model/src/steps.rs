@@ -120,7 +120,7 @@ impl Model {
         };
         let restore = (mine.sure > 0 || regardless) && matches!(verb, Verb::Renew | Verb::Complete);
         let number = if verb == Verb::Renew { mine.renews } else { 0 };
-        state.send(Request { verb, from, number, choice, restore, age: 0 });
+        state.send(Request { verb, from, number, choice, restore, ..Request::NONE });
     }
 
     /// Ends after sending a release, in all its copies.

@@ -1,10 +1,10 @@
 //! The invariants: what no step and no state may show.
 
-use crate::network::{COMPLETED, FORGET, REJECTED, RELEASED, Request, UNKNOWN, Verb};
+use crate::network::{COMPLETED, CORRECT, FORGET, REJECTED, RELEASED, Request, UNKNOWN, Verb};
 use crate::past::Loss;
 use crate::people;
 use crate::replies::Reply;
-use crate::state::{Kind, OPEN, Phase, Rec, State, WITHDRAWN};
+use crate::state::{ANY, Kind, OPEN, Phase, Rec, State, WITHDRAWN};
 use crate::unknown;
 use crate::world::{TICK, World};
 
@@ -29,6 +29,7 @@ pub(crate) fn served(world: &World, before: Rec, request: Request, reply: Reply,
         Verb::Renew => renewed(before, request.from, reply, state),
         Verb::Complete => completed(before, request, reply, state),
         Verb::Release | Verb::Retract => released(world, before, request, reply, state),
+        Verb::Resolve if request.choice >= CORRECT => people::amended(before, request, reply, state),
         Verb::Resolve => people::resolved(before, request, reply, state),
         Verb::None => Ok(()),
     }
@@ -66,7 +67,7 @@ fn claimed(world: &World, before: Rec, from: u8, reply: Reply, state: &mut State
             need(made, "got a result that no body made")
         }
         Reply::Mismatch => {
-            let other = before.fingerprint != world.fingerprint(from) && before.fingerprint != OPEN;
+            let other = ![world.fingerprint(from), OPEN, ANY].contains(&before.fingerprint);
             need(other, "a mismatch with the same arguments")
         }
         _ => Ok(()),
@@ -81,7 +82,7 @@ fn granted(world: &World, before: Rec, to: u8, (fence, attempt): (u8, u8), state
         need(attempt > past.attempt, "an attempt does not rise")?;
     }
     if before.kind != Kind::None {
-        let bound = before.fingerprint == world.fingerprint(to) || before.fingerprint == OPEN;
+        let bound = [world.fingerprint(to), OPEN, ANY].contains(&before.fingerprint);
         need(bound, "claimed again with other arguments")?;
     }
     need(past.let_go != to + 1, "a late claim undoes its own release")?;

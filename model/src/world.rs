@@ -38,6 +38,8 @@ pub(crate) struct World {
     /// How often a person resolves, and how often one forgets, what was looked at before.
     pub(crate) resolutions: u8,
     pub(crate) forgettings: u8,
+    /// How often an operator amends a record in whatever state it was seen. Counted with `resolutions`.
+    pub(crate) amendments: u8,
     /// How many copies of a person's request reach the network.
     pub(crate) letters: u8,
     /// Whether a person frees a live claim too.
@@ -77,6 +79,7 @@ impl World {
         limits: [0; 3],
         resolutions: 0,
         forgettings: 0,
+        amendments: 0,
         letters: 1,
         forces: false,
         vanishes: false,
@@ -150,6 +153,11 @@ pub(crate) const FORGETTING: World = World { forgettings: 1, letters: 2, complet
 pub(crate) const THREE_FORGETTING: World =
     World { forgettings: 1, unknown: true, crashes: false, policies: [Rerun, Rerun, Refuse], ..THREE };
 pub(crate) const FORGETTING_LIMITED: World = World { forgettings: 1, limits: [1, 2, 1], ..THREE };
+pub(crate) const AMENDING: World =
+    World { amendments: 1, letters: 2, completions: 2, releases: 2, policies: [Rerun, Recover, Rerun], ..World::LEAN };
+pub(crate) const AMENDING_BY_FORCE: World = World { forces: true, policies: [Rerun; 3], ..AMENDING };
+pub(crate) const TAKING_BACK: World =
+    World { resolutions: 1, amendments: 2, unknown: true, crashes: false, ..World::LEAN };
 pub(crate) const FORCING: World = World { forces: true, ..FORGETTING };
 
 // Servers that lose something. Fences are microseconds: where the record goes, and its fence with it, claims are more

@@ -1,7 +1,8 @@
 //! The steps of a sequence.
 
-use idem::store::protocol::{GivenUp, OnCrash};
-use idem::store::record::Ending;
+use idem::Codec;
+use idem::store::protocol::{Amendment, GivenUp, OnCrash};
+use idem::store::record::{Ending, Kept};
 use proptest::prelude::*;
 
 /// One step. Claims are numbered as they are made, the latest first; a later step names one of those.
@@ -28,6 +29,14 @@ pub(crate) enum Action {
     Resolve {
         seen: Seen,
         resolution: Resolved,
+        is_ttl_exact: bool,
+    },
+    Amend {
+        seen: Seen,
+        /// An index into the expected statuses, or `None` for the record's own.
+        status: Option<usize>,
+        amendment: Amendment,
+        is_ttl_exact: bool,
     },
     Inspect,
     /// The latest request of an owner or a person, once more.
@@ -129,7 +138,10 @@ fn verb() -> impl Strategy<Value = Action> {
         3 => (of(), any::<bool>(), result()).prop_map(|(of, restore, result)| Action::Complete { of, restore, result }),
         4 => (of(), any::<bool>(), given_up)
             .prop_map(|(of, answered, given_up)| Action::Release { of, answered, given_up }),
-        4 => (seen(), resolved()).prop_map(|(seen, resolution)| Action::Resolve { seen, resolution }),
+        4 => (seen(), resolved(), any::<bool>())
+            .prop_map(|(seen, resolution, is_ttl_exact)| Action::Resolve { seen, resolution, is_ttl_exact }),
+        3 => (seen(), prop::option::weighted(0.3, 0_usize..6), amendment(), any::<bool>())
+            .prop_map(|(seen, status, amendment, is_ttl_exact)| Action::Amend { seen, status, amendment, is_ttl_exact }),
         2 => Just(Action::Inspect),
         3 => Just(Action::Again),
     ]
@@ -167,6 +179,15 @@ fn resolved() -> impl Strategy<Value = Resolved> {
         Just(Resolved::RunAgain),
         Just(Resolved::Forget),
         Just(Resolved::ForgetRunning),
+    ]
+}
+
+fn amendment() -> impl Strategy<Value = Amendment> {
+    prop_oneof![
+        result().prop_map(|result| Amendment::Finished(result.ending, Kept::new(Codec::Json, result.payload))),
+        result().prop_map(|result| Amendment::Finished(result.ending, Kept::nothing())),
+        Just(Amendment::Unknown),
+        Just(Amendment::Forget),
     ]
 }
 

@@ -75,12 +75,13 @@ fn cases() -> u32 {
 }
 
 /// The replies that the sequences must have met. Without them, the test would agree on nothing.
-const REPLIES: [(&str, &str); 6] = [
+const REPLIES: [(&str, &str); 7] = [
     ("claim", "Acquired InFlight Replay Mismatch Stale Unknown Exhausted Corrupt"),
     ("renew", "Renewed Restored Unknown Absent Lost Corrupt"),
     ("complete", "Completed Already Restored Absent Lost Corrupt"),
     ("release", "Released Unknown Unchanged Corrupt"),
     ("resolve", "Resolved Running Changed Absent Corrupt"),
+    ("amend", "Amended Running Changed Absent Corrupt"),
     ("inspect", "InFlight Crashed Released Unknown Completed Failed Absent Corrupt"),
 ];
 

@@ -3,7 +3,9 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use idem::store::protocol::{ClaimReply, CompleteReply, InspectReply, ReleaseReply, RenewReply, ResolveReply, Status};
+use idem::store::protocol::{
+    AmendReply, ClaimReply, CompleteReply, InspectReply, ReleaseReply, RenewReply, ResolveReply, Status,
+};
 
 pub(crate) trait Untimed: Debug + PartialEq + Sized {
     /// The reply with no time left, and the times that it told.
@@ -56,3 +58,4 @@ impl Untimed for RenewReply {}
 impl Untimed for CompleteReply {}
 impl Untimed for ReleaseReply {}
 impl Untimed for ResolveReply {}
+impl Untimed for AmendReply {}

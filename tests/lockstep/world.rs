@@ -6,8 +6,8 @@ use bytes::Bytes;
 use idem::store::Store;
 use idem::store::conformance::Intent;
 use idem::store::protocol::{
-    self, Claim, ClaimReply, CompleteReply, GivenUp, Grant, InspectReply, ReleaseReply, RenewReply, Resolution,
-    ResolveReply, Step, Stored, Write,
+    self, Amend, AmendReply, Amendment, Claim, ClaimReply, CompleteReply, Expected, GivenUp, Grant, InspectReply,
+    ReleaseReply, RenewReply, Resolution, ResolveReply, Step, Stored, Write,
 };
 use idem::store::record::{Corrupt, Kept, Record, State, attempt_text};
 use idem::{Codec, Fence};
@@ -64,7 +64,18 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
             Action::Renew { of, restore } => self.renew(of, restore, before.as_ref()),
             Action::Complete { of, restore, result } => self.complete(of, restore, &result, before.as_ref()),
             Action::Release { of, answered, given_up } => self.release(of, answered, given_up, before.as_ref()),
-            Action::Resolve { seen, resolution } => self.resolve(&seen, &resolution, before.as_ref()),
+            Action::Resolve { seen, resolution, is_ttl_exact } => {
+                self.resolve(&seen, &resolution, is_ttl_exact, before.as_ref());
+            }
+            Action::Amend { seen, status, amendment, is_ttl_exact } => {
+                let mut request = self.new_amend(&seen, status, amendment, before.as_ref());
+                request.is_ttl_exact = is_ttl_exact;
+                // The second request is the retry after a lost reply.
+                self.amend(&request, before.as_ref());
+                let between = self.place.read();
+                request.ttl += RETENTION;
+                self.amend(&request, between.as_ref());
+            }
             Action::Inspect => self.inspect(before.as_ref()),
             Action::Disturb(disturbance) => self.disturb(&disturbance, before),
         }
@@ -130,7 +141,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         });
     }
 
-    fn resolve(&mut self, seen: &Seen, resolved: &Resolved, before: Option<&Held>) {
+    fn resolve(&mut self, seen: &Seen, resolved: &Resolved, is_ttl_exact: bool, before: Option<&Held>) {
         let resolution = match resolved {
             Resolved::Finished(result) => {
                 let payload = Bytes::from_static(result.payload.as_bytes());
@@ -141,11 +152,39 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
             Resolved::ForgetRunning => Resolution::ForgetRunning,
         };
         let mut request = self.intent.resolve(self.fence(seen, before), resolution);
-        request.ttl = RETENTION;
+        (request.ttl, request.is_ttl_exact) = (RETENTION, is_ttl_exact);
         let reply = self.runtime.block_on(self.store.resolve(&request)).expect("an answer");
         let corrupt = ResolveReply::Corrupt;
         self.agree("resolve", before, reply, corrupt(Corrupt::UnknownVersion), corrupt, |stored| {
             protocol::resolve(stored, &request)
+        });
+    }
+
+    fn new_amend(&self, seen: &Seen, status: Option<usize>, amendment: Amendment, before: Option<&Held>) -> Amend {
+        use Expected::{Absent, Completed, Failed, InFlight, Released, Unknown};
+        let fence = self.fence(seen, before);
+        let now = before.and_then(|held| Some((record(held).ok()?, held.left)));
+        let expected =
+            match (status, protocol::inspect(now.as_ref().map(|(record, left)| Stored { record, left: *left }))) {
+                (Some(at), _) => {
+                    [Absent, InFlight(fence), Unknown(fence), Released(fence), Completed(fence), Failed(fence)][at]
+                }
+                (None, InspectReply::Known(mut known)) => {
+                    known.fence = fence;
+                    Expected::of(&known)
+                }
+                (None, _) => Absent,
+            };
+        let mut request = self.intent.amend(expected, amendment);
+        request.ttl = RETENTION;
+        request
+    }
+
+    fn amend(&mut self, request: &Amend, before: Option<&Held>) {
+        let reply = self.runtime.block_on(self.store.amend(request)).expect("an answer");
+        let corrupt = AmendReply::Corrupt;
+        self.agree("amend", before, reply, corrupt(Corrupt::UnknownVersion), corrupt, |stored| {
+            protocol::amend(stored, request)
         });
     }
 

@@ -138,12 +138,7 @@ impl Attempt {
     /// ```
     #[must_use]
     pub fn downstream_key(&self, downstream: &str) -> String {
-        let mut digest = blake3::Hasher::new_derive_key("idem 2026-11-30 downstream key");
-        digest.update(self.0.continues.as_deref().unwrap_or(self.identity()).text().as_bytes());
-        // In an identity's text there is no control character, so this is where it ends.
-        digest.update(b"\0");
-        digest.update(downstream.as_bytes());
-        digest.finalize().to_hex()[..32].to_owned()
+        self.0.continues.as_deref().unwrap_or(self.identity()).downstream_key(downstream)
     }
 
     /// Waits until the lease expires or is lost, so that the body can stop cleanly.

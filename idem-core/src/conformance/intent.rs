@@ -10,7 +10,8 @@ use crate::fingerprint::Fingerprint;
 use crate::identity::Identity;
 use crate::key::Key;
 use crate::protocol::{
-    Claim, ClaimReply, Complete, GivenUp, Grant, OnCrash, Release, ReleaseReply, Renew, Replay, Resolution, Resolve,
+    Amend, Amendment, Claim, ClaimReply, Complete, Expected, GivenUp, Grant, OnCrash, Release, ReleaseReply, Renew,
+    Replay, Resolution, Resolve,
 };
 use crate::record::{Ending, Fence, Kept, Token};
 use crate::store::Store;
@@ -119,7 +120,13 @@ impl Intent {
     /// Creates a request to resolve the attempt with `fence`.
     #[must_use]
     pub fn resolve(&self, fence: Fence, resolution: Resolution) -> Resolve {
-        Resolve { identity: self.identity.clone(), fence, resolution, ttl: TTL }
+        Resolve { identity: self.identity.clone(), fence, resolution, ttl: TTL, is_ttl_exact: false }
+    }
+
+    /// Creates a request to amend a record that is as `expected`.
+    #[must_use]
+    pub fn amend(&self, expected: Expected, amendment: Amendment) -> Amend {
+        Amend::new(self.identity.clone(), expected, amendment, clock::proposed_fence(), TTL)
     }
 
     /// Claims, and must win.

@@ -10,6 +10,7 @@
 //! # }
 //! ```
 
+pub mod amend;
 pub mod claim;
 pub mod complete;
 pub mod confirm;
@@ -27,7 +28,7 @@ pub use self::{resolve as forget, resolve as settle};
 
 use crate::store::Store;
 
-/// Runs the whole suite, except for the optional scenarios in [`withdraw`].
+/// Runs the whole suite, except for the optional scenarios in [`withdraw`] and [`amend`].
 ///
 /// # Panics
 ///

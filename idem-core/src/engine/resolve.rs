@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
+use futures_util::stream::{self, BoxStream, TryStreamExt as _};
 
 use super::Engine;
 use crate::durability::Durability;
@@ -12,9 +12,9 @@ use crate::identity::Identity;
 use crate::outcome::Keepable;
 use crate::policy::{Policy, millis};
 use crate::protocol::locate::Finding;
-use crate::protocol::{Cursor, InspectReply, Inspection, List, Page, Resolution, Resolve, ResolveReply, Written};
-use crate::record::{Ending, Fence};
-use crate::store::{Answer, AnyStore};
+use crate::protocol::{self, InspectReply, Inspection, Reading, Resolution, Resolve, ResolveReply, Written};
+use crate::record::{Ending, Fence, Kept};
+use crate::store::{Answer, AnyStore, StoreError};
 
 impl Engine {
     /// Returns the status, attempt count, fencing token and TTL of a record.
@@ -27,9 +27,7 @@ impl Engine {
         for (engine, identity) in &self.records_of(identity) {
             let reply = engine.ask("inspect", identity, self.store().timeout(), |store| store.inspect(identity)).await;
             match reply {
-                Ok(reply) if deciding == InspectReply::Absent || Finding::of(&reply) > Finding::of(&deciding) => {
-                    deciding = reply;
-                }
+                Ok(reply) if outranks(&reply, &deciding) => deciding = reply,
                 Err(error) if deciding == InspectReply::Absent => return Err(error),
                 _ => {}
             }
@@ -37,10 +35,30 @@ impl Engine {
         Ok(deciding)
     }
 
+    /// Like [`inspect`](Self::inspect), but also returns the record with its stored result, and whether an open transaction
+    /// holds the key. [`Kept::decode`] decodes the result.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails, and with
+    /// [`Config`](crate::ErrorKind::Config) if a custom store does not support this.
+    pub async fn read(&self, identity: &Identity) -> Result<Reading, Error> {
+        let (mut deciding, mut is_locked) = (protocol::read(None), false);
+        let limit = self.store().timeout_for(self.settings().policy.max_result);
+        for (engine, identity) in &self.records_of(identity) {
+            let reading = engine.ask_optional("inspect", identity, limit, |store| store.read(identity)).await?;
+            is_locked |= reading.is_locked;
+            if outranks(&reading.reply, &deciding.reply) {
+                deciding = reading;
+            }
+        }
+        Ok(Reading { is_locked, ..deciding })
+    }
+
     /// Resolves an unknown outcome after you have determined what happened.
     ///
     /// `fence` identifies the attempt that you investigated, and comes from [`Error::fence`] or [`Engine::inspect`]. If
-    /// a newer attempt has started, nothing is changed.
+    /// a newer attempt has started, nothing is changed. To change a record in any other state, use [`amend`](Self::amend).
     ///
     /// ```
     /// use idem_core::protocol::ResolveReply;
@@ -54,14 +72,15 @@ impl Engine {
     /// # Ok(()) }
     /// ```
     pub fn resolve<'a>(&'a self, identity: &'a Identity, fence: Fence) -> Resolving<'a> {
-        let Policy { retention, result_durability: durability, .. } = self.settings().policy;
-        Resolving { engine: self, identity, fence, retention, durability }
+        Resolving { engine: self, identity, fence, options: Options::default() }
     }
 
     /// Frees a key so that the next call runs as attempt 1, provided that `fence` still matches the record. A stored
     /// result is deleted, after which the key also accepts different arguments.
     ///
-    /// A running attempt is not affected; see [`forget_running`](Self::forget_running).
+    /// An attempt keeps its fencing token when it finishes, so this also deletes a result that was stored after you looked.
+    /// [`amend`](Self::amend) checks the status too. A running attempt is not affected; see
+    /// [`forget_running`](Self::forget_running).
     ///
     /// # Errors
     ///
@@ -125,44 +144,21 @@ impl Engine {
         name: impl Into<Cow<'static, str>>,
         older_than: Duration,
     ) -> BoxStream<'static, Result<(Identity, Inspection), Error>> {
-        let scans =
-            self.holders(&name.into()).into_iter().map(|(engine, name)| engine.unresolved_here(name, older_than));
-        // The stream ends with its first error.
-        let all = stream::iter(scans.collect::<Vec<_>>()).flatten();
-        Box::pin(stream::try_unfold(all, |mut all| async { Ok(all.try_next().await?.map(|found| (found, all))) }))
-    }
-
-    fn unresolved_here(
-        &self,
-        name: Cow<'static, str>,
-        older_than: Duration,
-    ) -> BoxStream<'static, Result<(Identity, Inspection), Error>> {
-        let first = Some((self.clone(), name, None));
-        let pages = stream::try_unfold(first, move |next| async move {
-            let Some((engine, name, from)) = next else { return Ok::<_, Error>(None) };
-            let page = engine.page(name.clone(), from).await?;
-            let unresolved = page.found.into_iter().filter_map(move |found| match found.reply {
+        let pages = stream::try_unfold(self.list(Some(name.into())), move |mut listing| async move {
+            let Some(page) = listing.next_page().await? else { return Ok::<_, Error>(None) };
+            let unresolved = page.into_iter().filter_map(move |found| match found.reply {
                 InspectReply::Known(known) if known.is_unresolved() && known.age() >= older_than => {
                     Some(Ok((found.identity, known)))
                 }
                 _ => None,
             });
-            Ok(Some((stream::iter(unresolved), page.next.map(|next| (engine, name, Some(next))))))
+            Ok(Some((stream::iter(unresolved), listing)))
         });
         Box::pin(pages.try_flatten())
     }
 
-    async fn page(&self, name: Cow<'static, str>, from: Option<Cursor>) -> Result<Page, Error> {
-        // A restart may invalidate a store's cursor, so only the first page is retried.
-        let tries = if from.is_none() { 2 } else { 1 };
-        let request = List { name: Some(name.clone()), from };
-        let (store, instruments) = (self.store(), self.instrumentation().of(name.clone()));
-        let page = store.ask("list", tries, store.timeout(), &instruments, |store| store.list(&request)).await;
-        page.map_err(|error| Error::new(name, None, Failure::NoAnswer(error)))
-    }
-
     /// Sends a request about `identity`, and once more if its answer is missing: the second one finds what the first one did.
-    async fn ask<'a, R>(
+    pub(super) async fn ask<'a, R>(
         &'a self,
         verb: &'static str,
         identity: &Identity,
@@ -171,7 +167,73 @@ impl Engine {
     ) -> Result<R, Error> {
         let instruments = self.instrumentation().of(identity.shared_name());
         let reply = self.store().ask(verb, 2, limit, &instruments, request).await;
-        reply.map_err(|error| Error::new(identity.shared_name(), Some(identity.clone()), Failure::NoAnswer(error)))
+        reply.map_err(|error| failed(identity, Failure::NoAnswer(error)))
+    }
+
+    /// Like [`ask`](Self::ask), for a step that a custom store may lack. That is a configuration error.
+    pub(super) async fn ask_optional<'a, R>(
+        &'a self,
+        verb: &'static str,
+        identity: &Identity,
+        limit: Duration,
+        request: impl Fn(&'a dyn AnyStore) -> Answer<'a, R>,
+    ) -> Result<R, Error> {
+        let instruments = self.instrumentation().of(identity.shared_name());
+        self.store().ask(verb, 2, limit, &instruments, request).await.map_err(|error| match error {
+            StoreError::Config(_) => failed(identity, Failure::Setup(error)),
+            _ => failed(identity, Failure::NoAnswer(error)),
+        })
+    }
+
+    /// Encodes a result that an operator supplies.
+    pub(super) fn encode<T: Keepable>(&self, identity: &Identity, result: &T) -> Result<Kept, Error> {
+        let settings = self.settings();
+        let kept = result.encode(settings.codec, settings.policy.max_result);
+        #[cfg(feature = "compression")]
+        let kept = kept.map(|kept| kept.compressed_above(settings.policy.compress_above));
+        kept.map_err(|_| failed(identity, Failure::ResultNotKept))
+    }
+
+    /// Waits until an operator's write to this store has reached `level`.
+    pub(super) async fn confirm_change(
+        &self,
+        write: (&Identity, Fence, Written),
+        level: Durability,
+    ) -> Result<(), Failure> {
+        let instruments = self.instrumentation().of(write.0.shared_name());
+        self.confirm("resolve", write, level, &instruments).await.map(drop)
+    }
+}
+
+/// Returns whether `reply` comes from a location that decides a call before the one that gave `other`.
+fn outranks(reply: &InspectReply, other: &InspectReply) -> bool {
+    *other == InspectReply::Absent || Finding::of(reply) > Finding::of(other)
+}
+
+pub(super) fn failed(identity: &Identity, failure: Failure) -> Error {
+    Error::new(identity.shared_name(), Some(identity.clone()), failure)
+}
+
+/// What the caller has set for an operator's write.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(super) struct Options {
+    /// In milliseconds.
+    pub(super) ttl: Option<u64>,
+    pub(super) durability: Option<Durability>,
+}
+
+impl Options {
+    pub(super) fn set_retention(&mut self, retention: Duration) {
+        self.ttl = Some(millis(retention.clamp(Duration::from_millis(1), Policy::MAX_DURATION)));
+    }
+
+    /// Returns the level to wait for, provided that the engine's store supports it.
+    pub(super) fn level(self, engine: &Engine) -> Result<Durability, Failure> {
+        let level = self.durability.unwrap_or(engine.settings().policy.result_durability);
+        // No lease limits this wait.
+        let policy = Policy::new().lease(Policy::MAX_DURATION).durability(level);
+        policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy)?;
+        Ok(level)
     }
 }
 
@@ -182,14 +244,15 @@ pub struct Resolving<'a> {
     engine: &'a Engine,
     identity: &'a Identity,
     fence: Fence,
-    retention: Duration,
-    durability: Durability,
+    options: Options,
 }
 
 impl Resolving<'_> {
-    /// Sets how long the result is stored, clamped to between 1 ms and ten years. Default: the engine's retention.
+    /// Sets the record's TTL, clamped to between 1 ms and ten years, even if the resolution has already been applied.
+    ///
+    /// By default, the record keeps its remaining TTL or gets the engine's retention, whichever is longer.
     pub fn retention(mut self, retention: Duration) -> Self {
-        self.retention = retention.clamp(Duration::from_millis(1), Policy::MAX_DURATION);
+        self.options.set_retention(retention);
         self
     }
 
@@ -197,7 +260,7 @@ impl Resolving<'_> {
     /// reach it, they fail with [`NotDurable`](crate::ErrorKind::NotDurable) and can be repeated. Default: the
     /// [`result_durability`](Policy::result_durability) of the engine's policy.
     pub fn durability(mut self, level: Durability) -> Self {
-        self.durability = level;
+        self.options.durability = Some(level);
         self
     }
 
@@ -230,24 +293,12 @@ impl Resolving<'_> {
     }
 
     async fn finished<T: Keepable>(self, ending: Ending, result: &T) -> Result<ResolveReply, Error> {
-        let settings = self.engine.settings();
-        let Ok(kept) = result.encode(settings.codec, settings.policy.max_result) else {
-            return Err(Error::new(self.identity.shared_name(), Some(self.identity.clone()), Failure::ResultNotKept));
-        };
-        #[cfg(feature = "compression")]
-        let kept = kept.compressed_above(settings.policy.compress_above);
-        let Self { engine, identity, fence, durability, .. } = self;
-        let error = |failure| Error::new(identity.shared_name(), Some(identity.clone()), failure);
-        // No lease limits this wait.
-        let policy = Policy::new().lease(Policy::MAX_DURATION).durability(durability);
-        policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy).map_err(error)?;
+        let Self { engine, identity, fence, options } = self;
+        let error = |failure| failed(identity, failure);
+        let (kept, level) = (engine.encode(identity, result)?, options.level(engine).map_err(error)?);
         let (reply, holder, stored) = self.request(Resolution::Finished(ending, kept)).await?;
         if reply == ResolveReply::Resolved {
-            let instruments = engine.instrumentation().of(identity.shared_name());
-            holder
-                .confirm("resolve", (&stored, fence, Written::Result), durability, &instruments)
-                .await
-                .map_err(error)?;
+            holder.confirm_change((&stored, fence, Written::Result), level).await.map_err(error)?;
         }
         Ok(reply)
     }
@@ -257,13 +308,15 @@ impl Resolving<'_> {
     }
 
     async fn request(&self, resolution: Resolution) -> Result<(ResolveReply, Engine, Identity), Error> {
-        let Self { engine, identity, fence, retention, .. } = *self;
-        let (bytes, ttl) = match &resolution {
-            Resolution::Finished(_, kept) => (kept.payload.len(), millis(retention)),
+        let Self { engine, identity, fence, options } = *self;
+        let policy = engine.settings().policy;
+        let (bytes, least) = match &resolution {
+            Resolution::Finished(_, kept) => (kept.payload.len(), millis(policy.retention)),
             // A crash is remembered for as long as without a person.
-            _ => (0, engine.settings().policy.unfinished_ttl(true).max(millis(retention))),
+            _ => (0, policy.unfinished_ttl(true)),
         };
-        let mut request = Resolve { identity: identity.clone(), fence, resolution, ttl };
+        let (ttl, is_ttl_exact) = (options.ttl.unwrap_or(least), options.ttl.is_some());
+        let mut request = Resolve { identity: identity.clone(), fence, resolution, ttl, is_ttl_exact };
         let (limit, mut unmatched) = (engine.store().timeout_for(bytes), ResolveReply::Absent);
         // During a migration, the fencing token tells which record is meant.
         for (holder, stored) in engine.records_of(identity) {

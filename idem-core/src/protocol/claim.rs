@@ -152,7 +152,7 @@ pub fn claim(stored: Option<Stored<'_>>, request: &Claim) -> Step<ClaimReply> {
 /// The fingerprint is checked before the state, so a caller with different arguments is never told to retry.
 #[must_use]
 pub fn recognise(record: &Record, request: &Claim) -> Option<ClaimReply> {
-    if record.fingerprint.is_some_and(|bound| bound != request.fingerprint) {
+    if record.fingerprint.is_some_and(|bound| bound != request.fingerprint && bound != Fingerprint::ANY) {
         return Some(ClaimReply::Mismatch);
     }
     match &record.state {

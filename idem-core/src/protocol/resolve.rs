@@ -15,8 +15,10 @@ pub struct Resolve {
     pub fence: Fence,
     /// The resolution to apply.
     pub resolution: Resolution,
-    /// The TTL of the resolved record in milliseconds.
+    /// The minimum TTL of the resolved record in milliseconds. A longer remaining TTL is kept.
     pub ttl: u64,
+    /// Whether to set exactly `ttl`, even if that is shorter or an earlier request has applied the resolution.
+    pub is_ttl_exact: bool,
 }
 
 /// An operator's decision about an attempt.
@@ -84,14 +86,11 @@ pub fn resolve(stored: Option<Stored<'_>>, request: &Resolve) -> Step<ResolveRep
         }
         _ => return Step::unchanged(ResolveReply::Changed),
     };
-    if resolved == *record {
-        return Step::unchanged(ResolveReply::Resolved);
-    }
-    Step::put(ResolveReply::Resolved, resolved, request.ttl)
+    Step { reply: ResolveReply::Resolved, write: stored.rewrite(resolved, request.ttl, request.is_ttl_exact) }
 }
 
 /// Lets the next call run as attempt 1: otherwise a limit of attempts would refuse it. Fence and token stay, so that late
 /// messages are still refused.
-fn freed(record: &Record, owner: &Owner, origin: Origin) -> Record {
+pub(super) fn freed(record: &Record, owner: &Owner, origin: Origin) -> Record {
     Record { attempt: 0, state: State::Released(Owner { origin, ..*owner }), ..record.clone() }
 }

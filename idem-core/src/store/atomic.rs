@@ -8,8 +8,8 @@ use crate::durability::Durability;
 use crate::identity::Identity;
 use crate::preflight::Preflight;
 use crate::protocol::{
-    self, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List, Page, Release,
-    ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Step, Stored,
+    self, Amend, AmendReply, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List,
+    Page, Reading, Release, ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Step, Stored,
 };
 use crate::record::{Corrupt, Record};
 
@@ -97,12 +97,23 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
         async { Ok(()) }
     }
 
+    /// Returns whether the store reads from a replica. Implements [`Store::is_replica`], and is `false` by default.
+    fn check_replica(&self) -> impl Future<Output = Result<bool, StoreError>> + Send {
+        async { Ok(false) }
+    }
+
+    /// Returns whether a call in an open [`Transaction`](super::Transaction) holds the key. The default is `false`.
+    fn check_locked(&self, identity: &Identity) -> impl Future<Output = Result<bool, StoreError>> + Send {
+        let _ = identity;
+        async { Ok(false) }
+    }
+
     /// Receives the engine's store timeout. Implements [`Store::set_timeout`], and does nothing by default.
     fn apply_timeout(&mut self, timeout: Duration) {
         let _ = timeout;
     }
 
-    /// [`update`](Self::update) on behalf of a call. Not public API.
+    /// [`update`](Self::update) on behalf of a call or an operator. Not public API.
     #[doc(hidden)]
     fn update_hinted<R: Send>(
         &self,
@@ -119,7 +130,7 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum UpdateHint<'a, R> {
-    /// `locked` makes the reply for a key that an open transaction holds.
+    /// A write that yields to an open transaction. `locked` makes the reply for a key that one holds.
     Claim {
         locked: fn() -> R,
     },
@@ -162,8 +173,26 @@ impl<S: RecordStore> Store for S {
     }
 
     async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
-        let reply = self.update(&request.identity, |stored| protocol::resolve(stored, request)).await;
+        let hint = UpdateHint::Claim { locked: || ResolveReply::Running };
+        let reply = self.update_hinted(&request.identity, hint, |stored| protocol::resolve(stored, request)).await;
         or_corrupt(reply, ResolveReply::Corrupt)
+    }
+
+    async fn amend(&self, request: &Amend) -> Result<AmendReply, StoreError> {
+        let hint = UpdateHint::Claim { locked: || AmendReply::Running };
+        let reply = self.update_hinted(&request.identity, hint, |stored| protocol::amend(stored, request)).await;
+        or_corrupt(reply, AmendReply::Corrupt)
+    }
+
+    async fn read(&self, identity: &Identity) -> Result<Reading, StoreError> {
+        // In this order, a transaction that commits between the two requests is seen by both instead of neither.
+        let is_locked = self.check_locked(identity).await?;
+        let reply = self.update(identity, |stored| Step::unchanged(protocol::read(stored))).await;
+        Ok(Reading { is_locked, ..or_corrupt(reply, Reading::from)? })
+    }
+
+    async fn is_replica(&self) -> Result<bool, StoreError> {
+        self.check_replica().await
     }
 
     async fn inspect(&self, identity: &Identity) -> Result<InspectReply, StoreError> {

@@ -17,8 +17,8 @@ use crate::identity::Identity;
 use crate::policy::millis;
 use crate::preflight::Preflight;
 use crate::protocol::{
-    self, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List, Page, Release,
-    ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Stored,
+    self, Amend, AmendReply, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List,
+    Page, Reading, Release, ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Stored,
 };
 use crate::record::{Record, State};
 
@@ -28,7 +28,7 @@ use crate::record::{Record, State};
 /// share one store request, and with [`OnConflict::Wait`](crate::OnConflict::Wait) they receive the result from the
 /// cache.
 ///
-/// After an operator resolves or forgets a record, other processes may return the stale result for up to `max_age`. A
+/// After an operator changes or forgets a record, other processes may return the stale result for up to `max_age`. A
 /// call with different arguments always queries the store.
 ///
 /// ```
@@ -243,6 +243,19 @@ impl<S: Store> Store for CachedStore<S> {
     async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
         let _invalidate = Invalidate(self, &request.identity);
         self.store.resolve(request).await
+    }
+
+    async fn amend(&self, request: &Amend) -> Result<AmendReply, StoreError> {
+        let _invalidate = Invalidate(self, &request.identity);
+        self.store.amend(request).await
+    }
+
+    async fn read(&self, identity: &Identity) -> Result<Reading, StoreError> {
+        self.store.read(identity).await
+    }
+
+    async fn is_replica(&self) -> Result<bool, StoreError> {
+        self.store.is_replica().await
     }
 
     async fn inspect(&self, identity: &Identity) -> Result<InspectReply, StoreError> {

@@ -3,6 +3,7 @@
 #[macro_use]
 mod support;
 
+mod amend;
 mod capacity;
 mod choices;
 mod conformance;

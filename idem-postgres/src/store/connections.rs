@@ -18,7 +18,7 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL enable_seqs
     SET LOCAL lock_timeout = '100ms'; SET LOCAL idle_in_transaction_session_timeout = '10s'";
 
 const READ_ONLY: &str = "25006";
-const NO_PRIVILEGE: &str = "42501";
+pub(super) const NO_PRIVILEGE: &str = "42501";
 const LOCK_TIMEOUT: &str = "55P03";
 const LOCK_BACKOFF: Duration = Duration::from_millis(100);
 /// The second retry covers a stale connection that was being returned while the idle ones were discarded.

@@ -86,15 +86,14 @@ impl Swapper {
                 (Expected::found(Fields::first(rows))?, Priority::Normal, None)
             }
         };
+        let put = if locked.is_some() { "claim" } else { "put" };
         loop {
             let Step { reply, write } =
                 decide(expected.live.as_ref().map(|(record, ttl)| Stored { record, left: Some(*ttl) }));
             let exists = !expected.version.is_empty();
             let (action, record, ttl) = match write {
-                Write::Put { record, life } => {
-                    (if locked.is_some() { "claim" } else { "put" }, record.to_bytes(), life)
-                }
-                Write::Extend { life } if exists => ("put", Bytes::new(), life),
+                Write::Put { record, life } => (put, record.to_bytes(), life),
+                Write::Extend { life } if exists => (put, Bytes::new(), life),
                 Write::Delete if exists => ("delete", Bytes::new(), 0),
                 _ if expected.is_assumed => ("read", Bytes::new(), 0),
                 _ => return Ok(reply),

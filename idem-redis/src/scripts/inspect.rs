@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use idem_core::protocol::{self, InspectReply, Stored};
+use idem_core::protocol::{self, InspectReply, Reading, Stored};
 use idem_core::record::Record;
 use redis::{Cmd, Value};
 
@@ -16,7 +16,11 @@ use crate::topology::Route;
 static INSPECT: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("../../lua/inspect.lua")));
 
 pub(crate) async fn inspect(route: &mut Route<'_>, key: &str) -> Result<InspectReply, RequestError> {
-    told(&INSPECT.call(route, key, 0, |_| ()).await?)
+    Ok(told(&INSPECT.call(route, key, 0, |_| ()).await?)?.reply)
+}
+
+pub(crate) async fn read(route: &mut Route<'_>, key: &str) -> Result<Reading, RequestError> {
+    told(&INSPECT.call(route, key, 0, |command| _ = command.arg("whole")).await?)
 }
 
 /// The replies for all `keys`, in one round trip.
@@ -31,26 +35,26 @@ pub(crate) async fn inspect_all(connection: &Connection, keys: &[Vec<u8>]) -> Re
     let reply = |answer| match answer {
         // The key has moved, possibly to a node that was already scanned.
         Err(RequestError::Redirected(_)) => Err(RequestError::topology_changed()),
-        answer => told(&WordReply::read(answer)?),
+        answer => Ok(told(&WordReply::read(answer)?)?.reply),
     };
     connection.send_all(looks).await.into_iter().map(reply).collect()
 }
 
-fn told(reply: &WordReply) -> Result<InspectReply, RequestError> {
+fn told(reply: &WordReply) -> Result<Reading, RequestError> {
     Ok(match reply.parts() {
         ("found", Some(Value::Array(found))) => match &found[..] {
             [Value::BulkString(header), Value::Int(left)] => judged(header, *left),
             _ => return Err(RequestError::undeclared()),
         },
-        ("absent", None) => InspectReply::Absent,
-        other => InspectReply::Corrupt(corrupt(other)?),
+        ("absent", None) => protocol::read(None),
+        other => corrupt(other)?.into(),
     })
 }
 
-fn judged(header: &[u8], left: i64) -> InspectReply {
+fn judged(header: &[u8], left: i64) -> Reading {
     let left = u64::try_from(left).ok();
     match Record::from_bytes(&Bytes::copy_from_slice(header)) {
-        Ok(record) => protocol::inspect(Some(Stored { record: &record, left })),
-        Err(corrupt) => InspectReply::Corrupt(corrupt),
+        Ok(record) => protocol::read(Some(Stored { record: &record, left })),
+        Err(corrupt) => corrupt.into(),
     }
 }

@@ -27,7 +27,7 @@ pub(crate) async fn resolve(route: &mut Route<'_>, key: &str, request: &Resolve)
         _ => return Err(RequestError::undeclared()),
     };
     let reply = RESOLVE.call(route, key, finished.len(), |command| {
-        command.arg(&request.fence.to_text()).arg(word).arg(&finished[..]).arg(request.ttl);
+        command.arg(&request.fence.to_text()).arg(word).arg(&finished[..]).arg(request.ttl).arg(request.is_ttl_exact);
     });
     Ok(match reply.await?.parts() {
         ("resolved", None) => ResolveReply::Resolved,

@@ -1,0 +1,201 @@
+//! Corrects records on behalf of an operator.
+
+use std::time::Duration;
+
+use super::Engine;
+use super::resolve::{Options, failed};
+use crate::clock;
+use crate::durability::Durability;
+use crate::error::{Error, Failure};
+use crate::identity::Identity;
+use crate::outcome::Keepable;
+use crate::policy::millis;
+use crate::protocol::locate::Finding;
+use crate::protocol::{Amend, AmendReply, Amendment, Expected, Written};
+use crate::record::{Ending, Kept};
+use crate::store::StoreError;
+
+impl Engine {
+    /// Changes a record, provided that it has the `expected` status and fencing token.
+    ///
+    /// The check and the write are one atomic step. The record gets a new fencing token, so that late workers and requests
+    /// based on the old one change nothing. Repeating an amendment is safe.
+    ///
+    /// ```
+    /// use idem_core::protocol::{AmendReply, Expected};
+    /// # use idem_core::{Engine, Error, Fence, Identity};
+    /// # async fn correct(engine: &Engine, charge: &Identity, fence: Fence) -> Result<(), Error> {
+    /// // The amount was stored as a string by mistake.
+    /// match engine.amend(charge, Expected::Completed(fence)).completed(&4200_u64).await? {
+    ///     AmendReply::Amended(fence) => println!("corrected; the fencing token is now {fence}"),
+    ///     other => eprintln!("not corrected: {other:?}"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn amend<'a>(&'a self, identity: &'a Identity, expected: Expected) -> Amending<'a> {
+        Amending { engine: self, identity, expected, options: Options::default() }
+    }
+
+    async fn send_amend(&self, request: &Amend) -> Result<AmendReply, Error> {
+        let bytes = if let Amendment::Finished(_, kept) = &request.amendment { kept.payload.len() } else { 0 };
+        let limit = self.store().timeout_for(bytes);
+        self.ask_optional("resolve", &request.identity, limit, |store| store.amend(request)).await
+    }
+
+    /// Amends the record that has the expected fencing token, and returns the engine of its store.
+    async fn amend_existing(&self, request: &mut Amend) -> Result<(AmendReply, &Self), Error> {
+        let mut unmatched = AmendReply::Absent;
+        for (holder, stored) in self.records_of(&request.identity) {
+            request.identity = stored;
+            match holder.send_amend(request).await? {
+                AmendReply::Absent => {}
+                AmendReply::Changed => unmatched = AmendReply::Changed,
+                reply => return Ok((reply, holder)),
+            }
+        }
+        Ok((unmatched, self))
+    }
+
+    /// Writes where a new claim would go. Like a claim, it checks the other locations before and afterwards.
+    async fn amend_absent(&self, request: &mut Amend) -> Result<(AmendReply, &Self), Error> {
+        let name = request.identity.shared_name();
+        let mut others = self.records_of(&request.identity);
+        if others.len() < self.holders(&name).len() {
+            return Err(rejected(&request.identity, "a hashed key cannot be looked up under a fallback's other names"));
+        }
+        let home = self.places(&name, name.clone(), false).into_iter().find(|place| place.is_home);
+        let at = others.iter().position(|(engine, identity)| {
+            home.as_ref()
+                .is_some_and(|home| home.engine.map(Self::id) == Some(engine.id()) && home.name == identity.name())
+        });
+        let (holder, stored) = others.remove(at.unwrap_or(0));
+        request.identity = stored;
+        if has_record(&others).await? {
+            return Ok((AmendReply::Changed, holder));
+        }
+        let reply = holder.send_amend(request).await?;
+        if let (AmendReply::Amended(fence), Amendment::Finished(ending, _)) = (reply, &request.amendment)
+            && has_record(&others).await?
+        {
+            // The result would hide that of the call that has just started.
+            let written = if *ending == Ending::Completed { Expected::Completed } else { Expected::Failed };
+            let undo = Amend::new(request.identity.clone(), written(fence), Amendment::Forget, fence, request.ttl);
+            holder.send_amend(&undo).await?;
+            return Ok((AmendReply::Changed, holder));
+        }
+        Ok((reply, holder))
+    }
+}
+
+async fn has_record(locations: &[(&Engine, Identity)]) -> Result<bool, Error> {
+    for (engine, identity) in locations {
+        let reply = engine.ask("inspect", identity, engine.store().timeout(), |store| store.inspect(identity)).await?;
+        if Finding::of(&reply) != Finding::Absent {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn rejected(identity: &Identity, why: &'static str) -> Error {
+    failed(identity, Failure::Setup(StoreError::Config(why.into())))
+}
+
+/// A pending amendment, created by [`Engine::amend`].
+///
+/// # Errors
+///
+/// Each method that writes fails with [`Store`](crate::ErrorKind::Store) if a request fails, with
+/// [`NotDurable`](crate::ErrorKind::NotDurable) if the write does not reach its level, and with
+/// [`Config`](crate::ErrorKind::Config) if a custom store does not implement [`Store::amend`](crate::Store::amend).
+#[must_use = "call `completed`, `failed`, `erase`, `unknown` or `forget` to change the record"]
+#[derive(Debug)]
+pub struct Amending<'a> {
+    engine: &'a Engine,
+    identity: &'a Identity,
+    expected: Expected,
+    options: Options,
+}
+
+impl Amending<'_> {
+    /// Sets the record's TTL, clamped to between 1 ms and ten years, even if the amendment has already been applied.
+    ///
+    /// By default, the TTL never shrinks. A replaced result keeps it, and a first result gets at least the engine's retention.
+    pub fn retention(mut self, retention: Duration) -> Self {
+        self.options.set_retention(retention);
+        self
+    }
+
+    /// Sets the level that the write waits for. Default: the engine's
+    /// [`result_durability`](crate::Policy::result_durability).
+    pub fn durability(mut self, level: Durability) -> Self {
+        self.options.durability = Some(level);
+        self
+    }
+
+    /// Stores `value`, which must have the operation's `Ok` type. If the key is not bound to arguments, duplicates with any
+    /// arguments receive it.
+    pub async fn completed<T: Keepable>(self, value: &T) -> Result<AmendReply, Error> {
+        let kept = self.engine.encode(self.identity, value)?;
+        self.write(Amendment::Finished(Ending::Completed, kept), Written::Result).await
+    }
+
+    /// Stores a final error. Duplicates receive it, provided that the operation uses `keep`.
+    pub async fn failed<E: Keepable>(self, error: &E) -> Result<AmendReply, Error> {
+        let kept = self.engine.encode(self.identity, error)?;
+        self.write(Amendment::Finished(Ending::Failed, kept), Written::Result).await
+    }
+
+    /// Leaves the key finished without a result, so that duplicates fail with
+    /// [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and do not run. A failed record stays failed.
+    pub async fn erase(self) -> Result<AmendReply, Error> {
+        let ending = if matches!(self.expected, Expected::Failed(_)) { Ending::Failed } else { Ending::Completed };
+        self.write(Amendment::Finished(ending, Kept::nothing()), Written::Result).await
+    }
+
+    /// Records the outcome as unknown, which blocks the key. This takes back a resolution.
+    pub async fn unknown(self) -> Result<AmendReply, Error> {
+        self.write(Amendment::Unknown, Written::Unknown).await
+    }
+
+    /// Lets the next call run as attempt 1, and deletes a finished record. If that deletion is repeated, the reply is
+    /// [`AmendReply::Absent`].
+    ///
+    /// # Errors
+    ///
+    /// Also fails with [`Config`](crate::ErrorKind::Config) if a retention or durability level was set.
+    pub async fn forget(self) -> Result<AmendReply, Error> {
+        if self.options != Options::default() {
+            return Err(rejected(self.identity, "`forget` takes neither a retention nor a durability level"));
+        }
+        self.send(Amendment::Forget).await.map(|(reply, ..)| reply)
+    }
+
+    async fn write(self, amendment: Amendment, written: Written) -> Result<AmendReply, Error> {
+        let error = |failure| failed(self.identity, failure);
+        let level = self.options.level(self.engine).map_err(error)?;
+        let (reply, holder, stored) = self.send(amendment).await?;
+        if let AmendReply::Amended(fence) = reply {
+            holder.confirm_change((&stored, fence, written), level).await.map_err(error)?;
+        }
+        Ok(reply)
+    }
+
+    async fn send(&self, amendment: Amendment) -> Result<(AmendReply, &Engine, Identity), Error> {
+        let Self { engine, identity, expected, options } = *self;
+        let policy = engine.settings().policy;
+        let ttl = options.ttl.unwrap_or_else(|| match (&amendment, expected) {
+            (Amendment::Finished(..), Expected::Completed(_) | Expected::Failed(_)) => 1,
+            (Amendment::Finished(..), _) => millis(policy.retention),
+            _ => policy.unfinished_ttl(true),
+        });
+        let mut request = Amend::new(identity.clone(), expected, amendment, clock::proposed_fence(), ttl);
+        request.is_ttl_exact = options.ttl.is_some();
+        let (reply, holder) = if expected == Expected::Absent {
+            engine.amend_absent(&mut request).await?
+        } else {
+            engine.amend_existing(&mut request).await?
+        };
+        Ok((reply, holder, request.identity))
+    }
+}

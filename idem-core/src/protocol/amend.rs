@@ -1,0 +1,176 @@
+//! `amend`: change a record that is in the state that an operator names. In Lua: `amend.lua`.
+
+use crate::fingerprint::Fingerprint;
+use crate::identity::Identity;
+use crate::record::{Corrupt, Ending, Fence, Kept, Origin, Owner, Record, State, Token};
+
+use super::resolve::freed;
+use super::{InspectReply, Inspection, Status, Step, Stored, Write, inspect};
+
+/// The request of [`Store::amend`](crate::Store::amend).
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Amend {
+    /// The record's identity.
+    pub identity: Identity,
+    /// The state that the record must be in.
+    pub expected: Expected,
+    /// The change to make.
+    pub amendment: Amendment,
+    /// The fencing token of the amended record, which follows the expected one.
+    pub fence: Fence,
+    /// The owner token of an unknown outcome. No worker has it, so no late release can unblock the key.
+    pub token: Token,
+    /// The minimum TTL of the amended record in milliseconds. A longer remaining TTL is kept.
+    pub ttl: u64,
+    /// Whether to set exactly `ttl`, even if that is shorter or an earlier request has applied the amendment.
+    pub is_ttl_exact: bool,
+}
+
+/// The status and fencing token that a record must have for an amendment to apply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Expected {
+    /// There is no record.
+    Absent,
+    /// The attempt is running. It can only be forgotten, and its body may then run concurrently with the next call.
+    InFlight(Fence),
+    /// The attempt crashed, or its outcome is recorded as unknown. Any duplicate can turn the former into the latter.
+    Unknown(Fence),
+    /// The attempt returned an error, or an operator freed the key.
+    Released(Fence),
+    /// The attempt finished with a value.
+    Completed(Fence),
+    /// The attempt finished with a final error.
+    Failed(Fence),
+}
+
+/// The change that an [`Amend`] request makes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Amendment {
+    /// Store this result. [`Kept::nothing`] erases a result and leaves the key finished.
+    Finished(Ending, Kept),
+    /// Block the key until its outcome is resolved.
+    Unknown,
+    /// Let the next call run as attempt 1. A finished record is deleted.
+    Forget,
+}
+
+/// The reply to [`Store::amend`](crate::Store::amend).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AmendReply {
+    /// This request or an earlier one made the change. The record, unless it was deleted, now has this fencing token.
+    Amended(Fence),
+    /// An attempt or an open transaction holds the key; nothing was written.
+    Running,
+    /// The record has a different status or fencing token; nothing was written.
+    Changed,
+    /// There is no record; nothing was written.
+    Absent,
+    /// The record cannot be read; nothing was written.
+    Corrupt(Corrupt),
+}
+
+impl Expected {
+    /// Returns the expectation that a record is still as it was inspected.
+    #[must_use]
+    pub const fn of(known: &Inspection) -> Self {
+        match known.status {
+            Status::InFlight { .. } => Self::InFlight(known.fence),
+            Status::Crashed | Status::Unknown => Self::Unknown(known.fence),
+            Status::Released => Self::Released(known.fence),
+            Status::Completed => Self::Completed(known.fence),
+            Status::Failed => Self::Failed(known.fence),
+        }
+    }
+
+    /// Returns the expected fencing token, or `None` if no record is expected.
+    #[must_use]
+    pub const fn fence(self) -> Option<Fence> {
+        match self {
+            Self::Absent => None,
+            Self::InFlight(fence)
+            | Self::Unknown(fence)
+            | Self::Released(fence)
+            | Self::Completed(fence)
+            | Self::Failed(fence) => Some(fence),
+        }
+    }
+}
+
+impl Amend {
+    /// Creates a request that keeps a longer TTL. `proposed` becomes the fencing token if no record is expected.
+    pub(crate) fn new(identity: Identity, expected: Expected, amendment: Amendment, proposed: Fence, ttl: u64) -> Self {
+        let fence = expected.fence().map_or(proposed, |fence| Fence::new(fence.get().saturating_add(1)));
+        Self { identity, expected, amendment, fence, token: Token::random(), ttl, is_ttl_exact: false }
+    }
+
+    /// Returns the record to write if the identity has none, or `None` for [`Amendment::Forget`].
+    #[must_use]
+    pub fn first_record(&self) -> Option<Record> {
+        let state = match &self.amendment {
+            Amendment::Finished(ending, kept) => State::finished(*ending, kept.clone()),
+            Amendment::Unknown => State::Unknown(Owner { token: self.token, floor: 0, origin: Origin::AfterTakeover }),
+            Amendment::Forget => return None,
+        };
+        Some(Record { fingerprint: Some(Fingerprint::ANY), fence: self.fence, attempt: 1, state })
+    }
+
+    /// Returns whether `record` is what this request, or the same command run earlier, leaves behind.
+    fn is_applied(&self, record: &Record) -> bool {
+        let follows = match self.expected {
+            Expected::Absent => record.fingerprint == Some(Fingerprint::ANY),
+            _ => record.fence == self.fence,
+        };
+        let is_empty = |kept: &Kept| kept.payload.is_empty() && kept.trace.is_none();
+        follows
+            && match &self.amendment {
+                Amendment::Finished(ending, kept) => record.state.kept().is_some_and(|(ended, stored)| {
+                    ended == *ending && (stored == kept || (is_empty(stored) && is_empty(kept)))
+                }),
+                Amendment::Unknown => matches!(record.state, State::Unknown(_)),
+                Amendment::Forget => matches!(record.state, State::Released(_)) && record.attempt == 0,
+            }
+    }
+}
+
+/// Decides an amendment.
+///
+/// The amended record gets a new fencing token. Every request that is based on the previous one therefore fails, whether it
+/// comes from a late owner, a delayed copy of a resolution or another operator.
+#[must_use]
+pub fn amend(stored: Option<Stored<'_>>, request: &Amend) -> Step<AmendReply> {
+    let amended = AmendReply::Amended(request.fence);
+    let (stored, known) = match (stored, inspect(stored)) {
+        (Some(stored), InspectReply::Known(known)) => (stored, known),
+        (_, InspectReply::Corrupt(corrupt)) => return Step::unchanged(AmendReply::Corrupt(corrupt)),
+        _ => {
+            let first = request.first_record().filter(|_| request.expected == Expected::Absent);
+            return first.map_or(Step::unchanged(AmendReply::Absent), |first| Step::put(amended, first, request.ttl));
+        }
+    };
+    let record = stored.record;
+    let rewrite = |record| stored.rewrite(record, request.ttl, request.is_ttl_exact);
+    if request.is_applied(record) {
+        return Step { reply: AmendReply::Amended(record.fence), write: rewrite(record.clone()) };
+    }
+    let (is_expected, is_running) =
+        (Expected::of(&known) == request.expected, matches!(known.status, Status::InFlight { .. }));
+    if is_running && !(is_expected && request.amendment == Amendment::Forget) {
+        return Step::unchanged(AmendReply::Running);
+    }
+    if !is_expected {
+        return Step::unchanged(AmendReply::Changed);
+    }
+    let record = match (request.first_record(), &record.state) {
+        (Some(first), _) => {
+            Record { fingerprint: record.fingerprint.or(first.fingerprint), attempt: record.attempt.max(1), ..first }
+        }
+        (None, State::Completed(_) | State::Failed(_)) => return Step { reply: amended, write: Write::Delete },
+        (None, State::Released(owner)) => freed(record, owner, owner.origin),
+        (None, State::InFlight(owner) | State::Unknown(owner)) => freed(record, owner, Origin::AfterTakeover),
+    };
+    Step { reply: amended, write: rewrite(Record { fence: request.fence, ..record }) }
+}

@@ -1,0 +1,166 @@
+//! `Engine::amend`, `Engine::read` and `Engine::list`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use idem_core::protocol::{
+    AmendReply, Claim, ClaimReply, Complete, CompleteReply, Expected, InspectReply, Inspection, List, Page, Release,
+    ReleaseReply, Renew, RenewReply, Step, Stored,
+};
+use idem_core::store::{RecordStore, StoreError};
+use idem_core::{
+    CachedStore, Engine, Error, ErrorKind, Errors, Fallback, Identity, Key, MemoryStore, Policy, Store, conformance,
+};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+fn identity() -> Identity {
+    Identity::new("pay", None, &Key::of("a").expect("a valid key"))
+}
+
+/// Calls the operation, which returns `value` if it runs.
+async fn pay(engine: &Engine, value: u32) -> Result<u32, Error> {
+    engine.operation("pay").key("a").run(async |_| Ok(value)).await
+}
+
+async fn known(engine: &Engine) -> Inspection {
+    let InspectReply::Known(known) = engine.read(&identity()).await.expect("a reply").reply else {
+        panic!("no record")
+    };
+    known
+}
+
+fn cached() -> CachedStore<MemoryStore> {
+    CachedStore::new(MemoryStore::new(), 1 << 20, DAY)
+}
+
+#[tokio::test(start_paused = true)]
+async fn amendments_conform_in_memory_and_through_a_cache() {
+    conformance::amend::all(&MemoryStore::new()).await;
+    conformance::amend::all(&cached()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resolution_keeps_the_longer_ttl_unless_a_retention_is_given() {
+    let (engine, id) = (Engine::in_memory(), identity());
+    let call = engine.operation("pay").policy(Policy::new().retention(30 * DAY)).key("a");
+    call.errors(Errors::new().unknown(|_: &Option<Error>| true)).run(async |_| Err::<(), _>(None)).await.unwrap_err();
+    let fence = known(&engine).await.fence;
+    engine.resolve(&id, fence).run_again().await.unwrap();
+    assert_eq!(known(&engine).await.expires_in, Some(30 * DAY));
+    engine.resolve(&id, fence).retention(DAY / 2).run_again().await.unwrap();
+    assert_eq!(known(&engine).await.expires_in, Some(DAY / 2));
+    engine.amend(&id, Expected::Released(fence)).completed(&1).await.unwrap();
+    assert_eq!(known(&engine).await.expires_in, Some(DAY));
+
+    tokio::time::advance(DAY / 2).await;
+    engine.amend(&id, Expected::of(&known(&engine).await)).erase().await.unwrap();
+    assert_eq!(known(&engine).await.expires_in, Some(DAY / 2));
+    let forget = engine.amend(&id, Expected::of(&known(&engine).await)).retention(DAY).forget();
+    assert_eq!(forget.await.unwrap_err().kind(), ErrorKind::Config);
+    assert_eq!(pay(&engine, 2).await.unwrap_err().kind(), ErrorKind::ResultNotKept);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_replays_the_corrected_result() {
+    let (engine, id) = (Engine::new(cached()), identity());
+    pay(&engine, 1).await.unwrap();
+    engine.amend(&id, Expected::of(&known(&engine).await)).completed(&2).await.unwrap();
+    assert_eq!(pay(&engine, 3).await, Ok(2));
+    let record = engine.read(&id).await.unwrap().record.unwrap();
+    assert_eq!(record.state.kept().unwrap().1.decode::<u32>(), Ok(2));
+}
+
+/// Implements only the required methods, like a store that was written for an earlier release.
+#[derive(Debug, Default)]
+struct Earlier(Inner);
+
+#[derive(Debug, Default)]
+struct Inner {
+    memory: MemoryStore,
+}
+
+impl Store for Earlier {
+    async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
+        self.0.memory.claim(request).await
+    }
+
+    async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {
+        self.0.memory.renew(request).await
+    }
+
+    async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
+        self.0.memory.complete(request).await
+    }
+
+    async fn release(&self, request: &Release) -> Result<ReleaseReply, StoreError> {
+        self.0.memory.release(request).await
+    }
+
+    rest_as!(memory);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_without_the_step_reports_that_and_writes_nothing() {
+    let (engine, id) = (Engine::new(Earlier::default()), identity());
+    let error = engine.amend(&id, Expected::Absent).completed(&1).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Config);
+    assert!(error.to_string().contains("Store::amend"), "{error}");
+    assert_eq!(engine.read(&id).await.unwrap_err().kind(), ErrorKind::Config);
+    assert_eq!(pay(&engine, 2).await, Ok(2));
+}
+
+#[derive(Debug, Clone, Default)]
+struct Shared(Arc<MemoryStore>);
+
+impl RecordStore for Shared {
+    async fn update<R: Send>(
+        &self,
+        identity: &Identity,
+        decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
+    ) -> Result<R, StoreError> {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        self.0.update(identity, decide).await
+    }
+
+    async fn page(&self, request: &List) -> Result<Page, StoreError> {
+        self.0.page(request).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn amendments_follow_fallbacks() {
+    let (store, id) = (Shared::default(), identity());
+    let old = Engine::new(store.clone());
+    let engine = Engine::builder(MemoryStore::new()).fallback(Fallback::new().store(store).overlap()).build().unwrap();
+    // During an overlap, processes that only know the old store must see the record.
+    engine.amend(&id, Expected::Absent).completed(&1).await.unwrap();
+    assert_eq!(pay(&old, 9).await, Ok(1));
+    engine.amend(&id, Expected::of(&known(&engine).await)).completed(&2).await.unwrap();
+    assert_eq!((pay(&old, 9).await, pay(&engine, 9).await), (Ok(2), Ok(2)));
+
+    let (mut listing, mut found) = (engine.list(None), Vec::new());
+    while let Some(page) = listing.next_page().await.unwrap() {
+        found.extend(page.into_iter().map(|found| found.identity));
+    }
+    assert_eq!(found, [id]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_is_not_absent_if_a_call_reaches_an_old_store_first() {
+    for head_start in [0, 5, 100].map(Duration::from_millis) {
+        let (store, current, id) = (Shared::default(), Shared::default(), identity());
+        let old = Engine::new(store.clone());
+        let engine = Engine::builder(current).fallback(Fallback::new().store(store)).build().unwrap();
+        let call = async {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+            pay(&old, 1).await
+        };
+        let amend = async {
+            tokio::time::sleep(head_start).await;
+            engine.amend(&id, Expected::Absent).completed(&2).await
+        };
+        assert_eq!(tokio::join!(call, amend), (Ok(1), Ok(AmendReply::Changed)));
+        assert_eq!(pay(&engine, 3).await, Ok(1));
+    }
+}
