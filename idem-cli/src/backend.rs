@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use idem::postgres::PostgresStore;
 use idem::redis::RedisStoreBuilder;
-use idem::store::protocol::{List, Page, Step, Stored, Write};
-use idem::store::record::Record;
-use idem::store::{RecordStore as _, Store as _, StoreError};
-use idem::{Engine, Identity, Policy, RedisStore};
+use idem::{Engine, Policy, RedisStore};
 use sqlx::postgres::PgPoolOptions;
 
 use crate::error::{Error, Exit};
 use crate::input;
+use crate::output::Output;
 
 #[derive(clap::Args)]
 #[command(next_help_heading = "Connection")]
@@ -60,24 +58,18 @@ impl Connection {
         let url = self.url.as_deref().map(str::trim).filter(|url| !url.is_empty());
         let url = url.ok_or_else(|| Exit::Usage.because("no store given: pass --url or set IDEM_URL"))?;
         _ = rustls::crypto::ring::default_provider().install_default();
-        // An engine does not expose its store, so listing and reading use a second instance.
-        let (builder, mut reader) = if url.starts_with("postgres://") || url.starts_with("postgresql://") {
-            (Engine::builder(self.postgres(url)?), Reader::Postgres(Box::new(self.postgres(url)?)))
+        let (builder, location) = if url.starts_with("postgres://") || url.starts_with("postgresql://") {
+            let (store, location) = self.postgres(url)?;
+            (Engine::builder(store), location)
         } else {
-            let [first, second] = self.redis.stores(url)?;
-            (Engine::builder(first), Reader::Redis(Box::new(second)))
+            (Engine::builder(self.redis.store(url)?), self.redis.location(url))
         };
         // Input is limited when it is read.
         let builder = builder.policy(Policy::new().max_result(usize::MAX)).store_timeout(self.timeout);
-        let engine = builder.build().map_err(|error| Error::usage("--timeout", error))?;
-        match &mut reader {
-            Reader::Redis(store) => store.set_timeout(self.timeout),
-            Reader::Postgres(store) => store.set_timeout(self.timeout),
-        }
-        Ok(Backend { engine, reader, timeout: self.timeout })
+        Ok(Backend { engine: builder.build().map_err(|error| Error::usage("--timeout", error))?, location })
     }
 
-    fn postgres(&self, url: &str) -> Result<PostgresStore, Error> {
+    fn postgres(&self, url: &str) -> Result<(PostgresStore, String), Error> {
         if self.redis != RedisOptions::default() {
             return Err(Exit::Usage.because(
                 "--prefix, --seeds, --sentinels, --tls-* and their environment variables only apply to Redis; for TLS \
@@ -87,7 +79,12 @@ impl Connection {
         check_url("--url", url)?;
         check_postgres_parameters(url)?;
         let pool = PgPoolOptions::new().connect_lazy(url).map_err(|error| Error::usage("--url", error))?;
-        Ok(PostgresStore::new(&pool))
+        let options = pool.connect_options();
+        let host = options.get_socket().map_or_else(|| options.get_host().into(), |path| path.to_string_lossy());
+        let port = options.get_port();
+        let database = options.get_database().unwrap_or(options.get_username());
+        let settings = options.get_options().map(|settings| format!(" ({settings})")).unwrap_or_default();
+        Ok((PostgresStore::new(&pool), format!("postgres://{host}:{port}/{database}{settings}")))
     }
 }
 
@@ -128,14 +125,25 @@ fn check_postgres_parameters(url: &str) -> Result<(), Error> {
 }
 
 impl RedisOptions {
-    fn stores(&self, url: &str) -> Result<[RedisStore; 2], Error> {
+    /// Describes the store without the URL's credentials.
+    fn location(&self, url: &str) -> String {
+        let (address, query) = url.split_once('?').unwrap_or((url, ""));
+        let address = match (address.split_once("://"), address.rsplit_once('@')) {
+            (Some((scheme, _)), Some((_, host))) => format!("{scheme}://{host}"),
+            _ => address.to_owned(),
+        };
+        let database = query.split('&').find(|parameter| parameter.starts_with("db="));
+        let database = database.map(|database| format!("?{database}")).unwrap_or_default();
+        format!("{address}{database} (prefix {})", self.prefix.as_deref().unwrap_or("idem"))
+    }
+
+    fn store(&self, url: &str) -> Result<RedisStore, Error> {
         check_url("--url", url)?;
         self.seeds.iter().try_for_each(|url| check_url("--seeds", url))?;
         self.sentinels.iter().try_for_each(|url| check_url("--sentinels", url))?;
         if !self.seeds.is_empty() && !self.sentinels.is_empty() {
             return Err(Exit::Usage.because("--seeds and --sentinels cannot be combined"));
         }
-        // Read each file once, because it may be a pipe.
         let pem = |option, path: &Path| input::decode(option, input::file(option, path)?);
         let roots = self.tls_ca.as_deref().map(|path| pem("--tls-ca", path)).transpose()?;
         let client = match (&self.tls_cert, &self.tls_key) {
@@ -154,10 +162,10 @@ impl RedisOptions {
             if let Some(prefix) = &self.prefix {
                 builder = builder.prefix(prefix);
             }
-            if let Some(roots) = roots.clone() {
+            if let Some(roots) = roots {
                 builder = builder.root_certificates(roots);
             }
-            if let Some((certificate, key)) = client.clone() {
+            if let Some((certificate, key)) = client {
                 builder = builder.client_certificate(certificate, key);
             }
             if let Some(name) = &self.tls_server_name {
@@ -165,49 +173,29 @@ impl RedisOptions {
             }
             builder.build()
         };
-        let store = || build().map_err(|error| Error::usage("invalid connection options", error));
-        Ok([store()?, store()?])
+        build().map_err(|error| Error::usage("invalid connection options", error))
     }
 }
 
 pub(crate) struct Backend {
     pub(crate) engine: Engine,
-    reader: Reader,
-    timeout: Duration,
-}
-
-enum Reader {
-    Redis(Box<RedisStore>),
-    Postgres(Box<PostgresStore>),
+    /// The server and the part of it that holds the records.
+    pub(crate) location: String,
 }
 
 impl Backend {
-    pub(crate) async fn list(&self, request: &List) -> Result<Page, Error> {
-        match &self.reader {
-            Reader::Redis(store) => self.limited(store.list(request)).await,
-            Reader::Postgres(store) => self.limited(store.list(request)).await,
+    pub(crate) async fn warn_of_replica(&self, out: &Output) -> Result<(), Error> {
+        if self.engine.is_replica().await? {
+            out.remark(&self.replica());
         }
+        Ok(())
     }
 
-    /// Reads a whole record, including its result.
-    pub(crate) async fn record(&self, identity: &Identity) -> Result<Option<Record>, Error> {
-        let read = |stored: Option<Stored<'_>>| Step {
-            reply: stored.map(|stored| stored.record.clone()),
-            write: Write::Nothing,
-        };
-        match &self.reader {
-            Reader::Redis(store) => self.limited(store.record(identity)).await,
-            Reader::Postgres(store) => self.limited(store.update(identity, read)).await,
-        }
+    pub(crate) async fn require_primary(&self) -> Result<(), Error> {
+        if self.engine.is_replica().await? { Err(Exit::Failure.because(self.replica())) } else { Ok(()) }
     }
 
-    async fn limited<T>(&self, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, Error> {
-        match tokio::time::timeout(self.timeout, request).await {
-            Ok(reply) => Ok(reply?),
-            Err(_) => Err(Exit::Failure.because(format!(
-                "the store did not reply within {:?}; run `idem doctor` or raise --timeout",
-                self.timeout
-            ))),
-        }
+    fn replica(&self) -> String {
+        format!("{} is a replica, where records may be stale or missing; connect to its primary", self.location)
     }
 }

@@ -1,101 +1,132 @@
-//! The steps that `resolve` and `forget` share: check the record, confirm, and report the store's reply.
+//! The changes that an operator can make, and the statuses that they apply to.
 
-use std::io::{self, Write as _};
-use std::mem::discriminant;
+use clap::ValueEnum;
+use idem::store::protocol::Status;
+use idem::store::record::{Ending, Kept, Record, State};
 
-use idem::store::protocol::{InspectReply, Inspection, ResolveReply};
-use idem::{ErrorKind, Fence, Identity};
+use crate::outcome::{Outcome, Value};
 
-use crate::backend::Backend;
-use crate::error::{Error, Exit};
-use crate::output::{self, Output};
-use crate::{id, summary};
-
-const CHANGED: &str = "the record changed in the meantime; inspect it with `idem show`";
-pub(crate) const RUNNING: &str = "the attempt is still running; wait until it finishes or its lease expires";
-
-#[derive(clap::Args)]
-pub(crate) struct Target {
-    /// The record's ID, as `idem ls` prints it
-    #[arg(value_parser = id::parse)]
-    pub(crate) id: Identity,
-    /// The fencing token of the attempt that you investigated, from `idem ls` or `idem show`
-    #[arg(long, value_name = "NUMBER", value_parser = |number: &str| number.parse().map(Fence::new))]
-    pub(crate) fence: Fence,
-    /// Do not ask for confirmation
-    #[arg(long, short)]
-    pub(crate) yes: bool,
+/// A status that the operator has seen.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Expect {
+    Absent,
+    #[value(skip)]
+    InFlight,
+    #[value(alias = "crashed")]
+    Unknown,
+    Released,
+    Completed,
+    Failed,
 }
 
-pub(crate) fn conflict(reason: &str) -> Error {
-    Exit::Conflict.because(format!("nothing was written: {reason}"))
+impl Expect {
+    pub(crate) fn of(status: Status) -> Self {
+        match status {
+            Status::Crashed | Status::Unknown => Self::Unknown,
+            Status::Released => Self::Released,
+            Status::Completed => Self::Completed,
+            Status::Failed => Self::Failed,
+            _ => Self::InFlight,
+        }
+    }
 }
 
-impl Target {
-    /// Inspects the record and fails unless it belongs to the expected attempt.
-    pub(crate) async fn inspect(&self, backend: &Backend) -> Result<Inspection, Error> {
-        match backend.engine.inspect(&self.id).await? {
-            InspectReply::Known(known) if known.fence == self.fence => Ok(known),
-            InspectReply::Known(_) => Err(conflict(
-                "the record has a different fencing token, so another attempt may have run; inspect it with `idem show`",
-            )),
-            InspectReply::Corrupt(corrupt) => Err(conflict(&corrupt.to_string())),
-            _ => Err(summary::not_found()),
+pub(crate) enum Change {
+    Store(Outcome),
+    Erase,
+    Unknown,
+    RunAgain,
+    Forget,
+}
+
+impl Change {
+    /// Returns the statuses that the change applies to without `--expect`.
+    pub(crate) fn usual_statuses(&self) -> &'static [Expect] {
+        match self {
+            Self::Store(_) => &[Expect::Unknown],
+            Self::Erase => &[Expect::Completed, Expect::Failed],
+            Self::Unknown => &[Expect::Released],
+            Self::RunAgain | Self::Forget => &[Expect::Unknown, Expect::Released],
         }
     }
 
-    /// Prints the record and the `plan`, and asks unless `--yes` was given.
-    pub(crate) async fn confirm(
-        &self,
-        backend: &Backend,
-        known: Inspection,
-        plan: &[[&str; 2]],
-        out: &Output,
-    ) -> Result<(), Error> {
-        if !(self.yes && out.is_json) {
-            output::note(format_args!("{}\n", summary::describe(&self.id, &InspectReply::Known(known), plan)));
-        }
-        if self.yes {
-            return Ok(());
-        }
-        _ = write!(io::stderr(), "Continue? [y/N] ");
-        // Keep the runtime going, so that it notices connections that close while the operator thinks.
-        let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
-        if answer.is_none() {
-            output::note("");
-        }
-        if !matches!(answer.unwrap_or_default().trim().to_lowercase().as_str(), "y" | "yes") {
-            return Err(Exit::Declined.because("nothing was written: answer \"y\" or pass --yes to confirm"));
-        }
-        // An attempt keeps its fencing token when it finishes, so compare the status too.
-        let now = self.inspect(backend).await?;
-        let is_same = discriminant(&now.status) == discriminant(&known.status);
-        if is_same || (now.is_unresolved() && known.is_unresolved()) { Ok(()) } else { Err(conflict(CHANGED)) }
+    /// Explains why the change does not apply to a record with `status`.
+    pub(crate) fn refusal(&self, status: &str) -> String {
+        let usual = match self {
+            Self::RunAgain => return format!("the status is {status}, and only an unknown outcome can run again"),
+            Self::Store(_) => "only an unknown outcome is resolved",
+            Self::Erase => "only a result is erased",
+            Self::Unknown => "only a released key is blocked",
+            Self::Forget => "--yes deletes no result",
+        };
+        format!("the status is {status}, and by default {usual}; if you have seen this status, pass --expect {status}")
     }
 
-    /// Prints that the record now has `status`, or explains why it does not.
-    pub(crate) fn report(
-        &self,
-        reply: Result<ResolveReply, idem::Error>,
-        status: &str,
-        out: &mut Output,
-    ) -> Result<(), Error> {
-        match reply {
-            Ok(ResolveReply::Resolved) if out.is_json => {
-                out.json(&serde_json::json!({ "id": self.id.text(), "fence": self.fence.get(), "status": status }))
+    /// Returns whether `record` is what the change leaves behind.
+    pub(crate) fn is_made(&self, record: &Record) -> bool {
+        match self {
+            Self::Store(outcome) => record.state.kept() == Some((outcome.ending, &outcome.kept)),
+            Self::Erase => record.state.kept().is_some_and(|(_, kept)| *kept == Kept::nothing()),
+            Self::Unknown => matches!(record.state, State::Unknown(_)),
+            Self::RunAgain | Self::Forget => matches!(record.state, State::Released(_)) && record.attempt == 0,
+        }
+    }
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Store(one), Self::Store(other)) => (one.ending, &one.kept) == (other.ending, &other.kept),
+            _ => std::mem::discriminant(self) == std::mem::discriminant(other),
+        }
+    }
+
+    /// Returns the status of a record that was `before`.
+    pub(crate) fn status_after(&self, before: Expect) -> &'static str {
+        match (self, before) {
+            (Self::Store(Outcome { ending: Ending::Failed, .. }), _) | (Self::Erase, Expect::Failed) => "failed",
+            (Self::Store(_) | Self::Erase, _) => "completed",
+            (Self::Unknown, _) => "unknown",
+            (Self::Forget, Expect::Completed | Expect::Failed) => "deleted",
+            (Self::RunAgain | Self::Forget, _) => "released",
+        }
+    }
+
+    /// Describes the change to a record that is `before`, and what the next call will do.
+    pub(crate) fn describe(&self, before: Expect) -> (String, &'static str) {
+        let has_result = matches!(before, Expect::Completed | Expect::Failed);
+        let (change, next) = match self {
+            Self::Store(outcome) => {
+                let (status, size) = (self.status_after(before), outcome.kept.payload.len());
+                let verb = if has_result { "replace" } else { "store" };
+                return (format!("Mark as {status} and {verb} the result ({size} bytes)."), next_call(outcome));
             }
-            Ok(ResolveReply::Resolved) => out.line(format_args!("{} is now {status}.", id::quote(&self.id))),
-            Ok(ResolveReply::Absent) => Err(summary::not_found()),
-            Ok(ResolveReply::Running) => Err(conflict(RUNNING)),
-            Ok(ResolveReply::Corrupt(corrupt)) => Err(conflict(&corrupt.to_string())),
-            Ok(_) => Err(conflict(CHANGED)),
-            Err(error) if error.kind() == ErrorKind::NotDurable => {
-                Err(Exit::Failure.because("the result was written but is not known to be durable; repeat the command"))
+            Self::Erase => ("Leave the key finished, without a result.", "Fails with ResultNotKept without running."),
+            Self::Unknown => (
+                if has_result { "Delete the result and block the key." } else { "Block the key." },
+                "Runs `recover` if there is one, and otherwise fails with UnknownOutcome.",
+            ),
+            _ if before == Expect::InFlight => {
+                ("Revoke the lease.", "Runs the operation, possibly concurrently with this attempt.")
             }
-            Err(error) => Err(Exit::Failure.because(format!(
-                "{}; the change may have been applied, so check with `idem show`",
-                Error::from(error).message
-            ))),
+            _ if has_result => ("Delete the record and its result.", "Runs the operation and repeats its side effect."),
+            _ => (
+                "Free the key and reset its attempts.",
+                "Runs the operation. If the side effect did happen, it is repeated.",
+            ),
+        };
+        (change.to_owned(), next)
+    }
+}
+
+fn next_call(outcome: &Outcome) -> &'static str {
+    match (&outcome.value, outcome.ending) {
+        (Value::Http(_), _) => {
+            "Gets this response. If the operation is not behind the HTTP layer, it fails with Undecodable."
+        }
+        (_, Ending::Completed) => {
+            "Returns this value. If it does not match the Ok type, the call fails with Undecodable."
+        }
+        (_, Ending::Failed) => {
+            "Returns this error. If it does not match the Err type, or without `keep`, the call fails with Undecodable."
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Errors and their exit codes.
 
+use tokio::time::error::Elapsed;
+
 /// The exit codes. Scripts rely on these numbers and on the names in JSON output.
 #[derive(Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -39,6 +41,9 @@ impl<E: std::error::Error> From<E> for Error {
             if !message.contains(&cause) {
                 message = format!("{message}: {cause}");
             }
+        }
+        if std::iter::successors(error.source(), |&cause| cause.source()).any(<dyn std::error::Error>::is::<Elapsed>) {
+            message.push_str("; run `idem doctor` or raise --timeout");
         }
         Exit::Failure.because(message)
     }

@@ -35,12 +35,15 @@ fn read(source: impl Read) -> io::Result<Vec<u8>> {
 /// Validates JSON and keeps its text, because parsing would round large integers and long decimals.
 pub(crate) fn json(option: &str, value: &str) -> Result<Box<RawValue>, Error> {
     let text = decode(option, bytes(option, value)?)?;
-    // Unlike `RawValue`, `Value` also rejects what a service could not decode, such as unpaired surrogates.
-    let json = serde_json::from_str::<serde_json::Value>(&text).and_then(|_| serde_json::from_str(&text));
-    json.map_err(|error| {
+    parse_json(&text).map_err(|error| {
         let hint = if value.starts_with(['@', '{', '[']) { "" } else { r#" (write '"text"' for a string, or @FILE)"# };
         Exit::Usage.because(format!("{option}: invalid JSON: {error}{hint}"))
     })
+}
+
+pub(crate) fn parse_json(text: &str) -> serde_json::Result<Box<RawValue>> {
+    // Unlike `RawValue`, `Value` also rejects what a service could not decode, such as unpaired surrogates.
+    serde_json::from_str::<serde_json::Value>(text).and_then(|_| serde_json::from_str(text))
 }
 
 /// Decodes UTF-8 with or without a byte order mark, and UTF-16 with one, which Windows PowerShell writes.

@@ -1,13 +1,18 @@
 //! The `idem` command, for operators.
 
 mod backend;
+mod batch;
+mod bulk;
 mod change;
 mod command;
 mod durability;
 mod error;
 mod id;
 mod input;
+mod lookup;
+mod outcome;
 mod output;
+mod plan;
 mod result;
 mod scan;
 mod summary;
@@ -33,7 +38,7 @@ Exit codes:
   1  The store or the output failed
   2  Invalid arguments or input
   3  There is no such record
-  4  The record has changed, or its status does not allow the change
+  4  A record has changed, or its status does not allow the change
   5  A requirement of `doctor --require` is not met
   6  The change was not confirmed"#;
 

@@ -36,6 +36,15 @@ impl Output {
         self.check(flushed)
     }
 
+    /// Prints a note about the results to standard error.
+    pub(crate) fn remark(&self, remark: &str) {
+        if self.is_json {
+            note(text::escape_json(&serde_json::json!({ "note": remark }).to_string()));
+        } else {
+            note(text::escape(remark));
+        }
+    }
+
     pub(crate) fn report(&self, error: &Error) {
         let error = error.exit.because(text::hide_urls(error.message.clone(), std::env::args_os()));
         match serde_json::to_string(&error) {
@@ -57,6 +66,20 @@ impl Output {
 /// Prints to standard error. Unlike `eprintln!`, this does not panic on a closed pipe.
 pub(crate) fn note(line: impl Display) {
     _ = writeln!(io::stderr(), "{line}");
+}
+
+/// Asks whether to go on, and fails unless the operator agrees.
+pub(crate) async fn confirm() -> Result<(), Error> {
+    _ = write!(io::stderr(), "Continue? [y/N] ");
+    // Keep the runtime going, so that it notices connections that close while the operator thinks.
+    let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
+    if answer.is_none() {
+        note("");
+    }
+    if matches!(answer.unwrap_or_default().trim().to_lowercase().as_str(), "y" | "yes") {
+        return Ok(());
+    }
+    Err(Exit::Declined.because("nothing was written: answer \"y\" or pass --yes to confirm"))
 }
 
 /// Creates a borderless table and escapes its cells.

@@ -6,7 +6,6 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::{HeaderMap, Response};
 use http_body_util::BodyExt as _;
 use idem::Codec;
-use idem::call::Keepable;
 use idem::http::{Body, KeptResponse};
 use idem::store::record::Kept;
 use serde::Serialize;
@@ -57,8 +56,8 @@ impl StoredResult {
                 text: rmpv::decode::read_value(&mut &payload[..]).ok()?.to_string(),
                 base64: BASE64_STANDARD.encode(&payload),
             },
-            codec => {
-                let (parts, body) = Response::<Body>::from(KeptResponse::decode(codec, &payload).ok()?).into_parts();
+            _ => {
+                let (parts, body) = Response::<Body>::from(kept.decode::<KeptResponse>().ok()?).into_parts();
                 let body = body.collect().await.ok()?;
                 let trailers = body.trailers().map(pairs).unwrap_or_default();
                 let body = match String::from_utf8(body.to_bytes().into()) {

@@ -2,37 +2,45 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use idem::store::protocol::{InspectReply, Inspection, Status};
+use idem::store::protocol::{InspectReply, Inspection, Reading, Status};
 use idem::{Fence, Identity};
 
-use crate::error::{Error, Exit};
 use crate::{id, output, text};
 
-/// The JSON form of a record. The optional fields are null if it is corrupt.
+pub(crate) const HELD: &str = "a call in an open transaction holds the key";
+
+/// The JSON form of a record. Fields that are not known are null.
 #[derive(serde::Serialize)]
 pub(crate) struct Summary<'a> {
     id: &'a str,
     operation: &'a str,
-    status: &'static str,
+    scope: Option<Vec<String>>,
+    key: Option<Vec<String>>,
+    pub(crate) status: &'static str,
     fence: Option<u64>,
     attempt: Option<u32>,
     started_at: Option<String>,
     age_seconds: Option<u64>,
     ttl_seconds: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    downstream_key: Option<String>,
 }
 
 impl<'a> Summary<'a> {
-    pub(crate) fn new(identity: &'a Identity, reply: &InspectReply) -> Self {
+    pub(crate) fn new(identity: &'a Identity, reply: &InspectReply, downstream: Option<&str>) -> Self {
         let known = known(reply);
         Self {
             id: identity.text(),
             operation: identity.name(),
+            scope: identity.scope_parts(),
+            key: identity.key_parts(),
             status: status(reply),
             fence: known.map(|known| known.fence.get()),
             attempt: known.map(|known| known.attempt),
             started_at: known.and_then(|known| started_at(known.fence)),
             age_seconds: known.map(|known| known.age().as_secs()),
             ttl_seconds: known.and_then(|known| known.expires_in).map(|ttl| ttl.as_secs()),
+            downstream_key: downstream.map(|downstream| identity.downstream_key(downstream)),
         }
     }
 }
@@ -42,15 +50,20 @@ pub(crate) fn known(reply: &InspectReply) -> Option<&Inspection> {
 }
 
 pub(crate) fn status(reply: &InspectReply) -> &'static str {
-    known(reply).map_or("corrupt", |known| known.status.as_str())
+    match reply {
+        InspectReply::Known(known) => known.status.as_str(),
+        InspectReply::Absent => "absent",
+        _ => "corrupt",
+    }
 }
 
 pub(crate) fn ttl(known: &Inspection) -> String {
     known.expires_in.map_or_else(|| "none".to_owned(), text::duration)
 }
 
-pub(crate) fn not_found() -> Error {
-    Exit::NotFound.because("no such record, so the next call runs; if you expected one, check the ID and the prefix")
+/// Returns whether the stored record is outdated by a call in an open transaction. A replay locks the key too.
+pub(crate) fn is_held(reading: &Reading) -> bool {
+    reading.is_locked && reading.record.as_ref().is_none_or(|record| record.state.kept().is_none())
 }
 
 /// A fencing token is the time of its claim in microseconds.
@@ -61,10 +74,17 @@ fn started_at(fence: Fence) -> Option<String> {
 }
 
 /// Renders the record as labelled lines, followed by `more` of them.
-pub(crate) fn describe(identity: &Identity, reply: &InspectReply, more: &[[&str; 2]]) -> String {
+pub(crate) fn describe(identity: &Identity, reading: &Reading, more: &[[&str; 2]]) -> String {
     let mut rows = vec![("Operation", identity.name().to_owned())];
-    rows.push(("Status", format!("{}: {}", status(reply), meaning(reply))));
-    if let Some(known) = known(reply) {
+    for (label, parts) in [("Scope", identity.scope_parts()), ("Key", identity.key_parts())] {
+        rows.extend(parts.into_iter().flatten().map(|part| (label, part)));
+    }
+    let (reply, is_held) = (&reading.reply, is_held(reading));
+    rows.push((
+        "Status",
+        if is_held { format!("in_flight: {HELD}") } else { format!("{}: {}", status(reply), meaning(reply)) },
+    ));
+    if let Some(known) = known(reply).filter(|_| !is_held) {
         let started =
             started_at(known.fence).map(|at| ("Started", format!("{at} ({} ago)", text::duration(known.age()))));
         rows.extend([("Fence", known.fence.to_string()), ("Attempt", known.attempt.to_string())]);
@@ -86,6 +106,7 @@ fn meaning(reply: &InspectReply) -> String {
         Some(Status::Released) => "the attempt returned an error, or an operator freed the key",
         Some(Status::Completed) => "the operation finished",
         Some(Status::Failed) => "the operation finished with a final error",
+        None => "there is no record",
         _ => "this version cannot explain the status",
     }
     .to_owned()

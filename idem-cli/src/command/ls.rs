@@ -7,7 +7,7 @@ use indicatif::ProgressBar;
 
 use crate::backend::Backend;
 use crate::error::Error;
-use crate::output::{self, Output};
+use crate::output::Output;
 use crate::scan::Filter;
 use crate::summary::{self, Summary};
 use crate::{id, text};
@@ -18,30 +18,35 @@ use crate::{id, text};
 pub(crate) struct Args {
     #[command(flatten)]
     filter: Filter,
+    /// Also print the key that each body derives with `downstream_key(NAME)`
+    #[arg(long, value_name = "NAME")]
+    downstream: Option<String>,
 }
 
 pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Result<(), Error> {
     let mut needs_header = !out.is_json;
+    let downstream = args.downstream.as_deref();
     let print_page = |page: &[Found], progress: &ProgressBar| {
         progress.suspend(|| {
             if std::mem::take(&mut needs_header) {
-                print_row(["STATUS", "AGE", "TTL", "ATTEMPT", "FENCE", "ID"], out)?;
+                print_row(
+                    ["STATUS", "AGE", "TTL", "ATTEMPT", "FENCE", "ID"],
+                    downstream.map(|_| "DOWNSTREAM KEY"),
+                    out,
+                )?;
             }
-            page.iter().try_for_each(|found| print_record(found, out))?;
+            page.iter().try_for_each(|found| print_record(found, downstream, out))?;
             out.flush()?;
             Ok(if out.is_closed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })
     };
-    args.filter.scan(backend, print_page).await?;
-    if needs_header {
-        output::note("No matching records.");
-    }
-    Ok(())
+    let tally = args.filter.scan(backend, print_page).await?;
+    args.filter.explain(&tally, backend, out).await
 }
 
-fn print_record(Found { identity, reply }: &Found, out: &mut Output) -> Result<(), Error> {
+fn print_record(Found { identity, reply }: &Found, downstream: Option<&str>, out: &mut Output) -> Result<(), Error> {
     if out.is_json {
-        return out.json(&Summary::new(identity, reply));
+        return out.json(&Summary::new(identity, reply, downstream));
     }
     let [age, ttl, attempt, fence] = match summary::known(reply) {
         Some(known) => {
@@ -49,10 +54,16 @@ fn print_record(Found { identity, reply }: &Found, out: &mut Output) -> Result<(
         }
         None => ["-"; 4].map(String::from),
     };
-    print_row([summary::status(reply), &age, &ttl, &attempt, &fence, &id::quote(identity)], out)
+    let key = downstream.map(|downstream| identity.downstream_key(downstream));
+    print_row([summary::status(reply), &age, &ttl, &attempt, &fence, &id::quote(identity)], key.as_deref(), out)
 }
 
 /// The widths are fixed, because rows are printed before the rest is known.
-fn print_row([status, age, ttl, attempt, fence, id]: [&str; 6], out: &mut Output) -> Result<(), Error> {
-    out.line(format_args!("{status:<9} {age:>7} {ttl:>7}  {attempt:>7}  {fence:<16}  {id}"))
+fn print_row(
+    [status, age, ttl, attempt, fence, id]: [&str; 6],
+    key: Option<&str>,
+    out: &mut Output,
+) -> Result<(), Error> {
+    let key = key.map(|key| format!("{key:<32}  ")).unwrap_or_default();
+    out.line(format_args!("{status:<9} {age:>7} {ttl:>7}  {attempt:>7}  {key}{fence:<16}  {id}"))
 }

@@ -1,26 +1,31 @@
 //! `idem show`
 
-use idem::Identity;
 use idem::store::protocol::{InspectReply, Status};
-use idem::store::record::{Origin, Record, State};
+use idem::store::record::{Origin, State};
 
 use crate::backend::Backend;
-use crate::error::{Error, Exit};
-use crate::id;
+use crate::error::Error;
+use crate::lookup::{self, Lookup};
 use crate::output::Output;
 use crate::result::StoredResult;
 use crate::summary::{self, Summary};
 
+const AFTER_HELP: &str = "Examples:
+  idem show payments.charge::order-7 --result
+  idem show --operation payments.charge --key gid://shop/Order/17 --downstream stripe";
+
 /// Explain a record and what the next call will do
 #[derive(clap::Args)]
-#[command(after_help = "Example:\n  idem show payments.charge::order-7 --result")]
+#[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
-    /// The record's ID, as `idem ls` prints it
-    #[arg(value_parser = id::parse)]
-    id: Identity,
+    #[command(flatten)]
+    lookup: Lookup,
     /// Also print the stored result, which may contain sensitive data
     #[arg(long)]
     result: bool,
+    /// Also print the key that the body derives with `downstream_key(NAME)`
+    #[arg(long, value_name = "NAME")]
+    downstream: Option<String>,
 }
 
 #[derive(serde::Serialize)]
@@ -34,41 +39,40 @@ struct Report<'a> {
 }
 
 pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Result<(), Error> {
-    let (reply, record) = read(backend, &args.id).await?;
-    let next_call = match summary::known(&reply).zip(record.as_ref()) {
+    let id = args.lookup.identity()?;
+    let reading = backend.engine.read(&id).await?;
+    let is_held = summary::is_held(&reading);
+    if reading.reply == InspectReply::Absent && !is_held {
+        return Err(lookup::not_found(backend, &id).await);
+    }
+    backend.warn_of_replica(out).await?;
+    let next_call = match summary::known(&reading.reply).zip(reading.record.as_ref()) {
+        _ if is_held => "Fails with InFlight or waits. Gets the result if the transaction commits, and runs otherwise.",
         Some((known, record)) => next_call(known.status, &record.state),
         None => "Fails with Corrupt, unless a newer release of idem can read the record.",
     };
-    let kept = record.as_ref().and_then(|record| Some(record.state.kept()?.1)).filter(|kept| !kept.payload.is_empty());
+    let kept = reading.record.as_ref().and_then(|record| Some(record.state.kept()?.1));
+    let kept = kept.filter(|kept| !kept.payload.is_empty());
     let result_bytes = kept.map(|kept| kept.payload.len());
     let result = match kept {
         Some(kept) if args.result => Some(StoredResult::decode(kept).await),
         _ => None,
     };
     if out.is_json {
-        return out.json(&Report { summary: Summary::new(&args.id, &reply), next_call, result_bytes, result });
+        let reply = if is_held { InspectReply::Absent } else { reading.reply };
+        let mut summary = Summary::new(&id, &reply, args.downstream.as_deref());
+        if is_held {
+            summary.status = "in_flight";
+        }
+        return out.json(&Report { summary, next_call, result_bytes, result });
     }
     let hint = if args.result { "" } else { " (print it with --result)" };
     let size = result_bytes.map_or_else(|| "none".to_owned(), |bytes| format!("{bytes} bytes{hint}"));
-    out.line(summary::describe(&args.id, &reply, &[["Next call", next_call], ["Result", &size]]))?;
+    let sent_as = args.downstream.as_ref().map(|name| format!("{} to {name}", id.downstream_key(name)));
+    let mut more = vec![["Next call", next_call], ["Result", &size]];
+    more.extend(sent_as.as_deref().map(|key| ["Sent as", key]));
+    out.line(summary::describe(&id, &reading, &more))?;
     result.map_or(Ok(()), |result| out.line(format_args!("\n{result}")))
-}
-
-/// Returns the status and, unless it is corrupt, the record. These take two requests, which must agree.
-async fn read(backend: &Backend, id: &Identity) -> Result<(InspectReply, Option<Record>), Error> {
-    for _ in 0..10 {
-        let known = match backend.engine.inspect(id).await? {
-            InspectReply::Known(known) => known,
-            InspectReply::Absent => return Err(summary::not_found()),
-            corrupt => return Ok((corrupt, None)),
-        };
-        let is_finished = matches!(known.status, Status::Completed | Status::Failed);
-        let agrees = |record: &Record| record.fence == known.fence && record.state.kept().is_some() == is_finished;
-        if let Some(record) = backend.record(id).await?.filter(agrees) {
-            return Ok((InspectReply::Known(known), Some(record)));
-        }
-    }
-    Err(Exit::Conflict.because("the record keeps changing, because a client is retrying rapidly"))
 }
 
 fn next_call(status: Status, state: &State) -> &'static str {

@@ -36,14 +36,14 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         }
         Ok(ControlFlow::Continue(()))
     };
-    args.filter.scan(backend, count).await?;
+    let tally = args.filter.scan(backend, count).await?;
+    args.filter.explain(&tally, backend, out).await?;
     if out.is_json {
         return operations.iter().try_for_each(|(name, counts)| {
             out.json(&serde_json::json!({ "operation": name, "total": counts.values().sum::<u64>(), "counts": counts }))
         });
     }
     if operations.is_empty() {
-        output::note("No matching records.");
         return Ok(());
     }
     out.line(render(&operations, &all))

@@ -134,7 +134,7 @@ async fn only_forget_removes_a_result() {
     for outcome in ["--completed 2", "--failed 1", "--run-again"] {
         shell.prints(4, &format!("idem resolve {target} {outcome} --yes"), "only an unknown outcome");
     }
-    shell.prints(0, &format!("idem forget {target} --yes"), "is now deleted");
+    shell.prints(0, &format!("echo y | idem forget {target}"), "is now deleted");
     assert_eq!(pay(&engine, "a", 3).await.unwrap(), 3);
 }
 

@@ -41,6 +41,8 @@ fn passwords_are_never_printed() {
     for (code, arguments) in [
         (0, "doctor"),
         (0, "ls --help"),
+        (0, "ls"),
+        (3, "show pay::a"),
         (2, "$IDEM_URL"),
         (2, "ls $IDEM_URL"),
         (2, "ls --timeout=$IDEM_URL"),

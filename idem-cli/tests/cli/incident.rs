@@ -4,23 +4,15 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use idem::postgres::{PostgresStore, SCHEMA};
-use idem::{Engine, Error, ErrorKind, OnCrash, Policy, RedisStore};
+use idem::postgres::SCHEMA;
+use idem::{Engine, Error, ErrorKind, OnCrash, Policy};
 use serde_json::{Value, json};
 use sqlx::PgPool;
 use test_support::{Cluster, Postgres, RedisServer, expect_within};
 
-use crate::support::{PATIENCE, Shell, engine, pay};
+use crate::support::{PATIENCE, Shell, connect, pay};
 
 const WORKER_URL: &str = "IDEM_TEST_WORKER_URL";
-
-fn connect(url: &str) -> Engine {
-    if url.starts_with("postgres") {
-        engine(PostgresStore::new(&PgPool::connect_lazy(url).unwrap()))
-    } else {
-        engine(RedisStore::from_url(url).unwrap())
-    }
-}
 
 async fn charge(engine: &Engine, body: impl Future<Output = Value>) -> Result<Value, Error> {
     let policy = Policy::new().on_crash(OnCrash::Refuse).lease(Duration::from_secs(2));
@@ -48,7 +40,7 @@ fn kill_a_worker(url: &str) {
 }
 
 /// Returns the first command under the `IdemUnresolved` alert that starts with `start`.
-fn runbook(start: &str) -> &'static str {
+pub(crate) fn runbook(start: &str) -> &'static str {
     let (_, rest) = include_str!("../../../docs/observability.md").split_once("### IdemUnresolved\n").unwrap();
     rest.lines()
         .take_while(|line| !line.starts_with("### "))

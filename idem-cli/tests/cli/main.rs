@@ -1,8 +1,11 @@
 //! Tests that run the real binary against real servers.
 #![cfg(test)]
 
+mod batches;
 mod changes;
 mod connection;
+mod finding;
 mod incident;
+mod mistakes;
 mod reading;
 mod support;

@@ -1,15 +1,21 @@
 //! Runs the binary and creates records for it.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use idem::call::{Errors, Keepable};
-use idem::{Engine, Error, IdempotencyKey, RedisStore};
+use idem::postgres::{PostgresStore, SCHEMA};
+use idem::{Engine, Error, ErrorKind, IdempotencyKey, Policy, RedisStore};
 use serde_json::Value;
+use sqlx::PgPool;
 use tempfile::TempDir;
-use test_support::RedisServer;
+use test_support::{Cluster, Postgres, RedisServer};
 
-pub(crate) const PATIENCE: std::time::Duration = std::time::Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const DAY: Duration = Duration::from_secs(86_400);
 
 /// A shell in an empty directory, with `idem` on its path and `IDEM_URL` set.
 pub(crate) struct Shell {
@@ -24,6 +30,10 @@ impl Shell {
 
     pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         std::fs::write(self.dir.path().join(name), content).unwrap();
+    }
+
+    pub(crate) fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.dir.path().join(name)).unwrap()
     }
 
     pub(crate) fn command(&self, line: &str) -> Command {
@@ -51,12 +61,19 @@ impl Shell {
 
     #[track_caller]
     pub(crate) fn json(&self, line: &str) -> Vec<Value> {
-        self.exits(0, &format!("{line} --json")).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+        let printed = self.exits(0, &format!("{line} --json"));
+        let objects = printed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        objects.filter(|object| object["note"].is_null()).collect()
     }
 
     #[track_caller]
     pub(crate) fn show(&self, id: &str) -> Value {
         self.json(&format!("idem show {id} --result")).remove(0)
+    }
+
+    #[track_caller]
+    pub(crate) fn days_left(&self, id: &str) -> u64 {
+        (self.show(id)["ttl_seconds"].as_u64().unwrap() + 3600) / DAY.as_secs()
     }
 
     /// Returns `ID --fence N`.
@@ -68,6 +85,70 @@ impl Shell {
 
 pub(crate) fn engine(store: impl idem::store::Store) -> Engine {
     Engine::builder(store).store_timeout(PATIENCE).build().unwrap()
+}
+
+pub(crate) fn connect(url: &str) -> Engine {
+    if url.starts_with("postgres") {
+        engine(PostgresStore::new(&PgPool::connect_lazy(url).unwrap()))
+    } else {
+        engine(RedisStore::from_url(url).unwrap())
+    }
+}
+
+pub(crate) fn postgres() -> Option<Postgres> {
+    let server = Postgres::start_or_skip(&[])?;
+    server.psql(SCHEMA).unwrap();
+    Some(server)
+}
+
+/// Plays an incident on one Redis, a cluster and Postgres, and checks that it charges each order exactly once.
+pub(crate) async fn on_every_store(incident: impl AsyncFn(&Shop, &Shell)) {
+    let (redis, cluster, postgres) = (RedisServer::start().unwrap(), Cluster::start(3, 0).unwrap(), postgres());
+    for url in [redis.url(), cluster.masters[0].url()].into_iter().chain(postgres.as_ref().map(Postgres::url)) {
+        println!("on {url}");
+        let shop = Shop { engine: connect(&url), charges: RefCell::default() };
+        incident(&shop, &Shell::new(url)).await;
+        let charges = shop.charges.take();
+        assert!(!charges.is_empty() && charges.values().all(|count| *count == 1), "{charges:?}");
+    }
+}
+
+/// A service with a retention of 30 days, and a count of its side effects.
+pub(crate) struct Shop {
+    pub(crate) engine: Engine,
+    charges: RefCell<HashMap<String, u32>>,
+}
+
+impl Shop {
+    pub(crate) fn charge(&self, order: &str) {
+        *self.charges.borrow_mut().entry(order.to_owned()).or_default() += 1;
+    }
+
+    /// Calls the operation `pay`. In `body`, `Err(None)` is a timeout, which leaves the outcome unknown.
+    pub(crate) async fn call(
+        &self,
+        order: &str,
+        body: impl AsyncFnOnce() -> Result<u32, Option<Error>>,
+    ) -> Result<u32, Option<ErrorKind>> {
+        let call = self.engine.operation("pay").policy(Policy::new().retention(30 * DAY)).key(order).fingerprint(order);
+        let result = call.errors(Errors::new().unknown(Option::<Error>::is_none)).run(async |_| body().await).await;
+        result.map_err(|error| error.map(|error| error.kind()))
+    }
+
+    pub(crate) async fn pay(&self, order: &str) -> Result<u32, Option<ErrorKind>> {
+        let body = async || {
+            self.charge(order);
+            Ok(1)
+        };
+        self.call(order, body).await
+    }
+
+    pub(crate) async fn time_out(&self, order: &str, is_charged: bool) {
+        assert_eq!(self.call(order, async || Err(None)).await, Err(None));
+        if is_charged {
+            self.charge(order);
+        }
+    }
 }
 
 pub(crate) fn redis() -> (RedisServer, Engine, Shell) {

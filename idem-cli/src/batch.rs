@@ -1,0 +1,198 @@
+//! Parses and validates the input of `resolve --from`: the objects that `ls --json` prints, each with an optional outcome.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use clap::ValueEnum as _;
+use idem::Fence;
+use idem::store::record::Ending;
+use serde_json::value::RawValue;
+
+use crate::change::{Change, Expect};
+use crate::error::{Error, Exit};
+use crate::outcome::Outcome;
+use crate::output::Output;
+use crate::plan::{Options, Plan};
+use crate::{id, input};
+
+/// The fields of `ls` and `show` that do not affect a change. Any other field may be a misspelled outcome.
+const IGNORED: &str = "operation scope key attempt started_at age_seconds ttl_seconds downstream_key \
+                       next_call result_bytes result";
+
+/// What the command line says about every record.
+pub(crate) struct Defaults<'a> {
+    pub(crate) change: Option<Rc<Change>>,
+    pub(crate) expect: &'a [Expect],
+    pub(crate) options: Options,
+}
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Http {
+    status: u16,
+    #[serde(default)]
+    headers: Vec<String>,
+    body: Option<Box<RawValue>>,
+}
+
+/// The fields of an object in order. Unlike a map, this keeps duplicates.
+struct Fields<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'de> serde::Deserialize<'de> for Fields<'de> {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self(Vec::new()))
+    }
+}
+
+impl<'de> serde::de::Visitor<'de> for Fields<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: serde::de::MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(field) = map.next_entry()? {
+            self.0.push(field);
+        }
+        Ok(self)
+    }
+}
+
+/// Returns a plan and its line number for each record, or prints every invalid line and fails.
+pub(crate) fn parse(text: &str, defaults: &Defaults<'_>, out: &Output) -> Result<Vec<(usize, Plan)>, Error> {
+    // Concatenated files have a byte order mark at the start of each.
+    let text = text.replace("\n\u{feff}", "\n");
+    let (mut plans, mut by_id, mut invalid) = (Vec::<(usize, Plan)>::new(), HashMap::new(), 0);
+    for (line, object) in objects(&text) {
+        let added = object.and_then(|object| plan(object, defaults)).and_then(|plan| {
+            let at = *by_id.entry(plan.id.clone()).or_insert(plans.len());
+            match plans.get(at) {
+                None => plans.push((line, plan)),
+                // A scan can return a record twice.
+                Some((_, first)) if first.fence == plan.fence && first.change.is_same(&plan.change) => {}
+                Some((first, _)) => {
+                    return Err(invalid_line(format!("contradicts line {first}, which has the same id")));
+                }
+            }
+            Ok(())
+        });
+        if let Err(error) = added {
+            out.remark(&format!("line {line}: {}", error.message));
+            invalid += 1;
+        }
+    }
+    if invalid > 0 {
+        return Err(Exit::Usage.because(format!("nothing was written, because of invalid lines: {invalid}")));
+    }
+    Ok(plans)
+}
+
+/// Splits the text into values and their line numbers. A value may span lines, and an array stands for its items.
+fn objects(text: &str) -> Vec<(usize, Result<&RawValue, Error>)> {
+    let (mut found, mut rest) = (Vec::new(), text.trim_start());
+    let (mut line, mut counted) = (1, 0);
+    let mut line_of = |part: &str| {
+        let offset = part.as_ptr().addr() - text.as_ptr().addr();
+        line += text[counted..offset].matches('\n').count();
+        counted = offset;
+        line
+    };
+    while !rest.is_empty() {
+        let mut stream = serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>();
+        if let Some(Ok(value)) = stream.next() {
+            let items = serde_json::from_str::<Vec<&RawValue>>(value.get()).unwrap_or_else(|_| vec![value]);
+            found.extend(items.into_iter().map(|item| (line_of(item.get()), Ok(item))));
+            rest = rest[stream.byte_offset()..].trim_start();
+        } else {
+            found.push((
+                line_of(rest),
+                Err(invalid_line("invalid JSON; expected an object as `idem ls --json` prints it")),
+            ));
+            // Resume at the next object that starts a line.
+            rest = rest.find("\n{").map_or("", |at| &rest[at + 1..]);
+        }
+    }
+    found
+}
+
+fn invalid_line(message: impl Into<String>) -> Error {
+    Exit::Usage.because(message)
+}
+
+fn field<'a, T: serde::Deserialize<'a>>(name: &str, value: &'a RawValue, expected: &str) -> Result<T, Error> {
+    serde_json::from_str(value.get()).map_err(|_| invalid_line(format!("\"{name}\" must be {expected}")))
+}
+
+fn plan(object: &RawValue, defaults: &Defaults<'_>) -> Result<Plan, Error> {
+    let Ok(Fields(fields)) = serde_json::from_str(object.get()) else {
+        return Err(invalid_line("expected an object as `idem ls --json` prints it"));
+    };
+    let (mut id, mut fence, mut status, mut change) =
+        (None::<String>, None::<u64>, None::<String>, defaults.change.clone());
+    for (at, &(ref name, value)) in fields.iter().enumerate() {
+        if fields[..at].iter().any(|(earlier, _)| earlier == name) {
+            return Err(invalid_line(format!("\"{name}\" appears twice")));
+        }
+        match name.as_str() {
+            "id" => id = field(name, value, "a string")?,
+            "status" => status = field(name, value, "a string")?,
+            "fence" => fence = field(name, value, "a whole number, without quotes or an exponent")?,
+            _ if IGNORED.split(' ').any(|ignored| ignored == name) => {}
+            _ => {
+                if change.replace(outcome(name, value)?.into()).is_some() {
+                    return Err(invalid_line("more than one outcome; give it either in each line or as an option"));
+                }
+            }
+        }
+    }
+    let id = id::parse(&id.ok_or_else(|| invalid_line("\"id\" is missing"))?).map_err(invalid_line)?;
+    let change =
+        change.ok_or_else(|| invalid_line("no outcome; add a field such as \"completed\" or \"run_again\""))?;
+    let name = status.ok_or_else(|| invalid_line("\"status\" is missing"))?;
+    let status = Expect::from_str(&name, false)
+        .map_err(|_| invalid_line(format!("a record with the status \"{name}\" cannot be resolved")))?;
+    if defaults.expect.is_empty() && !change.usual_statuses().contains(&status) {
+        return Err(invalid_line(change.refusal(&name)));
+    }
+    if !defaults.expect.is_empty() && !defaults.expect.contains(&status) {
+        return Err(invalid_line(format!("the status is {name}, which --expect does not name")));
+    }
+    if fence.is_none() && status != Expect::Absent {
+        return Err(invalid_line("\"fence\" is missing"));
+    }
+    let plan = Plan { id, fence: fence.map(Fence::new), expect: vec![status], change, options: defaults.options };
+    plan.validate(true).map(|()| plan)
+}
+
+fn outcome(name: &str, value: &RawValue) -> Result<Change, Error> {
+    let json = |value: &RawValue| input::parse_json(value.get()).map_err(|error| Error::usage(name, error));
+    let flag =
+        |change| if value.get() == "true" { Ok(change) } else { Err(invalid_line(format!("\"{name}\" must be true"))) };
+    let outcome = match name {
+        "completed" => Outcome::json(Ending::Completed, json(value)?)?,
+        "failed" => Outcome::json(Ending::Failed, json(value)?)?,
+        "http" => {
+            let http: Http = field(name, value, "an object with \"status\" and optional \"headers\" and \"body\"")?;
+            let body = http.body.as_deref().map(|body| {
+                move |is_json| {
+                    if is_json {
+                        Ok(json(body)?.get().into())
+                    } else {
+                        field("body", body, "a string for this content type").map(String::into_bytes)
+                    }
+                }
+            });
+            Outcome::http(http.status, &http.headers, body)?
+        }
+        "run_again" => return flag(Change::RunAgain),
+        "erase" => return flag(Change::Erase),
+        "unknown" => return flag(Change::Unknown),
+        _ => {
+            return Err(invalid_line(format!(
+                "unknown field \"{name}\"; the outcomes are completed, failed, http, run_again, erase and unknown"
+            )));
+        }
+    };
+    Ok(Change::Store(outcome))
+}

@@ -1,0 +1,130 @@
+//! Checks a batch of plans against the store, and then writes them in order.
+
+use std::collections::BTreeMap;
+
+use idem::Fence;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use serde_json::json;
+
+use crate::backend::Backend;
+use crate::error::{Error, Exit};
+use crate::lookup::records;
+use crate::output::{self, Output};
+use crate::plan::{Checked, Plan};
+use crate::{id, text};
+
+/// How many records had each outcome.
+#[derive(Default)]
+struct Counts(BTreeMap<&'static str, usize>);
+
+impl Counts {
+    fn add(&mut self, outcome: &'static str) {
+        *self.0.entry(outcome).or_default() += 1;
+    }
+
+    fn text(&self) -> String {
+        self.0.iter().map(|(outcome, count)| format!("{count} {outcome}")).collect::<Vec<_>>().join(", ")
+    }
+}
+
+pub(crate) async fn run(
+    plans: &[(usize, Plan)],
+    is_dry: bool,
+    yes: bool,
+    backend: &Backend,
+    out: &mut Output,
+) -> Result<(), Error> {
+    if plans.is_empty() {
+        out.remark("The input has no records.");
+        return Ok(());
+    }
+    let (mut checks, progress) = (Vec::new(), progress_bar("checked", plans.len())?);
+    for (_, plan) in plans {
+        checks.push(plan.check(&backend.engine.read(&plan.id).await?));
+        progress.inc(1);
+    }
+    drop(progress);
+    backend.require_primary().await?;
+    if !is_dry && !yes {
+        confirm(plans, &checks, backend, out).await?;
+    }
+
+    let (mut counts, mut failure) = (Counts::default(), None);
+    let progress = progress_bar("resolved", plans.len())?;
+    for ((line, plan), check) in plans.iter().zip(checks) {
+        let result = match check {
+            Ok(_) if failure.is_some() => {
+                counts.add("not attempted");
+                continue;
+            }
+            Ok(checked) if is_dry => Ok((checked, plan.fence)),
+            Ok(checked) => plan.write(&backend.engine, checked).await.map(|fence| (checked, Some(fence))),
+            Err(error) => Err(error),
+        };
+        let outcome = match &result {
+            Ok((checked, _)) if checked.is_repeat => "repeated",
+            Ok(_) if is_dry => "ready",
+            Ok(_) => "changed",
+            Err(error) if error.exit == Exit::Failure => "failed",
+            Err(_) => "skipped",
+        };
+        counts.add(outcome);
+        // A failure of the output must not hide what has been written.
+        let printed = progress.suspend(|| print(*line, plan, outcome, &result, out));
+        failure = failure.or(result.err().filter(|error| error.exit == Exit::Failure)).or(printed.err());
+        progress.inc(1);
+    }
+    drop(progress);
+
+    let dry = if is_dry { " Nothing was written, because this is a dry run." } else { "" };
+    out.remark(&format!("{} in {}: {}.{dry}", records(plans.len()), backend.location, counts.text()));
+    match (failure, counts.0.get("skipped")) {
+        (Some(error), _) => Err(Exit::Failure.because(format!("stopped early, and safe to repeat: {}", error.message))),
+        (None, Some(&count)) => Err(Exit::Conflict.because(format!("skipped {} that no longer fit", records(count)))),
+        (None, None) => Ok(()),
+    }
+}
+
+async fn confirm(
+    plans: &[(usize, Plan)],
+    checks: &[Result<Checked, Error>],
+    backend: &Backend,
+    out: &Output,
+) -> Result<(), Error> {
+    let mut counts = Counts::default();
+    for ((_, plan), check) in plans.iter().zip(checks) {
+        counts.add(check.as_ref().map_or("skipped", |checked| plan.change.status_after(checked.status)));
+    }
+    out.remark(&format!("{} in {} will be: {}.", records(plans.len()), backend.location, counts.text()));
+    output::confirm().await
+}
+
+fn print(
+    line: usize,
+    plan: &Plan,
+    outcome: &str,
+    result: &Result<(Checked, Option<Fence>), Error>,
+    out: &mut Output,
+) -> Result<(), Error> {
+    let (status, fence, message) = match result {
+        Ok((checked, fence)) => {
+            (Some(plan.change.status_after(checked.status)), *fence, plan.change.describe(checked.status).0)
+        }
+        Err(error) => (None, None, error.message.clone()),
+    };
+    if out.is_json {
+        let (id, fence) = (plan.id.text(), fence.map(Fence::get));
+        out.json(
+            &json!({ "line": line, "id": id, "outcome": outcome, "status": status, "fence": fence, "message": message }),
+        )?;
+    } else {
+        out.line(format_args!("{outcome:<8}  line {line}  {}  {}", id::quote(&plan.id), text::escape(&message)))?;
+    }
+    out.flush()
+}
+
+/// The bar is only drawn on a terminal.
+fn progress_bar(verb: &'static str, total: usize) -> Result<ProgressBar, Error> {
+    let style = ProgressStyle::with_template("{bar:30} {human_pos} of {human_len} {msg} in {elapsed}")?;
+    Ok(ProgressBar::new(total as u64).with_style(style).with_message(verb).with_finish(ProgressFinish::AndClear))
+}

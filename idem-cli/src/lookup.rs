@@ -1,0 +1,83 @@
+//! Names one record, and explains why there is none.
+
+use idem::Identity;
+use idem::call::Key;
+
+use crate::backend::Backend;
+use crate::error::{Error, Exit};
+use crate::id;
+
+/// Keeps a failed lookup quick in a large store.
+const CENSUS_PAGES: usize = 20;
+
+#[derive(clap::Args)]
+pub(crate) struct Lookup {
+    /// The record's ID, as `idem ls` prints it
+    #[arg(value_parser = id::parse, conflicts_with_all = ["operation", "scope", "key"])]
+    id: Option<Identity>,
+    /// Instead of an ID: the operation's name
+    #[arg(long, value_name = "NAME", requires = "key")]
+    operation: Option<String>,
+    /// The scope as the caller passed it, if there is one. Repeat it for each part of a tuple
+    #[arg(long, requires = "key", allow_negative_numbers = true)]
+    scope: Vec<String>,
+    /// The key as the caller passed it. Repeat it for each part of a tuple
+    #[arg(long, requires = "operation", allow_negative_numbers = true)]
+    key: Vec<String>,
+}
+
+impl Lookup {
+    pub(crate) fn identity(&self) -> Result<Identity, Error> {
+        match (&self.id, &self.operation) {
+            (Some(id), _) => Ok(id.clone()),
+            (None, Some(operation)) => identity(operation, &self.scope, &self.key),
+            (None, None) => Err(Exit::Usage.because("an ID, or --operation and --key, is required")),
+        }
+    }
+
+    pub(crate) fn is_id(&self) -> bool {
+        self.id.is_some()
+    }
+}
+
+/// Builds the identity that a call with these raw values has.
+pub(crate) fn identity(operation: &str, scope: &[String], key: &[String]) -> Result<Identity, Error> {
+    let scope = (!scope.is_empty()).then(|| Key::of(scope)).transpose();
+    let scope = scope.map_err(|error| Error::usage("--scope", error))?;
+    let key = Key::of(key).map_err(|error| Error::usage("--key", error))?;
+    Ok(Identity::new(operation.to_owned(), scope.as_ref(), &key))
+}
+
+/// Returns the error for a missing record. A replica cannot tell that there is none.
+pub(crate) async fn not_found(backend: &Backend, identity: &Identity) -> Error {
+    if let Err(replica) = backend.require_primary().await {
+        return replica;
+    }
+    Exit::NotFound.because(format!(
+        "no record {} in {}: {}. If you expected one, it may have a scope or a key that is encoded differently; \
+         search for its raw value with `idem ls --key` or `--key-prefix`",
+        id::quote(identity),
+        backend.location,
+        census(backend, identity.name()).await,
+    ))
+}
+
+/// Counts records, which tells a wrong store or operation name from a key that was never used.
+pub(crate) async fn census(backend: &Backend, operation: &str) -> String {
+    let (mut listing, mut all, mut own) = (backend.engine.list(None), 0, 0);
+    for _ in 0..CENSUS_PAGES {
+        match listing.next_page().await {
+            Ok(Some(page)) => {
+                all += page.len();
+                own += page.iter().filter(|found| found.identity.name() == operation).count();
+            }
+            Ok(None) => return format!("saw {}, {own} of this operation", records(all)),
+            Err(_) => break,
+        }
+    }
+    format!("saw {} in a partial scan, {own} of this operation", records(all))
+}
+
+pub(crate) fn records(count: usize) -> String {
+    format!("{count} record{}", if count == 1 { "" } else { "s" })
+}

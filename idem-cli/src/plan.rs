@@ -1,0 +1,256 @@
+//! One change to one record: check it against the record, confirm it, and send it as a guarded write.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use idem::call::{Amending, Keepable, Resolving};
+use idem::store::protocol::{AmendReply, Expected, InspectReply, Reading, ResolveReply};
+use idem::store::record::Ending;
+use idem::{Durability, Engine, ErrorKind, Fence, Identity};
+
+use crate::backend::Backend;
+use crate::change::{Change, Expect};
+use crate::error::{Error, Exit};
+use crate::lookup::{self, Lookup};
+use crate::outcome::{Outcome, Value};
+use crate::output::{self, Output};
+use crate::{id, summary};
+
+const CHANGED: &str = "the record changed in the meantime; inspect it with `idem show`";
+const RUNNING: &str = "the attempt is still running; wait until it finishes or its lease expires";
+
+/// The options that `resolve` and `forget` share.
+#[derive(clap::Args)]
+pub(crate) struct Target {
+    #[command(flatten)]
+    pub(crate) lookup: Lookup,
+    /// The fencing token of the attempt that you investigated, from `idem ls` or `idem show`
+    #[arg(long, value_name = "NUMBER", value_parser = |number: &str| number.parse().map(Fence::new))]
+    pub(crate) fence: Option<Fence>,
+    /// The status that you saw. Nothing is written if the record has another one
+    #[arg(long, value_name = "STATUS", value_delimiter = ',')]
+    pub(crate) expect: Vec<Expect>,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Options {
+    pub(crate) retention: Option<Duration>,
+    pub(crate) durability: Durability,
+}
+
+pub(crate) struct Plan {
+    pub(crate) id: Identity,
+    /// `None` if no record is expected.
+    pub(crate) fence: Option<Fence>,
+    pub(crate) expect: Vec<Expect>,
+    pub(crate) change: Rc<Change>,
+    pub(crate) options: Options,
+}
+
+/// How to write a plan that fits its record.
+#[derive(Clone, Copy)]
+pub(crate) struct Checked {
+    pub(crate) status: Expect,
+    /// Whether an earlier command made the change. Sending it again sets the retention and waits for durability.
+    pub(crate) is_repeat: bool,
+    /// Set for a plain resolution, which keeps its fencing token.
+    resolves: Option<Fence>,
+}
+
+fn conflict(reason: &str) -> Error {
+    Exit::Conflict.because(format!("nothing was written: {reason}"))
+}
+
+impl Plan {
+    /// Rejects plans that fit no record. `is_id` tells that the record was not named by raw values.
+    pub(crate) fn validate(&self, is_id: bool) -> Result<(), Error> {
+        let is_absent = self.expect.contains(&Expect::Absent);
+        let is_json = matches!(*self.change, Change::Store(Outcome { value: Value::Json(_), .. }));
+        let is_unfinished = |status: &Expect| matches!(status, Expect::Unknown | Expect::Released);
+        let problem = if is_absent && (self.expect.len() > 1 || self.fence.is_some()) {
+            "an absent record has neither a fencing token nor another status"
+        } else if !is_absent && self.fence.is_none() {
+            "--fence is required"
+        } else if matches!(*self.change, Change::RunAgain) && !self.expect.iter().all(is_unfinished) {
+            "only an unknown or released attempt can run again; `idem forget` deletes a result"
+        } else if matches!(*self.change, Change::RunAgain) && self.options.durability != Durability::Acknowledged {
+            "--durability does not apply to an attempt that runs again"
+        } else if is_absent && matches!(*self.change, Change::Forget) {
+            "an absent record cannot be forgotten"
+        } else if is_absent && self.options.retention.is_none() {
+            "--retention is required for an absent record; use the operation's own"
+        } else if is_absent && is_id && may_be_raw(&self.id) {
+            "this ID may contain a key that is not encoded, which no call would find; use --operation and --key"
+        } else if is_json && is_route(self.id.name()) {
+            "this record belongs to the HTTP layer: use --http STATUS and --body"
+        } else {
+            return Ok(());
+        };
+        Err(Exit::Usage.because(problem))
+    }
+
+    /// Compares the plan with the record. The store compares them again when it writes.
+    pub(crate) fn check(&self, reading: &Reading) -> Result<Checked, Error> {
+        if summary::is_held(reading) {
+            return Err(conflict(&format!("{}; wait until it ends", summary::HELD)));
+        }
+        let (known, record) = match (reading.reply, &reading.record) {
+            (InspectReply::Corrupt(corrupt), _) => return Err(conflict(&corrupt.to_string())),
+            (InspectReply::Known(known), Some(record)) => (known, record),
+            _ if self.fence.is_none() => {
+                return Ok(Checked { status: Expect::Absent, is_repeat: false, resolves: None });
+            }
+            _ => return Err(Exit::NotFound.because("there is no such record")),
+        };
+        let (status, is_made) = (Expect::of(known.status), self.change.is_made(record));
+        if self.fence != Some(known.fence) {
+            // An amendment raises the fencing token by one. `--run-again` is never an amendment.
+            let is_made = is_made && !matches!(*self.change, Change::RunAgain);
+            return match self.fence {
+                fence if is_made && fence.is_none_or(|fence| fence.get().checked_add(1) == Some(known.fence.get())) => {
+                    Ok(Checked { status, is_repeat: true, resolves: None })
+                }
+                None => Err(conflict("there is a record; inspect it with `idem show`")),
+                Some(_) => Err(conflict(
+                    "the record has a different fencing token, so another attempt or operator has changed it; inspect \
+                     it with `idem show`",
+                )),
+            };
+        }
+        let is_plain = match *self.change {
+            Change::Store(_) => is_made || status == Expect::Unknown,
+            Change::RunAgain | Change::Forget => matches!(status, Expect::Unknown | Expect::Released),
+            Change::Erase | Change::Unknown => false,
+        };
+        let is_repeat = is_made && is_plain;
+        if is_repeat || self.expect.contains(&status) {
+            return Ok(Checked { status, is_repeat, resolves: self.fence.filter(|_| is_plain) });
+        }
+        Err(conflict(&match (status, &*self.change) {
+            (Expect::InFlight, Change::Forget) => format!("{RUNNING}, or pass --running"),
+            (Expect::InFlight, _) => RUNNING.to_owned(),
+            _ if self.expect == self.change.usual_statuses() => self.change.refusal(known.status.as_str()),
+            _ => format!("the status is now {}; inspect the record with `idem show`", known.status.as_str()),
+        }))
+    }
+
+    /// Writes the change, and returns the record's fencing token.
+    pub(crate) async fn write(&self, engine: &Engine, checked: Checked) -> Result<Fence, Error> {
+        match self.send(engine, checked).await {
+            Ok(AmendReply::Amended(fence)) => Ok(fence),
+            Ok(AmendReply::Absent) => match self.fence {
+                // The engine retries after a lost reply, and then finds the record already deleted.
+                Some(fence) if self.change.status_after(checked.status) == "deleted" => Ok(fence),
+                _ => Err(Exit::NotFound.because("the record no longer exists")),
+            },
+            Ok(AmendReply::Running) => Err(conflict("an attempt or an open transaction now holds the key")),
+            Ok(AmendReply::Corrupt(corrupt)) => Err(conflict(&corrupt.to_string())),
+            Ok(_) => Err(conflict(CHANGED)),
+            Err(error) if error.kind() == ErrorKind::NotDurable => {
+                Err(Exit::Failure.because("the change was written but is not known to be durable; repeat the command"))
+            }
+            Err(error) => Err(Exit::Failure.because(format!(
+                "{}; the change may have been applied, so check with `idem show`",
+                Error::from(error).message
+            ))),
+        }
+    }
+
+    async fn send(&self, engine: &Engine, checked: Checked) -> Result<AmendReply, idem::Error> {
+        match &*self.change {
+            Change::Store(Outcome { value: Value::Json(value), .. }) => self.send_with(engine, checked, value).await,
+            Change::Store(Outcome { value: Value::Http(value), .. }) => self.send_with(engine, checked, &**value).await,
+            _ => self.send_with(engine, checked, &()).await,
+        }
+    }
+
+    async fn send_with(
+        &self,
+        engine: &Engine,
+        checked: Checked,
+        value: &impl Keepable,
+    ) -> Result<AmendReply, idem::Error> {
+        let Options { retention, durability } = self.options;
+        if let Some(fence) = checked.resolves {
+            let resolving = engine.resolve(&self.id, fence).durability(durability);
+            let resolving = retention.into_iter().fold(resolving, Resolving::retention);
+            let reply = match &*self.change {
+                Change::Store(Outcome { ending: Ending::Completed, .. }) => resolving.completed(value).await?,
+                Change::Store(_) => resolving.failed(value).await?,
+                _ => resolving.run_again().await?,
+            };
+            return Ok(match reply {
+                ResolveReply::Resolved => AmendReply::Amended(fence),
+                ResolveReply::Running => AmendReply::Running,
+                ResolveReply::Absent => AmendReply::Absent,
+                ResolveReply::Corrupt(corrupt) => AmendReply::Corrupt(corrupt),
+                _ => AmendReply::Changed,
+            });
+        }
+        let amending = engine.amend(&self.id, self.expected(checked.status));
+        if matches!(*self.change, Change::RunAgain | Change::Forget) {
+            return amending.forget().await;
+        }
+        let amending = retention.into_iter().fold(amending.durability(durability), Amending::retention);
+        match &*self.change {
+            Change::Store(Outcome { ending: Ending::Completed, .. }) => amending.completed(value).await,
+            Change::Store(_) => amending.failed(value).await,
+            Change::Erase => amending.erase().await,
+            _ => amending.unknown().await,
+        }
+    }
+
+    fn expected(&self, status: Expect) -> Expected {
+        match (self.fence, status) {
+            (None, _) | (_, Expect::Absent) => Expected::Absent,
+            (Some(fence), Expect::InFlight) => Expected::InFlight(fence),
+            (Some(fence), Expect::Unknown) => Expected::Unknown(fence),
+            (Some(fence), Expect::Released) => Expected::Released(fence),
+            (Some(fence), Expect::Completed) => Expected::Completed(fence),
+            (Some(fence), Expect::Failed) => Expected::Failed(fence),
+        }
+    }
+
+    /// Checks the plan, asks for confirmation unless the answer is already `yes`, writes it and prints the new status.
+    pub(crate) async fn run(&self, yes: bool, backend: &Backend, out: &mut Output) -> Result<(), Error> {
+        let reading = backend.engine.read(&self.id).await?;
+        backend.require_primary().await?;
+        let checked = match self.check(&reading) {
+            Err(error) if error.exit == Exit::NotFound => return Err(lookup::not_found(backend, &self.id).await),
+            checked => checked?,
+        };
+        if (!checked.is_repeat || self.options.retention.is_some()) && !(yes && out.is_json) {
+            let (mut change, next) = self.change.describe(checked.status);
+            if let Some(retention) = self.options.retention {
+                change = format!("{change} Set the TTL to {}.", humantime::format_duration(retention));
+            }
+            let rows = [["Store", &*backend.location], ["Change", &change], ["Next call", next]];
+            output::note(format_args!("{}\n", summary::describe(&self.id, &reading, &rows)));
+            if !yes {
+                output::confirm().await?;
+            }
+        }
+        let (fence, status) = (self.write(&backend.engine, checked).await?, self.change.status_after(checked.status));
+        let fence = self.fence.filter(|_| status == "deleted").unwrap_or(fence);
+        if out.is_json {
+            return out.json(&serde_json::json!({ "id": self.id.text(), "fence": fence.get(), "status": status }));
+        }
+        let token = if Some(fence) == self.fence { String::new() } else { format!(", with fencing token {fence}") };
+        out.line(format_args!("{} is now {status}{token}.", id::quote(&self.id)))
+    }
+}
+
+/// Returns whether `operation` is a name that the HTTP layer generates.
+fn is_route(operation: &str) -> bool {
+    operation == "http" || matches!(operation.split_once('/'), Some(("POST" | "PUT" | "PATCH" | "DELETE" | "GET", _)))
+}
+
+/// Returns whether an ID looks as if a raw key had been appended to `OPERATION::`.
+fn may_be_raw(id: &Identity) -> bool {
+    let is_hashed = id.text().matches(':').count() == 1;
+    let is_ambiguous = |parts: Vec<String>| parts.len() > 1 && !id.text().contains("%(");
+    !is_hashed && (id.text().len() > Identity::MAX_TEXT || id.key_parts().is_none_or(is_ambiguous))
+}
