@@ -21,9 +21,9 @@ use http::{Extensions, Request, Response};
 use idem_core::Attempt;
 use send_wrapper::SendWrapper;
 
-use crate::admission::{self, Path};
 use crate::body::Body;
 use crate::config::Config;
+use crate::decision::{Path, decide};
 use crate::layer::IdempotencyLayer;
 use crate::nesting::Protection;
 use crate::problem::Problem;
@@ -152,7 +152,7 @@ where
         for copy in extensions {
             copy(&request, &mut parts.extensions);
         }
-        let Path::Admitted(key) = admission::decide(config, &parts) else { return untouched(request) };
+        let Path::Admitted(key) = decide(config, &parts) else { return untouched(request) };
         let body = convert::request_body(&mut request);
         let original = Rc::new(Cell::new(Original::Request(request)));
         let local = SendWrapper::new((Rc::clone(&self.inner), Rc::clone(&original)));

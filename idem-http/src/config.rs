@@ -90,6 +90,11 @@ impl Config {
         self.storage.as_ref().and_then(|storage| storage.policy).map_or(base, |policy| policy.inherit_from(base))
     }
 
+    /// Returns the engine for annotated functions that the handler calls, unless they keep the current one.
+    pub(crate) fn handler_engine(&self) -> Option<&Engine> {
+        (!self.keeps_engine).then_some(&self.engine)
+    }
+
     pub(crate) fn discards(&self) -> bool {
         self.policy().get_max_result() == 0
     }

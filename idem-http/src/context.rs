@@ -14,18 +14,15 @@ use idem_core::{Engine, with_engine};
 use tokio::task::LocalKey;
 
 use crate::body::{Body, BoxError};
-use crate::config::Config;
 
-/// Runs a handler, and later its response body, with the layer's engine as the current one.
+/// Runs a handler, and later its response body, with `engine` as the current one if it is set.
 pub(crate) async fn on_engine<E>(
-    config: &Config,
+    engine: Option<&Engine>,
     handler: impl Future<Output = Result<Response<Body>, E>>,
 ) -> Result<Response<Body>, E> {
-    if config.keeps_engine {
-        return handler.await;
-    }
-    let response = with_engine(config.engine.clone(), handler).await?;
-    Ok(response.map(|body| Body::new(OnEngine { engine: config.engine.clone(), body })))
+    let Some(engine) = engine else { return handler.await };
+    let response = with_engine(engine.clone(), handler).await?;
+    Ok(response.map(|body| Body::new(OnEngine { engine: engine.clone(), body })))
 }
 
 struct OnEngine {

@@ -52,6 +52,7 @@ mod body;
 mod client;
 mod config;
 mod context;
+mod decision;
 mod detach;
 mod fingerprint;
 mod grpc;

@@ -54,7 +54,7 @@ pub(crate) async fn handle<E>(config: &Config, handler: Handler<E>, mut request:
     if let Some(attempt) = Attempt::try_current() {
         request.extensions_mut().insert(attempt);
     }
-    on_engine(config, handler(request)).await
+    on_engine(config.handler_engine(), handler(request)).await
 }
 
 /// Claims the key, runs the handler and stores its response. An inner layer can have the claim withdrawn or replaced on the way.
@@ -89,7 +89,7 @@ pub(crate) async fn run<E: 'static>(
             match interruptions.try_recv() {
                 Ok(Interruption::Dropped(rest)) => {
                     let _ = early.take()?.send(reply);
-                    match guarded(pin!(on_engine(&hold.owner, rest)), || true).await {
+                    match guarded(pin!(on_engine(hold.owner.handler_engine(), rest)), || true).await {
                         Ok(Ok(response)) => reply = Ok(response),
                         Ok(Err(is_timeout)) => {
                             let nothing = Recorded::unread(Response::default()).into();

@@ -14,11 +14,12 @@ use idem_core::{Error, ErrorKind};
 use tokio::sync::oneshot;
 use tower_service::Service;
 
-use crate::admission::{self, Path, Refusal};
+use crate::admission::Refusal;
 use crate::body::{Body, BoxError};
 use crate::client::Client;
 use crate::config::Config;
 use crate::context::with_locals;
+use crate::decision::{Path, decide};
 use crate::detach::Detachable;
 use crate::nesting::joined::Joined;
 use crate::prepare::{self, Prepared, prepare};
@@ -56,7 +57,7 @@ where
             Box::pin(inner.call(request).map_ok(|response| response.map(Body::new)))
         };
         let (parts, body) = request.into_parts();
-        let path = admission::decide(&self.config, &parts);
+        let path = decide(&self.config, &parts);
         let request = Request::from_parts(parts, Body::new(body));
         let Path::Admitted(key) = path else { return call(&mut self.inner, request) };
         // Take the service that was polled, because its clone may not be ready.

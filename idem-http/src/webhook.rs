@@ -2,13 +2,9 @@
 
 use std::time::Duration;
 
-use http::HeaderName;
-use http::request::Parts;
 use http::uri::PathAndQuery;
+use http::{HeaderName, Uri};
 use idem_core::{Engine, Policy};
-
-use crate::config::Config;
-use crate::request::Routing;
 
 /// Standard Webhooks defines the first, and Svix sends the second.
 pub(crate) static HEADERS: [HeaderName; 2] =
@@ -24,10 +20,10 @@ pub(crate) fn policy(engine: &Engine, own: Option<Policy>) -> Policy {
 /// Returns the key of one message at one endpoint. Its format is stored, and therefore frozen.
 ///
 /// The endpoint is hashed because its URL may contain a secret.
-pub(crate) fn delivery(config: &Config, parts: &Parts, mut id: String) -> String {
+pub(crate) fn delivery(mut id: String, uri: &Uri) -> String {
     // The engine rejects a blank key, which the endpoint must not hide.
     if !id.trim().is_empty() {
-        let endpoint = Routing::of(config, parts).original_uri().path_and_query().map_or("", PathAndQuery::as_str);
+        let endpoint = uri.path_and_query().map_or("", PathAndQuery::as_str);
         id.extend(["@", &blake3::hash(endpoint.as_bytes()).to_hex()[..32]]);
     }
     id

@@ -10,6 +10,7 @@ use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{BasicProperties, Connection};
 
 use super::delays::DelayQueue;
+use super::queues::long;
 use crate::disposition::Reason;
 use crate::error::QueueError;
 use crate::history::History;
@@ -30,10 +31,6 @@ const STALE_PREFIXES: [&str; 5] = [HISTORY_HEADER, "x-death", "x-first-death-", 
 pub(super) fn short(text: &str) -> Result<ShortString, QueueError> {
     let too_long = |_| QueueError::client("AMQP limits names, routing keys and properties to 255 bytes");
     ShortString::try_new(text).map_err(too_long)
-}
-
-pub(super) fn long(bytes: impl AsRef<[u8]>) -> AMQPValue {
-    AMQPValue::LongString(bytes.as_ref().into())
 }
 
 fn parse<T: FromStr>(value: &[u8]) -> Result<T, QueueError> {

@@ -5,7 +5,9 @@ use lapin::protocol::{AMQPErrorKind, AMQPSoftError};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, Connection, ErrorKind};
 
-use super::properties::long;
+pub(super) fn long(bytes: impl AsRef<[u8]>) -> AMQPValue {
+    AMQPValue::LongString(bytes.as_ref().into())
+}
 
 /// Declares a quorum queue unless `name` exists. Messages that expire or exceed the delivery limit move to `target`.
 pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&str>) -> lapin::Result<()> {
