@@ -40,6 +40,8 @@ struct Inner {
     operation: Cow<'static, str>,
     identity: Option<Identity>,
     failure: Failure,
+    /// The store that failed.
+    location: Option<String>,
 }
 
 /// The cause as it is known inside; [`ErrorKind`] is its public face.
@@ -142,6 +144,15 @@ pub enum ErrorKind {
 
 impl Error {
     pub(crate) fn new(operation: Cow<'static, str>, identity: Option<Identity>, failure: Failure) -> Self {
+        Self::located(operation, identity, failure, None)
+    }
+
+    pub(crate) fn located(
+        operation: Cow<'static, str>,
+        identity: Option<Identity>,
+        failure: Failure,
+        location: Option<String>,
+    ) -> Self {
         let failure = match failure {
             Failure::Store(error)
             | Failure::CannotCommit(error)
@@ -153,11 +164,15 @@ impl Error {
             }
             failure => failure,
         };
-        Self(Arc::new(Inner { operation, identity, failure }))
+        Self(Arc::new(Inner { operation, identity, failure, location }))
     }
 
     pub(crate) fn failure(&self) -> &Failure {
         &self.0.failure
+    }
+
+    pub(crate) fn location(&self) -> Option<&str> {
+        self.0.location.as_deref()
     }
 
     /// Returns the kind of error.
@@ -345,13 +360,19 @@ impl Eq for Error {}
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.operation(), self.0.failure)
+        write!(f, "{}: {}", self.operation(), self.0.failure)?;
+        self.location().map_or(Ok(()), |location| write!(f, " ({location})"))
     }
 }
 
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Error").field("operation", &self.operation()).field("failure", &self.0.failure).finish()
+        let mut fields = f.debug_struct("Error");
+        fields.field("operation", &self.operation()).field("failure", &self.0.failure);
+        if let Some(location) = self.location() {
+            fields.field("store", &location);
+        }
+        fields.finish()
     }
 }
 

@@ -62,6 +62,12 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         async { Ok(()) }
     }
 
+    /// Describes the server without credentials, such as `Redis at 10.0.0.1:6379`. A call whose claim fails shows this
+    /// in its error. The default is `None`.
+    fn location(&self) -> Option<String> {
+        None
+    }
+
     /// Claims a key, or reports why the caller must not run.
     fn claim(&self, request: &Claim) -> impl Future<Output = Result<ClaimReply, StoreError>> + Send;
 
@@ -221,6 +227,7 @@ macro_rules! any_store {
             fn type_of(&self) -> TypeId;
             fn set_timeout(&mut self, timeout: Duration);
             fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), Cause>> + Send + '_>>;
+            fn location(&self) -> Option<String>;
             fn supports(&self, level: Durability) -> bool;
             fn has_cached_result(&self, request: &Claim) -> bool;
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>>;
@@ -239,6 +246,10 @@ macro_rules! any_store {
 
             fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), Cause>> + Send + '_>> {
                 Box::pin(Store::ready(self))
+            }
+
+            fn location(&self) -> Option<String> {
+                Store::location(self)
             }
 
             fn supports(&self, level: Durability) -> bool {

@@ -105,6 +105,10 @@ impl RecordStore for PostgresStore {
         list::page(&self.connections, request).await
     }
 
+    fn describe_location(&self) -> Option<String> {
+        Some(format!("Postgres at {}", self.connections.pool.address().escape_debug()))
+    }
+
     async fn check_replica(&self) -> Result<bool, StoreError> {
         Fields::first(self.connections.read("SELECT boolsend(pg_is_in_recovery())", &[]).await?).flag()
     }

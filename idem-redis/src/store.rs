@@ -196,6 +196,10 @@ impl Store for RedisStore {
     }
 
     /// Reports the role that the server had when the store connected. Cluster and Sentinel always lead to primaries.
+    fn location(&self) -> Option<String> {
+        self.topology.location()
+    }
+
     async fn is_replica(&self) -> Result<bool, StoreError> {
         if self.topology.is_cluster() {
             return Ok(false);

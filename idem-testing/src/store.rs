@@ -175,6 +175,10 @@ impl<S: Store> Store for FaultyStore<S> {
         self.inject(StoreRequest::Inspect, Some(identity), send).await
     }
 
+    fn location(&self) -> Option<String> {
+        self.inner.location()
+    }
+
     async fn is_replica(&self) -> Result<bool, StoreError> {
         self.inject(StoreRequest::Any, None, async { self.inner.is_replica().await }).await
     }

@@ -150,7 +150,10 @@ async fn a_refused_connection_names_postgres_and_the_address() {
     let Some(server) = test_support::Postgres::start_or_skip(&[]) else { return };
     let port = server.port();
     drop(server);
-    let error = engine(&pool(&format!("postgres://app:hunter2@127.0.0.1:{port}/shop"))).ready().await.unwrap_err();
+    let engine = engine(&pool(&format!("postgres://app:hunter2@127.0.0.1:{port}/shop")));
+    let failed = engine.operation("pay").key("k").run(async |_| Ok::<_, Error>(())).await.unwrap_err();
+    assert!(failed.to_string().ends_with(&format!("(Postgres at 127.0.0.1:{port})")), "{failed}");
+    let error = engine.ready().await.unwrap_err();
     // This is how `main` prints it.
     let printed = format!("{:?}", Box::<dyn std::error::Error>::from(error));
     assert!(printed.starts_with(&format!("cannot connect to Postgres at 127.0.0.1:{port}: ")), "{printed}");

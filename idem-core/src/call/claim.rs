@@ -150,7 +150,12 @@ impl Claiming {
                 let grant = Grant { fence: clock::proposed_fence(), attempt: 0, origin: Origin::Fresh };
                 (claim, grant, Lease::since(Moment::known(Instant::now()), 0))
             }
-            Err(failure) => return Err(Answer::Refused(span.refuse(failure))),
+            Err(failure) => {
+                // During a migration, any of the stores may have failed.
+                let is_located = at == 0 && matches!(failure, Failure::Store(_)) && engine.fallbacks().is_empty();
+                let location = is_located.then(|| engine.store().store().location()).flatten();
+                return Err(Answer::Refused(span.refuse_at(failure, location)));
+            }
         };
         let (instruments, id, is_ending) = (Arc::clone(span.instruments()), span.span().id(), false.into());
         let owned = OwnedClaim { claim, continues, grant, policy, lease, instruments, span: id, is_ending, nesting };

@@ -130,8 +130,13 @@ impl CallSpan {
 
     /// The end of a call that has no result.
     pub(crate) fn refuse(&self, failure: Failure) -> Error {
+        self.refuse_at(failure, None)
+    }
+
+    /// Like [`refuse`](Self::refuse), and names the `location` of a store that failed.
+    pub(crate) fn refuse_at(&self, failure: Failure, location: Option<String>) -> Error {
         self.notify(None);
-        let error = Error::new(self.instruments.operation().clone(), self.identity.clone(), failure);
+        let error = Error::located(self.instruments.operation().clone(), self.identity.clone(), failure, location);
         let (kind, operation, cause) = (error.kind(), self.operation(), error.source());
         let outcome = kind.as_str();
         self.end(outcome);
@@ -149,7 +154,8 @@ impl CallSpan {
                 tracing::error!(parent: &self.span, operation, outcome, fence, cause, "{}", error.failure());
             }
             ErrorKind::Store(_) if self.instruments.warns_of_store() => {
-                tracing::warn!(parent: &self.span, operation, outcome, cause, "{}", error.failure());
+                let store = error.location();
+                tracing::warn!(parent: &self.span, operation, outcome, store, cause, "{}", error.failure());
             }
             _ => tracing::debug!(parent: &self.span, operation, outcome, cause, "{}", error.failure()),
         }

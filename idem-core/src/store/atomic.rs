@@ -97,6 +97,11 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
         async { Ok(()) }
     }
 
+    /// Describes the server without credentials. Implements [`Store::location`], and is `None` by default.
+    fn describe_location(&self) -> Option<String> {
+        None
+    }
+
     /// Returns whether the store reads from a replica. Implements [`Store::is_replica`], and is `false` by default.
     fn check_replica(&self) -> impl Future<Output = Result<bool, StoreError>> + Send {
         async { Ok(false) }
@@ -189,6 +194,10 @@ impl<S: RecordStore> Store for S {
         let is_locked = self.check_locked(identity).await?;
         let reply = self.update(identity, |stored| Step::unchanged(protocol::read(stored))).await;
         Ok(Reading { is_locked, ..or_corrupt(reply, Reading::from)? })
+    }
+
+    fn location(&self) -> Option<String> {
+        self.describe_location()
     }
 
     async fn is_replica(&self) -> Result<bool, StoreError> {

@@ -254,6 +254,10 @@ impl<S: Store> Store for CachedStore<S> {
         self.store.read(identity).await
     }
 
+    fn location(&self) -> Option<String> {
+        self.store.location()
+    }
+
     async fn is_replica(&self) -> Result<bool, StoreError> {
         self.store.is_replica().await
     }

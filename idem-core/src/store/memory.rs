@@ -52,8 +52,14 @@ impl MemoryStore {
     ///
     /// let engine = Engine::new(MemoryStore::bounded(10_000));
     /// ```
+    ///
+    /// # Panics
+    ///
+    /// Panics if `capacity` is 0.
     #[must_use]
+    #[track_caller]
     pub fn bounded(capacity: usize) -> Self {
+        assert!(capacity > 0, "the capacity of a MemoryStore must be at least 1");
         Self { entries: Mutex::new(Entries::bounded(capacity)) }
     }
 

@@ -106,7 +106,12 @@ async fn a_crash_can_be_taken_over_in_a_full_store_and_frees_its_room_when_it_ex
     crash(&engine, 1).await;
     sleep(2 * DAY).await;
     assert_eq!(runs(&engine, 2).await, Ok(true));
-    runs(&bounded(0, Policy::new()), 0).await.expect_err("there is never room");
+}
+
+#[test]
+#[should_panic(expected = "must be at least 1")]
+fn a_capacity_of_zero_is_rejected() {
+    drop(MemoryStore::bounded(0));
 }
 
 #[tokio::test(start_paused = true)]

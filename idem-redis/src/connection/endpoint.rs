@@ -56,7 +56,7 @@ impl Endpoint {
     }
 
     /// Says where the server is, without credentials.
-    pub(super) fn location(&self) -> String {
+    pub(crate) fn location(&self) -> String {
         match (self, self.address()) {
             (_, Some(Address { host, port })) if host.contains(':') => format!("at [{}]:{port}", host.escape_debug()),
             (_, Some(Address { host, port })) => format!("at {}:{port}", host.escape_debug()),

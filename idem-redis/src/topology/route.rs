@@ -53,6 +53,11 @@ impl Topology {
         self.map.is_cluster()
     }
 
+    /// Names a standalone server. With several, a failed discovery names those that it could not reach.
+    pub(crate) fn location(&self) -> Option<String> {
+        Some(format!("Redis {}", self.map.standalone()?.endpoint().location()))
+    }
+
     pub(crate) fn sentinels(&self) -> Option<&Sentinels> {
         self.map.sentinels.as_ref()
     }

@@ -61,6 +61,13 @@ async fn a_refused_connection_names_redis_and_the_address_in_every_topology() {
     primary.kill().unwrap();
     assert_reports(at(&secret(&primary)), &refused(&primary)).await;
     assert_reports(sentinels.store(), &refused(&primary)).await;
+    let error = call(&idem_core::Engine::new(at(&secret(&primary))), "k").await.unwrap_err();
+    for printed in [error.to_string(), format!("{error:?}")] {
+        assert!(
+            printed.contains(&format!("Redis at 127.0.0.1:{}", primary.port())) && !printed.contains("hunter2"),
+            "{printed}"
+        );
+    }
     sentinels.0[0].kill().unwrap();
     let store = RedisStore::from_sentinels([secret(&sentinels.0[0])], PRIMARY).unwrap();
     assert_reports(store, &format!("no sentinel named a primary: {}", refused(&sentinels.0[0]))).await;
