@@ -63,15 +63,24 @@ impl<S> Simulation<'_, S> {
         call: &impl AsyncFn(&S) -> T,
         plan: Plan,
     ) -> Result<(Run<S>, Trace, Option<T>), Failure> {
+        let (run, trace, result) = self.call_as_planned(call, plan)?;
+        if trace.ran_after_crash && cfg!(panic = "unwind") {
+            run.end()?;
+            return self.call_as_planned(call, Plan { unwinds: true, ..plan });
+        }
+        Ok((run, trace, result))
+    }
+
+    fn call_as_planned<T>(
+        &self,
+        call: &impl AsyncFn(&S) -> T,
+        plan: Plan,
+    ) -> Result<(Run<S>, Trace, Option<T>), Failure> {
         let run = self.start()?;
         let (trace, result) = run.step("the call", async |state| track(call(state), plan, self.clock).await)?;
         if trace.visits.len() > MAX_POINTS {
             let advice = "use a smaller input, or look for a loop that polls";
             return Err(Failure(format!("the call has more than {MAX_POINTS} await points: {advice}")));
-        }
-        if trace.ran_after_crash && !plan.unwinds && cfg!(panic = "unwind") {
-            run.end()?;
-            return self.first_call(call, Plan { unwinds: true, ..plan });
         }
         Ok((run, trace, result))
     }
@@ -85,8 +94,15 @@ impl<S> Simulation<'_, S> {
     ) -> Result<usize, Failure> {
         let (mut tested, mut crashes) = (Position::default(), 0);
         loop {
-            let (run, trace, _) = self.first_call(call, Plan { crash_after: Some(tested), ..plan })?;
-            finish(run).map_err(|failure| failure.context(&trace))?;
+            let plan = Plan { crash_after: Some(tested), ..plan };
+            let (run, mut trace, _) = self.first_call(call, plan)?;
+            let mut finished = finish(run);
+            if finished.as_ref().is_err_and(Failure::is_poisoned_lock) {
+                // A real crash poisons nothing, so the failure counts only if it also happens without unwinding.
+                let (run, without_unwinding, _) = self.call_as_planned(call, plan)?;
+                (finished, trace) = (finish(run), without_unwinding);
+            }
+            finished.map_err(|failure| failure.context(&trace))?;
             crashes += 1;
             match trace.visits.last() {
                 Some(last) if trace.crashed() => tested = last.position,

@@ -13,6 +13,11 @@ impl Failure {
         Self(format!("{context}\n{self}"))
     }
 
+    /// Recognizes the `Debug` and `Display` output of the standard library's lock errors.
+    pub(crate) fn is_poisoned_lock(&self) -> bool {
+        ["PoisonError", "Poisoned(", "poisoned lock"].iter().any(|text| self.0.contains(text))
+    }
+
     /// Runs user code and turns a panic, such as a failed assertion, into a failure.
     pub(crate) fn catch<T>(code: impl FnOnce() -> T) -> Result<T, Self> {
         catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {

@@ -256,6 +256,31 @@ fn crash_at_every_await_still_retries_once_in_a_fixed_order() {
     assert_eq!(result.unwrap(), 9);
 }
 
+#[test]
+#[allow(clippy::await_holding_lock, reason = "a crash must not poison the lock")]
+fn a_lock_held_across_branches_raises_no_false_alarm() {
+    let simulation = Simulation::new(|_| (Bank::default(), Mutex::new(())));
+    let results = |deduplicates: bool| {
+        let call = async |(bank, lock): &(Bank, Mutex<()>)| {
+            let _guard = lock.lock().unwrap();
+            join!(bank.book_once("from", "debit"), bank.book_once("to", "credit"));
+            if !deduplicates {
+                bank.book("fee").await;
+            }
+            Ok::<_, Error>(())
+        };
+        let check = |bank: &Bank| assert_eq!(bank.entries().len(), if deduplicates { 2 } else { 3 });
+        [
+            simulation.explore(call, async |(bank, _), ()| check(bank)),
+            simulation.crash_at_every_await(call, async |(bank, _), _| check(bank)),
+        ]
+    };
+    for (wrong, fixed) in results(false).into_iter().zip(results(true)) {
+        assert_fails(wrong, "crash at await point 6: \"booked\"");
+        fixed.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn an_error_point_succeeds_outside_a_simulation() {
     assert!(error_point("asking").await.is_ok());
