@@ -79,7 +79,8 @@ impl<S> Simulation<'_, S> {
 
         let (run, rehearsal, result) = self.first_call(&call, Plan::default())?;
         finish(run, result).map_err(|failure| failure.context(&rehearsal))?;
-        require_points(&rehearsal, self.clock)?;
+        // Reported last, because a side effect that is spawned and never awaited also leaves the call without points.
+        let has_points = require_points(&rehearsal, self.clock);
         // Every order runs without a fault first, so that a race is not blamed on a crash.
         let (mut runs, mut reordered) = (1, Vec::new());
         let stride = rehearsal.named_points().count().div_ceil(MAX_SLOW_POINTS).max(1);
@@ -97,7 +98,7 @@ impl<S> Simulation<'_, S> {
         for (plan, trace) in [(Plan::default(), rehearsal)].into_iter().chain(reordered) {
             runs += interrupt(plan, &trace)?;
         }
-        Ok(runs)
+        has_points.map(|()| runs)
     }
 }
 

@@ -281,6 +281,21 @@ fn a_lock_held_across_branches_raises_no_false_alarm() {
     }
 }
 
+#[test]
+fn names_the_crash_that_loses_a_spawned_side_effect() {
+    #[idempotent(key = order, skip(bank, waits))]
+    async fn mail(bank: &Bank, order: u32, waits: bool) -> Result<(), Error> {
+        let bank = bank.clone();
+        let task = tokio::spawn(async move { bank.book_once("receipt", "mail").await });
+        if waits {
+            task.await.unwrap();
+        }
+        Ok(())
+    }
+    assert_fails(explore(async |bank| mail(bank, 1, false).await, &["mail"]), "after idem stores the result\n");
+    explore(async |bank| mail(bank, 1, true).await, &["mail"]).unwrap();
+}
+
 #[tokio::test]
 async fn an_error_point_succeeds_outside_a_simulation() {
     assert!(error_point("asking").await.is_ok());
