@@ -60,6 +60,9 @@ impl World {
                 // Servers need a moment to finish the requests of a closed connection.
                 self.wait(self.clock.settle_time())?;
             }
+        } else {
+            // Waiting for the lease of the crashed process is correct, however long that lease is.
+            self.process.simulated_limit += self.faults.longest_lease();
         }
         Ok(())
     }
@@ -98,6 +101,7 @@ pub(crate) struct Process {
     /// `None` once the process has stopped.
     runtime: Option<Runtime>,
     watchdog: Watchdog,
+    simulated_limit: Duration,
     _registration: RuntimeEngine,
 }
 
@@ -115,13 +119,18 @@ impl Process {
     fn new(builder: &mut Builder, engine: &Engine, watchdog: &Watchdog) -> Result<Self, Failure> {
         let runtime = builder.build().map_err(|error| Failure(format!("cannot create a runtime: {error}")))?;
         let registration = RuntimeEngine::new(runtime.handle(), engine.clone());
-        Ok(Self { runtime: Some(runtime), watchdog: watchdog.clone(), _registration: registration })
+        Ok(Self {
+            runtime: Some(runtime),
+            watchdog: watchdog.clone(),
+            simulated_limit: SIMULATED_LIMIT,
+            _registration: registration,
+        })
     }
 
     /// Runs the user's code within both time limits. `step` names it in a failure.
     pub(crate) fn run<F: Future>(&self, step: &'static str, future: F) -> Result<F::Output, Failure> {
         let future = Box::pin(future);
-        self.block_on(step, async { timeout(SIMULATED_LIMIT, future).await })?
+        self.block_on(step, async { timeout(self.simulated_limit, future).await })?
             .map_err(|_| Failure(format!("{step} did not finish within an hour of simulated time")))
     }
 
