@@ -125,6 +125,10 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// Tells the test kit that a body in a transaction has finished, which no request reveals. Not public API.
+    #[doc(hidden)]
+    fn on_transaction_body(&self) {}
+
     /// Grades the deployment for calls at `level`, for [`Engine::preflight`](crate::Engine::preflight). By default,
     /// every grade is unknown. Return a boxed [`StoreError::Config`] if the server cannot provide `level` until its
     /// setup changes.
@@ -230,6 +234,7 @@ macro_rules! any_store {
             fn location(&self) -> Option<String>;
             fn supports(&self, level: Durability) -> bool;
             fn has_cached_result(&self, request: &Claim) -> bool;
+            fn on_transaction_body(&self);
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>>;
             fn is_replica(&self) -> Answer<'_, bool>;
             $(fn $verb<'a>(&'a self, request: &'a $request) -> Answer<'a, $reply>;)*
@@ -258,6 +263,10 @@ macro_rules! any_store {
 
             fn has_cached_result(&self, request: &Claim) -> bool {
                 Store::has_cached_result(self, request)
+            }
+
+            fn on_transaction_body(&self) {
+                Store::on_transaction_body(self);
             }
 
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>> {

@@ -127,7 +127,7 @@ fn require_points(rehearsal: &Trace, clock: Clock) -> Result<(), Failure> {
     let is_handlers = |point| match point {
         Point::Named { .. } => true,
         Point::Suspended | Point::Idle => clock == Clock::Real,
-        Point::Request(_) | Point::Reply(_) => false,
+        Point::Request(_) | Point::Reply(_) | Point::Uncommitted => false,
     };
     if rehearsal.points().any(is_handlers) {
         return Ok(());

@@ -98,6 +98,11 @@ impl Point {
         with_tracker(|tracker| tracker.record(self));
     }
 
+    /// Records a point that every run reaches, in code that cannot suspend. A crash here takes effect at the next await.
+    pub(crate) fn mark(self) {
+        with_tracker(|tracker| tracker.visit(self));
+    }
+
     /// Applies the plan, and returns whether the point fails.
     async fn visit(self) -> bool {
         // The in-memory store never suspends, so a loop that polls it would never return to the runtime.

@@ -175,6 +175,11 @@ impl<S: Store> Store for FaultyStore<S> {
         self.inject(StoreRequest::Inspect, Some(identity), send).await
     }
 
+    fn on_transaction_body(&self) {
+        Point::Uncommitted.mark();
+        self.inner.on_transaction_body();
+    }
+
     fn location(&self) -> Option<String> {
         self.inner.location()
     }

@@ -18,6 +18,8 @@ pub(crate) enum Point {
     },
     Request(StoreRequest),
     Reply(StoreRequest),
+    /// A body in a transaction has finished.
+    Uncommitted,
     /// The call returned `Pending`.
     Suspended,
     /// The runtime ran out of work. This reveals the awaits of spawned tasks, whose polls are not observable.
@@ -30,6 +32,7 @@ impl fmt::Display for Point {
             Self::Named { name, location, .. } => write!(f, "\"{name}\" ({location})"),
             Self::Request(request) => write!(f, "before idem {}", request.action()),
             Self::Reply(request) => write!(f, "after idem {}", request.action()),
+            Self::Uncommitted => f.write_str("after the body of a `tx` call"),
             Self::Suspended => f.write_str("the call is suspended"),
             Self::Idle => f.write_str("all tasks are waiting"),
         }

@@ -93,6 +93,7 @@ impl Run {
         X: Transaction<Via> + ?Sized,
     {
         self.measure();
+        self.engine.store().store().on_transaction_body();
         if !self.claim.is_protected() && !self.is_guarded {
             return (returns.answered)(reply, self.unprotected());
         }

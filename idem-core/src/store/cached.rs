@@ -254,6 +254,10 @@ impl<S: Store> Store for CachedStore<S> {
         self.store.read(identity).await
     }
 
+    fn on_transaction_body(&self) {
+        self.store.on_transaction_body();
+    }
+
     fn location(&self) -> Option<String> {
         self.store.location()
     }

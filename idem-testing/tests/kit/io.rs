@@ -1,10 +1,11 @@
 //! Handlers that use real sockets and a real database.
 
+use std::cell::Cell;
 use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use idem::testing::{Simulation, crash_point};
+use idem::testing::Simulation;
 use idem::{Attempt, Error, ErrorKind, idempotent};
 use sqlx::{PgConnection, PgPool};
 use test_support::Postgres;
@@ -87,7 +88,11 @@ fn finds_a_write_that_bypasses_tx() {
             Some(pool) => insert.execute(pool).await?,
             None => insert.execute(tx).await?,
         };
-        crash_point("inserted").await;
+        Ok(())
+    }
+    #[idempotent(key = order, tx = tx, skip(sent))]
+    async fn mail(tx: &mut PgConnection, order: &str, sent: &Cell<u32>) -> Result<(), BoxError> {
+        sent.set(sent.get() + 1);
         Ok(())
     }
     let Some(server) = Postgres::start_or_skip(&[]) else { return };
@@ -115,6 +120,18 @@ fn finds_a_write_that_bypasses_tx() {
     };
     explore(false).unwrap();
     assert_fails(explore(true), "failed after a crash at await point");
+
+    // No wait for I/O separates this side effect from the end of the body.
+    let mails = Cell::new(0);
+    let sends_mail = simulation.explore(
+        async |(pool, _)| {
+            let mut tx = pool.begin().await?;
+            mail(&mut tx, "order-1", &mails).await?;
+            Ok::<_, BoxError>(tx.commit().await?)
+        },
+        async |_, ()| assert_eq!(mails.take(), 1),
+    );
+    assert_fails(sends_mail, "after the body of a `tx` call");
 }
 
 #[test]
