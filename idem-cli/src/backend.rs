@@ -6,7 +6,7 @@ use std::time::Duration;
 use idem::postgres::PostgresStore;
 use idem::redis::RedisStoreBuilder;
 use idem::{Engine, Policy, RedisStore};
-use sqlx::postgres::PgPoolOptions;
+use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 
 use crate::error::{Error, Exit};
 use crate::input;
@@ -78,7 +78,12 @@ impl Connection {
         }
         check_url("--url", url)?;
         check_postgres_parameters(url)?;
-        let pool = PgPoolOptions::new().connect_lazy(url).map_err(|error| Error::usage("--url", error))?;
+        let mut options: PgConnectOptions = url.parse().map_err(|error| Error::usage("--url", error))?;
+        // pgbouncer would pass named statements on to its next client, and it rejects `extra_float_digits` by default.
+        if !url.contains("statement-cache-capacity=") {
+            options = options.statement_cache_capacity(0);
+        }
+        let pool = PgPoolOptions::new().connect_lazy_with(options.extra_float_digits(None));
         let options = pool.connect_options();
         let host = options.get_socket().map_or_else(|| options.get_host().into(), |path| path.to_string_lossy());
         let port = options.get_port();
@@ -184,6 +189,10 @@ pub(crate) struct Backend {
 }
 
 impl Backend {
+    pub(crate) fn is_postgres(&self) -> bool {
+        self.location.starts_with("postgres")
+    }
+
     pub(crate) async fn warn_of_replica(&self, out: &Output) -> Result<(), Error> {
         if self.engine.is_replica().await? {
             out.remark(&self.replica());

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use idem::call::{Amending, Keepable, Resolving};
+use idem::call::{Amending, Fingerprint, Keepable, Key, Resolving};
 use idem::store::protocol::{AmendReply, Expected, InspectReply, Reading, ResolveReply};
 use idem::store::record::Ending;
 use idem::{Durability, Engine, ErrorKind, Fence, Identity};
@@ -82,6 +82,8 @@ impl Plan {
             "an absent record cannot be forgotten"
         } else if is_absent && self.options.retention.is_none() {
             "--retention is required for an absent record; use the operation's own"
+        } else if is_absent && is_blank(&self.id) {
+            "the operation or the key is blank, so no call would find this record"
         } else if is_absent && is_id && may_be_raw(&self.id) {
             "this ID may contain a key that is not encoded, which no call would find; use --operation and --key"
         } else if is_json && is_route(self.id.name()) {
@@ -107,10 +109,14 @@ impl Plan {
         };
         let (status, is_made) = (Expect::of(known.status), self.change.is_made(record));
         if self.fence != Some(known.fence) {
-            // An amendment raises the fencing token by one. `--run-again` is never an amendment.
-            let is_made = is_made && !matches!(*self.change, Change::RunAgain);
+            // An amendment raises the fencing token by one, and binds a missing record to no arguments.
+            let is_amended = match self.fence {
+                Some(fence) => fence.get().checked_add(1) == Some(known.fence.get()),
+                None => record.fingerprint == Some(Fingerprint::ANY),
+            };
             return match self.fence {
-                fence if is_made && fence.is_none_or(|fence| fence.get().checked_add(1) == Some(known.fence.get())) => {
+                // `--run-again` is never an amendment.
+                _ if is_made && is_amended && !matches!(*self.change, Change::RunAgain) => {
                     Ok(Checked { status, is_repeat: true, resolves: None })
                 }
                 None => Err(conflict("there is a record; inspect it with `idem show`")),
@@ -246,6 +252,11 @@ impl Plan {
 /// Returns whether `operation` is a name that the HTTP layer generates.
 fn is_route(operation: &str) -> bool {
     operation == "http" || matches!(operation.split_once('/'), Some(("POST" | "PUT" | "PATCH" | "DELETE" | "GET", _)))
+}
+
+/// Returns whether the ID lacks a part, as it does if a shell variable was not set.
+fn is_blank(id: &Identity) -> bool {
+    id.name().is_empty() || id.key_parts().is_some_and(|parts| Key::of(&parts).is_err())
 }
 
 /// Returns whether an ID looks as if a raw key had been appended to `OPERATION::`.

@@ -145,7 +145,7 @@ impl Filter {
             Some(identity) if summary::is_held(&backend.engine.read(&identity).await?) => {
                 out.remark(&format!("However, {}.", summary::HELD));
             }
-            _ if backend.location.starts_with("postgres") => out.remark("Calls in open transactions are not listed."),
+            _ if backend.is_postgres() => out.remark("Calls in open transactions are not listed."),
             _ => {}
         }
         Ok(())

@@ -89,6 +89,9 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     if inputs.iter().filter(|value| value.as_deref() == Some(input::STDIN)).count() + prompts > 1 {
         return Err(Exit::Usage.because("standard input can be read only once, and without --yes the prompt reads it"));
     }
+    if backend.is_postgres() && args.durability != Durability::Acknowledged {
+        return Err(Exit::Usage.because("--durability only applies to Redis; Postgres follows `synchronous_commit`"));
+    }
     let change = change(args)?.map(Rc::new);
     let options = Options { retention: args.retention, durability: args.durability };
     if let Some(from) = from {

@@ -3,9 +3,10 @@
 use std::net::TcpListener;
 
 use idem::redis::RedisStoreBuilder;
+use test_support::postgres::PgBouncer;
 use test_support::{MASTER_NAME, Postgres, RedisServer, Sentinels};
 
-use crate::support::{Shell, engine, pay, redis};
+use crate::support::{Shell, connect, engine, pay, postgres, redis};
 
 #[test]
 fn help_needs_no_store_and_commands_have_no_default_one() {
@@ -108,4 +109,16 @@ async fn postgres_url_parameters_are_honored_or_rejected() {
     ] {
         shell.prints(code, &format!(r#"idem doctor --url "$IDEM_URL?{query}""#), expected);
     }
+}
+
+#[tokio::test]
+async fn commands_work_behind_pgbouncer_with_a_plain_url() {
+    let Some(server) = postgres() else { return };
+    let Some(bouncer) = PgBouncer::start_or_skip(&server) else { return };
+    pay(&connect(&server.url()), "a", 1).await.unwrap();
+    let shell = Shell::new(format!("postgres://postgres@127.0.0.1:{}/postgres", bouncer.port()));
+    for command in ["doctor", "stats", "show pay::a"].repeat(2) {
+        shell.exits(0, &format!("idem {command}"));
+    }
+    shell.prints(0, "idem ls --json | idem resolve --from - --erase --yes", "1 changed");
 }

@@ -70,6 +70,16 @@ async fn a_released_or_absent_key_is_marked_as_done() {
         shell.prints(2, &format!("idem resolve pay::{order} {mark}"), "use --operation and --key");
         shell.prints(2, "idem resolve pay::b --expect absent --completed 8 --yes", "--retention is required");
         shell.prints(4, &format!("idem resolve pay::a {mark}"), "there is a record");
+        for blank in ["pay::", "pay:acme:%20", "--operation '' --key b"] {
+            shell.prints(2, &format!("idem resolve {blank} {mark}"), "is blank");
+        }
+        // An equal result that a call stored is not a repeat of this command.
+        assert_eq!(shop.pay("c").await, Ok(1));
+        shell.write("batch", r#"{"id":"pay::c","status":"absent","completed":1}"#);
+        for mode in ["--dry-run", "--yes"] {
+            let batch = format!("idem resolve --from batch --expect absent --retention 1d {mode}");
+            shell.prints(4, &batch, "there is a record");
+        }
         for _ in 0..2 {
             shell.exits(0, &format!("idem resolve --operation pay --key {order} {mark}"));
         }
@@ -128,6 +138,18 @@ async fn a_correction_waits_for_durability_and_an_erased_error_stays_failed() {
     assert_eq!(shell.json(&format!("{resolve} --erase"))[0]["status"], "failed");
     let call = engine.operation("pay").key("a").errors(Errors::new().unknown(Option::<Error>::is_none));
     assert_eq!(call.run(async |_| Ok(())).await.unwrap_err().unwrap().kind(), ErrorKind::ResultNotKept);
+}
+
+#[tokio::test]
+async fn postgres_rejects_a_durability_level_even_in_a_dry_run() {
+    let Some(server) = postgres() else { return };
+    let shell = Shell::new(server.url());
+    leave_unknown(&connect(&server.url()), "pay", "a").await;
+    for mode in ["--dry-run", "--yes"] {
+        let batch = format!("idem ls --json | idem resolve --from - --completed 1 --durability fsynced {mode}");
+        shell.prints(2, &batch, "only applies to Redis");
+    }
+    assert_eq!(shell.show("pay::a")["status"], "unknown");
 }
 
 #[tokio::test]
