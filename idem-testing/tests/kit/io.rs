@@ -92,6 +92,7 @@ fn finds_a_write_that_bypasses_tx() {
     }
     #[idempotent(key = order, tx = tx, skip(sent))]
     async fn mail(tx: &mut PgConnection, order: &str, sent: &Cell<u32>) -> Result<(), BoxError> {
+        sqlx::query("SELECT").execute(tx).await?;
         sent.set(sent.get() + 1);
         Ok(())
     }
