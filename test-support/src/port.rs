@@ -5,18 +5,30 @@ use std::net::{Ipv4Addr, TcpListener};
 use crate::Error;
 
 /// The bus of a cluster node listens this much higher than the node itself.
-const HIGHEST_PORT: u16 = u16::MAX - 10_000;
+const BUS_OFFSET: u16 = 10_000;
 
 /// A port that nobody uses now. Somebody may take it before the server does; the caller tries again then.
 pub(crate) fn free_port() -> Result<u16, Error> {
-    // Ports that are too high are held until one fits, so that the system does not offer them again.
-    let mut too_high = Vec::new();
     loop {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let port = listener.local_addr()?.port();
-        if port <= HIGHEST_PORT {
+        let offered = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
+        let port = with_room_for_bus(offered);
+        if port == offered || TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
             return Ok(port);
         }
-        too_high.push(listener);
+    }
+}
+
+/// macOS offers its ports in order, so asking again would take thousands of tries to get below the limit.
+fn with_room_for_bus(port: u16) -> u16 {
+    if port > u16::MAX - BUS_OFFSET { port - BUS_OFFSET } else { port }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_leaves_room_for_its_cluster_bus() {
+        assert_eq!([55_535, 55_536, u16::MAX].map(with_room_for_bus), [55_535, 45_536, 55_535]);
     }
 }
