@@ -8,6 +8,7 @@ use rustix::process::geteuid;
 use test_support::{find_program, postgres, prometheus, redis_server};
 
 use crate::cargo::status;
+use crate::conda;
 use crate::error::Error;
 
 /// Installs Debian packages without letting them start a service. Run as `sh -c <script> sh <package>…`.
@@ -15,17 +16,22 @@ const INSTALL: &str = include_str!("install.sh");
 
 /// The `redis-server` of this machine, installed first if need be.
 pub(crate) fn redis_server() -> Result<PathBuf, Error> {
-    find_or_install("redis-server", "redis-server", redis_server::find)
+    or_from_conda(find_or_install("redis-server", "redis-server", redis_server::find), "redis-server=8.8")
 }
 
 /// The `postgres` of this machine, installed first if need be.
 pub(crate) fn postgres() -> Result<PathBuf, Error> {
-    find_or_install("postgres", "postgresql", postgres::find)
+    or_from_conda(find_or_install("postgres", "postgresql", postgres::find), "postgresql=18")
 }
 
 /// The `prometheus` of this machine, installed first if need be; `promtool` comes with it.
 pub(crate) fn prometheus() -> Result<PathBuf, Error> {
-    find_or_install("prometheus", "prometheus", prometheus::find)
+    or_from_conda(find_or_install("prometheus", "prometheus", prometheus::find), "prometheus=2.34")
+}
+
+/// Finds or installs the clients that tests run: `curl` sends requests, and `openssl` creates certificates.
+pub(crate) fn clients() -> Result<(), Error> {
+    ["curl", "openssl"].into_iter().try_for_each(|name| find_or_install(name, name, || find_program(name)).map(drop))
 }
 
 /// Finds or installs the tools that compile librdkafka.
@@ -75,6 +81,16 @@ fn find_or_install(
         status(installer.args(["-c", INSTALL, "sh", package]).stdin(Stdio::null()))?;
     }
     find().ok_or(Error::Missing { program, package })
+}
+
+/// Takes a missing server from conda-forge, which needs no root, if micromamba is present.
+fn or_from_conda(found: Result<PathBuf, Error>, package: &'static str) -> Result<PathBuf, Error> {
+    match found {
+        Err(Error::Missing { program, .. }) if find_program("micromamba").is_some() => {
+            Ok(conda::prefix(package)?.join("bin").join(program))
+        }
+        found => found,
+    }
 }
 
 /// Returns a root shell for the install script, unless apt-get or sudo is missing or the user declines.

@@ -38,8 +38,9 @@ pub(crate) fn with_servers(args: &[&str]) -> Result<Command, Error> {
     Ok(command)
 }
 
-/// Returns the programs that tests need, by environment variable. Only Redis is required, except in CI.
+/// Returns the programs that tests need, by environment variable. Of these, only Redis is required, except in CI.
 fn programs() -> Result<Vec<(&'static str, PathBuf)>, Error> {
+    setup::clients()?;
     let mut programs = vec![("IDEM_REDIS_SERVER", setup::redis_server()?)];
     let optional = [
         ("IDEM_POSTGRES", setup::postgres()),
