@@ -117,7 +117,8 @@ impl Engine {
     /// Connects to the store and checks that it can serve calls.
     ///
     /// The check times out after ten seconds, regardless of [`store_timeout`](EngineBuilder::store_timeout). Settings
-    /// that could lose records only produce a warning. A custom store is checked only if it implements `ready`.
+    /// that could lose records only produce a warning. A custom store is checked only if it implements `Store::ready`
+    /// or `RecordStore::check_ready`.
     ///
     /// The check fails if the server's version, settings or permissions rule out the engine's
     /// [`claim_durability`](Policy::claim_durability), but not if a replica is down.

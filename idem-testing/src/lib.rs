@@ -7,7 +7,7 @@
 //! | the store is down, is slow or loses data | [`FaultyStore`] |
 //! | clients of a staging service retry their requests | [`DuplicateLayer`] |
 //!
-//! The testing page of the manual has an example of each.
+//! Each has an example here, and the testing page of the manual describes their limits.
 
 mod clock;
 mod crash;
