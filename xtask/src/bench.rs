@@ -10,7 +10,7 @@ use crate::setup;
 
 const PACKAGE: [&str; 3] = ["--release", "--package", "bench"];
 pub(crate) const PEER: [&str; 4] =
-    ["--target-dir=target", "--manifest-path", "bench/peer/Cargo.toml", "--ignore-rust-version"];
+    ["--target-dir=target", "--manifest-path", "dev/bench/peer/Cargo.toml", "--ignore-rust-version"];
 
 #[derive(clap::Args)]
 #[command(after_help = "Compare ratios rather than absolute figures, and keep the machine idle during the run.")]

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use yaml_rust2::{Yaml, YamlLoader};
 
 pub(crate) fn dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../dashboards")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../dashboards")
 }
 
 pub(crate) fn read(file: &str) -> String {

@@ -2,8 +2,8 @@
 # cause and fires only after its time, and the others, which come close to it, never do. Of rare events the job "new" has
 # one as well, which its process began with. What real metrics do to a hastened copy of the same rules is in live.rs.
 rule_files:
-  - ../../../dashboards/prometheus/rules.yml
-  - ../../../dashboards/prometheus/alerts.yml
+  - ../../../../dashboards/prometheus/rules.yml
+  - ../../../../dashboards/prometheus/alerts.yml
 evaluation_interval: 1m
 tests:
   - name: IdemDuplicatesZero

@@ -1,4 +1,4 @@
-//! Controls the program in `bench/peer`, which runs the same load on the `idempotent` crate.
+//! Controls the program in `dev/bench/peer`, which runs the same load on the `idempotent` crate.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};

@@ -57,7 +57,7 @@ fn rules_are_valid_and_each_alert_waits_for_its_time() {
     }
     if tools::is_there() {
         assert_content(&promtool(&["check", "rules", "prometheus/rules.yml", "prometheus/alerts.yml"], ""));
-        assert_content(&promtool(&["test", "rules", "../demo/tests/dashboards/alerts.test.yml"], ""));
+        assert_content(&promtool(&["test", "rules", "../dev/demo/tests/dashboards/alerts.test.yml"], ""));
     }
 }
 

@@ -147,7 +147,7 @@ fn the_dashboard_has_its_rows_and_no_panel_covers_another() {
 
 #[test]
 fn every_alert_says_what_it_means_and_what_to_do_and_has_a_runbook() {
-    let page = include_str!("../../../docs/observability.md");
+    let page = include_str!("../../../../docs/observability.md");
     for alert in files::alerts() {
         for annotation in ["summary", "description", "action"] {
             assert!(!alert.annotation(annotation).is_empty(), "{} has no {annotation}", alert.name);

@@ -1,8 +1,8 @@
 //! The recipes in `examples/metrics` expose what the dashboard and the rules query.
 
-#[path = "../../../examples/metrics/opentelemetry.rs"]
+#[path = "../../../../examples/metrics/opentelemetry.rs"]
 mod opentelemetry_recipe;
-#[path = "../../../examples/metrics/prometheus.rs"]
+#[path = "../../../../examples/metrics/prometheus.rs"]
 mod prometheus_recipe;
 
 use std::collections::{BTreeMap, BTreeSet};
