@@ -1,4 +1,4 @@
-//! `cargo xtask chaos`: runs the demo package's fault injection on private servers.
+//! `cargo xtask chaos`: runs fault injection on private servers.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
@@ -58,7 +58,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
 
 pub(crate) fn command(args: &Args) -> Result<Command, Error> {
     let mut chaos = cargo(&["run"]);
-    chaos.args(["--package", "demo", "--", "chaos"]).args(args.json.then_some("--json"));
+    chaos.args(["--package", "chaos", "--"]).args(args.json.then_some("--json"));
     for (flag, value) in
         [("seconds", args.seconds), ("seed", args.seed), ("rate", args.rate), ("body-ms", args.body_ms)]
     {

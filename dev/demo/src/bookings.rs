@@ -8,12 +8,11 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncCommands, Value, cmd};
 use serde::Serialize;
 use sqlx::{Connection, PgConnection};
-use test_support::{Postgres, RedisServer, postgres, redis_server};
+use test_support::{Out, Postgres, RedisServer, postgres, redis_server};
 
 use crate::booker::{DELIVERIES, GROUP, STREAM, SUPPRESSED, connect};
 use crate::charge::Order;
 use crate::error::Error;
-use crate::out::Out;
 use crate::process::Worker;
 
 const PAYMENTS: u32 = 1000;

@@ -4,11 +4,11 @@ use std::thread;
 use std::time::Duration;
 
 use serde::Serialize;
+use test_support::Out;
 
 use crate::charge::{Order, Receipt};
 use crate::error::Error;
 use crate::gateway::{Faults, Point};
-use crate::out::Out;
 use crate::process::Worker;
 use crate::wire::{Answer, Delivery, Report};
 

@@ -19,10 +19,6 @@ pub(crate) enum Error {
     Queue(#[from] idem::queue::QueueError),
     #[error("invalid worker message or ledger entry: {0}")]
     Line(#[from] serde_json::Error),
-    #[error("one of the options does not apply to this setup")]
-    UnsuitableOption,
-    #[error("--fault names no server or link fault of this setup")]
-    NoFault,
     #[error("a worker cannot start: {0}")]
     Setup(Box<dyn std::error::Error + Send + Sync>),
     #[error("worker {pid} exited unexpectedly")]

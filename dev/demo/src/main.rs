@@ -20,19 +20,16 @@
 //! | `stage.rs`, `scenarios/` | where the demo plays, and what is played |
 //! | `booker.rs`, `bookings.rs` | payments in Postgres, which are booked exactly once |
 //! | `storm.rs` | the same under many kills |
-//! | `chaos/` | fault injection on every topology, and the history checker |
 //! | `serve/` | a service under a steady load, and what can go wrong with it |
-//! | `report.rs`, `totals.rs`, `out.rs` | what is shown |
+//! | `report.rs`, `totals.rs` | what is shown |
 
 mod booker;
 mod bookings;
 mod broker;
-mod chaos;
 mod charge;
 mod error;
 mod gateway;
 mod ledger;
-mod out;
 mod process;
 mod report;
 mod scenarios;
@@ -46,9 +43,9 @@ mod worker;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use test_support::Out;
 
 use crate::error::Error;
-use crate::out::Out;
 use crate::report::Results;
 
 /// Delivers duplicate orders to worker processes, kills some of them, and checks the ledger
@@ -71,11 +68,6 @@ struct Cli {
 enum Command {
     /// Kill workers at random points and check for undetected duplicate charges
     Storm(storm::Args),
-    /// Inject faults into workers, links and servers, and check the history against the guarantees
-    Chaos(chaos::Args),
-    /// Handle the calls of a chaos run (started by the run itself)
-    #[command(hide = true)]
-    ChaosWorker(chaos::service::Args),
     /// Generate a steady load and serve Prometheus metrics until stopped
     Serve(serve::Args),
     /// Charge what standard input delivers (the demo starts such processes itself)
@@ -94,8 +86,6 @@ fn main() -> ExitCode {
         Some(Command::Booker(args)) => booker::run(&args).map(|()| true),
         Some(Command::Serve(args)) => serve::run(&args, out).map(|()| true),
         Some(Command::Storm(args)) => storm::run(&args, out).map(|storm| storm.conclude(out, cli.json)),
-        Some(Command::Chaos(args)) => return chaos::run(&args, out, cli.json),
-        Some(Command::ChaosWorker(args)) => chaos::service::run(&args).map(|()| true),
         None => play(out).map(|results| results.conclude(out, cli.json, cli.metrics)),
     };
     match ok {

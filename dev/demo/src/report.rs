@@ -3,11 +3,11 @@
 use std::fmt::Display;
 
 use serde::Serialize;
+use test_support::Out;
 
 use crate::bookings::Bookings;
 use crate::broker::Tally;
 use crate::ledger::Entry;
-use crate::out::Out;
 use crate::totals::Totals;
 
 /// What all scenarios came to.

@@ -5,11 +5,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, process};
 
 use tempfile::TempDir;
-use test_support::RedisServer;
+use test_support::{Out, RedisServer};
 
 use crate::error::Error;
 use crate::ledger::{self, Entry, Ledger};
-use crate::out::Out;
 use crate::process::Setup;
 use crate::worker::URL_VARIABLE;
 

@@ -8,13 +8,13 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::Serialize;
+use test_support::Out;
 
 use crate::broker::Broker;
 use crate::charge::Order;
 use crate::error::Error;
 use crate::gateway::Faults;
 use crate::ledger::Entry;
-use crate::out::Out;
 use crate::process::{Setup, Worker};
 use crate::stage::Stage;
 use crate::wire::{Answer, Report};

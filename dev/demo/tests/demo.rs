@@ -144,17 +144,3 @@ fn fifty_kills_repeat_nothing_in_silence() {
     // Or the storm hit no charge between its effect and the record, and would have shown nothing.
     assert!(storm.second_effects > 0, "{storm:?}");
 }
-
-#[test]
-fn chaos_prints_its_counts_as_one_line_of_json() {
-    let args = ["chaos", "--setup", "redis-aof", "--seconds", "1", "--seed", "1", "--options", "cache", "--json"];
-    let output = Command::new(env!("CARGO_BIN_EXE_demo")).args(args).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let stdout = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(stdout.lines().count(), 1);
-    let run = &serde_json::from_str::<serde_json::Value>(&stdout).unwrap()["runs"][0];
-    assert_eq!(run["setup"], "redis-aof");
-    assert_eq!(run["options"], serde_json::json!(["cache"]));
-    assert_eq!((run["faults"].as_u64(), run["unexplained"].as_u64()), (Some(2), Some(0)));
-    assert!(run["calls"].as_u64() > run["keys"].as_u64());
-}

@@ -9,11 +9,12 @@ mod sequential;
 
 use std::time::Duration;
 
+use test_support::Out;
+
 use crate::broker::Broker;
 use crate::charge::Order;
 use crate::error::Error;
 use crate::ledger::{self, Entry};
-use crate::out::Out;
 use crate::process::{Setup, Worker};
 use crate::report::{Results, Row};
 use crate::stage::Stage;

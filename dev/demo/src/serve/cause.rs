@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use test_support::Out;
 use tokio::time::sleep;
 
 use super::load::{declined_charge, quick_charge, slow_charge};
@@ -12,7 +13,6 @@ use super::shop::{RETENTION, Shop};
 use super::{crash, outage, queue};
 use crate::charge::Order;
 use crate::error::Error;
-use crate::out::Out;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "snake_case")]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use idem::ErrorKind;
+use test_support::Out;
 use tokio::time::sleep;
 
 use super::shop::Shop;
@@ -10,7 +11,6 @@ use crate::broker::Broker;
 use crate::charge::{ChargeError, Order};
 use crate::error::Error;
 use crate::gateway::{Faults, Point};
-use crate::out::Out;
 use crate::process::Worker;
 
 /// A worker is killed after the money moved; the order is delivered again, to this process, until it is charged.

@@ -28,10 +28,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::error::Error;
-use crate::out::Out;
 use cause::Cause;
 use load::Load;
 use shop::Shop;
+use test_support::Out;
 
 /// The store is read as often: often enough for who looks at a dashboard, cheap on a server of this size.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

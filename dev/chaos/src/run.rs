@@ -7,6 +7,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
+use test_support::Out;
 
 use super::check::{Anomaly, Finding, History};
 use super::deployment::cluster::Cluster;
@@ -23,7 +24,6 @@ use super::setup::Setup;
 use super::summary::Summary;
 use super::{Args, load};
 use crate::error::Error;
-use crate::out::Out;
 
 /// The most timelines to print for one run.
 const TIMELINES: usize = 3;

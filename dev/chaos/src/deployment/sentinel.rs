@@ -8,8 +8,8 @@ use super::{
     Deployment, FAILOVERS, LINK_FAULTS, Probe, REDIS_FAULTS, Round, await_replicas, fill_memory, flush_scripts,
     link_fault, partition, stop_replication, wait_for,
 };
-use crate::chaos::fault::{Harm, Kind, OUTAGE, Reach};
 use crate::error::Error;
+use crate::fault::{Harm, Kind, OUTAGE, Reach};
 
 pub(crate) struct Sentinel {
     sentinels: Vec<RedisServer>,

@@ -56,7 +56,7 @@ impl Fleet {
 
     fn spawn(&self, worker: usize, urls: &[String]) -> Result<Worker, Error> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["chaos-worker", &self.setup.to_string(), &self.options.to_string(), &worker.to_string()]);
+        command.args(["worker", &self.setup.to_string(), &self.options.to_string(), &worker.to_string()]);
         // In its own process group, a frozen worker receives SIGHUP if this process dies.
         Worker::run(command.arg(self.journal.path()).args(urls).process_group(0))
     }

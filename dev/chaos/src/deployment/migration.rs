@@ -4,8 +4,8 @@ use rand::RngExt;
 
 use super::single::Single;
 use super::{Deployment, Round};
-use crate::chaos::fault::{Harm, Kind, Reach};
 use crate::error::Error;
+use crate::fault::{Harm, Kind, Reach};
 
 pub(crate) struct Migration([Single; 2]);
 

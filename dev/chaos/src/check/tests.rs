@@ -1,7 +1,7 @@
 //! Small histories of one key. Times are in seconds, and call `n` runs on worker `n`.
 
 use super::*;
-use crate::chaos::journal::LEASE;
+use crate::journal::LEASE;
 
 const KEY: u32 = 7;
 const SLOT: usize = 70;

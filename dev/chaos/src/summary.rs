@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use test_support::Out;
 
 use super::check::{Anomaly, Finding};
 use super::fault::Kind;
 use super::options::Options;
 use super::setup::Setup;
-use crate::out::Out;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Summary {

@@ -8,10 +8,10 @@ use sqlx::Executor;
 use super::postgres::Postgres;
 use super::single::Single;
 use super::{Deployment, Round, wait_for};
-use crate::chaos::check::{Anomaly, Finding, History};
-use crate::chaos::fault::{Harm, Kind, Reach};
-use crate::chaos::shipping::{ACCOUNTS, SCHEMA, STREAM};
+use crate::check::{Anomaly, Finding, History};
 use crate::error::Error;
+use crate::fault::{Harm, Kind, Reach};
+use crate::shipping::{ACCOUNTS, SCHEMA, STREAM};
 
 const UNPUBLISHED: &str = "SELECT convert_from(payload, 'UTF8') FROM idem_outbox";
 

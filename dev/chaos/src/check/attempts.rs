@@ -1,7 +1,7 @@
 //! Checks that a claim under which nothing ran does not count as an attempt.
 
-use crate::chaos::journal::{Event, Reply, Step, Time};
-use crate::chaos::options::MAX_ATTEMPTS;
+use crate::journal::{Event, Reply, Step, Time};
+use crate::options::MAX_ATTEMPTS;
 
 /// Returns whether `event` shows more attempts than the `events` of its key account for.
 pub(super) fn is_overcounted(event: &Event, events: &[Event], lease: Time) -> bool {

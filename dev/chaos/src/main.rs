@@ -5,14 +5,16 @@
 
 mod check;
 mod deployment;
+mod error;
 mod fault;
 mod fleet;
 mod journal;
 mod load;
 mod options;
+mod process;
 mod rollout;
 mod run;
-pub(crate) mod service;
+mod service;
 mod setup;
 mod shipping;
 mod summary;
@@ -20,18 +22,37 @@ mod summary;
 use std::process::ExitCode;
 use std::thread;
 
-use clap::{ValueEnum, value_parser};
+use clap::{Parser, Subcommand, ValueEnum, value_parser};
 use serde_json::json;
+use test_support::Out;
 
 use self::fault::Kind;
 use self::options::Options;
 use self::run::Run;
 use self::setup::Setup;
 use crate::error::Error;
-use crate::out::Out;
+
+/// Injects faults into workers, links and servers, and checks the history against the guarantees
+#[derive(Debug, Parser)]
+struct Cli {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    args: Args,
+    /// Print one JSON object to standard output, and all other text to standard error
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Handle the calls of a run (started by the run itself)
+    #[command(hide = true)]
+    Worker(service::Args),
+}
 
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct Args {
+struct Args {
     /// How long to inject faults, up to an hour. All setups run concurrently
     #[arg(long, default_value_t = 60, value_parser = value_parser!(u32).range(1..=3600))]
     seconds: u32,
@@ -56,8 +77,22 @@ pub(crate) struct Args {
     body_ms: Option<u64>,
 }
 
+fn main() -> ExitCode {
+    let cli = Cli::parse();
+    let Some(Command::Worker(args)) = &cli.command else {
+        return run(&cli.args, if cli.json { Out::Stderr } else { Out::Stdout }, cli.json);
+    };
+    match service::run(args) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            Out::Stderr.line(format_args!("worker: {error}"));
+            ExitCode::from(2)
+        }
+    }
+}
+
 /// Returns status 1 if anything is unexplained, and otherwise 2 if a setup could not be run.
-pub(crate) fn run(args: &Args, out: Out, json: bool) -> ExitCode {
+fn run(args: &Args, out: Out, json: bool) -> ExitCode {
     let seconds = args.seconds;
     let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
     out.line(format_args!("Injecting faults for {seconds} s with seed {seed}"));

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
 use test_support::MASTER_NAME;
+use test_support::Out;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::runtime::Builder;
 use tokio::sync::Semaphore;
@@ -29,7 +30,9 @@ use super::options::{Choice, Options};
 use super::setup::Setup;
 use super::{rollout, shipping};
 use crate::error::Error;
-use crate::wire::{Report, tell};
+
+/// The line that a worker prints when it accepts jobs.
+pub(crate) const READY: &str = "ready";
 
 const POOL_SIZE: u8 = 10;
 
@@ -255,7 +258,7 @@ async fn serve(args: &Args) -> Result<(), Error> {
     if args.setup == Setup::Outbox {
         shipping::spawn(&args.urls[0], &args.urls[args.urls.len() - 1])?;
     }
-    tell(&Report::Ready);
+    Out::Stdout.line(READY);
 
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {

@@ -9,10 +9,10 @@ use test_support::Proxy;
 use tokio::runtime::{Builder, Runtime};
 
 use super::{Deployment, LINK_FAULTS, Round, link_fault, wait_for};
-use crate::chaos::check::History;
-use crate::chaos::fault::{Harm, Kind, OUTAGE, Reach};
-use crate::chaos::fleet::{WORKERS, signal};
+use crate::check::History;
 use crate::error::Error;
+use crate::fault::{Harm, Kind, OUTAGE, Reach};
+use crate::fleet::{WORKERS, signal};
 
 pub(crate) struct Postgres {
     proxies: Vec<Proxy>,

@@ -6,14 +6,15 @@ use std::time::Duration;
 use idem::idempotent;
 use idem::queue::outbox::{Relay, enqueue};
 use idem::queue::{Consumer, Message, QueueError, RedisStreams, RedisStreamsPublisher, Rules};
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Client, RedisResult};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
+use test_support::Out;
 
 use super::fault::OUTAGE;
 use super::service::CallError;
-use crate::booker::connect;
 use crate::error::Error;
-use crate::out::Out;
 
 pub(super) const STREAM: &str = "orders";
 /// An order's message key is its account, which is the call's key modulo this number.
@@ -66,4 +67,11 @@ async fn exit_after(task: impl Future<Output = Result<(), QueueError>>) {
     let result = task.await;
     Out::Stderr.line(format_args!("a relay or consumer stopped: {result:?}"));
     std::process::exit(2);
+}
+
+/// Connects with timeouts that tolerate a busy machine.
+async fn connect(url: &str) -> RedisResult<MultiplexedConnection> {
+    let limit = Some(Duration::from_secs(30));
+    let config = AsyncConnectionConfig::new().set_connection_timeout(limit).set_response_timeout(limit);
+    Client::open(url)?.get_multiplexed_async_connection_with_config(&config).await
 }

@@ -10,11 +10,11 @@ use super::{
     Deployment, FAILOVERS, LINK_FAULTS, REDIS_FAULTS, Round, await_replicas, fill_memory, flush_scripts, is_primary,
     link_fault, stop_replication, wait_for,
 };
-use crate::chaos::check::History;
-use crate::chaos::fault::{Harm, Kind, OUTAGE, Reach};
-use crate::chaos::journal::Step;
-use crate::chaos::service::charge_identity;
+use crate::check::History;
 use crate::error::Error;
+use crate::fault::{Harm, Kind, OUTAGE, Reach};
+use crate::journal::Step;
+use crate::service::charge_identity;
 
 const SHARDS: usize = 3;
 const SLOTS: usize = 16_384;

@@ -6,10 +6,10 @@ use rand::RngExt;
 use test_support::{Proxy, RedisServer};
 
 use super::{Deployment, LINK_FAULTS, REDIS_FAULTS, Round, fill_memory, flush_scripts, link_fault};
-use crate::chaos::fault::{Harm, Kind, OUTAGE, Reach};
-use crate::chaos::fleet::WORKERS;
-use crate::chaos::options::WAITAOF_SERVER;
 use crate::error::Error;
+use crate::fault::{Harm, Kind, OUTAGE, Reach};
+use crate::fleet::WORKERS;
+use crate::options::WAITAOF_SERVER;
 
 pub(crate) struct Single {
     proxies: Vec<Proxy>,

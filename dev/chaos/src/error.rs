@@ -1,0 +1,35 @@
+//! Why a setup could not be run.
+
+use std::io;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    #[error("a private server: {0}")]
+    Server(#[from] test_support::Error),
+    #[error("the private Redis: {0}")]
+    Redis(#[from] redis::RedisError),
+    #[error("the private Postgres: {0}")]
+    Postgres(#[from] sqlx::Error),
+    #[error("{0}")]
+    Queue(#[from] idem::queue::QueueError),
+    #[error("invalid job or journal entry: {0}")]
+    Line(#[from] serde_json::Error),
+    #[error("one of the options does not apply to this setup")]
+    UnsuitableOption,
+    #[error("--fault names no server or link fault of this setup")]
+    NoFault,
+    #[error("a worker cannot start: {0}")]
+    Setup(Box<dyn std::error::Error + Send + Sync>),
+    #[error("worker {pid} did not become ready")]
+    NotReady { pid: u32 },
+    #[error("a thread panicked")]
+    Panicked,
+}
+
+impl Error {
+    pub(crate) fn setup(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self::Setup(cause.into())
+    }
+}
