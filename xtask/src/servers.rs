@@ -29,7 +29,7 @@ impl Server {
     }
 }
 
-/// The modules of idem-redis's tests whose behavior depends on the server's version.
+/// The modules of `tests/redis/store` whose behavior depends on the server's version.
 const MODULES: &[&str] =
     &["completion::", "conformance::", "durability::", "listing::", "ready::", "sentinels::a_coordinated"];
 

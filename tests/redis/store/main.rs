@@ -10,7 +10,7 @@ mod cluster;
 mod compatible;
 mod completion;
 mod conformance;
-#[cfg(feature = "credentials")]
+#[cfg(feature = "redis-credentials")]
 mod credentials;
 mod denied;
 mod discovery;

@@ -64,7 +64,7 @@ async fn a_long_list_has_pages() {
 #[tokio::test]
 async fn schema_1_and_an_in_memory_engine_work_with_one_warning_each() {
     let Some(server) = Postgres::start_or_skip(&[]) else { return };
-    server.psql(include_str!("../../tests/compat/fixtures/70c77ef/schema.sql")).unwrap();
+    server.psql(include_str!("../compat/fixtures/70c77ef/schema.sql")).unwrap();
     let log = tempfile::NamedTempFile::new().unwrap();
     let _logging =
         tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
