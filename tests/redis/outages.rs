@@ -236,7 +236,7 @@ async fn a_server_that_is_loading_has_not_forgotten() {
     if let Err(test_support::Error::Exited { log, .. }) = &started
         && log.contains("Bad directive")
     {
-        eprintln!("SKIPPED: before Redis 7.0 a loading server cannot be made to answer");
+        test_support::skip::unsupported("Redis 7, to answer while it loads its data");
         return;
     }
     let server = started.expect("a private redis-server");

@@ -78,7 +78,7 @@ async fn fences_rise_whatever_the_servers_locale_sorts_first() {
     let made = made.is_ok_and(|made| made.status.success());
     assert!(made || std::env::var_os("IDEM_LOCALES").is_none(), "localedef needs the package `locales`");
     if !made {
-        eprintln!("SKIPPED: localedef cannot make a locale here; `cargo xtask test` sees to it");
+        test_support::skip::missing("localedef with the en_US locale");
         return;
     }
     let server = test_support::RedisServer::builder()

@@ -8,8 +8,8 @@ use rustix::process::nice;
 
 use crate::cargo::Outcome;
 use crate::error::Error;
-use crate::setup;
 use crate::steps::Step;
+use crate::{setup, skipped};
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -22,6 +22,7 @@ struct Report {
     step: Step,
     outcome: Outcome,
     took: Duration,
+    skipped_tests: usize,
 }
 
 /// Runs the selected steps, or else `defaults`. A failure does not stop the run, so one run reports every problem.
@@ -50,7 +51,9 @@ fn run_step(step: Step) -> Report {
         eprintln!("xtask: {}: {error}", step.name());
         outcome_of(&error, step.is_required() || setup::is_set("CI"))
     });
-    Report { step, outcome, took: start.elapsed() }
+    // The background step runs no tests, and must not take those of another step.
+    let skipped_tests = if step == Step::Published { 0 } else { skipped::take().len() };
+    Report { step, outcome, took: start.elapsed(), skipped_tests }
 }
 
 fn outcome_of(error: &Error, is_required: bool) -> Outcome {
@@ -66,6 +69,9 @@ fn summary(reports: &[Report]) -> String {
     for report in reports {
         let (word, why) = match &report.outcome {
             Outcome::Missing(why) => ("FAILED", why.clone()),
+            Outcome::Passed if report.skipped_tests > 0 => {
+                ("ok", format!("SKIPPED tests, which cargo counts as passed: {}", report.skipped_tests))
+            }
             Outcome::Passed => ("ok", String::new()),
             Outcome::Failed => ("FAILED", String::new()),
             Outcome::Skipped(why) => ("SKIPPED", why.clone()),
@@ -90,10 +96,16 @@ mod tests {
 
     #[test]
     fn the_summary_has_a_line_for_each_step() {
-        let report = |step, outcome, tenths: u64| Report { step, outcome, took: Duration::from_millis(tenths * 100) };
+        let report = |step, outcome, tenths: u64| Report {
+            step,
+            outcome,
+            took: Duration::from_millis(tenths * 100),
+            skipped_tests: 0,
+        };
         let skipped = Outcome::Skipped("no luacheck".into());
         let text = summary(&[
             report(Step::Fmt, Outcome::Passed, 4),
+            Report { skipped_tests: 3, ..report(Step::Test, Outcome::Passed, 10) },
             report(Step::Lua, skipped, 0),
             report(Step::Clippy, Outcome::Failed, 1234),
         ]);
@@ -102,6 +114,7 @@ mod tests {
             lines,
             [
                 "fmt        ok           0.4 s",
+                "test       ok           1.0 s  SKIPPED tests, which cargo counts as passed: 3",
                 "lua        SKIPPED      0.0 s  no luacheck",
                 "clippy     FAILED     123.4 s",
             ]

@@ -20,6 +20,7 @@ mod readme;
 mod release;
 mod servers;
 mod setup;
+mod skipped;
 mod steps;
 mod suite;
 

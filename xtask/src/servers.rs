@@ -1,13 +1,14 @@
 //! The server matrix: the Redis store's suites on other versions of Redis and on Valkey.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
 
 use crate::cargo::Outcome;
-use crate::conda;
 use crate::error::Error;
 use crate::suite::tests;
+use crate::{conda, skipped};
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum Server {
@@ -35,6 +36,7 @@ const MODULES: &[&str] =
 
 pub(crate) fn check() -> Result<Outcome, Error> {
     let mut outcome = Outcome::Passed;
+    let mut never_ran: Option<BTreeSet<String>> = None;
     for server in Server::value_variants() {
         let program = server.program()?;
         eprintln!("\nxtask: servers: {}", program.display());
@@ -43,6 +45,12 @@ pub(crate) fn check() -> Result<Outcome, Error> {
             outcome =
                 outcome.and(suite.args(filters).env("IDEM_REDIS_SERVER", &program).env("PROPTEST_CASES", "100"))?;
         }
+        let skipped = skipped::take();
+        never_ran = Some(never_ran.map_or_else(|| skipped.clone(), |so_far| &so_far & &skipped));
+    }
+    for test in never_ran.iter().flatten() {
+        eprintln!("xtask: servers: {test} was skipped on every server");
+        outcome = Outcome::Failed;
     }
     Ok(outcome)
 }

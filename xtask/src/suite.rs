@@ -8,7 +8,7 @@ use std::thread;
 
 use crate::cargo::cargo;
 use crate::error::Error;
-use crate::setup;
+use crate::{setup, skipped};
 
 /// The features of that build. Broker clients and additional Postgres drivers have their own steps.
 pub(crate) const FEATURES: &str = "idem-rs/cache,idem-rs/compression,idem-rs/messagepack,idem-rs/opentelemetry,\
@@ -32,6 +32,7 @@ pub(crate) fn with_servers(args: &[&str]) -> Result<Command, Error> {
     }
     let mut command = cargo(args);
     command.envs(PROGRAMS.get().into_iter().flatten().cloned());
+    command.env(test_support::skip::LOG_VARIABLE, skipped::log());
     // Most tests wait for a server, so more of them run concurrently than there are cores.
     let cores = thread::available_parallelism().map_or(2, NonZero::get);
     command.env("RUST_TEST_THREADS", (3 * cores).to_string()).env("PROPTEST_CASES", "500");
@@ -53,7 +54,7 @@ fn programs() -> Result<Vec<(&'static str, PathBuf)>, Error> {
         match found {
             Ok(program) => programs.push((variable, program)),
             Err(missing) if setup::is_set("CI") => return Err(missing),
-            Err(missing) => eprintln!("\nxtask: SKIPPED the tests that need it: {missing}"),
+            Err(missing) => eprintln!("\nxtask: some tests will be skipped: {missing}"),
         }
     }
     Ok(programs)

@@ -35,6 +35,7 @@ mod rabbitmq;
 pub mod redis_server;
 mod resp;
 mod sentinels;
+pub mod skip;
 mod wait;
 
 pub use cluster::Cluster;

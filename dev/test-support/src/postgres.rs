@@ -1,19 +1,18 @@
 //! A Postgres of one's own.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Once;
 
 use rustix::process::{Signal, geteuid};
 use tempfile::TempDir;
 
-use crate::Error;
 use crate::process::Process;
 use crate::program::named_or_found;
+use crate::{Error, skip};
 
 /// Names the `postgres` to use, before every other place.
 const PROGRAM_VARIABLE: &str = "IDEM_POSTGRES";
@@ -87,8 +86,7 @@ impl Postgres {
     #[must_use]
     pub fn start_or_skip(settings: &[&str]) -> Option<Self> {
         if find().is_none() {
-            static REPORTED: Once = Once::new();
-            REPORTED.call_once(|| report_missing(PROGRAM));
+            skip::missing(PROGRAM);
             return None;
         }
         Some(Self::start(settings).expect("a private postgres"))
@@ -139,8 +137,7 @@ impl PgBouncer {
     #[must_use]
     pub fn start_or_skip(server: &Postgres) -> Option<Self> {
         let Some(program) = named_or_found("IDEM_PGBOUNCER", "pgbouncer") else {
-            static REPORTED: Once = Once::new();
-            REPORTED.call_once(|| report_missing("pgbouncer"));
+            skip::missing("pgbouncer");
             return None;
         };
         Some(Self::start(&program, server.port).expect("a private pgbouncer"))
@@ -170,10 +167,6 @@ impl PgBouncer {
     pub fn port(&self) -> u16 {
         self.port
     }
-}
-
-fn report_missing(program: &str) {
-    let _ = writeln!(io::stderr(), "SKIPPED the tests that need {program}; `cargo xtask test` installs it");
 }
 
 /// Returns the path of a tool from the server's installation. The `postgres` on `PATH` may be a symbolic link.

@@ -137,7 +137,7 @@ impl Drop for Twemproxy {
 async fn twemproxy_is_named_as_unsupported() {
     let Some(program) = std::env::var_os("IDEM_TWEMPROXY").map(Into::into).or_else(|| find_program("nutcracker"))
     else {
-        eprintln!("SKIPPED: twemproxy is not installed; `cargo xtask test` installs it");
+        test_support::skip::missing("twemproxy");
         return;
     };
     let (server, port) = (server(), free_port());

@@ -95,7 +95,7 @@ async fn a_coordinated_failover_loses_no_result() {
     let info = server().info("server");
     let major = info.lines().find_map(|line| line.strip_prefix("valkey_version:")?.split('.').next()?.parse().ok());
     if major < Some(9_u32) {
-        eprintln!("SKIPPED: coordinated failovers need Valkey 9");
+        test_support::skip::unsupported("Valkey 9");
         return;
     }
     assert_lossless(|all| run(&all.sentinels[0], "SENTINEL FAILOVER mymaster COORDINATED")).await;

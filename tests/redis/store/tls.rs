@@ -105,7 +105,7 @@ async fn client_certificates_work_with_sentinels() {
 async fn client_certificates_work_on_a_cluster() {
     let cluster = Cluster::start(2, 0).unwrap();
     if is_redis_6(&cluster.masters[0]) {
-        eprintln!("SKIPPED: Redis 6.2 can't change the address that a running node announces");
+        test_support::skip::unsupported("Redis 7, to change the address that a running node announces");
         return;
     }
     let certificates = Certificates::create(cluster.masters[0].dir());

@@ -10,7 +10,7 @@ use test_support::prometheus;
 pub(crate) fn is_there() -> bool {
     let there = prometheus::find().is_some();
     if !there {
-        let _ = writeln!(std::io::stderr(), "SKIPPED: there is no prometheus on this machine");
+        test_support::skip::missing("prometheus");
     }
     there
 }

@@ -4,4 +4,5 @@ mod killed_owner;
 mod monitor;
 mod proxy;
 mod redis_server;
+mod skip;
 mod topologies;

@@ -20,11 +20,16 @@ const RESULTS_ONLY: Policy = fsynced(Duration::from_millis(1500)).claim_durabili
 
 /// Returns `None` if the server lacks `WAITAOF` or the disk cannot be simulated.
 async fn on_disk(appendfsync: &str) -> Option<(Disk, RedisServer, Engine)> {
-    let disk = cfg!(target_os = "linux").then(Disk::new)?.expect("a disk");
+    if !cfg!(target_os = "linux") {
+        test_support::skip::unsupported("Linux");
+        return None;
+    }
+    let disk = Disk::new().expect("a disk");
     let server = disk.server().option("appendfsync", appendfsync).start().expect("a server");
     let engine = engine_at(&server.url());
     if !has_waitaof(&server) {
         assert_never_runs(&engine, fsynced(LONG), "k", ErrorKind::Config).await;
+        test_support::skip::unsupported("WAITAOF");
         return None;
     }
     Some((disk, server, engine))
@@ -90,6 +95,7 @@ async fn nothing_is_durable_while_a_rewrite_suspends_fsync_or_creates_the_aof() 
 async fn valkey_without_evidence_of_an_fsync_names_the_setting() {
     let server = with_aof("everysec");
     if !server.info("server").contains("valkey_version") {
+        test_support::skip::unsupported("Valkey");
         return;
     }
     for (rule, timeout) in [("+info", Duration::from_secs(1)), ("-info", LONG)] {
