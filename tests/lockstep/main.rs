@@ -17,6 +17,7 @@ use idem::redis::RedisStoreBuilder;
 use idem::store::Store;
 use idem::store::conformance::Intent;
 use proptest::prelude::*;
+use proptest::test_runner::{RngSeed, TestRunner};
 use sqlx::PgPool;
 use test_support::{Cluster, Postgres, RedisServer};
 use tokio::runtime::Runtime;
@@ -90,9 +91,14 @@ const REPLIES: [(&str, &str); 7] = [
 fn in_lockstep<P: Place>(cases: u32, runtime: &Runtime, store: &impl Store, place_of: impl Fn(&str) -> P) {
     let case = Cell::new(0);
     let met = RefCell::new(BTreeSet::new());
-    for _ in 0..20 {
-        let config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
-        proptest!(config, |(actions in sequence())| {
+    for round in 0..20 {
+        let rng_seed = match ProptestConfig::default().rng_seed {
+            RngSeed::Fixed(seed) => RngSeed::Fixed(seed.wrapping_add(round)),
+            RngSeed::Random => RngSeed::Fixed(round),
+        };
+        let config = ProptestConfig { cases, rng_seed, failure_persistence: None, ..ProptestConfig::default() };
+        // `proptest!` would replace the seed with that of the environment, and repeat the same cases in every round.
+        let result = TestRunner::new(config).run(&sequence(), |actions| {
             case.set(case.get() + 1);
             let mut met = met.borrow_mut();
             let intent = Intent::of(&format!("case {}", case.get()));
@@ -101,7 +107,9 @@ fn in_lockstep<P: Place>(cases: u32, runtime: &Runtime, store: &impl Store, plac
             for action in actions {
                 world.act(action);
             }
+            Ok(())
         });
+        result.unwrap_or_else(|failure| panic!("{failure}"));
         if unmet(&met.borrow()).is_empty() {
             return;
         }
