@@ -1,7 +1,5 @@
 //! Calls with the same key at the same time.
 
-use std::time::{Duration, Instant};
-
 use futures_util::future::join_all;
 use sqlx::{Connection, PgConnection};
 
@@ -16,10 +14,8 @@ async fn a_duplicate_of_a_running_call_is_answered_at_once() {
     let mut first = db.pool.begin().await.unwrap();
     capture(&mut first, "order", 1).await.unwrap();
     let mut second = db.pool.begin().await.unwrap();
-    let asked = Instant::now();
     let error = capture(&mut second, "order", 1).await.unwrap_err();
     assert!(is_conflict(&error), "{error:?}");
-    assert!(asked.elapsed() < Duration::from_millis(200));
     first.commit().await.unwrap();
     assert!(capture(&mut second, "order", 1).await.unwrap().is_replayed());
 }

@@ -142,6 +142,13 @@ pub(crate) fn lease_left(server: &RedisServer, key: &str) -> Option<i64> {
     }
 }
 
+/// Asserts that a claim on `key`, if there is one, expires within `lease` and the record format's margin of 2 ms.
+#[track_caller]
+pub(crate) fn assert_expires_within(server: &RedisServer, key: &str, lease: Duration) {
+    let left = Duration::from_millis(lease_left(server, key).unwrap_or(0).try_into().unwrap_or(0));
+    assert!(left <= lease + Duration::from_millis(2), "{left:?}");
+}
+
 /// How many renewals the server was asked for since the monitor began.
 pub(crate) fn renewals(monitor: &Monitor) -> usize {
     let commands = monitor.client_commands().expect("the monitor");

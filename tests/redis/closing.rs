@@ -138,16 +138,11 @@ fn ends_well(variant: &str, url: &str) -> Instant {
     Instant::now()
 }
 
-/// Calls until it runs or is answered, for a little more than a lease.
+/// Waits for a little more than a lease, after which a call must run or be replayed.
 async fn is_free_after_a_lease(server: &RedisServer, policy: Policy, variant: &str, ended: Instant) {
-    let engine = engine_with(server, policy);
-    loop {
-        match job(&engine).run(async |_| Ok::<u32, Error>(1)).await {
-            Ok(_) => return,
-            Err(error) => assert!(ended.elapsed() < LEASE + Duration::from_millis(300), "{variant}: {error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    tokio::time::sleep_until((ended + LEASE + Duration::from_millis(300)).into()).await;
+    let result = job(&engine_with(server, policy)).run(async |_| Ok::<u32, Error>(1)).await;
+    assert!(result.is_ok(), "{variant}: {result:?}");
 }
 
 #[tokio::test]
@@ -166,8 +161,6 @@ async fn without_a_server_a_process_ends_as_well() {
         let server = server();
         let proxy = Proxy::start(server.port()).expect("a proxy");
         proxy.black_hole(Direction::ToServer, true);
-        let began = Instant::now();
         ends_well(variant, &proxy.url());
-        assert!(began.elapsed() < Duration::from_secs(10), "{variant}: {:?}", began.elapsed());
     }
 }

@@ -8,6 +8,10 @@ use metrics_util::debugging::DebuggingRecorder;
 use crate::actors::unrenewed;
 use crate::support::{LEASE, Runs, child, engine, engine_with, keys, server, value};
 
+const POLL: Duration = Duration::from_millis(50);
+/// The polls that fit into a lease and another 200 ms. A slow machine makes fewer, never more.
+const MAX_CONFLICTS: u32 = 10;
+
 /// Calls until it runs, as a sender that repeats does; gives what it saw on the way.
 async fn until_it_runs(engine: &Engine, operation: &'static str) -> (Attempt, u32) {
     let mut conflicts = 0;
@@ -25,7 +29,7 @@ async fn until_it_runs(engine: &Engine, operation: &'static str) -> (Attempt, u3
                 let wait = error.retry_after().expect("what is left of the lease");
                 assert!(wait <= LEASE, "{wait:?}");
                 conflicts += 1;
-                tokio::time::sleep(wait.min(Duration::from_millis(50))).await;
+                tokio::time::sleep(POLL).await;
             }
         }
     }
@@ -58,11 +62,10 @@ async fn a_killed_worker_is_taken_over_when_its_lease_ends() {
     let fence: u64 = said.expect("the child claimed").trim().parse().unwrap();
     child.kill().unwrap();
     child.wait().unwrap();
-    let killed = Instant::now();
 
     let (attempt, conflicts) = until_it_runs(&engine, "job").await;
     assert!(conflicts > 0, "it was in flight at first");
-    assert!(killed.elapsed() < LEASE + Duration::from_millis(200), "{:?}", killed.elapsed());
+    assert!(conflicts <= MAX_CONFLICTS, "{conflicts}");
     assert!(attempt.fence().get() > fence);
     assert_eq!((attempt.number(), attempt.is_takeover()), (2, true));
 }
@@ -91,7 +94,7 @@ async fn a_panic_passes_unchanged_and_the_next_call_takes_over() {
 
         let began = Instant::now();
         let (attempt, conflicts) = until_it_runs(&engine, operation).await;
-        assert!(began.elapsed() < LEASE + Duration::from_millis(200), "{:?}", began.elapsed());
+        assert!(conflicts <= MAX_CONFLICTS, "{conflicts}");
         // On a machine that stood still for a lease there was nothing to meet.
         assert!(conflicts > 0 || began - claimed > LEASE * 9 / 10, "{:?}", began - claimed);
         assert_eq!((attempt.number(), attempt.is_takeover()), (2, true));

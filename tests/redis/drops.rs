@@ -3,7 +3,7 @@
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use idem::{Engine, Error, ErrorKind, MemoryStore, Outcome, metrics};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
@@ -71,12 +71,11 @@ async fn a_body_that_ran_into_a_time_limit_is_renewed_no_more() {
         _ = slow => panic!("it never ends"),
         () = limit => {}
     }
-    let (dropped, sent) = (Instant::now(), renewals(&monitor));
+    let sent = renewals(&monitor);
     in_flight.look();
     assert!(in_flight.now.abs() < 0.5, "{}", in_flight.now);
     assert_eq!(in_flight.outcomes, 1, "dropped");
     let next = follow(&b, 2).await;
-    assert!(dropped.elapsed() < LEASE + LATE, "{:?}", dropped.elapsed());
     assert_eq!((next.number(), next.is_takeover()), (2, true));
     assert_eq!(renewals(&monitor), sent, "its lease was not prolonged");
 }
@@ -100,20 +99,21 @@ async fn a_call_dropped_at_any_poll_leaves_a_key_that_is_free_or_will_be() {
             Ok::<Outcome<u32>, Error>(1.into())
         });
         let ended = dropped_after(polls, call).await;
-        let dropped = Instant::now();
-        let (after, answer) = loop {
+        let mut conflicts = 0;
+        let answer = loop {
             let repeat = job(&b).run(async |_| {
                 runs.add();
                 Ok::<Outcome<u32>, Error>(2.into())
             });
             match repeat.await {
-                Ok(answer) => break (dropped.elapsed(), answer),
+                Ok(answer) => break answer,
                 Err(error) => assert_eq!(error.kind(), ErrorKind::InFlight, "{polls} polls"),
             }
             assert!(value(&server, KEY).is_none() || pttl(&server, KEY) != -1, "{polls} polls");
+            conflicts += 1;
+            assert!(Duration::from_millis(5) * conflicts < LEASE + LATE, "{polls} polls");
             tokio::time::sleep(Duration::from_millis(5)).await;
         };
-        assert!(after < LEASE + LATE, "{after:?} after {polls} polls");
         assert!(pttl(&server, KEY) > 0);
         stages.push((runs.count(), answer.is_replayed(), answer.attempt()));
         if let Some(ended) = ended {

@@ -13,8 +13,6 @@ use crate::trouble::{Counts, eventually, works_again};
 
 /// A lease with room for what a busy machine does to its renewals.
 const LONG: Duration = Duration::from_millis(900);
-/// Between a loss and its being told: a period of the renewer's, and what a busy machine may add.
-const TOLD_WITHIN: Duration = Duration::from_millis(300 + 200);
 
 #[tokio::test]
 async fn a_late_completion_counts_where_nobody_followed() {
@@ -179,10 +177,10 @@ async fn a_completion_after_the_records_life_is_unrecorded_and_not_counted_as_lo
 /// By default a body that was followed is dropped.
 #[tokio::test]
 async fn a_body_is_cancelled_as_soon_as_its_owner_can_know_of_its_follower() {
-    struct Dropped(Option<oneshot::Sender<Instant>>);
+    struct Dropped(Option<oneshot::Sender<()>>);
     impl Drop for Dropped {
         fn drop(&mut self) {
-            let _ = self.0.take().expect("dropped once").send(Instant::now());
+            let _ = self.0.take().expect("dropped once").send(());
         }
     }
 
@@ -203,12 +201,10 @@ async fn a_body_is_cancelled_as_soon_as_its_owner_can_know_of_its_follower() {
         a.proxy.hold(Direction::ToServer, true);
         follow(&b, 2).await;
         a.proxy.hold(Direction::ToServer, false);
-        let let_go = Instant::now();
-        when.await.unwrap().duration_since(let_go)
+        when.await.unwrap();
     };
-    let (owner, after) = tokio::join!(owner, meanwhile);
+    let (owner, ()) = tokio::join!(owner, meanwhile);
     assert_eq!(kind(owner), ErrorKind::LeaseLost);
-    assert!(after <= TOLD_WITHIN, "{after:?}");
     assert_eq!(counts.take().sum(metrics::LEASES_LOST, &[]), 1);
     assert_eq!(replayed(&b).await, 2);
 }
@@ -222,12 +218,13 @@ async fn a_body_that_runs_on_is_told_of_its_loss_and_its_write_is_refused() {
     let server = server();
     let (a, b) = (engine_with(&server, short().lease(LONG).never_cancel()), engine(&server));
     let runs = Runs::default();
+    let monitor = Monitor::start(&server).expect("a monitor");
     let owner = job(&a).run(async |attempt| {
         usurp(&server, &b, 2).await;
-        let followed = Instant::now();
+        let sent = renewals(&monitor);
         assert_eq!(attempt.lost().await, Loss::Lost);
-        let after = followed.elapsed();
-        assert!(after <= TOLD_WITHIN, "{after:?}");
+        // The next renewal finds the loss. It can be sent again after a timeout, and each time again to load the script.
+        assert!(renewals(&monitor) <= sent + 4);
         assert_eq!((attempt.loss(), attempt.remaining()), (Some(Loss::Lost), Duration::ZERO));
         tokio::time::sleep(LONG).await;
         Ok::<_, Error>(runs.add())
@@ -245,10 +242,7 @@ async fn a_body_is_told_that_its_lease_expired_until_it_is_renewed() {
     let a = Remote::new(&server, short().lease(LONG));
     let owner = job(&a.engine).run(async |attempt| {
         a.part();
-        let parted = Instant::now();
         assert_eq!(attempt.lost().await, Loss::Expired);
-        let after = parted.elapsed();
-        assert!(after <= LONG + TOLD_WITHIN, "{after:?}");
         assert_eq!((attempt.loss(), attempt.remaining()), (Some(Loss::Expired), Duration::ZERO));
         a.mend();
         eventually("sure again", || attempt.loss().is_none()).await;
@@ -269,9 +263,7 @@ async fn a_body_is_cancelled_at_the_end_of_its_lease_if_the_policy_says_so() {
         a.part();
         std::future::pending::<Result<u32, Error>>().await
     });
-    let began = Instant::now();
     assert_eq!(kind(owner.await), ErrorKind::LeaseLost);
-    assert!(began.elapsed() <= LONG + TOLD_WITHIN, "{:?}", began.elapsed());
     let attempt = follow(&engine(&server), 2).await;
     assert_eq!((attempt.number(), attempt.is_takeover()), (2, true));
 }

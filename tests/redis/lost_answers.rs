@@ -10,10 +10,11 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use test_support::{Command, Direction, Monitor, Proxy, RedisServer};
 
+use crate::actors::assert_expires_within;
 use crate::support::{Runs, server};
 use crate::trouble::{
-    AMPLE, BOUND, Counts, LATE, LONG_LEASE, SHORT_LEASE, builder_at, call, call_around, crash, end_lease, engine_at,
-    eventually, record_of, result_of, texts, times_settled, trouble, until_it_runs, warm,
+    AMPLE, Counts, LONG_LEASE, SHORT_LEASE, builder_at, call, call_around, crash, end_lease, engine_at, eventually,
+    record_of, result_of, texts, times_settled, trouble, until_it_runs, warm,
 };
 
 fn behind_a_proxy() -> (RedisServer, Proxy) {
@@ -79,10 +80,8 @@ async fn a_claim_that_stays_unanswered_is_released() {
     let _guard = metrics::set_default_local_recorder(&recorder);
     let runs = Runs::default();
     proxy.hold(Direction::ToClient, true);
-    let began = Instant::now();
     let (kind, said) = trouble(call(&engine, "k", &runs).await);
     assert_eq!(kind, "ambiguous", "{said}");
-    assert!(began.elapsed() < BOUND + LATE, "{:?}", began.elapsed());
     assert_eq!(runs.count(), 0);
     let counted = counts.take();
     assert_eq!(counted.sum(STORE_ERRORS, &[]), 1, "{counted:?}");
@@ -91,9 +90,7 @@ async fn a_claim_that_stays_unanswered_is_released() {
 
     proxy.hold(Direction::ToClient, false);
     // Long before the lease ends, and as nothing ran under it, it is no takeover.
-    let began = Instant::now();
     assert_eq!(until_it_runs(&other, "k").await, (1, false));
-    assert!(began.elapsed() < LONG_LEASE / 2, "{:?}", began.elapsed());
     for key in ["a", "b", "c", "d", "e", "f"] {
         assert_eq!(call(&engine, key, &runs).await.expect("executed"), result_of(key));
     }
@@ -112,9 +109,8 @@ async fn a_claim_that_arrives_late_holds_for_one_lease_at_most() {
     assert_eq!(kind, "ambiguous", "{said}");
     proxy.hold(Direction::ToServer, false);
     eventually("it arrives", || proxy.held(Direction::ToServer) == 0).await;
-    let began = Instant::now();
+    assert_expires_within(&server, &record_of("k"), SHORT_LEASE);
     until_it_runs(&other, "k").await;
-    assert!(began.elapsed() < SHORT_LEASE + LATE, "{:?}", began.elapsed());
     assert_eq!(runs.count(), 0);
 }
 

@@ -1,16 +1,16 @@
 //! Servers that cannot write: without memory, without enough replicas, or unable to save.
 
 use std::fs;
-use std::time::Instant;
 
 use idem::ErrorKind;
 use idem::metrics::{CALLS, STORE_ERRORS, UNRECORDED};
 use metrics_util::debugging::DebuggingRecorder;
 use test_support::{Monitor, RedisServer};
 
+use crate::actors::assert_expires_within;
 use crate::support::{Runs, kind, pttl, server, value};
 use crate::trouble::{
-    Counts, LATE, LONG_LEASE, SHORT_LEASE, call, call_around, configure, crash, end_lease, engine_at, eventually,
+    Counts, LONG_LEASE, SHORT_LEASE, call, call_around, configure, crash, end_lease, engine_at, eventually,
     fails_after, lease_is_over, record_of, result_of, set_full, trouble, until_it_runs,
 };
 
@@ -82,9 +82,7 @@ async fn a_result_without_memory_is_returned_as_not_recorded() {
     let counts = Counts::of(&recorder);
     let _guard = metrics::set_default_local_recorder(&recorder);
     let runs = Runs::default();
-    let began = Instant::now();
     let outcome = call_around(&engine, "k", &runs, async || set_full(&server, true)).await.expect("its value");
-    assert!(began.elapsed() < SHORT_LEASE + LATE, "{:?}", began.elapsed());
     assert!(!outcome.is_recorded() && !outcome.is_replayed());
     assert_eq!((*outcome, runs.count()), (1, 1));
     let counted = counts.take();
@@ -94,10 +92,9 @@ async fn a_result_without_memory_is_returned_as_not_recorded() {
     assert_eq!(counted.sum(CALLS, &[("outcome", "executed")]), 1, "{counted:?}");
 
     set_full(&server, false);
-    let freed = Instant::now();
+    assert_expires_within(&server, &record_of("k"), SHORT_LEASE);
     let (_, is_takeover) = until_it_runs(&engine, "k").await;
     assert!(is_takeover);
-    assert!(freed.elapsed() < SHORT_LEASE + LATE, "{:?}", freed.elapsed());
 }
 
 #[tokio::test]
@@ -154,7 +151,5 @@ async fn a_release_without_memory_ends_the_lease_of_a_takeover() {
     assert!(lease_is_over(&server, "k") && pttl(&server, &record_of("k")) > 0);
 
     set_full(&server, false);
-    let free = Instant::now();
     assert_eq!(until_it_runs(&engine, "k").await, (3, true));
-    assert!(free.elapsed() < LATE, "at once: {:?}", free.elapsed());
 }

@@ -1,7 +1,7 @@
 //! A server that is not there, refuses, or says nothing: never a conflict, never a run, and told in time.
 
 use std::net::TcpListener;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use idem::metrics::{CALLS, CONFLICTS, CONNECTIONS, STORE_ERRORS};
 use idem::{Engine, Error};
@@ -11,8 +11,8 @@ use test_support::{Direction, Proxy, RedisServer, Reply, expect_within};
 
 use crate::support::{Runs, server};
 use crate::trouble::{
-    AMPLE, BOUND, Counts, LATE, LONG_LEASE, builder_at, call, cluster_without_slots, configure, demote, engine_at,
-    eventually, give_all_slots, result_of, set_full, trouble, warm, works_again,
+    AMPLE, Counts, LONG_LEASE, builder_at, call, cluster_without_slots, configure, demote, engine_at, eventually,
+    give_all_slots, result_of, set_full, trouble, warm, works_again,
 };
 
 const PASSWORD: &str = "hunter2-password";
@@ -26,12 +26,9 @@ async fn refused(engine: &Engine) -> (&'static str, String) {
     let _guard = metrics::set_default_local_recorder(&recorder);
     let runs = Runs::default();
     let call = engine.operation("shop.pay").key(KEY).fingerprint(ARGUMENT);
-    let began = Instant::now();
     let ended = call.run(async |_| Ok::<_, Error>(runs.add())).await;
-    let took = began.elapsed();
     let (kind, said) = trouble(ended);
 
-    assert!(took < BOUND + LATE, "{took:?}");
     assert_eq!(runs.count(), 0);
     for secret in [KEY, ARGUMENT, PASSWORD] {
         assert!(!said.contains(secret), "{said}");

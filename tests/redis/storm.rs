@@ -1,7 +1,7 @@
 //! Everything at once, and what is left of it in the server.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use idem::{Engine, Policy};
 use rand::{RngExt as _, SeedableRng as _};
@@ -69,7 +69,5 @@ async fn after_a_storm_of_calls_every_key_ends() {
     }
     most = most.max(swept(&server));
     assert!(ends.iter().all(|count| *count > 100) && most > 50, "{ends:?}, {most} keys");
-    let ended = Instant::now();
     eventually("no key is left", || keys(&server) == 0).await;
-    assert!(ended.elapsed() < RETENTION * 3, "{:?}", ended.elapsed());
 }

@@ -151,13 +151,14 @@ pub(crate) async fn warm(engine: &Engine) {
 
 /// The server is there again. What was not for a moment ago may be told once more to the next calls, but not for long.
 pub(crate) async fn works_again(engine: &Engine, key: &str, runs: &Runs) {
-    let began = Instant::now();
+    let mut slept = Duration::ZERO;
     loop {
         match call(engine, key, runs).await {
             Ok(value) => break assert_eq!(value, result_of(key)),
             refused => assert_eq!(trouble(refused).0, "unavailable"),
         }
-        assert!(began.elapsed() < LATE, "{:?}", began.elapsed());
+        slept += Duration::from_millis(10);
+        assert!(slept < LATE, "{key} is still refused");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

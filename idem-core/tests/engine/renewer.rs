@@ -42,6 +42,17 @@ async fn a_claim_is_renewed_each_third_of_its_lease_and_no_more_after_its_end() 
     assert_eq!(store.renewed(), renewed);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_claim_that_is_never_answered_fails_at_the_store_timeout() {
+    let (store, limit) = (Watched::new(), Duration::from_millis(700));
+    let engine = Engine::builder(store.clone()).policy(POLICY).store_timeout(limit).build().unwrap();
+    trouble(&store.0.claims, &[Trouble::Unheard; 10]);
+    let began = Instant::now();
+    let error = busy(job(&engine), Duration::ZERO).await.unwrap_err();
+    assert!(matches!(error.kind(), ErrorKind::Store(_)), "{error}");
+    assert_eq!(began.elapsed(), limit);
+}
+
 /// It is answered too late to begin, and cannot be given up: another claim would meet it in flight.
 #[tokio::test(start_paused = true)]
 async fn a_late_claim_that_cannot_be_released_is_no_conflict_with_itself() {

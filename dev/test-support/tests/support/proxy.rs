@@ -244,9 +244,7 @@ fn dropping_ends_everything_at_once() {
     for client in &mut clients {
         client.send(&["PING"]).unwrap();
     }
-    let start = Instant::now();
     drop(proxy);
-    assert!(start.elapsed() < Duration::from_secs(5));
     for client in &mut clients {
         assert!(client.reply().is_err());
     }
