@@ -1,9 +1,9 @@
-//! A consumer of a queue that delivers at least once. The message says by itself what names it
-//! (`#[derive(IdempotencyKey)]`), and the kind of the error says what to tell the broker: ack, nack or dead letter.
+//! A consumer loop of your own. The message declares its key with `#[derive(IdempotencyKey)]`, and `Rules` decide
+//! whether to acknowledge, retry or dead-letter it. With a supported broker, `idem::queue::Consumer` is this loop.
 //!
 //! ```text
-//! cargo run --example queue_consumer                                     # in memory
-//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example queue_consumer    # twice: the second run finds the first one's results
+//! cargo run --example queue_consumer --features queue                                     # in memory
+//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example queue_consumer --features queue    # a second run replays the results
 //! ```
 #![allow(clippy::print_stdout, reason = "an example shows what happened")]
 
@@ -11,6 +11,7 @@ use std::error::Error;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
+use idem::queue::{Disposition, History, Reason, Rules};
 use idem::{Engine, IdempotencyKey, RedisStore, idempotent};
 use serde::Deserialize;
 
@@ -53,35 +54,20 @@ async fn pay(bank: &Bank, payout: &Payout) -> Result<(), PayoutError> {
     Ok(())
 }
 
-/// What the broker is told of a delivery.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Answer {
-    Ack,
-    /// Deliver it again, after this time.
-    Nack(Duration),
-    /// Another delivery would end the same way: a person has to look.
-    DeadLetter(String),
-}
-
-fn answer(result: Result<(), PayoutError>) -> Answer {
-    let error = match result {
-        Ok(()) => return Answer::Ack,
-        Err(PayoutError::BankIsClosed) => return Answer::Nack(Duration::from_secs(60)),
-        Err(PayoutError::Idem(error)) => error,
+/// Handles one delivery, and returns what to tell the broker.
+async fn consume(bank: &Bank, payload: &str) -> String {
+    // A real loop stores the history with each retry, and restores it with `History::parse`.
+    let mut history = History::default();
+    let rules = Rules::new().transient(|error| matches!(error, PayoutError::BankIsClosed));
+    let disposition = match serde_json::from_str(payload) {
+        Ok(payout) => rules.decide(&pay(bank, &payout).await, &mut history),
+        Err(error) => Disposition::DeadLetter(Reason::unparsable(error)),
     };
-    match error.kind() {
-        // Another delivery that is running, no store, a lease that was lost, a shutdown.
-        _ if error.is_retryable() => Answer::Nack(error.retry_after().unwrap_or(Duration::from_secs(1))),
-        // A mismatch, a key that is none, an unknown outcome, a record that cannot be read.
-        kind if error.may_have_run() => Answer::DeadLetter(format!("{kind:?}, and it may have been paid")),
-        kind => Answer::DeadLetter(format!("{kind:?}, nothing was done")),
-    }
-}
-
-async fn consume(bank: &Bank, delivered: &str) -> Answer {
-    match serde_json::from_str(delivered) {
-        Ok(payout) => answer(pay(bank, &payout).await),
-        Err(error) => Answer::DeadLetter(error.to_string()),
+    match disposition {
+        Disposition::Ack => "ack".to_owned(),
+        Disposition::Retry(_delay) => "retry".to_owned(),
+        Disposition::DeadLetter(reason) => format!("dead letter ({})", reason.code()),
+        _ => "stop".to_owned(),
     }
 }
 
@@ -92,7 +78,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         Err(_) => Engine::in_memory(),
     })?;
     let bank = Bank::default();
-    let deliver = async |what: &str, message: &str| println!("{what}: {:?}", consume(&bank, message).await);
+    let deliver = async |what: &str, message: &str| println!("{what}: {}", consume(&bank, message).await);
 
     deliver("a message", r#"{"employee":7,"month":"2026-11","cents":5000,"delivery":1}"#).await;
     deliver("delivered again", r#"{"employee":7,"month":"2026-11","cents":5000,"delivery":2}"#).await;
@@ -108,7 +94,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
 
     let message = r#"{"employee":9,"month":"2026-11","cents":7000,"delivery":1}"#;
     let (one, other) = tokio::join!(consume(&bank, message), consume(&bank, message));
-    println!("to two consumers at once: {:?} and {:?}", (&one).min(&other), (&one).max(&other));
+    println!("to two consumers at once: {} and {}", (&one).min(&other), (&one).max(&other));
     println!("paid: {} cents", bank.paid_cents.load(SeqCst));
     Ok(())
 }

@@ -104,36 +104,37 @@ fn the_repository_tells_errors_of_its_driver_from_those_of_idem() {
     );
 }
 
+#[cfg(feature = "queue")]
 #[test]
 fn the_queue_consumer_acknowledges_repeats_and_sets_mismatches_aside() {
-    let mismatch = r#"with another amount: DeadLetter("Mismatch, nothing was done")"#;
-    let unreadable = r#"without a month: DeadLetter("missing field `month` at line 1 column 40")"#;
+    let mismatch = "with another amount: dead letter (mismatch)";
+    let unreadable = "without a month: dead letter (unparsable)";
     check(
         "queue_consumer",
         &[
             "  5000 cents are paid, by delivery 1",
-            "a message: Ack",
-            "delivered again: Ack",
+            "a message: ack",
+            "delivered again: ack",
             mismatch,
             "  5000 cents are paid, by delivery 1",
-            "of another month: Ack",
+            "of another month: ack",
             unreadable,
-            "while the bank is closed: Nack(60s)",
+            "while the bank is closed: retry",
             "  6000 cents are paid, by delivery 1",
-            "delivered again when it is open: Ack",
+            "delivered again when it is open: ack",
             "  7000 cents are paid, by delivery 1",
-            "to two consumers at once: Ack and Nack(1s)",
+            "to two consumers at once: ack and retry",
             "paid: 23000 cents",
         ],
         &[
-            "a message: Ack",
-            "delivered again: Ack",
+            "a message: ack",
+            "delivered again: ack",
             mismatch,
-            "of another month: Ack",
+            "of another month: ack",
             unreadable,
-            "while the bank is closed: Ack",
-            "delivered again when it is open: Ack",
-            "to two consumers at once: Ack and Ack",
+            "while the bank is closed: ack",
+            "delivered again when it is open: ack",
+            "to two consumers at once: ack and ack",
             "paid: 0 cents",
         ],
     );
