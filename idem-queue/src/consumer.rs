@@ -38,6 +38,23 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// Handlers run concurrently on the task that awaits [`run`](Self::run), so they can borrow local variables. Move
 /// blocking work to `spawn_blocking`, and run several consumers to use several cores.
+///
+/// # Examples
+///
+/// ```
+/// use idem::idempotent;
+/// use idem::queue::{Consumer, QueueError, Source, json};
+///
+/// #[idempotent(name = "orders.ship", key = order)]
+/// async fn ship(order: u64) -> Result<(), idem::Error> {
+///     println!("shipping order {order}");
+///     Ok(())
+/// }
+///
+/// async fn consume(source: impl Source) -> Result<(), QueueError> {
+///     Consumer::new(source).concurrency(8).run(json(ship), tokio::signal::ctrl_c()).await
+/// }
+/// ```
 #[derive(Debug)]
 #[must_use = "a consumer does nothing until `run` is awaited"]
 pub struct Consumer<S, E> {

@@ -12,6 +12,15 @@ pub(crate) const ID_HEADER: &str = "idem-id";
 pub(crate) const KEY_HEADER: &str = "idem-key";
 
 /// A message to publish or handle. Its `Debug` output omits the contents.
+///
+/// # Examples
+///
+/// ```
+/// use idem::queue::Message;
+///
+/// let message = Message::new(r#"{"cents": 4200}"#).with_id("payment-1").with_header("tenant", "acme");
+/// assert_eq!(message.header("tenant"), Some(&b"acme"[..]));
+/// ```
 #[derive(Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Message {

@@ -27,6 +27,19 @@ const INSERT: &str = "
 /// # Errors
 ///
 /// Fails if the insert fails, or unless the destination, the id and each header name are 1 to 255 bytes long.
+///
+/// # Examples
+///
+/// ```
+/// use idem_queue::{Message, outbox};
+///
+/// async fn confirm(pool: &sqlx::PgPool, order: i64) -> Result<(), sqlx::Error> {
+///     let mut tx = pool.begin().await?;
+///     sqlx::query("UPDATE orders SET confirmed = true WHERE id = $1").bind(order).execute(&mut *tx).await?;
+///     outbox::enqueue(&mut tx, "shipments", &Message::new(order.to_string())).await?;
+///     tx.commit().await
+/// }
+/// ```
 pub async fn enqueue(tx: &mut PgConnection, destination: &str, message: &Message) -> Result<String, sqlx::Error> {
     let (names, values): (Vec<&str>, Vec<&[u8]>) =
         message.headers.iter().map(|(name, value)| (&name[..], &value[..])).unzip();

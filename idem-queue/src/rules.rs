@@ -20,6 +20,27 @@ const DEFAULT_MIN_AGE: Duration = Duration::from_secs(15 * 60);
 ///
 /// Pass the rules to a [`Consumer`](crate::Consumer), or call [`decide`](Self::decide) from your own loop. They find
 /// idem's errors anywhere in the chain of sources, with [`Error::extract`].
+///
+/// # Examples
+///
+/// ```
+/// use idem::queue::{Disposition, History, Rules};
+///
+/// #[derive(Debug, thiserror::Error)]
+/// enum PayError {
+///     #[error("no such account")]
+///     NoAccount,
+///     #[error("the bank is unreachable")]
+///     Unreachable,
+/// }
+///
+/// let rules = Rules::new().permanent(|error| matches!(error, PayError::NoAccount));
+/// let decide = |result: Result<(), PayError>| rules.decide(&result, &mut History::default());
+///
+/// assert_eq!(decide(Ok(())), Disposition::Ack);
+/// assert!(matches!(decide(Err(PayError::Unreachable)), Disposition::Retry(_)));
+/// assert!(matches!(decide(Err(PayError::NoAccount)), Disposition::DeadLetter(_)));
+/// ```
 pub struct Rules<E> {
     max_failures: Option<u32>,
     min_age: Option<Duration>,

@@ -34,6 +34,17 @@ const ELECT: &str = "
 ///
 /// Rows with the same destination and [key](crate::Message::key) are published in insertion order, provided that they
 /// also commit in that order. A row that fails holds back the later rows of its key, but no other rows.
+///
+/// # Examples
+///
+/// ```
+/// use idem_queue::outbox::Relay;
+/// use idem_queue::{Publisher, QueueError};
+///
+/// async fn relay(pool: sqlx::PgPool, publisher: impl Publisher) -> Result<(), QueueError> {
+///     Relay::new(pool, publisher).run(tokio::signal::ctrl_c()).await
+/// }
+/// ```
 #[must_use = "a relay does nothing until `run` is awaited"]
 pub struct Relay<P> {
     pool: PgPool,
