@@ -82,9 +82,11 @@ fn each_alert_fires_on_its_cause_and_none_in_a_healthy_run() {
         thread::sleep(Duration::from_secs(1));
         fired = have_fired(&watching);
         empty.retain(|(_, expr)| !has_data(&watching, expr));
-        // The machine has other things to do.
-        let is_over = |job: &mut Job| expected.iter().any(|pair| pair.1 == job.name && fired.contains(pair));
-        jobs.extract_if(.., is_over).for_each(Job::end);
+        // Stop finished jobs to save CPU, but not while a panel may need them: one failed scrape hides a job's gauges.
+        if empty.is_empty() {
+            let is_over = |job: &mut Job| expected.iter().any(|pair| pair.1 == job.name && fired.contains(pair));
+            jobs.extract_if(.., is_over).for_each(Job::end);
+        }
         expected.is_subset(&fired) && empty.is_empty()
     });
     let missing: Vec<_> = expected.difference(&fired).collect();
