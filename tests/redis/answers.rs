@@ -14,7 +14,9 @@ use crate::trouble::{call, eventually};
 fn claims(monitor: &Monitor) -> Vec<String> {
     let commands = monitor.client_commands().expect("the monitor");
     let claim = |command: &Command| {
-        (command.name() == "SET" && command.word(1).as_deref() == Some(KEY)).then(|| command.word(2))
+        // Newer servers also complete a record with `SET`.
+        let is_claim = command.name() == "SET" && command.word(2).is_some_and(|record| record.starts_with("1I"));
+        (is_claim && command.word(1).as_deref() == Some(KEY)).then(|| command.word(2))
     };
     commands.iter().filter_map(claim).flatten().collect()
 }
