@@ -9,11 +9,12 @@ use idem_core::protocol::List;
 use idem_core::{Engine, Store};
 use idem_redis::RedisStore;
 use test_support::{Cluster, Monitor, Proxy, RedisServer, Reply, expect_within};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::callers::{AMPLE, Callers, call, engine_at, record_of, until_it_succeeds};
-
-/// No call may take longer than this because of a server that it doesn't need.
-const SOON: Duration = Duration::from_millis(500);
+use crate::servers::without_timeouts;
 
 const DOCUMENT: &str = include_str!("../../../docs/operating-redis.md");
 
@@ -101,7 +102,9 @@ async fn slots_on_the_move_cost_no_call_and_no_second_run() {
 async fn a_silent_master_stops_no_other_one_and_is_left_for_its_replica() {
     let cluster = cluster(3, 3);
     let engine = engine_at(&cluster.masters[0].url());
+    let untimed = without_timeouts(RedisStore::from_url(&cluster.masters[0].url()).expect("a URL"));
     open_all_connections(&cluster, &engine).await;
+    open_all_connections(&cluster, &untimed).await;
     let [frozen, moved] = [key_on(&cluster, 0, "frozen"), key_on(&cluster, 1, "moved")];
     let others = [moved.clone(), key_on(&cluster, 1, "healthy"), key_on(&cluster, 2, "healthy")];
     let slot = [cluster.slot_of(&record_of(&moved)).expect("its slot")];
@@ -110,17 +113,24 @@ async fn a_silent_master_stops_no_other_one_and_is_left_for_its_replica() {
         let (engine, frozen) = (engine.clone(), frozen.clone());
         async move { until_it_succeeds(&engine, &frozen).await }
     });
+    let hangs = tokio::spawn({
+        let untimed = untimed.clone();
+        async move { call(&untimed, &frozen).await }
+    });
     cluster.begin_move(slot, 1, 2).expect("begun");
     cluster.end_move(slot, 1, 2).expect("ended");
-    while !waits.is_finished() {
+    loop {
         for key in &others {
-            let began = Instant::now();
-            call(&engine, key).await.expect("a healthy master");
-            assert!(began.elapsed() < SOON, "{key} took {:?}", began.elapsed());
+            let called = timeout(AMPLE, call(&untimed, key)).await;
+            called.expect("the call does not wait for the silent master").expect("a healthy master");
+        }
+        if waits.is_finished() {
+            break;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     waits.await.expect("the replica has taken over");
+    hangs.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -140,26 +150,36 @@ async fn a_planned_failover_loses_no_result() {
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_connections_are_replaced_under_64_callers() {
     let cluster = cluster(3, 0);
-    let engine = engine_at(&cluster.masters[0].url());
+    let engine = without_timeouts(RedisStore::from_url(&cluster.masters[0].url()).expect("a URL"));
     open_all_connections(&cluster, &engine).await;
-    let callers = Callers::start(&engine, 64);
+    let ((report, mut ended), mut callers) = (mpsc::unbounded_channel(), JoinSet::new());
+    for caller in 0..64 {
+        let (engine, report) = (engine.clone(), report.clone());
+        callers.spawn(async move {
+            for number in 0_u32.. {
+                let _ = report.send((caller, call(&engine, &format!("{caller}-{number}")).await));
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        });
+    }
     for _ in 0..3 {
-        tokio::time::sleep(SOON).await;
         for master in &cluster.masters {
             master.accepts(&["CLIENT", "KILL", "TYPE", "normal"]).expect("CLIENT KILL");
         }
+        while let Ok((_, result)) = ended.try_recv() {
+            assert!(result.expect("executed"));
+        }
+        // A few callers may hang: a command that is queued just as its connection ends is resent only after a timeout.
+        let mut calls = [0; 64];
+        let most_continue = async {
+            while calls.iter().filter(|calls| **calls >= 10).count() < 48 {
+                let (caller, result) = ended.recv().await.expect("a sender");
+                assert!(result.expect("executed"));
+                calls[caller] += 1;
+            }
+        };
+        timeout(AMPLE, most_continue).await.expect("most callers continue without a timeout");
     }
-    tokio::time::sleep(SOON).await;
-    // One call may take longer: a command that is handed over while its connection ends gets no answer, and is sent again after half the
-    // time-out.
-    let mut ended = Vec::new();
-    for called in callers.stop().await.into_iter().flatten() {
-        called.result.expect("executed");
-        ended.push(called.ended);
-    }
-    ended.sort();
-    let gap = ended.windows(2).map(|next| next[1] - next[0]).max().expect("two calls");
-    assert!(gap < SOON, "{gap:?}");
 }
 
 /// As behind an endpoint that hides all nodes: it leads to another one by now, and the old one names it by that endpoint.

@@ -5,14 +5,19 @@ use std::time::{Duration, Instant};
 use idem_core::Engine;
 use idem_redis::RedisStore;
 use test_support::{MASTER_NAME, RedisServer, Sentinels, expect_within};
+use tokio::time::timeout;
 
 use crate::callers::{AMPLE, Callers, call, until_it_succeeds};
-use crate::servers::{patient, reply, run, server};
+use crate::servers::{patient, reply, run, server, without_timeouts};
+
+fn store(sentinels: &Sentinels) -> RedisStore {
+    RedisStore::from_sentinels(sentinels.urls(), &format!("redis://{MASTER_NAME}")).expect("URLs")
+}
 
 fn start(replicas: usize) -> (Sentinels, Engine) {
     let sentinels = Sentinels::start(replicas).expect("private sentinels");
-    let store = RedisStore::from_sentinels(sentinels.urls(), &format!("redis://{MASTER_NAME}")).expect("URLs");
-    (sentinels, Engine::new(store))
+    let engine = Engine::new(store(&sentinels));
+    (sentinels, engine)
 }
 
 /// The old primary lives on and takes writes for seconds. Nothing but the sentinels tells that they will be lost.
@@ -40,15 +45,15 @@ async fn a_planned_failover_loses_no_result_of_later_than_two_seconds_after_it()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_that_is_gone_is_replaced_though_a_sentinel_is_silent() {
-    let (sentinels, engine) = start(1);
+    let sentinels = Sentinels::start(1).expect("private sentinels");
+    let engine = without_timeouts(store(&sentinels));
     call(&engine, "before").await.expect("executed");
     sentinels.sentinels[0].freeze().expect("a freeze");
     for number in 0..3 {
         // So long that the sentinels have to be asked again before the next call.
         tokio::time::sleep(Duration::from_millis(1100)).await;
-        let began = Instant::now();
-        call(&engine, &format!("{number}")).await.expect("executed");
-        assert!(began.elapsed() < Duration::from_millis(300), "{:?}", began.elapsed());
+        let called = timeout(AMPLE, call(&engine, &format!("{number}"))).await;
+        called.expect("the call does not wait for the silent sentinel").expect("executed");
     }
     sentinels.primary.kill().expect("a kill");
     until_it_succeeds(&engine, "after").await;

@@ -46,6 +46,11 @@ pub(crate) fn patient(store: RedisStore) -> Engine {
     Engine::builder(store).store_timeout(Duration::from_secs(10)).build().expect("a valid timeout")
 }
 
+/// An engine whose timeouts outlast the test, so that a call hangs if it waits for a silent server.
+pub(crate) fn without_timeouts(store: RedisStore) -> Engine {
+    Engine::builder(store).store_timeout(Duration::from_secs(3600)).build().expect("a valid timeout")
+}
+
 /// Promotes a cluster replica without an election.
 pub(crate) fn promote(replica: &RedisServer) {
     run(replica, "CLUSTER FAILOVER TAKEOVER");

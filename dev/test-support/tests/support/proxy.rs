@@ -124,21 +124,21 @@ fn what_is_held_can_still_be_thrown_away() {
 
 #[test]
 fn delays_of_both_directions_count_and_pipelined_ones_do_not_add_up() {
-    let (_server, proxy) = start();
+    let (server, proxy) = start();
     let mut client = client(&proxy);
     proxy.delay(ToServer, DELAY);
     proxy.delay(ToClient, DELAY);
     let start = Instant::now();
-    for _ in 0..50 {
+    ping(&mut client).unwrap();
+    assert!(start.elapsed() >= DELAY * 2, "{:?}", start.elapsed());
+    for _ in 0..1000 {
         client.send(&["INCR", "n"]).unwrap();
         // Mostly in chunks of their own, then.
         thread::sleep(Duration::from_millis(1));
     }
-    let replies: Vec<_> = (0..50).map(|_| client.reply().unwrap().int().unwrap()).collect();
-    let took = start.elapsed();
-    assert!(replies.into_iter().eq(1..=50));
-    assert!(took >= DELAY * 2, "{took:?}");
-    assert!(took < DELAY * 40, "{took:?}");
+    // If the delays added up, this would take minutes.
+    expect_within(LIMIT, || get(&server, "n").as_deref() == Some("1000"));
+    assert!((0..1000).map(|_| client.reply().unwrap().int().unwrap()).eq(1..=1000));
 }
 
 #[test]
