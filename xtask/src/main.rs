@@ -11,6 +11,7 @@ mod cargo;
 mod chaos;
 mod checks;
 mod conda;
+mod count;
 mod demo;
 mod error;
 mod lua;
@@ -49,6 +50,8 @@ enum Task {
     Chaos(chaos::Args),
     /// Measure throughput, latency and memory use
     Bench(bench::Args),
+    /// Count the instructions and allocations per call, and compare them with other commits
+    Count(count::Args),
     /// Regenerate docs/dashboard.png from the demo's metrics
     Picture(picture::Args),
 }
@@ -61,6 +64,7 @@ fn main() -> ExitCode {
         Task::ReleaseCheck(args) => Ok(checks::run(&args, steps::RELEASE)),
         Task::Chaos(args) => chaos::run(&args),
         Task::Bench(args) => bench::run(&args),
+        Task::Count(args) => count::run(&args),
         Task::Picture(args) => picture::run(&args),
     };
     done.unwrap_or_else(|error| {

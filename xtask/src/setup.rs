@@ -54,6 +54,11 @@ pub(crate) fn chromium() -> Result<PathBuf, Error> {
     find_or_install("chromium", "chromium", || find_program("chromium"))
 }
 
+/// Finds or installs valgrind.
+pub(crate) fn valgrind() -> Result<PathBuf, Error> {
+    find_or_install("valgrind", "valgrind", || find_program("valgrind"))
+}
+
 /// The Lua linter, installed first if need be.
 pub(crate) fn luacheck() -> Result<PathBuf, Error> {
     find_or_install("luacheck", "lua-check", || find_program("luacheck"))

@@ -1,0 +1,108 @@
+//! `cargo xtask count`: the client's instructions and allocations per call, which hardly depend on the machine's load.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+
+use test_support::RedisServer;
+
+use crate::cargo::{cargo, prepare, workspace_root};
+use crate::error::Error;
+use crate::setup;
+
+/// The difference between two runs of these lengths excludes start-up costs.
+const CALLS: [u64; 2] = [1280, 6400];
+const LOADS: [(&str, u16); 4] = [("first", 1), ("first", 64), ("replay", 1), ("replay", 64)];
+
+/// A valgrind tool, and how to find its total in a line of its report.
+struct Tool {
+    options: &'static [&'static str],
+    total: fn(&str) -> Option<&str>,
+}
+
+const INSTRUCTIONS: Tool = Tool {
+    options: &["--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=/dev/null"],
+    total: |line| Some(line.split_once("refs:")?.1),
+};
+const ALLOCATIONS: Tool = Tool {
+    options: &["--tool=dhat", "--dhat-out-file=/dev/null", "--num-callers=2"],
+    total: |line| line.split_once("Total:")?.1.split_once("bytes in")?.1.strip_suffix("blocks"),
+};
+
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Commits to compare with the working tree, from 70c77ef on
+    #[arg(value_name = "COMMIT")]
+    commits: Vec<String>,
+}
+
+pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
+    let (valgrind, root) = (setup::valgrind()?, workspace_root());
+    let server = RedisServer::builder().program(setup::redis_server()?).start().map_err(failed)?;
+    let current = build("current", &format!("path = {:?}", root.display().to_string()))?;
+    let mut rows = vec![("working tree", current.clone(), "idem")];
+    for (index, commit) in args.commits.iter().enumerate() {
+        let source = format!("git = {:?}, rev = {commit:?}", format!("file://{}", root.display()));
+        rows.push((commit, build(&format!("commit-{index}"), &source)?, "idem"));
+    }
+    rows.push(("hand-written, Lua", current, "hand-written"));
+
+    println!("| Instructions / allocations | First call | With 64 callers | Replay | With 64 callers |");
+    println!("|---|--:|--:|--:|--:|");
+    for (name, program, side) in rows {
+        let mut line = format!("| {name} |");
+        for (case, callers) in LOADS {
+            let per_call = |tool: &Tool| -> Result<u64, Error> {
+                let [few, many] = CALLS.map(|calls| {
+                    server.command(&["FLUSHALL"]).map_err(failed)?;
+                    let mut command = Command::new(&valgrind);
+                    command.args(tool.options).arg(&program).args([&server.url(), side, case]);
+                    total(command.args([callers.to_string(), calls.to_string()]), tool)
+                });
+                let calls = CALLS[1] - CALLS[0];
+                Ok((many?.saturating_sub(few?) + calls / 2) / calls)
+            };
+            line += &format!(" {} / {} |", per_call(&INSTRUCTIONS)?, per_call(&ALLOCATIONS)?);
+        }
+        println!("{line}");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Builds the `counted` program against idem from `source`, with this workspace's versions of all other crates.
+fn build(name: &str, source: &str) -> Result<PathBuf, Error> {
+    let root = workspace_root();
+    let (target, program) = (root.join("target/count"), root.join("dev/bench/src/bin/counted.rs"));
+    let (project, program) = (target.join(name), program.display().to_string());
+    let manifest = format!(
+        r#"package = {{ name = "{name}", edition = "2024" }}
+        bin = [{{ name = "{name}", path = {program:?} }}]
+        workspace = {{}}
+        [dependencies]
+        idem-rs = {{ {source} }}
+        metrics-exporter-prometheus = {{ version = "*", default-features = false }}
+        rand = "0.10"
+        redis = {{ version = "*", default-features = false, features = ["tokio-comp", "script"] }}
+        # Without this feature, reading the clock crashes under Debian's valgrind.
+        rustix = {{ version = "1", features = ["use-libc-auxv"] }}
+        serde_json = "1"
+        tokio = {{ version = "1", features = ["full"] }}"#
+    );
+    fs::create_dir_all(&project).and_then(|()| fs::write(project.join("Cargo.toml"), manifest)).map_err(failed)?;
+    fs::copy(root.join("Cargo.lock"), project.join("Cargo.lock")).map_err(failed)?;
+    prepare(cargo(&["build", "--release", "--target-dir"]).arg(&target).current_dir(&project))?;
+    Ok(target.join(Path::new("release").join(name)))
+}
+
+/// Runs `command` and returns the total that `tool` reports.
+fn total(command: &mut Command, tool: &Tool) -> Result<u64, Error> {
+    let output = command.output().map_err(failed)?;
+    let report = String::from_utf8_lossy(&output.stderr);
+    let total = report.lines().find_map(tool.total).and_then(|total| total.trim().replace(',', "").parse().ok());
+    total.filter(|_| output.status.success()).ok_or_else(|| failed(report))
+}
+
+fn failed(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+    Error::Run { program: "the counted calls".into(), source: io::Error::other(cause) }
+}
