@@ -162,7 +162,9 @@ impl Store for RedisStore {
     async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
+        // `IFEQ` cannot recognize a stored result, so a retry would send it twice.
         if !self.scripts_only
+            && !request.is_retry
             && route.connection.has_ifeq()
             && fast::complete(&mut route, &key, request).await.map_err(|error| failed(&route, error))?
         {

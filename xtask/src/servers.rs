@@ -31,8 +31,15 @@ impl Server {
 }
 
 /// The modules of `tests/redis/store` whose behavior depends on the server's version.
-const MODULES: &[&str] =
-    &["completion::", "conformance::", "durability::", "listing::", "ready::", "sentinels::a_coordinated"];
+const MODULES: &[&str] = &[
+    "completion::",
+    "conformance::",
+    "durability::",
+    "listing::",
+    "ready::",
+    "retries::a_burst",
+    "sentinels::a_coordinated",
+];
 
 pub(crate) fn check() -> Result<Outcome, Error> {
     let mut outcome = Outcome::Passed;

@@ -15,7 +15,7 @@ use crate::lease::Loss;
 use crate::metrics;
 use crate::outcome::Answered;
 use crate::policy::OnUnrecorded;
-use crate::protocol::{CompleteReply, GivenUp, ReleaseReply, Written};
+use crate::protocol::{Complete, CompleteReply, GivenUp, ReleaseReply, Written};
 use crate::record::{Ending, Kept, Origin};
 use crate::returns::{Encoded, Returns, Verdict};
 use crate::telemetry::trace;
@@ -72,7 +72,8 @@ impl Run {
                 return Err(self.lost(Loss::Lost));
             }
             let mut request = self.claim.complete(ending, self.kept(encoded));
-            self.unsent = Some(Unsent::Complete(request.clone(), Arc::clone(&self.claim)));
+            self.unsent =
+                Some(Unsent::Complete(Complete { is_retry: true, ..request.clone() }, Arc::clone(&self.claim)));
             self.claim.is_ending.store(true, Ordering::Release);
             let until = self.claim.lease.sure_until();
             let sent = self.engine.store().complete(&mut request, until, &self.claim.instruments);

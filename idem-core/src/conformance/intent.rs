@@ -102,6 +102,7 @@ impl Intent {
             kept: Kept { codec: Some(Codec::Json), payload: payload.into(), trace: None },
             retention: TTL,
             restore,
+            is_retry: false,
         }
     }
 

@@ -118,6 +118,7 @@ impl OwnedClaim {
             kept,
             retention: millis(self.policy.retention),
             restore: true,
+            is_retry: false,
         }
     }
 

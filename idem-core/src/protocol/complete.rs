@@ -22,6 +22,8 @@ pub struct Complete {
     /// Whether to restore a record that is missing or older than this claim. Set it only while the lease is certainly
     /// valid, which rules out expiry and takeover.
     pub restore: bool,
+    /// Whether an earlier request may have stored this result. This is only a hint, and must not change the reply.
+    pub is_retry: bool,
 }
 
 /// The reply to [`Store::complete`](crate::Store::complete).

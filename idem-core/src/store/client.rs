@@ -104,7 +104,7 @@ impl Client {
                 timeout * growth.min(2)
             };
             let answer = Self::send("complete", sent, limit, instruments.store(), self.store.complete(request)).await;
-            tries += 1;
+            (tries, request.is_retry) = (tries + 1, true);
             if answer.is_ok() || (!request.restore && tries >= MIN_COMPLETE_TRIES) {
                 return answer.inspect_err(|error| instruments.store_error("complete", error.kind().as_str()));
             }

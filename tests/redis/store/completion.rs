@@ -59,6 +59,18 @@ async fn a_completion_is_one_command_and_scripts_only_disables_ifeq() {
 }
 
 #[tokio::test]
+async fn a_retry_sends_the_result_once() {
+    let server = server();
+    let [store, _] = stores(&server.url());
+    let mut complete = claimed(&store).await;
+    complete.is_retry = true;
+    assert_eq!(store.complete(&complete).await.unwrap(), CompleteReply::Completed);
+    let monitor = Monitor::start(&server).unwrap();
+    assert_eq!(store.complete(&complete).await.unwrap(), CompleteReply::Already);
+    assert_eq!(monitor.client_commands().unwrap().iter().map(Command::name).collect::<Vec<_>>(), ["EVALSHA"]);
+}
+
+#[tokio::test]
 async fn a_server_that_rejects_writes_still_recognizes_a_stored_result() {
     let server = server();
     // Redis 6.2 does not apply `min-replicas-to-write` to scripts.
