@@ -17,14 +17,12 @@ pub(crate) mod resolve;
 pub(crate) mod sample;
 
 use std::any::TypeId;
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use tokio::runtime;
+use tokio::runtime::{self, Handle};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -66,7 +64,8 @@ struct Inner {
     required: Required,
     fallbacks: Vec<Source>,
     names: Names,
-    renewers: Mutex<HashMap<runtime::Id, Renewer>>,
+    /// One for each [home](renewer::home).
+    renewers: Mutex<Vec<Renewer>>,
     /// The running calls, and what they left to be sent.
     running: TaskTracker,
     deferred: Room,
@@ -253,22 +252,22 @@ impl Engine {
         &self.0.instrumentation
     }
 
-    /// The renewer of this runtime's claims. The first call starts it.
-    pub(crate) fn renewer(&self) -> Renewer {
-        let home = renewer::home();
-        let (renewer, is_new) = match self.0.renewers().entry(home.id()) {
-            Entry::Occupied(running) => (running.get().clone(), false),
-            Entry::Vacant(place) => (place.insert(Renewer::new(home)).clone(), true),
-        };
-        // Started outside of the lock: on a runtime that is shutting down the task ends at once.
-        if is_new {
-            renewer.start(self.downgrade());
+    /// Returns the renewer on `home`, and starts it if necessary.
+    pub(crate) fn renewer(&self, home: &Handle) -> Renewer {
+        let mut renewers = self.0.renewers();
+        if let Some(running) = renewers.iter().find(|renewer| renewer.home().id() == home.id()) {
+            return running.clone();
         }
+        let renewer = Renewer::new(home.clone());
+        renewers.push(renewer.clone());
+        // Started outside of the lock: on a runtime that is shutting down the task ends at once.
+        drop(renewers);
+        renewer.start(self.downgrade());
         renewer
     }
 
     fn remove_renewer(&self, runtime: runtime::Id) {
-        self.0.renewers().remove(&runtime);
+        self.0.renewers().retain(|renewer| renewer.home().id() != runtime);
     }
 
     fn downgrade(&self) -> WeakEngine {
@@ -277,14 +276,14 @@ impl Engine {
 }
 
 impl Inner {
-    fn renewers(&self) -> MutexGuard<'_, HashMap<runtime::Id, Renewer>> {
+    fn renewers(&self) -> MutexGuard<'_, Vec<Renewer>> {
         self.renewers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        for renewer in self.renewers().values() {
+        for renewer in &*self.renewers() {
             renewer.wake();
         }
     }

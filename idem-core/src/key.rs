@@ -237,6 +237,16 @@ pub(crate) fn unescaped(escaped: &str) -> Option<String> {
     (again == escaped).then_some(text)
 }
 
+/// The ASCII bytes that need no escaping.
+const IS_PLAIN: [bool; 256] = {
+    let (mut is_plain, mut byte) = ([false; 256], b'!');
+    while byte <= b'~' {
+        is_plain[byte as usize] = !matches!(byte, b':' | b'{' | b'}' | b'%');
+        byte += 1;
+    }
+    is_plain
+};
+
 /// Percent-escapes what has a meaning in the text form (`:`), in a cluster's hash tag (`{`, `}`), in the escape itself
 /// (`%`), or would break the line of a person who reads keys (space, control characters). All else stays readable.
 struct Escape<'a> {
@@ -247,8 +257,7 @@ struct Escape<'a> {
 impl fmt::Write for Escape<'_> {
     fn write_str(&mut self, part: &str) -> fmt::Result {
         // Nearly every key: nothing in it to escape.
-        let plain = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b':' | b'{' | b'}' | b'%');
-        if part.bytes().all(plain) {
+        if part.bytes().all(|byte| IS_PLAIN[usize::from(byte)]) {
             *self.blank &= part.is_empty();
             self.text.push_str(part);
             return Ok(());

@@ -5,11 +5,11 @@ mod locate;
 mod transaction;
 mod waiting;
 
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use self::waiting::Waiting;
@@ -22,7 +22,7 @@ use crate::engine::Engine;
 use crate::engine::deferred::{Progress, Unsent};
 use crate::engine::nesting::Nesting;
 use crate::engine::owned::OwnedClaim;
-use crate::engine::renewer::Renewer;
+use crate::engine::renewer;
 use crate::error::{Error, Failure};
 use crate::identity::Identity;
 use crate::lease::Lease;
@@ -50,7 +50,8 @@ pub(crate) struct Claiming {
     locations: Option<Box<Locations>>,
     pub(crate) nesting: Nesting,
     pub(crate) span: CallSpan,
-    pub(crate) renewer: Renewer,
+    /// The runtime for renewals and deferred writes. It is looked up early, because a call may be dropped outside of any.
+    home: Handle,
     pub(crate) running: TaskTrackerToken,
 }
 
@@ -91,34 +92,35 @@ impl Won {
 
 impl Claiming {
     /// A call that begins now, unless the engine is closed.
-    pub(super) fn begin(engine: Engine, prepared: Prepared, nesting: Nesting) -> Result<Self, Error> {
+    pub(super) fn begin(engine: Engine, prepared: Prepared, nesting: Nesting) -> Result<Box<Self>, Error> {
         let Prepared { policy, claim, locations, has_key } = prepared;
         let identity = has_key.then(|| claim.identity.clone());
         let span = CallSpan::begin(&engine, claim.identity.shared_name(), identity, &nesting);
         match engine.enter(nesting.is_step) {
             Some(running) => {
-                Ok(Self { renewer: engine.renewer(), engine, policy, claim, locations, nesting, span, running })
+                Ok(Box::new(Self { home: renewer::home(), engine, policy, claim, locations, nesting, span, running }))
             }
             None => Err(span.refuse(Failure::ShutDown)),
         }
     }
 
     /// Claims. The body may run under what it returns.
-    #[expect(clippy::manual_async_fn, reason = "the future of an async function would hold the call twice")]
-    pub(crate) fn claim(mut self) -> impl Future<Output = Result<Box<Run>, Answer>> + Send {
-        async move {
-            let (at, mut won) = self.span.inside(pin!(self.win())).await;
+    pub(crate) async fn claim(mut self: Box<Self>) -> Result<Box<Run>, Answer> {
+        // The block ends the life of `won` before the next await, which keeps the future small.
+        let confirming = {
+            let (at, won) = self.span.inside(pin!(self.win())).await;
             if let Some(engine) = self.locations.as_ref().and_then(|locations| locations.all[at].engine.as_ref()) {
                 self.policy = engine.adapt(self.policy);
             }
-            if self.policy.confirms_writes()
-                && let Ok(unconfirmed) = &mut won
-                && let Err(failure) = Box::pin(self.confirm(at, unconfirmed)).await
-            {
-                won = Err(failure);
+            match won {
+                Ok(mut won) if self.policy.confirms_writes() => Box::pin(async move {
+                    let confirmed = self.confirm(at, &mut won).await;
+                    self.own(at, confirmed.map(|()| won))
+                }),
+                won => return self.own(at, won).map(Run::renewed),
             }
-            self.own(at, won).map(Run::renewed)
-        }
+        };
+        confirming.await.map(Run::renewed)
     }
 
     fn several_locations(&self) -> Option<&Locations> {
@@ -127,18 +129,17 @@ impl Claiming {
 
     /// Hands over to the next stage, which works in the location `at`.
     #[expect(clippy::result_large_err, reason = "it is moved once, and the large variant is the usual one")]
-    fn own(self, at: usize, won: Result<Won, Failure>) -> Result<Box<Run>, Answer> {
+    fn own(self: Box<Self>, at: usize, won: Result<Won, Failure>) -> Result<Box<Run>, Answer> {
         self.report_hit(at);
         if let Ok(Won::Claim(_, grant, _)) = &won {
             self.claimed(grant);
         }
-        let Self { engine, policy, claim, locations, nesting, mut span, renewer, running } = self;
-        let (engine, renewer, continues) = match locations.filter(|_| at > 0).map(|mut old| old.all.swap_remove(at)) {
-            None => (engine, renewer, None),
+        let Self { engine, policy, claim, locations, nesting, mut span, home, running } = *self;
+        let (engine, continues) = match locations.filter(|_| at > 0).map(|mut old| old.all.swap_remove(at)) {
+            None => (engine, None),
             Some(Location { engine: old, identity, .. }) => {
                 span.relocate(identity.clone());
-                let renewer = old.as_ref().map_or(renewer, Engine::renewer);
-                (old.unwrap_or(engine), renewer, Some(Box::new(identity)))
+                (old.unwrap_or(engine), Some(Box::new(identity)))
             }
         };
         let (claim, grant, lease) = match won {
@@ -159,7 +160,7 @@ impl Claiming {
         };
         let (instruments, id, is_ending) = (Arc::clone(span.instruments()), span.span().id(), false.into());
         let owned = OwnedClaim { claim, continues, grant, policy, lease, instruments, span: id, is_ending, nesting };
-        Ok(Box::new(Run::new(engine, owned, span, renewer, running)))
+        Ok(Box::new(Run::new(engine, owned, span, home, running)))
     }
 
     /// Claims, and waits for another call's end if the policy says so. Also returns the index of the deciding location.
@@ -171,7 +172,10 @@ impl Claiming {
         let mut waiting = Waiting::since(sent);
         let (at, won) = loop {
             let pause = {
-                let (at, won) = self.try_anywhere(sent).await;
+                let (at, won) = match self.several_locations() {
+                    Some(locations) => Box::pin(self.locate_and_claim(locations)).await,
+                    None => (0, self.try_once(self.current(), sent).await),
+                };
                 let Some(pause) = waiting.next_pause(&won, self.policy.on_conflict) else { break (at, won) };
                 pause
             };
@@ -193,13 +197,6 @@ impl Claiming {
                 (at, Ok(Won::Unprotected))
             }
             won => (at, won),
-        }
-    }
-
-    async fn try_anywhere(&self, sent: Instant) -> (usize, Result<Won, Failure>) {
-        match self.several_locations() {
-            Some(locations) => Box::pin(self.locate_and_claim(locations)).await,
-            None => (0, self.try_once(self.current(), sent).await),
         }
     }
 
@@ -331,11 +328,26 @@ impl Unused<'_> {
 impl Drop for Unused<'_> {
     fn drop(&mut self) {
         if self.may_have_won {
-            let Claiming { policy, span, renewer, running, .. } = self.call;
+            let Claiming { policy, span, home, running, .. } = self.call;
             let until = Instant::now() + Duration::from_millis(self.claim.lease);
             let unsent =
                 Unsent::Retract(Release::unused(self.claim), Arc::clone(span.instruments()), policy.claim_durability);
-            self.engine.send_later((unsent, Progress::Unanswered), until, renewer, (None, running.clone()));
+            self.engine.send_later((unsent, Progress::Unanswered), until, home, (None, running.clone()));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn size<F>(_: fn(Box<Claiming>) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    /// glibc's allocator caches freed blocks of up to 1,032 bytes. With a larger future, calls are several percent slower.
+    #[test]
+    fn the_future_of_a_claim_fits_in_a_cached_block() {
+        assert!(size(Claiming::claim) <= 1032, "{}", size(Claiming::claim));
     }
 }

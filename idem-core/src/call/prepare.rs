@@ -14,7 +14,7 @@ use crate::protocol::{Claim, OnCrash};
 use crate::record::Token;
 
 impl Call {
-    pub(super) fn check(mut self, may_be_unknown: bool, in_tx: bool) -> Result<Claiming, Error> {
+    pub(super) fn check(mut self, may_be_unknown: bool, in_tx: bool) -> Result<Box<Claiming>, Error> {
         let name = self.operation.name.clone();
         let Some(engine) = self.operation.engine.take() else { return Err(span::no_engine(name)) };
         let nesting = attempt::enclosing().enter(&engine);

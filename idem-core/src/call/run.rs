@@ -5,6 +5,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use tokio::runtime::Handle;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::attempt::Attempt;
@@ -14,7 +15,7 @@ use crate::clock::Instant;
 use crate::engine::Engine;
 use crate::engine::deferred::{Progress, Unsent};
 use crate::engine::owned::OwnedClaim;
-use crate::engine::renewer::{Renewal, Renewer};
+use crate::engine::renewer::Renewal;
 use crate::error::Failure;
 use crate::lease::Loss;
 use crate::protocol::Release;
@@ -32,7 +33,8 @@ pub(crate) struct Run {
     pub(super) span: CallSpan,
     /// Whether a call without a key has a guard in its transaction.
     pub(super) is_guarded: bool,
-    renewer: Renewer,
+    /// The runtime for renewals and deferred writes.
+    home: Handle,
     /// Renews the claim until its end is recorded. None in a transaction, or without a claim.
     pub(super) renewal: Option<Renewal>,
     /// What to send if this is dropped now.
@@ -49,7 +51,7 @@ impl Run {
         engine: Engine,
         claim: OwnedClaim,
         span: CallSpan,
-        renewer: Renewer,
+        home: Handle,
         running: TaskTrackerToken,
     ) -> Self {
         let claim = Arc::new(claim);
@@ -58,7 +60,7 @@ impl Run {
             claim,
             span,
             is_guarded: false,
-            renewer,
+            home,
             renewal: None,
             unsent: None,
             progress: Progress::Unanswered,
@@ -71,7 +73,7 @@ impl Run {
     /// The same, under a lease that is renewed from now on.
     pub(super) fn renewed(mut self: Box<Self>) -> Box<Self> {
         if self.claim.is_protected() {
-            self.renewal = Some(self.renewer.renew(Arc::clone(&self.claim)));
+            self.renewal = Some(self.engine.renewer(&self.home).renew(Arc::clone(&self.claim)));
             let unused = Release::unused(&self.claim.claim);
             self.unsent =
                 Some(Unsent::Retract(unused, Arc::clone(&self.claim.instruments), self.claim.policy.claim_durability));
@@ -173,7 +175,7 @@ impl Run {
             // A claim under which nothing ran is not renewed any more.
             let renewal = self.renewal.take().filter(|_| !matches!(unsent, Unsent::Retract(..)));
             let until = self.claim.lease.sure_until();
-            self.engine.send_later((unsent, self.progress), until, &self.renewer, (renewal, self.running.clone()));
+            self.engine.send_later((unsent, self.progress), until, &self.home, (renewal, self.running.clone()));
         }
     }
 

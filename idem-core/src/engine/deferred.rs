@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Engine;
 use super::confirm::Changed;
 use super::owned::OwnedClaim;
-use super::renewer::{Renewal, Renewer};
+use super::renewer::{self, Renewal};
 use crate::clock::Instant;
 use crate::durability::Durability;
 use crate::error::Failure;
@@ -83,14 +84,14 @@ impl Engine {
         &self,
         (unsent, progress): (Unsent, Progress),
         until: Instant,
-        renewer: &Renewer,
+        home: &Handle,
         until_done: (Option<Renewal>, TaskTrackerToken),
     ) {
         let permit = self.0.deferred.reserve(&unsent, progress);
         let entry = Entry { unsent, progress };
         let Some(permit) = permit else { return };
         let engine = self.clone();
-        renewer.home().spawn(async move {
+        home.spawn(async move {
             // Capture the whole entry so that its `Drop` impl reports the lost write if this task is cancelled.
             let (mut entry, _until_done) = (entry, (until_done, permit));
             entry.finish(&engine, until).await;
@@ -102,7 +103,7 @@ impl Engine {
     pub(crate) fn keep_withdrawing(&self, release: Release, instruments: Arc<Instruments>, until: Instant) {
         let (engine, mut unsent) = (self.downgrade(), Unsent::Retract(release, instruments, Durability::Acknowledged));
         let Some(permit) = self.0.deferred.reserve(&unsent, Progress::Written) else { return };
-        self.renewer().home().spawn(async move {
+        renewer::home().spawn(async move {
             let (_permit, mut pause) = (permit, LONGEST_PAUSE);
             while let Some(left) = until.checked_duration_since(Instant::now()).filter(|left| *left > LONGEST_PAUSE / 2)
             {

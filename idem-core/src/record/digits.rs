@@ -6,7 +6,7 @@
 /// The digits, in ASCII order.
 pub(crate) const ALPHABET: &[u8; 64] = b"-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz";
 
-const BITS: u32 = 6;
+const BITS: usize = 6;
 const INVALID: u8 = u8::MAX;
 
 const VALUES: [u8; 256] = {
@@ -20,13 +20,8 @@ const VALUES: [u8; 256] = {
 };
 
 /// `value` in exactly `N` digits, the most significant first.
-pub(crate) fn write<const N: usize>(mut value: u128) -> [u8; N] {
-    let mut text = [ALPHABET[0]; N];
-    for digit in text.iter_mut().rev() {
-        *digit = ALPHABET[(value & 0x3f) as usize];
-        value >>= BITS;
-    }
-    text
+pub(crate) fn write<const N: usize>(value: u128) -> [u8; N] {
+    std::array::from_fn(|at| ALPHABET[(value >> (BITS * (N - 1 - at)) & 0x3f) as usize])
 }
 
 /// The number that `text` spells, or `None` if a byte is no digit or the number is over 128 bits.

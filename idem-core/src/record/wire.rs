@@ -1,6 +1,6 @@
 //! How a record is written as bytes. `docs/record-layout.md` describes it, and the tests pin it.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::digits;
 use crate::codec::Codec;
@@ -22,6 +22,10 @@ impl Field {
 
     fn of(self, record: &[u8]) -> &[u8] {
         &record[self.0..self.1]
+    }
+
+    fn set(self, header: &mut [u8; UNFINISHED], text: &[u8]) {
+        header[self.0..self.1].copy_from_slice(text);
     }
 }
 
@@ -56,21 +60,20 @@ impl Record {
             Some(fingerprint) => (SCHEME, u128::from_be_bytes(*fingerprint.as_bytes())),
             None => (OPEN, 0),
         };
-        let mut bytes = BytesMut::with_capacity(UNFINISHED + payload.len());
-        bytes.extend_from_slice(&[VERSION, letter, kept.map_or(NO_CODEC, Kept::codec_letter), scheme]);
-        bytes.extend_from_slice(&self.fence.to_text());
-        bytes.extend_from_slice(&attempt_text(self.attempt));
-        bytes.extend_from_slice(&digits::write::<{ FINGERPRINT.width() }>(fingerprint));
+        let mut header = [0; UNFINISHED];
+        header[..FENCE.0].copy_from_slice(&[VERSION, letter, kept.map_or(NO_CODEC, Kept::codec_letter), scheme]);
+        FENCE.set(&mut header, &self.fence.to_text());
+        ATTEMPT.set(&mut header, &attempt_text(self.attempt));
+        FINGERPRINT.set(&mut header, &digits::write::<{ FINGERPRINT.width() }>(fingerprint));
         if let Some(owner) = self.state.owner() {
-            bytes.extend_from_slice(&owner.token.to_text());
-            bytes.extend_from_slice(&decimal(owner.floor));
-            bytes.extend_from_slice(&[owner.origin.letter()]);
+            TOKEN.set(&mut header, &owner.token.to_text());
+            FLOOR.set(&mut header, &decimal(owner.floor));
+            header[ORIGIN] = owner.origin.letter();
+            return Bytes::copy_from_slice(&header);
         }
-        if let Some(trace) = kept.and_then(Kept::written_trace) {
-            bytes.extend_from_slice(&trace.to_text());
-        }
-        bytes.extend_from_slice(payload);
-        bytes.freeze()
+        let trace = kept.and_then(Kept::written_trace).map(TraceContext::to_text);
+        // An exact capacity spares `Bytes` a second allocation.
+        [&header[..FINISHED], trace.as_ref().map_or(&[], |trace| &trace[..]), payload].concat().into()
     }
 
     /// Decodes a stored record without copying its payload.

@@ -1,8 +1,8 @@
 //! Metrics are registered at an operation's first call. After that, a call only counts.
 
 use std::borrow::Cow;
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex, Once, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(crate) struct Instrumentation(RwLock<Registered>);
 struct Registered {
     recorder: Option<RecorderId>,
     store: Arc<StoreTimes>,
-    by_operation: HashMap<Cow<'static, str>, Arc<Instruments>>,
+    by_operation: BTreeMap<Cow<'static, str>, Arc<Instruments>>,
 }
 
 /// Tells recorders apart, so that one that is installed late, or set for a thread, gets what happens from then on.
@@ -106,7 +106,7 @@ impl Instrumentation {
         if registered.recorder != Some(recorder) {
             describe_metrics();
             let store = Arc::new(StoreTimes::register());
-            *registered = Registered { recorder: Some(recorder), store, by_operation: HashMap::new() };
+            *registered = Registered { recorder: Some(recorder), store, by_operation: BTreeMap::new() };
         }
         registered
     }

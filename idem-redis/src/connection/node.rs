@@ -3,8 +3,6 @@
 //! With a pool they use its manager but not its connections: another user's `MULTI` or `BLPOP` would capture idem's commands, and
 //! an exhausted pool would block calls. A connection is driven by the runtime that opened it, so each runtime has its own.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
@@ -33,8 +31,11 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// One server.
 pub(crate) struct Node {
     connector: Connector,
-    by_runtime: Arc<Mutex<HashMap<Id, Arc<OfRuntime>>>>,
+    by_runtime: Arc<ByRuntime>,
 }
+
+/// There are so few runtimes that a linear search is the fastest.
+type ByRuntime = Mutex<Vec<(Id, Arc<OfRuntime>)>>;
 
 /// What a connection is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +91,9 @@ impl Node {
 
     /// Returns this runtime's connection if it is open and not retired.
     pub(crate) fn open_connection(&self, purpose: Purpose) -> Option<Connection> {
-        match &*lock(&self.of_this_runtime().slots[purpose as usize].0) {
+        let (runtime, all) = (Handle::current().id(), lock(&self.by_runtime));
+        let (_, here) = all.iter().find(|(id, _)| *id == runtime)?;
+        match &*lock(&here.slots[purpose as usize].0) {
             Content::Open(connection) if connection.health().works() => Some(connection.clone()),
             _ => None,
         }
@@ -165,15 +168,15 @@ impl Node {
     }
 
     fn of_this_runtime(&self) -> Arc<OfRuntime> {
-        let runtime = Handle::current();
-        let (here, is_new) = match lock(&self.by_runtime).entry(runtime.id()) {
-            Entry::Occupied(here) => (Arc::clone(here.get()), false),
-            Entry::Vacant(place) => (Arc::clone(place.insert(Arc::default())), true),
-        };
-        // Spawned outside of the lock: on a runtime that is shutting down the canary ends at once, and takes the lock.
-        if is_new {
-            let _ = here.canary.set(self.canary(&runtime));
+        let (runtime, mut all) = (Handle::current(), lock(&self.by_runtime));
+        if let Some((_, here)) = all.iter().find(|(id, _)| *id == runtime.id()) {
+            return Arc::clone(here);
         }
+        let here = Arc::<OfRuntime>::default();
+        all.push((runtime.id(), Arc::clone(&here)));
+        // Spawned outside of the lock: on a runtime that is shutting down the canary ends at once, and takes the lock.
+        drop(all);
+        let _ = here.canary.set(self.canary(&runtime));
         here
     }
 
@@ -189,14 +192,14 @@ impl Node {
 }
 
 struct Canary {
-    by_runtime: Weak<Mutex<HashMap<Id, Arc<OfRuntime>>>>,
+    by_runtime: Weak<ByRuntime>,
     runtime: Id,
 }
 
 impl Drop for Canary {
     fn drop(&mut self) {
         if let Some(by_runtime) = self.by_runtime.upgrade() {
-            let gone = lock(&by_runtime).remove(&self.runtime);
+            let gone = lock(&by_runtime).extract_if(.., |(id, _)| *id == self.runtime).next();
             drop(gone);
         }
     }

@@ -21,7 +21,10 @@ use crate::store::transaction::depth;
 
 impl Claiming {
     /// Claims in `tx`. The claim holds until that ends, so there is no lease to renew.
-    pub(crate) async fn claim_in<Via, X: Transaction<Via> + ?Sized>(self, tx: &mut X) -> Result<Box<Run>, Answer> {
+    pub(crate) async fn claim_in<Via, X: Transaction<Via> + ?Sized>(
+        self: Box<Self>,
+        tx: &mut X,
+    ) -> Result<Box<Run>, Answer> {
         // A transaction that is rolled back leaves no attempt to count.
         let (at, won) = if self.policy.max_attempts.is_some() {
             (0, Err(Failure::Policy(ConfigError::Transaction)))
