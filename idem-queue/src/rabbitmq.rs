@@ -193,6 +193,7 @@ impl RabbitMq {
         if let Some(error) = join_all(copies).await.into_iter().find_map(Result::err) {
             tracing::warn!(queue = self.name(), %error, "failed to hand messages back; RabbitMQ will redeliver them");
         }
+        self.broker.unsubscribe_from_delays().await;
         channel.close(REPLY_SUCCESS, "OK".into()).await
     }
 }

@@ -75,6 +75,10 @@ impl Broker {
         queues::subscribe(&connection, &self.queue, prefetch).await.map_err(QueueError::client)
     }
 
+    pub(super) async fn unsubscribe_from_delays(&self) {
+        join_all(self.delays.iter().map(DelayQueue::unsubscribe)).await;
+    }
+
     pub(super) async fn release(&self) {
         join_all(self.delays.iter().map(DelayQueue::release)).await;
     }

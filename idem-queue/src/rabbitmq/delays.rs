@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use lapin::options::BasicRejectOptions;
+use lapin::options::{BasicCancelOptions, BasicNackOptions};
+use lapin::protocol::constants::REPLY_SUCCESS;
 use lapin::{Channel, Connection};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -22,8 +23,15 @@ const TIERS: [u32; 8] = [250, 1_000, 4_000, 16_000, 64_000, 256_000, 1_024_000, 
 pub(super) struct DelayQueue {
     pub(super) name: String,
     pub(super) max: Duration,
+    keeper: Mutex<Keeper>,
+}
+
+#[derive(Default)]
+struct Keeper {
     /// Runs for as long as the queue is known to exist.
-    keeper: Mutex<JoinSet<()>>,
+    task: JoinSet<lapin::Result<()>>,
+    /// Dropping this makes the task unsubscribe.
+    stop: Option<oneshot::Sender<()>>,
 }
 
 impl DelayQueue {
@@ -44,29 +52,53 @@ impl DelayQueue {
     /// Subscribes unless a subscription is active. With a `target`, declares the queue if it is missing.
     pub(super) async fn keep(&self, connection: &Connection, target: Option<&str>) -> lapin::Result<()> {
         let mut keeper = self.keeper.lock().await;
-        keeper.try_join_next();
-        if keeper.is_empty() {
+        keeper.task.try_join_next();
+        if keeper.task.is_empty() {
             if target.is_some() {
                 queues::ensure(connection, &self.name, target).await?;
             }
-            keeper.spawn(requeue_all(queues::subscribe(connection, &self.name, 1).await?, self.max));
+            let (stop, stopped) = oneshot::channel();
+            keeper.task.spawn(stay_subscribed(queues::subscribe(connection, &self.name, 1).await?, self.max, stopped));
+            keeper.stop = Some(stop);
         }
         Ok(())
     }
 
-    pub(super) async fn release(&self) {
-        self.keeper.lock().await.shutdown().await;
+    /// Unsubscribes, and waits until the broker has its message back.
+    pub(super) async fn unsubscribe(&self) {
+        let mut keeper = self.keeper.lock().await;
+        keeper.stop = None;
+        keeper.task.join_next().await;
     }
+
+    /// Drops the subscription without waiting for the broker.
+    pub(super) async fn release(&self) {
+        self.keeper.lock().await.task.shutdown().await;
+    }
+}
+
+async fn stay_subscribed(
+    (channel, mut consumer): (Channel, lapin::Consumer),
+    max: Duration,
+    stopped: oneshot::Receiver<()>,
+) -> lapin::Result<()> {
+    tokio::select! {
+        ended = requeue_all(&mut consumer, max) => return ended,
+        _ = stopped => {}
+    }
+    channel.basic_cancel(consumer.tag(), BasicCancelOptions::default()).await?;
+    // Closing the channel would requeue the message too, but it would reach the work queue as a redelivery.
+    channel.basic_nack(0, BasicNackOptions { multiple: true, requeue: true }).await?;
+    channel.close(REPLY_SUCCESS, "OK".into()).await
 }
 
 /// Requeues each delivery after a quarter of its delay. A requeued message keeps its deadline, so it expires well
 /// before the delivery limit, which would also move it to the work queue.
-async fn requeue_all((_channel, mut consumer): (Channel, lapin::Consumer), max: Duration) {
-    while let Some(Ok(delivery)) = consumer.next().await {
+async fn requeue_all(consumer: &mut lapin::Consumer, max: Duration) -> lapin::Result<()> {
+    while let Some(delivery) = consumer.next().await.transpose()? {
         let millis = delivery.properties.expiration().as_ref().and_then(|millis| millis.as_str().parse().ok());
         sleep(millis.map_or(max, Duration::from_millis).min(max) / 4).await;
-        if delivery.reject(BasicRejectOptions { requeue: true }).await.is_err() {
-            return;
-        }
+        delivery.nack(BasicNackOptions { multiple: false, requeue: true }).await?;
     }
+    Ok(())
 }

@@ -135,14 +135,14 @@ async fn a_user_who_cannot_publish_is_rejected_by_connect_and_loses_nothing_with
 }
 
 #[tokio::test]
-async fn restarts_while_a_retry_waits_count_as_one_crash_at_most() {
+async fn crashes_while_a_retry_waits_count_as_one_at_most() {
     let broker = Rabbit::start().await;
     let mut source = started(broker.open("").await).await;
     broker.publish(&numbers(1)).await;
     source.retry(&next(&source).await, ms(15_000)).await.unwrap();
     for _ in 0..6 {
         sleep(ms(300)).await;
-        source.close().await.unwrap();
+        drop(source);
         source = started(broker.open("").await).await;
     }
     let before = next(&source).await.crashes;

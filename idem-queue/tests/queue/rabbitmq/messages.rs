@@ -6,8 +6,8 @@ use lapin::options::BasicGetOptions;
 use lapin::types::FieldTable;
 
 use super::{Rabbit, SERVER, dial, next, started};
-use crate::ms;
 use crate::suite::{Broker, numbers, peek};
+use crate::{ms, until};
 
 #[tokio::test]
 async fn quorum_and_classic_queues_count_crashes_but_not_shutdowns() {
@@ -23,8 +23,9 @@ async fn quorum_and_classic_queues_count_crashes_but_not_shutdowns() {
             let delivery = next(&open().await).await;
             assert_eq!((delivery.crashes, delivery.is_first), (crashes, crashes == 0));
         }
+        until(async || broker.ready("").await == 1).await;
         let mut idle = started(broker.open("").await).await;
-        tokio::time::sleep(ms(200)).await;
+        until(async || broker.ready("").await == 0).await;
         idle.close().await.unwrap();
         let mut source = open().await;
         let delivery = next(&source).await;
@@ -35,6 +36,20 @@ async fn quorum_and_classic_queues_count_crashes_but_not_shutdowns() {
         source.ack(&delivery).await.unwrap();
         source.close().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_shutdown_while_a_retry_waits_is_not_a_crash() {
+    let broker = Rabbit::start().await;
+    let mut source = RabbitMq::connect(dial(&SERVER.url()), &broker.queue).await.unwrap();
+    // With a prefetch count of one, no retry waits in the process.
+    source.start(1).await.unwrap();
+    broker.publish(&numbers(1)).await;
+    source.retry(&next(&source).await, ms(3000)).await.unwrap();
+    // The source's own subscription to the delay queue holds the retry.
+    until(async || broker.ready(".retry.4000").await == 0).await;
+    source.close().await.unwrap();
+    assert_eq!(next(&started(broker.open("").await).await).await.crashes, 0);
 }
 
 #[tokio::test]
@@ -110,7 +125,7 @@ async fn the_relay_publishes_the_rows_around_an_oversized_header() {
     tx.commit().await.unwrap();
     let relay = Relay::new(pool.clone(), RabbitMqPublisher::new(broker.connection.clone(), ""));
     let observer = Rabbit::connect(&SERVER.url(), &broker.queue).await;
-    relay.run(crate::until(async || observer.ready("").await == 2)).await.unwrap();
+    relay.run(until(async || observer.ready("").await == 2)).await.unwrap();
 
     let left: Vec<String> = sqlx::query_scalar("SELECT message_id FROM idem_outbox").fetch_all(&pool).await.unwrap();
     assert_eq!(left, ["id-1"]);
