@@ -63,7 +63,7 @@ struct Args {
 enum Section {
     /// Throughput, latency and memory, compared with a hand-written baseline
     Overhead,
-    /// First calls and server CPU time, compared with other implementations
+    /// First calls, server CPU time and replays, compared with other implementations
     Alternatives,
     /// Redis memory and throughput with compressed results
     Compression,

@@ -19,9 +19,9 @@ impl Peer {
         Ok(Some(Self(Command::new(program).arg(url).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?)))
     }
 
-    pub(crate) fn round(&mut self, callers: usize, length: Duration) -> Result<Round, Failure> {
+    pub(crate) fn round(&mut self, callers: usize, length: Duration, keys: usize) -> Result<Round, Failure> {
         let (stdin, stdout) = self.0.stdin.as_mut().zip(self.0.stdout.as_mut()).expect("both are piped");
-        writeln!(stdin, "{}", serde_json::to_string(&(callers, length))?)?;
+        writeln!(stdin, "{}", serde_json::to_string(&(callers, length, keys))?)?;
         let line = BufReader::new(stdout).lines().next().ok_or("the peer exited")??;
         let (per_second, took) = serde_json::from_str(&line)?;
         Ok(Round { per_second, took })

@@ -1,4 +1,4 @@
-//! Runs one round of first calls for each line of standard input, and prints its measurements as a line of JSON.
+//! Runs one round of calls for each line of standard input, and prints its measurements as a line of JSON.
 
 #[expect(dead_code, reason = "shared with the main benchmark")]
 #[path = "../../src/effect.rs"]
@@ -27,9 +27,9 @@ fn main() -> Result<(), Failure> {
     let runtime = tokio::runtime::Runtime::new()?;
     let store = Arc::new(runtime.block_on(ValkeyStore::with_client(redis::Client::open(address)?).try_build())?);
     for line in std::io::stdin().lines() {
-        let (callers, length) = serde_json::from_str(&line?)?;
+        let (callers, length, keys): (usize, Duration, usize) = serde_json::from_str(&line?)?;
         let store = Arc::clone(&store);
-        let call = move |caller, number| charge(Arc::clone(&store), effect::key(0, caller, number));
+        let call = move |caller, number| charge(Arc::clone(&store), effect::key(0, caller, number % keys));
         let round = runtime.block_on(load::drive(callers, load::Stop::After(length), call))?;
         println!("{}", serde_json::to_string(&(round.per_second, round.took))?);
     }
@@ -40,7 +40,11 @@ async fn charge(store: Arc<ValkeyStore>, order: String) -> Result<(), Failure> {
     let key = IdempotencyKey::new(&order)?;
     let claim = store.claim(&key, Duration::from_secs(30)).fingerprint("bench.charge", b"4200").json();
     match claim.execute_or_replay(Duration::from_secs(86_400), |_| async { Ok(effect::effect(&order).await) }).await? {
-        ExecutionOutcome::Executed(receipt) if effect::is_receipt(&receipt, &order) => Ok(()),
-        _ => Err("a first call did not execute".into()),
+        ExecutionOutcome::Executed(receipt) | ExecutionOutcome::Replayed(receipt)
+            if effect::is_receipt(&receipt, &order) =>
+        {
+            Ok(())
+        }
+        _ => Err("a call did not return its result".into()),
     }
 }
