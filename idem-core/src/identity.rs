@@ -35,17 +35,10 @@ impl Identity {
     pub fn new(name: impl Into<Cow<'static, str>>, scope: Option<&Key>, key: &Key) -> Self {
         let name = name.into();
         let scope = scope.map_or("", Key::as_str);
-        let mut text = String::with_capacity(name.len() + scope.len() + key.as_str().len() + 4);
-        key::escape(&mut text, &name);
-        text.push(SEPARATOR);
-        let after_name = text.len();
-        for (at, part) in scope.split(SEPARATOR).enumerate() {
-            text.push_str(if at == 0 { "" } else { SCOPE_SEPARATOR });
-            text.push_str(part);
-        }
-        text.push(SEPARATOR);
-        text.push_str(key.as_str());
-        Self::bounded(name, text, after_name)
+        let scope: Cow<'_, str> =
+            if scope.contains(SEPARATOR) { scope.replace(SEPARATOR, SCOPE_SEPARATOR).into() } else { scope.into() };
+        let text = bounded(&key::escaped(&name), &[&scope, ":", key.as_str()]);
+        Self { name, text }
     }
 
     /// Returns the same scope and key under `name`, or `None` if only their digest is known.
@@ -54,17 +47,8 @@ impl Identity {
             return Some(self.clone());
         }
         let (_, rest) = self.text.split_once(SEPARATOR).filter(|(_, rest)| !rest.starts_with(DIGEST_MARK))?;
-        let prefix = Self::prefix_of(&name);
-        Some(Self::bounded(name, format!("{prefix}{rest}"), prefix.len()))
-    }
-
-    fn bounded(name: Cow<'static, str>, mut text: String, after_name: usize) -> Self {
-        if text.len() > Self::MAX_TEXT {
-            let digest = blake3::hash(text.as_bytes());
-            text.truncate(after_name);
-            push_digest(&mut text, &digest);
-        }
-        Self { name, text: text.into() }
+        let text = bounded(&key::escaped(&name), &[rest]);
+        Some(Self { name, text })
     }
 
     /// Parses the [text form](Self::text), as it appears in the store.
@@ -90,10 +74,7 @@ impl Identity {
     /// Returns the prefix shared by all identities of the operation `name`.
     #[must_use]
     pub fn prefix_of(name: &str) -> String {
-        let mut prefix = String::with_capacity(name.len() + 1);
-        key::escape(&mut prefix, name);
-        prefix.push(SEPARATOR);
-        prefix
+        format!("{}{SEPARATOR}", key::escaped(name))
     }
 
     /// Returns the operation name.
@@ -166,6 +147,23 @@ const SCOPE_SEPARATOR: &str = "%,";
 
 /// In escaped text `%` is always followed by two hexadecimal digits, so this can begin nothing but a digest.
 const DIGEST_MARK: &str = "%~";
+
+/// Joins an escaped name and the `rest` of an identity. A digest replaces the rest if the text would be too long.
+fn bounded(name: &str, rest: &[&str]) -> Arc<str> {
+    let parts = || [name, ":"].into_iter().chain(rest.iter().copied());
+    // The buffer saves every call an allocation.
+    let (mut buffer, mut length) = ([0; Identity::MAX_TEXT], 0);
+    for part in parts() {
+        let Some(room) = buffer.get_mut(length..length + part.len()) else {
+            let mut text = format!("{name}{SEPARATOR}");
+            push_digest(&mut text, &blake3::hash(parts().collect::<String>().as_bytes()));
+            return text.into();
+        };
+        room.copy_from_slice(part.as_bytes());
+        length += part.len();
+    }
+    str::from_utf8(&buffer[..length]).expect("every part is text").into()
+}
 
 fn push_digest(text: &mut String, digest: &blake3::Hash) {
     text.push_str(DIGEST_MARK);

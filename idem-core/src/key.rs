@@ -210,11 +210,18 @@ pub(crate) const SEPARATOR: char = ':';
 const OPEN: &str = "%(";
 const CLOSE: &str = "%)";
 
-/// Appends `part` to `text`, escaped.
-pub(crate) fn escape(text: &mut String, part: &str) {
-    let mut blank = true;
+pub(crate) fn escaped(part: &str) -> Cow<'_, str> {
+    if is_plain(part) {
+        return part.into();
+    }
+    let mut text = String::new();
     // Writing to a `String` cannot fail.
-    let _ = Escape { text, blank: &mut blank }.write_str(part);
+    let _ = Escape { text: &mut text, blank: &mut true }.write_str(part);
+    text.into()
+}
+
+fn is_plain(part: &str) -> bool {
+    part.bytes().all(|byte| IS_PLAIN[usize::from(byte)])
 }
 
 /// Decodes one part of a key's text, dropping the marks of nested keys.
@@ -232,9 +239,7 @@ pub(crate) fn unescaped(escaped: &str) -> Option<String> {
         bytes.extend_from_slice(plain.as_bytes());
     }
     let text = String::from_utf8(bytes).ok()?;
-    let mut again = String::with_capacity(escaped.len());
-    escape(&mut again, &text);
-    (again == escaped).then_some(text)
+    (self::escaped(&text) == escaped).then_some(text)
 }
 
 /// The ASCII bytes that need no escaping.
@@ -257,7 +262,7 @@ struct Escape<'a> {
 impl fmt::Write for Escape<'_> {
     fn write_str(&mut self, part: &str) -> fmt::Result {
         // Nearly every key: nothing in it to escape.
-        if part.bytes().all(|byte| IS_PLAIN[usize::from(byte)]) {
+        if is_plain(part) {
             *self.blank &= part.is_empty();
             self.text.push_str(part);
             return Ok(());
