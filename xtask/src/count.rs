@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use test_support::RedisServer;
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
     println!("| Instructions / allocations | First call | With 64 callers | Replay | With 64 callers |");
     println!("|---|--:|--:|--:|--:|");
     for (name, program, side) in rows {
-        let mut line = format!("| {name} |");
+        let mut cells = Vec::new();
         for (case, callers) in LOADS {
             let per_call = |tool: &Tool| -> Result<u64, Error> {
                 let [few, many] = CALLS.map(|calls| {
@@ -63,9 +63,9 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
                 let calls = CALLS[1] - CALLS[0];
                 Ok((many?.saturating_sub(few?) + calls / 2) / calls)
             };
-            line += &format!(" {} / {} |", per_call(&INSTRUCTIONS)?, per_call(&ALLOCATIONS)?);
+            cells.push(format!("{} / {}", per_call(&INSTRUCTIONS)?, per_call(&ALLOCATIONS)?));
         }
-        println!("{line}");
+        println!("| {name} | {} |", cells.join(" | "));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -92,7 +92,7 @@ fn build(name: &str, source: &str) -> Result<PathBuf, Error> {
     fs::create_dir_all(&project).and_then(|()| fs::write(project.join("Cargo.toml"), manifest)).map_err(failed)?;
     fs::copy(root.join("Cargo.lock"), project.join("Cargo.lock")).map_err(failed)?;
     prepare(cargo(&["build", "--release", "--target-dir"]).arg(&target).current_dir(&project))?;
-    Ok(target.join(Path::new("release").join(name)))
+    Ok(target.join("release").join(name))
 }
 
 /// Runs `command` and returns the total that `tool` reports.
