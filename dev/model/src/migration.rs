@@ -42,14 +42,7 @@ fn explore(rollout: Rollout<'_>) -> Result<usize, String> {
 /// Two calls start over once after a withdrawal. With three, the third stands in for that.
 fn rollout(phases: &[Phase]) -> Rollout<'_> {
     let tries = if phases.len() == 2 { 2 } else { 1 };
-    Rollout {
-        phases,
-        tries,
-        on_crash: OnCrash::Rerun,
-        expects_home: false,
-        looks_again: true,
-        excuses_abandoned_claims: true,
-    }
+    Rollout { phases, tries, on_crash: OnCrash::Rerun, looks_again: true, excuses_abandoned_claims: true }
 }
 
 /// The calls start in any order, so this covers the rollback too.
@@ -89,16 +82,6 @@ fn removing_the_fallback_is_safe_once_the_old_location_is_empty() {
 fn skipping_a_phase_runs_a_key_twice() {
     violates(rollout(&[OldOnly, Fallback]), "two bodies run at once");
     violates(rollout(&[Overlap, NewOnly]), "two bodies run at once");
-}
-
-#[test]
-fn skipping_the_first_lookup_is_safe() {
-    for phases in [&[Overlap, Fallback][..], &[Overlap, Fallback, Fallback], &[Fallback, NewOnly]] {
-        for on_crash in [OnCrash::Rerun, OnCrash::Refuse, OnCrash::Recover] {
-            let rollout = Rollout { on_crash, expects_home: true, ..rollout(phases) };
-            explore(rollout).unwrap_or_else(|trace| panic!("{trace}"));
-        }
-    }
 }
 
 #[test]

@@ -65,12 +65,6 @@ impl Locations {
         all[home].is_shared = false;
         Self { all, home, fingerprints }
     }
-
-    /// Whether a call claims at home before it looks anywhere else. Shared names are listed without any migration, so
-    /// they hardly ever have the record.
-    pub(super) fn expects_home(&self) -> bool {
-        self.all.iter().enumerate().all(|(at, location)| at == self.home || location.is_shared)
-    }
 }
 
 /// Adds `new` unless the same record is listed already, and returns its index.

@@ -1,7 +1,6 @@
 //! The fallback lookup. `tests/compat` covers it with records that the first release wrote.
 
 mod phases;
-mod shared_names;
 
 use std::future::pending;
 use std::sync::Arc;

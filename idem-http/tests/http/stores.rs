@@ -31,7 +31,7 @@ async fn a_request_costs_two_commands_and_a_repeat_one() {
 
 #[tokio::test]
 async fn default_names_and_inner_layers_cost_a_few_more_commands() {
-    assert_commands(|layer| routes().route_layer(layer), 4, 1).await;
+    assert_commands(|layer| routes().route_layer(layer), 6, 3).await;
     // Another policy adds a release, and two commands to claim the released record.
     for (policy, first) in [(Policy::inherit(), 3), (Policy::inherit().max_result(999), 6)] {
         let nested = |layer: IdempotencyLayer| routes().route_layer(layer.clone().policy(policy)).route_layer(layer);

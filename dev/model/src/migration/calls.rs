@@ -25,8 +25,6 @@ pub(super) struct Rollout<'a> {
     /// The number of claims that a call may send.
     pub(super) tries: u8,
     pub(super) on_crash: OnCrash,
-    /// Whether a call in the `Fallback` phase sends its first claim without a lookup.
-    pub(super) expects_home: bool,
     pub(super) looks_again: bool,
     /// Whether a retry may move to a location in which an unused claim's lease has expired.
     pub(super) excuses_abandoned_claims: bool,
@@ -124,11 +122,8 @@ impl Rollout<'_> {
         };
         let begin =
             |held: Held, records: &Records| Stage::Begin { held, other: records.finding(state.records[1 - held.at]) };
-        let is_guess = self.expects_home && self.phases[call] == Phase::Fallback && state.withdrawals[call] == 0;
         match state.stages[call] {
-            Stage::Start if !has_fallback || is_guess => {
-                vec![state.with(call, Stage::Claim { at: home, found: Finding::Absent })]
-            }
+            Stage::Start if !has_fallback => vec![state.with(call, Stage::Claim { at: home, found: Finding::Absent })],
             Stage::Start => look_up(1 - home, &|away| match away {
                 Finding::Absent => target(Finding::Absent, away),
                 _ => Stage::LookAtHome { away },

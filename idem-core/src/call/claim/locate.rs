@@ -1,7 +1,5 @@
 //! Finds the target of a call that has several locations, and claims there. `protocol/locate.rs` has the rule.
 
-use std::mem;
-
 use futures_util::future::join_all;
 
 use super::waiting::FIRST_PAUSE;
@@ -50,12 +48,12 @@ impl Claiming {
     /// Claims in the location that decides the key, and returns its index with the result.
     pub(super) async fn locate_and_claim(&self, locations: &Locations) -> (usize, Result<Won, Failure>) {
         let (mut lookups, home) = (locations.all.iter().map(|_| Lookup::ABSENT).collect::<Vec<_>>(), locations.home);
-        let (mut withdrawals, mut expects_home) = (0, locations.expects_home());
+        let mut withdrawals = 0;
         while withdrawals < MAX_WITHDRAWALS {
-            let (began, is_guess) = (Instant::now(), mem::take(&mut expects_home));
+            let began = Instant::now();
             if self.engine.store().store().has_cached_result(&self.claim) && lookups[0].failure().is_none() {
                 lookups[0] = Lookup::Found(Finding::Finished, None);
-            } else if !is_guess {
+            } else {
                 // If no other location has a record, the claim itself is the lookup at home.
                 self.refresh(locations, &mut lookups, |at| at != home, None).await;
                 if lookups.iter().any(|lookup| lookup.finding() != Finding::Absent) {
@@ -84,16 +82,6 @@ impl Claiming {
                     // The other call may have withdrawn too. Jitter lets one of the two go first.
                     let pause = began.elapsed().clamp(FIRST_PAUSE / 5, FIRST_PAUSE * 4) * withdrawals;
                     tokio::time::sleep(pause.mul_f64(rand::random())).await;
-                }
-                // No record outranks a replay, but one may outrank a refusal.
-                Err(failure) if is_guess && found == Finding::Absent => {
-                    self.refresh(locations, &mut lookups, |other| other != at, None).await;
-                    if lookups.iter().all(|lookup| lookup.finding() == Finding::Absent) {
-                        return (at, Err(failure));
-                    }
-                    if let Failure::Store(_) = failure {
-                        lookups[at] = Lookup::Failed(failure);
-                    }
                 }
                 Err(Failure::Mismatch) if locations.all[at].is_shared => lookups[at] = Lookup::Unrelated,
                 Err(failure) if self.tolerates(&failure) && found < Finding::Blocked => {
