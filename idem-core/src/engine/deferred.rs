@@ -29,9 +29,9 @@ pub(crate) enum Unsent {
     Complete(Complete, Arc<OwnedClaim>),
 }
 
-/// No more than this piles up while a store cannot be reached.
+/// No more outcomes than this pile up while a store cannot be reached.
 const MAX_UNSENT: usize = 4096;
-/// The memory for repeated writes, in KiB. While a replica is away, every call leaves one for the length of a lease.
+/// The memory for withdrawals and repeated writes, in KiB. Under overload or while a replica is away, every call leaves one.
 const MAX_REPEATED: usize = 256 << 10;
 /// About what a repeated write needs besides its result, in KiB.
 const TASK_SIZE: usize = 4;
@@ -54,15 +54,16 @@ impl Room {
 
     fn reserve(&self, unsent: &Unsent, progress: Progress) -> Option<OwnedSemaphorePermit> {
         let bytes = if let Unsent::Complete(complete, _) = unsent { complete.kept.payload.len() } else { 0 };
-        let (room, capacity, size) = if progress == Progress::Written {
-            (&self.repeated, MAX_REPEATED, TASK_SIZE + bytes / 1024)
-        } else {
-            (&self.unsent, MAX_UNSENT, 1)
-        };
+        let is_withdrawal = matches!(unsent, Unsent::Retract(..));
         // Withdrawals pile up by the thousand during an outage, and must leave room for outcomes.
-        if matches!(unsent, Unsent::Retract(..)) && room.available_permits() <= capacity / 2 {
+        if is_withdrawal && self.repeated.available_permits() <= MAX_REPEATED / 2 {
             return None;
         }
+        let (room, size) = if is_withdrawal || progress == Progress::Written {
+            (&self.repeated, TASK_SIZE + bytes / 1024)
+        } else {
+            (&self.unsent, 1)
+        };
         Arc::clone(room).try_acquire_many_owned(size.try_into().ok()?).ok()
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::support::measured::Measured;
+use crate::support::watched::{Trouble, Watched, trouble};
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use idem_core::metrics::{LEASES_LOST, LOST_RECORDS, RENEWER_LAG_SECONDS, UNKNOWN_OUTCOMES, UNRECORDED};
@@ -401,4 +402,18 @@ async fn an_idle_engine_does_not_carry_a_paused_clock_away() {
     });
     wait.await.expect("done");
     assert!(began.elapsed() < LEASE, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_unanswered_claims_blocks_no_key() {
+    const CALLS: usize = 10_000;
+    let store = Watched::new();
+    trouble(&store.0.claims, &vec![Trouble::AnsweredLate(LEASE); CALLS]);
+    let engine = store.engine(POLICY.on_crash(OnCrash::Refuse));
+    let call = |key: usize| engine.operation("burst").key(&key).run(async |attempt| Ok::<_, Error>(attempt.number()));
+    timeout(LEASE / 30, join_all((0..CALLS).map(call))).await.expect_err("no claim is answered");
+    sleep(LEASE * 2).await;
+    for key in 0..CALLS {
+        assert_eq!(call(key).await.map_err(|error| error.kind()), Ok(1), "{key}");
+    }
 }
