@@ -36,7 +36,7 @@ async fn main() -> Result<(), Failure> {
 
     let recorder = PrometheusBuilder::new().set_buckets(&[0.001, 0.01, 0.1, 1.0, 10.0])?.install_recorder()?;
     // valgrind makes the first calls slow, and a retry would be counted.
-    idem::install(Engine::builder(RedisStore::from_url(url)?).store_timeout(Duration::from_secs(5)).build()?)?;
+    idem::install(Engine::builder(RedisStore::from_url(url)?).store_timeout(Duration::from_secs(60)).build()?)?;
     let side = if side == "idem" { Side::Idem } else { Side::ByHand(ByHand::connect(url, true).await?) };
 
     drive(callers, Stop::Calls(calls), move |caller, number| {
