@@ -51,7 +51,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
     println!("| Instructions / allocations | First call | With 64 callers | Replay | With 64 callers |");
     println!("|---|--:|--:|--:|--:|");
     for (name, program, side) in rows {
-        let mut cells = Vec::new();
+        let mut row = Vec::new();
         for (case, callers) in LOADS {
             let per_call = |tool: &Tool| -> Result<u64, Error> {
                 let [few, many] = CALLS.map(|calls| {
@@ -63,9 +63,9 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
                 let calls = CALLS[1] - CALLS[0];
                 Ok((many?.saturating_sub(few?) + calls / 2) / calls)
             };
-            cells.push(format!("{} / {}", per_call(&INSTRUCTIONS)?, per_call(&ALLOCATIONS)?));
+            row.push(format!("{} / {}", per_call(&INSTRUCTIONS)?, per_call(&ALLOCATIONS)?));
         }
-        println!("| {name} | {} |", cells.join(" | "));
+        println!("| {name} | {} |", row.join(" | "));
     }
     Ok(ExitCode::SUCCESS)
 }
