@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use idem_core::Engine;
 use idem_redis::RedisStore;
-use test_support::{MASTER_NAME, RedisServer, Sentinels, expect_within};
+use test_support::{MASTER_NAME, RedisServer, Sentinels, expect_within, wait_until};
 use tokio::time::timeout;
 
 use crate::callers::{AMPLE, Callers, call, until_it_succeeds};
@@ -61,7 +61,7 @@ async fn a_primary_that_is_gone_is_replaced_though_a_sentinel_is_silent() {
 }
 
 /// Runs `procedure` under load, and checks that every result survives on the new primary.
-async fn assert_lossless(procedure: impl FnOnce(&Sentinels)) {
+async fn assert_lossless(procedure: impl Fn(&Sentinels)) {
     let (sentinels, engine) = start(2);
     for sentinel in &sentinels.sentinels {
         // Prevents an unplanned failover on a busy machine.
@@ -69,10 +69,20 @@ async fn assert_lossless(procedure: impl FnOnce(&Sentinels)) {
     }
     let callers = Callers::start(&engine, 4);
     expect_within(AMPLE, || sentinels.replicas.iter().all(|replica| replica.info("keyspace").contains("keys=")));
-    procedure(&sentinels);
-    let primary_of = |sentinel| reply(sentinel, "INFO sentinel");
     let old = format!(":{},", sentinels.primary.port());
-    expect_within(AMPLE, || sentinels.sentinels.iter().all(|sentinel| !primary_of(sentinel).contains(&old)));
+    let has_switched = |sentinel| !reply(sentinel, "INFO sentinel").contains(&old);
+    // A sentinel rejects or abandons a failover if it or its peers have stalled, so an operator has to ask again.
+    let has_failed_over = (0..4).any(|_| {
+        if !sentinels.sentinels.iter().any(has_switched) {
+            procedure(&sentinels);
+        }
+        let has_ended = wait_until(AMPLE, || sentinels.sentinels.iter().all(has_switched));
+        if !has_ended {
+            println!("{}", sentinels.sentinels[0].log().expect("a log"));
+        }
+        has_ended
+    });
+    assert!(has_failed_over);
     until_it_succeeds(&engine, "after").await;
     let stored: Vec<_> = callers.stop().await.into_iter().flatten().filter(|called| called.result.is_ok()).collect();
     assert!(!stored.is_empty());
@@ -90,7 +100,7 @@ async fn a_failover_after_pausing_writes_loses_no_result() {
             server.info("replication").lines().find(|line| line.starts_with("master_repl_offset")).map(str::to_owned)
         };
         expect_within(AMPLE, || all.replicas.iter().all(|replica| offset(replica) == offset(&all.primary)));
-        run(&all.sentinels[0], "SENTINEL FAILOVER mymaster");
+        reply(&all.sentinels[0], "SENTINEL FAILOVER mymaster");
     })
     .await;
 }
@@ -103,5 +113,5 @@ async fn a_coordinated_failover_loses_no_result() {
         test_support::skip::unsupported("Valkey 9");
         return;
     }
-    assert_lossless(|all| run(&all.sentinels[0], "SENTINEL FAILOVER mymaster COORDINATED")).await;
+    assert_lossless(|all| drop(reply(&all.sentinels[0], "SENTINEL FAILOVER mymaster COORDINATED"))).await;
 }
