@@ -76,17 +76,13 @@ async fn assert_lossless(procedure: impl Fn(&Sentinels)) {
         if !sentinels.sentinels.iter().any(has_switched) {
             procedure(&sentinels);
         }
-        let has_ended = wait_until(AMPLE, || sentinels.sentinels.iter().all(has_switched));
-        if !has_ended {
-            println!("{}", sentinels.sentinels[0].log().expect("a log"));
-        }
-        has_ended
+        wait_until(AMPLE, || sentinels.sentinels.iter().all(has_switched))
     });
-    assert!(has_failed_over);
+    assert!(has_failed_over, "{}", sentinels.sentinels[0].log().expect("a log"));
     until_it_succeeds(&engine, "after").await;
     let stored: Vec<_> = callers.stop().await.into_iter().flatten().filter(|called| called.result.is_ok()).collect();
     assert!(!stored.is_empty());
-    let fresh = patient(RedisStore::from_sentinels(sentinels.urls(), &format!("redis://{MASTER_NAME}")).expect("URLs"));
+    let fresh = patient(store(&sentinels));
     for called in stored {
         assert!(!call(&fresh, &called.key).await.expect("replayed"), "{} was lost", called.key);
     }
