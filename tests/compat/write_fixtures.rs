@@ -1,12 +1,13 @@
 //! Writes the fixtures of the checked-out release into a new directory. See `README.md`.
 
+use std::array::from_fn;
 use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use compat::fixture::{Fixture, Server};
 use compat::states::{self, Failure};
-use compat::{actix, discarded, options, redrive, webhooks};
+use compat::{actix, detached, discarded, downstream, options, payments, redrive, webhooks};
 use idem::call::Key;
 use idem::store::Store;
 use idem::store::protocol::{AmendReply, Expected, InspectReply};
@@ -201,8 +202,13 @@ async fn main() {
     save(&out, "webhooks.jsonl", &[record(&redis, "webhooks", async || webhooks::call_all(&engine).await).await]);
     save(&out, "actix.jsonl", &[record(&redis, "actix", async || actix::call_all(&engine).await).await]);
     save(&out, "discarded.jsonl", &[record(&redis, "discarded", async || discarded::call_all(&engine).await).await]);
+    let calls = async || with_engine(engine.clone(), detached::call_all()).await;
+    save(&out, "detached.jsonl", &[record(&redis, "detached", calls).await]);
+    let engines = from_fn(|_| crate::engine(store(), Codec::Json));
+    save(&out, "payments.jsonl", &payments::write(&redis, &engines).await);
 
     let write = |name: &str, text: &str| std::fs::write(out.join(name), text).expect("a writable directory");
+    write("downstream.txt", &downstream::derive_all().await);
     redis.load(&[]).await;
     write("streams.json", &(serde_json::to_string(&compat::queue::write_streams(&redis).await).expect("JSON") + "\n"));
     redis.load(&[]).await;
@@ -218,6 +224,8 @@ async fn main() {
     let on_postgres = crate::engine(store(), Codec::Json);
     let calls = async || discarded::call_all(&on_postgres).await;
     save(&out, "postgres-discarded.jsonl", &[record(&pool, "discarded", calls).await]);
+    let engines = from_fn(|_| crate::engine(store(), Codec::Json));
+    save(&out, "postgres-payments.jsonl", &payments::write(&pool, &engines).await);
     let calls = async || compat::postgres::call_all(&engine, &pool, &postgres.url()).await;
     save(&out, "postgres-tx.jsonl", &[record(&pool, "tx", calls).await]);
     sqlx::raw_sql(idem::queue::outbox::SCHEMA).execute(&pool).await.expect("a valid schema");

@@ -1,9 +1,12 @@
 //! The Kafka topics, groups and headers of each release. `idem-queue` runs these tests with its `rdkafka` feature.
 
-use idem_queue::{Kafka, KafkaPublisher, Message, Publisher, Reason, Source};
+use std::time::UNIX_EPOCH;
+
+use idem_queue::{Kafka, KafkaPublisher, Message, Publisher, Reason, Redrive, Source};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
-use rdkafka::message::Headers;
+use rdkafka::message::{Header, Headers, OwnedHeaders};
 use rdkafka::mocking::MockCluster;
+use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
 
 use crate::suite::next;
@@ -109,3 +112,51 @@ async fn redrive_headers_and_crash_counts_of_37d4830_are_read_and_written() {
 /// The constructor that 37d4830 added and no test here calls.
 const _: fn(&ClientConfig) =
     |config| drop(KafkaPublisher::connect_with_context(config, rdkafka::client::DefaultClientContext));
+
+#[tokio::test]
+async fn redrive_markers_and_dead_letter_times_of_0060c40_are_read_and_written() {
+    let cluster = MockCluster::new(1).unwrap();
+    cluster.create_topic("q", 4, 1).unwrap();
+    cluster.create_topic("q.dead", 1, 1).unwrap();
+    let mut config = ClientConfig::new();
+    config.set("bootstrap.servers", cluster.bootstrap_servers()).set("group.id", "g");
+    let letter = |id, reason| {
+        vec![("idem-id", id), ("idem-dead-reason", reason), ("idem-dead-group", "g"), ("idem-dead-origin", "q/0/7")]
+    };
+    let marker = |group, range| vec![("idem-dead-redriven", range), ("idem-dead-group", group)];
+    let producer: FutureProducer = config.create().unwrap();
+    let now = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    for (hours_ago, headers) in [
+        (13, letter("old", "permanent")),
+        (11, letter("mismatched", "mismatch")),
+        (11, letter("copied", "crashed")),
+        (11, letter("waiting", "unparsable")),
+        (1, marker("g.redrive", "2..3")),
+        (1, marker("other.redrive", "0..4")),
+    ] {
+        let add = |all: OwnedHeaders, (key, value)| all.insert(Header::<&str> { key, value: Some(value) });
+        let record = FutureRecord::to("q.dead").key("customer").payload("5").timestamp(now - hours_ago * 3_600_000);
+        producer.send(record.headers(headers.into_iter().fold(OwnedHeaders::new(), add)), ms(60_000)).await.unwrap();
+    }
+
+    let source = Kafka::new(&config, "q").unwrap();
+    let report = source.redrive_with(Redrive::new()).await.unwrap();
+    assert_eq!(report.selected, [("unparsable", 1)].into());
+    assert_eq!((report.too_old, report.skipped), ([("permanent", 1)].into(), [("mismatch", 1)].into()));
+
+    let client: BaseConsumer = config.set("enable.auto.commit", "false").create().unwrap();
+    for (topic, offset, header) in [
+        ("q", 0, "idem-id=waiting"),
+        ("q.dead", 6, "idem-dead-redriven=2..4"),
+        ("q.dead", 6, "idem-dead-group=g.redrive"),
+        ("q.dead", 6, "idem-dead-redriven-for=q.dead/g.redrive"),
+    ] {
+        let headers = headers_at(&client, topic, offset);
+        assert!(headers.iter().any(|found| found == header), "{header}: {headers:?}");
+    }
+    // Compaction keeps one marker per key.
+    let mut written = TopicPartitionList::new();
+    written.add_partition_offset("q.dead", 0, Offset::Offset(6)).unwrap();
+    client.assign(&written).unwrap();
+    assert_eq!((0..1200).find_map(|_| client.poll(ms(100))).unwrap().unwrap().key(), Some(&b"g.redrive/2"[..]));
+}

@@ -1,9 +1,9 @@
 //! The RabbitMQ queue names and headers of each release. `idem-queue` runs these tests with its `lapin` feature.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use idem_queue::{Delivery, History, Message, Publisher, RabbitMq, RabbitMqPublisher, Reason, Source};
+use idem_queue::{Delivery, History, Message, Publisher, RabbitMq, RabbitMqPublisher, Reason, Redrive, Source};
 use lapin::options::{BasicGetOptions, BasicPublishOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
@@ -138,4 +138,37 @@ async fn headers_and_properties_of_37d4830_are_read_and_written() {
     ] {
         assert_eq!(dead.inner()[name], text(value), "{name}");
     }
+}
+
+#[tokio::test]
+async fn dead_letter_times_of_0060c40_are_read_and_written() {
+    let now = || UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let connect = || async { Connection::connect(&SERVER.url(), ConnectionProperties::default()).await };
+    let mut source = RabbitMq::connect(connect, "released-0060c40").await.unwrap();
+    let letter = |reason| Message::new("5").with_id("id").with_key("customer").with_header("idem-dead-reason", reason);
+    let aged =
+        |reason, hours: u128| letter(reason).with_header("idem-dead-time", (now() - hours * 3_600_000).to_string());
+    let letters = [aged("permanent", 13), letter("crashed"), aged("unparsable", 11)];
+    RabbitMqPublisher::connect(connect, "").await.unwrap().publish("released-0060c40.dead", &letters).await.unwrap();
+
+    let report = source.redrive_with(Redrive::new()).await.unwrap();
+    assert_eq!(report.selected, [("unparsable", 1)].into());
+    assert_eq!(report.too_old, [("crashed", 1), ("permanent", 1)].into());
+
+    source.start(1).await.unwrap();
+    let (delivery, before) = (next(&source).await, now());
+    source.dead_letter(&delivery, &Reason::unparsable("detail")).await.unwrap();
+    source.ack(&delivery).await.unwrap();
+    source.close().await.unwrap();
+
+    let connection = connect().await.unwrap();
+    let (channel, mut times) = (connection.create_channel().await.unwrap(), Vec::new());
+    for _ in 0..3 {
+        let headers = take(&channel, "released-0060c40.dead").await;
+        let time = headers.inner().get("idem-dead-time").map(|time| time.as_long_string().unwrap().to_string());
+        times.push(time.map(|time| time.parse::<u128>().unwrap()));
+    }
+    // The letters that stayed keep their order and their times.
+    assert!(times[0].unwrap() <= before - 13 * 3_600_000 && times[1].is_none(), "{times:?}");
+    assert!((before..=now()).contains(&times[2].unwrap()), "{times:?}");
 }

@@ -3,6 +3,7 @@
 #![allow(deprecated, reason = "released calls must keep working")]
 
 mod features;
+mod program_0060c40;
 mod program_3193f33;
 mod program_37d4830;
 mod program_70c77ef;

@@ -31,7 +31,8 @@ async fn check_stream_entries(release: &str) {
         }
     }
     for (key, fields) in &hashes {
-        let (id, retry) = &fields[0];
+        load.cmd("HSET").arg((key, fields));
+        let (id, retry) = fields.iter().find(|(name, _)| name != "newest").expect("a retry");
         // Make the retry due, whatever this machine's clock says.
         load.cmd("HSET").arg((key, id, format!("1{}", retry.trim_start_matches(char::is_numeric))));
         load.cmd("XGROUP").arg(("CREATE", "orders", "billing", id));
@@ -108,6 +109,11 @@ async fn stream_entries_of_37d4830_are_retried_delivered_and_redriven() {
 }
 
 #[tokio::test]
+async fn stream_entries_of_0060c40_are_retried_delivered_and_redriven() {
+    check_stream_entries("0060c40").await;
+}
+
+#[tokio::test]
 async fn stream_keys_and_fields_of_3193f33_are_still_written() {
     check_stream_fields("3193f33").await;
 }
@@ -118,6 +124,11 @@ async fn stream_keys_and_fields_of_37d4830_are_still_written() {
 }
 
 #[tokio::test]
+async fn stream_keys_and_fields_of_0060c40_are_still_written() {
+    check_stream_fields("0060c40").await;
+}
+
+#[tokio::test]
 async fn the_outbox_of_3193f33_works_before_and_after_the_schema_upgrade() {
     check_outbox("3193f33").await;
 }
@@ -125,4 +136,9 @@ async fn the_outbox_of_3193f33_works_before_and_after_the_schema_upgrade() {
 #[tokio::test]
 async fn the_outbox_of_37d4830_works_before_and_after_the_schema_upgrade() {
     check_outbox("37d4830").await;
+}
+
+#[tokio::test]
+async fn the_outbox_of_0060c40_works_before_and_after_the_schema_upgrade() {
+    check_outbox("0060c40").await;
 }

@@ -3,7 +3,10 @@
 use std::time::{Duration, SystemTime};
 
 use compat::fixture::{Fixture, Row, Server};
-use compat::{actix, compressed, discarded, http, keys, layers, lists, options, postgres, states, webhooks};
+use compat::{
+    actix, compressed, detached, discarded, downstream, http, keys, layers, lists, options, payments, postgres, states,
+    webhooks,
+};
 use idem::postgres::PostgresStore;
 use idem::redis::RedisStoreBuilder;
 use idem::store::Store;
@@ -47,6 +50,13 @@ fn first_release_states() -> Vec<Fixture> {
 async fn check_states(server: &impl Server, engine: &Engine, fixtures: impl IntoIterator<Item = Fixture>) {
     for Fixture { case, records, expected } in fixtures {
         assert_eq!(states::probe(server, engine, &case, &records).await, expected, "{case}");
+    }
+}
+
+async fn check_payments<S: Store>(server: &impl Server, store: impl Fn() -> S, file: &str) {
+    let engines = std::array::from_fn(|_| engine(store(), None));
+    for Fixture { case, records, expected } in read(file) {
+        assert_eq!(payments::probe(server, &engines, &records).await, expected, "{file}: {case}");
     }
 }
 
@@ -256,4 +266,88 @@ async fn postgres_rows_of_37d4830_keep_their_meaning_before_and_after_the_schema
         check_calls(&pool, "37d4830/postgres-discarded", async || discarded::call_all(&engine).await).await;
         check_calls(&pool, "37d4830/postgres-tx", calls).await;
     }
+}
+
+#[tokio::test]
+async fn records_of_0060c40_keep_their_meaning() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_states(&redis, &engine, read("0060c40/states")).await;
+        check_calls(&redis, "0060c40/keys", async || with_engine(engine.clone(), keys::call_all()).await).await;
+        check_calls(&redis, "0060c40/lists", async || with_engine(engine.clone(), lists::call_all()).await).await;
+        check_calls(&redis, "0060c40/compressed", async || compressed::call_all(&engine).await).await;
+        let calls = async || with_engine(engine.clone(), detached::call_all()).await;
+        check_calls(&redis, "0060c40/detached", calls).await;
+    }
+}
+
+#[tokio::test]
+async fn amended_and_discarded_records_of_0060c40_keep_their_meaning() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_states(&redis, &engine, read("0060c40/amended")).await;
+        check_calls(&redis, "0060c40/discarded", async || discarded::call_all(&engine).await).await;
+    }
+}
+
+#[tokio::test]
+async fn http_records_of_0060c40_replay() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_calls(&redis, "0060c40/http", async || http::call_all(&engine).await).await;
+        check_calls(&redis, "0060c40/layers", async || layers::call_all(&engine).await).await;
+        check_calls(&redis, "0060c40/options", async || options::call_all(&engine).await).await;
+    }
+}
+
+#[tokio::test]
+async fn webhook_and_actix_records_of_0060c40_replay() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_calls(&redis, "0060c40/webhooks", async || webhooks::call_all(&engine).await).await;
+        check_calls(&redis, "0060c40/actix", async || actix::call_all(&engine).await).await;
+    }
+}
+
+#[test]
+fn records_of_0060c40_are_still_written_with_the_same_bytes() {
+    let files = ["states", "amended", "discarded", "compressed", "http", "layers", "options", "webhooks", "actix"];
+    let files = files.into_iter().chain(["detached", "payments"]);
+    for row in files.flat_map(|file| read(&format!("0060c40/{file}"))).flat_map(|fixture| fixture.records) {
+        assert_eq!(Record::from_bytes(&row.bytes().into()).expect(&row.value).to_bytes(), row.bytes());
+    }
+}
+
+#[tokio::test]
+async fn postgres_rows_of_0060c40_keep_their_meaning_before_and_after_the_schema_upgrade() {
+    let Some(server) = Postgres::start_or_skip(&["fsync=off"]) else { return };
+    for (schema, is_upgrade) in
+        [(include_str!("../fixtures/0060c40/schema.sql"), false), (idem::postgres::SCHEMA, true)]
+    {
+        let pool = sqlx::PgPool::connect(&server.url()).await.expect("a connection");
+        sqlx::raw_sql(schema).execute(&pool).await.expect("a valid schema");
+        let engine = engine(PostgresStore::new(&pool), None);
+        let calls = async || postgres::call_all(&engine, &pool, &server.url()).await;
+        if is_upgrade {
+            assert_eq!(calls().await, read("0060c40/postgres-tx")[0].expected, "rows survive the upgrade");
+        }
+        check_states(&pool, &engine, read("0060c40/postgres-states")).await;
+        check_states(&pool, &engine, read("0060c40/postgres-amended")).await;
+        check_payments(&pool, || PostgresStore::new(&pool), "0060c40/postgres-payments").await;
+        check_calls(&pool, "0060c40/postgres-discarded", async || discarded::call_all(&engine).await).await;
+        check_calls(&pool, "0060c40/postgres-tx", calls).await;
+    }
+}
+
+#[tokio::test]
+async fn payments_of_0060c40_keep_their_meaning() {
+    let redis = RedisServer::start().expect("redis-server");
+    for index in 0..2 {
+        check_payments(&redis, || stores(&redis).into_iter().nth(index).expect("a store"), "0060c40/payments").await;
+    }
+}
+
+#[tokio::test]
+async fn downstream_keys_of_0060c40_are_still_derived() {
+    assert_eq!(downstream::derive_all().await, include_str!("../fixtures/0060c40/downstream.txt"));
 }

@@ -1,14 +1,16 @@
 //! The dead letters and redriven entries of a Redis Streams group.
 
+use std::time::UNIX_EPOCH;
+
 use compat::queue::{Fields, connect, message, next};
 use compat::redrive::{self, Group, HISTORY};
-use idem::queue::Source;
+use idem::queue::{RedisStreams, Redrive, Source};
 use test_support::RedisServer;
 
 use crate::queues::{assert_carries, read};
 
-fn released() -> Group {
-    serde_json::from_str(&read("37d4830", "redrive.json")).expect("JSON")
+fn released(release: &str) -> Group {
+    serde_json::from_str(&read(release, "redrive.json")).expect("JSON")
 }
 
 /// Restores the group as if its consumer had stopped long ago.
@@ -57,10 +59,9 @@ fn masked(fields: &Fields) -> Vec<String> {
     fields.iter().map(|(name, value)| mask(format!("{name} {value}"))).collect()
 }
 
-#[tokio::test]
-async fn a_redrive_of_37d4830_is_finished() {
+async fn check_redrive(release: &str) {
     let redis = RedisServer::start().expect("redis-server");
-    load(&redis, &released()).await;
+    load(&redis, &released(release)).await;
     let source = redrive::source(&redis).await;
     let mut deliveries = vec![next(&source).await, next(&source).await, next(&source).await];
     assert_eq!(source.redrive(10).await.unwrap(), 2);
@@ -81,9 +82,8 @@ async fn a_redrive_of_37d4830_is_finished() {
     assert_eq!(redis.command(&["XLEN", "orders:billing:redriven"]).unwrap().int(), Some(0));
 }
 
-#[tokio::test]
-async fn redrive_keys_and_fields_of_37d4830_are_still_written() {
-    let (old, new) = (released(), redrive::write(&RedisServer::start().expect("redis-server")).await);
+async fn check_fields(release: &str) {
+    let (old, new) = (released(release), redrive::write(&RedisServer::start().expect("redis-server")).await);
     // Later releases may add fields.
     let assert_keeps = |key: &str, old: &Fields, new: &Fields| {
         let (old, new) = (masked(old), masked(new));
@@ -99,4 +99,49 @@ async fn redrive_keys_and_fields_of_37d4830_are_still_written() {
     for (key, entries) in &old.pending {
         assert!(entries.iter().map(|(_, count)| count).eq(new.pending[key].iter().map(|(_, count)| count)), "{key}");
     }
+}
+
+#[tokio::test]
+async fn a_redrive_of_37d4830_is_finished() {
+    check_redrive("37d4830").await;
+}
+
+#[tokio::test]
+async fn a_redrive_of_0060c40_is_finished() {
+    check_redrive("0060c40").await;
+}
+
+#[tokio::test]
+async fn redrive_keys_and_fields_of_37d4830_are_still_written() {
+    check_fields("37d4830").await;
+}
+
+#[tokio::test]
+async fn redrive_keys_and_fields_of_0060c40_are_still_written() {
+    check_fields("0060c40").await;
+}
+
+#[tokio::test]
+async fn dead_letters_of_0060c40_are_selected_by_reason_and_by_the_time_in_their_id() {
+    let (redis, mut group) = (RedisServer::start().expect("redis-server"), released("0060c40"));
+    let now = UNIX_EPOCH.elapsed().unwrap().as_millis();
+    for ((id, _), hours) in group.streams.get_mut("orders:billing:dead").unwrap().iter_mut().zip([13, 11]) {
+        *id = format!("{}-0", now - hours * 3_600_000);
+    }
+    load(&redis, &group).await;
+    let report = redrive::source(&redis).await.redrive_with(Redrive::new()).await.unwrap();
+    assert_eq!((report.selected, report.too_old), ([("unparsable", 1)].into(), [("unparsable", 1)].into()));
+}
+
+#[tokio::test]
+async fn a_deleted_group_of_0060c40_is_created_again_only_if_its_entries_are_gone() {
+    let redis = RedisServer::start().expect("redis-server");
+    load(&redis, &released("0060c40")).await;
+    let join = async || RedisStreams::new(connect(&redis).await, "orders", "billing").await.map(drop);
+    assert_eq!(redis.command(&["XGROUP", "DESTROY", "orders", "billing"]).unwrap().int(), Some(1));
+    join().await.expect_err("a new group would repeat the stream");
+
+    redis.command(&["DEL", "orders"]).unwrap();
+    redis.command(&["XADD", "orders", "99999999999999-0", "body", "later"]).unwrap();
+    join().await.unwrap();
 }

@@ -4,13 +4,16 @@
 
 pub mod actix;
 pub mod compressed;
+pub mod detached;
 pub mod discarded;
+pub mod downstream;
 pub mod fixture;
 pub mod http;
 pub mod keys;
 pub mod layers;
 pub mod lists;
 pub mod options;
+pub mod payments;
 pub mod postgres;
 pub mod queue;
 pub mod redrive;
