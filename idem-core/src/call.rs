@@ -165,18 +165,10 @@ impl Call {
         self
     }
 
-    /// Never runs the body again while an earlier attempt may have had its side effect.
+    /// Adds [`Policy::at_most_once`] to the call's policy, so that a crash or an unclassified error blocks the key.
     ///
-    /// A crash, a panic, a cancellation and any unclassified error leave the outcome unknown. Duplicates then fail with
-    /// [`UnknownOutcome`](crate::ErrorKind::UnknownOutcome) until [`recover`](Self::recover) or an
-    /// [operator](Engine::resolve) resolves it, or the record expires after seven days or the retention, whichever is
-    /// longer. Use [`Errors::reject`] and [`Errors::keep`] for the errors whose outcome is known.
-    ///
-    /// The call never runs unprotected. This overrides the engine's [`on_crash`](Policy::on_crash),
-    /// [`on_outage`](Policy::on_outage) and [`run_without_key`](Policy::run_without_key). If the operation's own policy
-    /// contradicts it, or the call runs in a transaction, the call fails with [`Config`](crate::ErrorKind::Config).
-    ///
-    /// The guarantee lasts as long as the record does, so it depends on the store's [`Durability`](crate::Durability).
+    /// The call fails with [`Config`](crate::ErrorKind::Config) if the operation's own policy contradicts this, or has
+    /// [`run_without_key`](Policy::run_without_key) but not `at_most_once`.
     pub fn at_most_once(mut self) -> Self {
         self.is_at_most_once = true;
         self

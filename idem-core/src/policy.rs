@@ -47,7 +47,7 @@ pub struct Policy {
     pub(crate) on_unrecorded: OnUnrecorded,
     pub(crate) max_attempts: Option<NonZeroU32>,
     pub(crate) runs_without_key: bool,
-    /// Whether an unclassified error leaves the outcome unknown. Only a call sets this.
+    /// Whether an unclassified error leaves the outcome unknown.
     pub(crate) is_at_most_once: bool,
     pub(crate) claim_durability: Durability,
     pub(crate) result_durability: Durability,
@@ -134,14 +134,14 @@ impl Policy {
     /// Use this for operations and HTTP layers, and [`new`](Self::new) for the engine.
     ///
     /// ```
-    /// use idem::{OnCrash, Policy};
+    /// use idem::Policy;
     /// use std::time::Duration;
     ///
     /// const WEEK: Duration = Duration::from_secs(7 * 86_400);
-    /// const PAYOUTS: Policy = Policy::inherit().on_crash(OnCrash::Refuse);
+    /// const PAYOUTS: Policy = Policy::inherit().at_most_once();
     ///
     /// let effective = PAYOUTS.inherit_from(Policy::new().retention(WEEK));
-    /// assert_eq!((effective.get_on_crash(), effective.get_retention()), (OnCrash::Refuse, WEEK));
+    /// assert_eq!((effective.get_at_most_once(), effective.get_retention()), (true, WEEK));
     /// ```
     #[must_use]
     pub const fn inherit() -> Self {
@@ -196,6 +196,52 @@ impl Policy {
 
 /// # Conflicts, crashes and outages
 impl Policy {
+    /// Never runs the body again while an earlier attempt may have had its side effect. Default: off.
+    ///
+    /// A crash, a panic, a cancellation and any unclassified error leave the outcome unknown. Duplicates then fail with
+    /// [`UnknownOutcome`](crate::ErrorKind::UnknownOutcome) until [`recover`](crate::Call::recover) or an
+    /// [operator](crate::Engine::resolve) resolves it, or the record expires after seven days or the retention, whichever
+    /// is longer. Use [`reject`](crate::Errors::reject) and [`keep`](crate::Errors::keep) for the errors whose outcome is
+    /// known. On an HTTP route, a 5xx response is an unclassified error.
+    ///
+    /// The guarantee lasts as long as the record does, so it depends on the store's [`Durability`].
+    ///
+    /// # Other settings
+    ///
+    /// This overrides an inherited [`on_crash`](Self::on_crash), [`on_outage`](Self::on_outage) and
+    /// [`run_without_key`](Self::run_without_key), so every call needs a key and a working store. If the same policy sets
+    /// [`OnCrash::Rerun`] or [`OnOutage::RunUnprotected`], it is invalid. If keys are optional in your API, set
+    /// `run_without_key` in the same policy, and calls without a key run unprotected.
+    ///
+    /// ```
+    /// use idem::{OnCrash, Policy};
+    ///
+    /// const ENGINE: Policy = Policy::new().at_most_once();
+    /// const OPTIONAL_KEYS: Policy = Policy::inherit().at_most_once().run_without_key();
+    ///
+    /// // An operation that is safe to repeat opts out of the engine's setting.
+    /// const EMAILS: Policy = Policy::inherit().on_crash(OnCrash::Rerun);
+    /// assert!(!EMAILS.inherit_from(ENGINE).get_at_most_once());
+    /// ```
+    ///
+    /// A call in a [transaction](crate::Call::run_in) has no unknown outcomes. It does not inherit this setting from the
+    /// engine, and fails with [`Config`](crate::ErrorKind::Config) if its own policy has it.
+    ///
+    /// # Nested calls
+    ///
+    /// An idem error from a nested call is an unclassified error of the enclosing body, because idem cannot see whether that
+    /// body had a side effect of its own first. If it had none, `reject` the idem errors for which
+    /// [`may_have_run`](crate::Error::may_have_run) is `false`.
+    #[must_use]
+    pub const fn at_most_once(mut self) -> Self {
+        self.is_at_most_once = true;
+        // An explicit `Rerun` stays, so that validation reports the contradiction.
+        if !self.asks_to_rerun() {
+            self = self.on_crash(OnCrash::Refuse);
+        }
+        self.naming(Setting::OnOutage).naming(Setting::RunWithoutKey)
+    }
+
     /// Sets what a call does when its key is in flight. Default: [`Refuse`](OnConflict::Refuse).
     #[must_use]
     pub const fn on_conflict(mut self, then: OnConflict) -> Self {
@@ -205,6 +251,9 @@ impl Policy {
 
     /// Sets what a call does when it finds a crashed attempt. Default: [`Rerun`](OnCrash::Rerun). The policy of the
     /// call that finds the crash applies, so use the same policy in every process.
+    ///
+    /// [`Refuse`](OnCrash::Refuse) does not cover errors, so the body still runs again after a timeout. Use
+    /// [`at_most_once`](Self::at_most_once) if the side effect must not repeat.
     ///
     /// An operation with [`recover`](crate::Call::recover) always recovers, regardless of this setting. For an
     /// operation without it, [`Recover`](OnCrash::Recover) is a [`Config`](crate::ErrorKind::Config) error.
@@ -311,6 +360,9 @@ impl Policy {
 impl Policy {
     /// Stops renewing the lease after this duration, so that another call can take over from a hung body. By default,
     /// the lease is renewed for as long as the body runs.
+    ///
+    /// This does not stop the body, which keeps its connections and permits. To cancel it when the lease has expired, also set
+    /// [`cancel_on(Loss::Expired)`](Self::cancel_on). A timeout inside the body is simpler where you can add one.
     #[must_use]
     pub const fn max_run(mut self, max_run: Duration) -> Self {
         self.max_run = Some(max_run);
@@ -376,13 +428,6 @@ impl Policy {
         self.max_result
     }
 
-    /// Returns the policy of an [`at_most_once`](crate::Call::at_most_once) call.
-    pub(crate) const fn at_most_once(self) -> Self {
-        Self { is_at_most_once: true, runs_without_key: false, ..self }
-            .on_crash(OnCrash::Refuse)
-            .on_outage(OnOutage::Refuse)
-    }
-
     pub(crate) const fn confirms_writes(&self) -> bool {
         !matches!((self.claim_durability, self.result_durability), (Durability::Acknowledged, Durability::Acknowledged))
     }
@@ -419,6 +464,8 @@ impl Policy {
             Err(ConfigError::Wait)
         } else if !self.claim_durability.is_valid_for(lease) || !self.result_durability.is_valid_for(lease) {
             Err(ConfigError::Durability)
+        } else if self.is_at_most_once && (self.asks_to_rerun() || !matches!(self.on_outage, OnOutage::Refuse)) {
+            Err(ConfigError::AtMostOnce)
         } else {
             Ok(())
         }

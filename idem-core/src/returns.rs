@@ -70,9 +70,10 @@ impl<E: From<Error>> CarriesIdem for E {
     }
 }
 
-/// Classifies an operation's errors. An unclassified error releases the key for a retry with the same arguments.
+/// Classifies an operation's errors by what they prove.
 ///
-/// If several predicates match, the precedence is `unknown`, `keep`, `reject`.
+/// An unclassified error releases the key for a retry with the same arguments, or blocks it under
+/// [`at_most_once`](crate::Policy::at_most_once). If several predicates match, the precedence is `unknown`, `keep`, `reject`.
 ///
 /// ```
 /// use idem::call::Errors;
@@ -80,10 +81,10 @@ impl<E: From<Error>> CarriesIdem for E {
 ///
 /// #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 /// enum PayError {
-///     #[error("the provider did not answer")]
-///     Timeout,
 ///     #[error("the card was declined")]
 ///     Declined,
+///     #[error("the account is closed")]
+///     Closed,
 ///     #[error("{0}")]
 ///     #[serde(skip)]
 ///     Idem(#[from] idem::Error),
@@ -92,13 +93,13 @@ impl<E: From<Error>> CarriesIdem for E {
 /// # #[tokio::main(flavor = "current_thread")] async fn main() {
 /// # let engine = idem::Engine::in_memory();
 /// const ERRORS: Errors<PayError> = Errors::new()
-///     .unknown(|error| matches!(error, PayError::Timeout))
-///     .keep(|error| matches!(error, PayError::Declined));
+///     .reject(|error| matches!(error, PayError::Declined))
+///     .keep(|error| matches!(error, PayError::Closed));
 ///
-/// let charge = || engine.operation("payments.charge").key("order-1").fingerprint(&()).errors(ERRORS);
-/// charge().run(async |_| Err::<u32, _>(PayError::Declined)).await.unwrap_err();
+/// let charge = || engine.operation("payments.charge").key("order-1").at_most_once().errors(ERRORS);
+/// charge().run(async |_| Err::<u32, _>(PayError::Closed)).await.unwrap_err();
 /// let again = charge().run(async |_| Ok(1)).await;
-/// assert!(matches!(again, Err(PayError::Declined)), "replayed");
+/// assert!(matches!(again, Err(PayError::Closed)), "replayed");
 /// # }
 /// ```
 pub struct Errors<E> {
@@ -197,6 +198,8 @@ pub struct Returns<R, E> {
     of_error: fn(E) -> R,
     /// What its errors say.
     pub errors: Errors<E>,
+    /// Whether the caller applies `at_most_once` in its own classification, so that an unselected error releases the key.
+    pub is_exhaustive: bool,
 }
 
 /// Witnesses that an operation may return `R`. The bound is here and nowhere else on a call's way, so that a type that does
@@ -210,6 +213,7 @@ pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
         decode: |codec, payload| R::Value::decode(codec, payload).map(|value| R::from_result(Ok(value))),
         of_error: |error| R::from_result(Err(error)),
         errors: Errors::new(),
+        is_exhaustive: false,
     }
 }
 
@@ -223,6 +227,7 @@ pub const fn returns_mapped<T: Keepable, E>(map_err: fn(Error) -> E) -> Returns<
         decode: |codec, payload| T::decode(codec, payload).map(Ok),
         of_error: Err,
         errors: Errors::new(),
+        is_exhaustive: false,
     }
 }
 

@@ -118,8 +118,22 @@ impl Config {
             Verdict::Release | Verdict::Reject if timeout::is_status(status) && self.blocks_timeouts() => {
                 Verdict::Unknown
             }
-            verdict => verdict,
+            verdict => self.blocking(verdict, status),
         }
+    }
+
+    /// Applies `at_most_once` to a verdict that the handler has not chosen: a server error proves nothing about the side effect.
+    pub(crate) fn blocking(&self, verdict: Verdict, status: StatusCode) -> Verdict {
+        if verdict == Verdict::Release && status.is_server_error() { self.doubtful() } else { verdict }
+    }
+
+    /// Returns the verdict for a failure that may have followed the side effect.
+    pub(crate) fn doubtful(&self) -> Verdict {
+        if self.policy.get_at_most_once() { Verdict::Unknown } else { Verdict::Release }
+    }
+
+    pub(crate) fn requires_key(&self) -> bool {
+        self.is_required || (self.policy.get_at_most_once() && !self.policy.get_run_without_key())
     }
 
     /// A timeout inside the layer may have cancelled the handler, so the crash policy applies.

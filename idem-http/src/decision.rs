@@ -57,7 +57,7 @@ fn read_key(config: &Config, parts: &Parts, outer: Option<&Arc<Protection>>) -> 
         // A signature covers only one of them.
         _ if other.is_some() && other != key => "The request must have only one message ID.",
         None if config.is_webhook => "This endpoint requires a header with the ID of the webhook message.",
-        None if config.is_required => {
+        None if config.requires_key() => {
             "This endpoint requires an idempotency key, such as a UUID. Send the same key with every retry."
         }
         Some(key) if !may_be_short && key.len() < SHORTEST_SHARED_KEY => "The key must have at least 16 characters.",

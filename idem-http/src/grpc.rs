@@ -6,6 +6,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 
 use crate::body::Body;
 use crate::media;
+use crate::config::Config;
 use crate::problem::Problem;
 use crate::verdict::Verdict;
 
@@ -159,16 +160,16 @@ impl StatusReader {
     }
 
     /// Applies `classify` to the HTTP equivalent of the status. A reply without a readable status is no reason to run again.
-    pub(crate) fn verdict(mut self, classify: impl FnOnce(StatusCode) -> Verdict) -> Verdict {
+    pub(crate) fn verdict(mut self, config: &Config, classify: impl FnOnce(StatusCode) -> Verdict) -> Verdict {
         let frame = std::mem::take(&mut self.frame);
         let trailers = String::from_utf8_lossy(frame.get(FRAME_HEADER..).unwrap_or_default());
         for (name, value) in trailers.lines().filter_map(|line| line.split_once(':')) {
             self.trailer(name, value);
         }
         let Some(status) = self.code.map(http_status) else { return Verdict::Keep };
-        match if self.is_problem { status.into() } else { classify(status) } {
+        match if self.is_problem { config.blocking(status.into(), status) } else { classify(status) } {
             // A handler that has sent a message has done some work.
-            Verdict::Reject if self.has_message => Verdict::Release,
+            Verdict::Reject | Verdict::Release if self.has_message => config.doubtful(),
             verdict => verdict,
         }
     }

@@ -157,7 +157,8 @@ impl IdempotencyLayer {
 
     /// Responds with 400 to requests without a key, even under [`Policy::run_without_key`].
     ///
-    /// By default they run unprotected, and are counted with the outcome `without_key`.
+    /// By default they run unprotected, and are counted with the outcome `without_key`. Under [`Policy::at_most_once`], the key is
+    /// required unless the policy also has `run_without_key`.
     #[must_use]
     pub fn required(self) -> Self {
         self.with(|config| config.is_required = true)
@@ -248,7 +249,8 @@ impl IdempotencyLayer {
     /// ```
     ///
     /// Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), a 408 or 504 blocks the key even if this function returns `Release` or
-    /// `Reject`. To allow a retry, put the verdict in the response's extensions.
+    /// `Reject`. Under [`Policy::at_most_once`], so does any 5xx for which it returns `Release`. To allow a retry, put the verdict in
+    /// the response's extensions.
     #[must_use]
     pub fn verdict(self, verdict: fn(StatusCode) -> Verdict) -> Self {
         self.with_storage(|storage| storage.verdict = Some(verdict))

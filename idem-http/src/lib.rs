@@ -51,7 +51,7 @@
 //! | Response compression | outside | Inside, the compressed body is stored. Only gzip and deflate are decoded for a duplicate that does not accept them. |
 //! | Transactions, such as axum-sqlx-tx | inside | Outside, the response is stored before a commit that may never happen. See `examples/sqlx_transaction.rs` in this crate's directory of the repository. |
 //! | Concurrency limits | inside | Outside, they don't count the handlers whose clients have disconnected. |
-//! | Timeouts | usually outside | See the next section. |
+//! | Timeouts | inside, and also outside if you need one there | Only a timeout inside ends a hung handler. Put it inside any concurrency limit. See the next section. |
 //!
 //! If axum's `from_fn` follows the layer in one `ServiceBuilder`, call the layer's `for_axum` to restore the body type that it expects.
 //!
@@ -66,10 +66,13 @@
 //! missing task-local may be the cause, and a retry could repeat the side effect. The outcome is therefore recorded as unknown, which
 //! blocks the key under any crash policy.
 //!
+//! **Give every handler a deadline of its own**, such as a timeout on each request that it sends. Nothing outside the layer ends it, so a
+//! hung handler holds its key and its resources indefinitely. The layer logs a warning if one still runs two minutes after its client left.
+//!
 //! A timeout inside the layer cancels the handler, possibly after its side effect. By default, a retry then runs again. Under
-//! [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), the key is blocked instead. The layer recognizes a timeout by a 408 or 504 response
-//! that carries no [`Verdict`], or by a boxed error of the inner service that is caused by tower's or tokio's `Elapsed` or by an I/O
-//! timeout. If your timeout responds with another status, map that to [`Verdict::Unknown`] with [`verdict`](IdempotencyLayer::verdict).
+//! [`at_most_once`](idem_core::Policy::at_most_once) or [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), the key is blocked instead. The
+//! layer recognizes a timeout by a 408 or 504 response that carries no [`Verdict`], or by a boxed error of the inner service that is
+//! caused by tower's or tokio's `Elapsed` or by an I/O timeout. `at_most_once` also blocks the key after any other 5xx or error.
 //!
 //! # Inside a handler
 //!
@@ -163,7 +166,8 @@
 //! | `DEADLINE_EXCEEDED` | 504 | `Release`, or `Unknown` under `OnCrash::Refuse` |
 //! | all others | 500 | `Release` |
 //!
-//! If the handler has already sent a message, it has done some work, so `Reject` becomes `Release`. The layer's own errors become
+//! If the handler has already sent a message, it has done some work, so `Reject` becomes `Release`. Under `at_most_once`, every `Release`
+//! becomes `Unknown`, except for a 409 without a message. The layer's own errors become
 //! gRPC statuses, as [`Problem`](Problem#grpc) describes.
 //!
 //! # Nested layers
@@ -195,7 +199,7 @@
 //!
 //! - Simultaneous requests with the same key and outer scope can get 409 or 422, even if they come from different users or could be replayed.
 //! - If the layers read different headers, the inner key identifies the request, and a retry must send the same headers as the original.
-//! - Under `OnCrash::Refuse`, a crash can block both records. Resolve the outer one with `run_again`, because a response that you store
+//! - Under `at_most_once` or `OnCrash::Refuse`, a crash can block both records. Resolve the outer one with `run_again`, because a response that you store
 //!   there is replayed to everyone in the outer scope.
 //!
 //! # Without the layer

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use crate::body::BoxError;
 use crate::timeout;
-use crate::verdict::Verdict;
+use crate::verdict::{FromProblem, Verdict};
 
 /// An error response in the `application/problem+json` format of [RFC 9457](https://www.rfc-editor.org/rfc/rfc9457).
 ///
@@ -34,6 +34,10 @@ use crate::verdict::Verdict;
 ///     Ok(charge(&order).await?)
 /// }
 /// ```
+///
+/// On an [`at_most_once`](idem_core::Policy::at_most_once) route, a handler's 5xx problem blocks the key like any other 5xx response,
+/// because the handler may have had a side effect before the nested call failed. If it had none, add [`Verdict::Reject`] to the
+/// response.
 ///
 /// To respond in another format, use [`render_errors`](crate::IdempotencyLayer::render_errors).
 ///
@@ -218,6 +222,7 @@ impl Problem {
     /// Adds what every rendering of this problem needs.
     pub(crate) fn annotate<B>(&self, mut response: Response<B>) -> Response<B> {
         response.extensions_mut().insert(Verdict::from(self.status));
+        response.extensions_mut().insert(FromProblem);
         let headers = response.headers_mut();
         headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
         if let Some(after) = self.retry_after {

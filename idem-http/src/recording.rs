@@ -16,7 +16,7 @@ use crate::grpc::StatusReader;
 use crate::media;
 use crate::relay::Relay;
 use crate::response::{self, KeptResponse};
-use crate::verdict::Verdict;
+use crate::verdict::{FromProblem, Verdict};
 
 /// How long a stream is read after its client has disconnected. Without a limit, an endless one would hold its claim forever.
 const DRAIN_LIMIT: Duration = Duration::from_secs(300);
@@ -83,7 +83,9 @@ pub(crate) async fn record(
     classify: impl Fn(StatusCode) -> Verdict,
     relay: &mut Relay,
 ) -> (Verdict, Recorded) {
-    let explicit = response.extensions().get::<Verdict>().copied();
+    let is_problem = response.extensions().get::<FromProblem>().is_some();
+    let explicit = response.extensions().get::<Verdict>();
+    let explicit = explicit.map(|&verdict| if is_problem { config.blocking(verdict, response.status()) } else { verdict });
     let status =
         StatusReader::new(response.headers()).filter(|_| explicit.is_none() && response.status() == StatusCode::OK);
     if status.is_none() {
@@ -129,7 +131,7 @@ pub(crate) async fn record(
     };
     data.advance(sent);
     let unsent = rest.map(|rest| Response::from_parts(parts, rest.after(excess).after(data)));
-    (status.map_or(Verdict::Keep, |status| status.verdict(classify)), Recorded::Fresh { unsent, kept })
+    (status.map_or(Verdict::Keep, |status| status.verdict(config, classify)), Recorded::Fresh { unsent, kept })
 }
 
 enum End {

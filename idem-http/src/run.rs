@@ -32,6 +32,7 @@ fn endings<E>() -> Returns<Result<Recorded, Unstored<E>>, Unstored<E>> {
     returns.errors = Errors::new()
         .reject(|end: &Unstored<E>| end.verdict() == Verdict::Reject)
         .unknown(|end| end.verdict() == Verdict::Unknown);
+    returns.is_exhaustive = true;
     returns
 }
 
@@ -125,7 +126,7 @@ async fn judge<E: 'static>(
     let config = &protection.config;
     let response = reply.map_err(|error| {
         let is_unknown = timeout::is_error(&error) && config.blocks_timeouts();
-        Unstored::Service(if is_unknown { Verdict::Unknown } else { Verdict::Release }, error)
+        Unstored::Service(if is_unknown { Verdict::Unknown } else { config.doubtful() }, error)
     })?;
     if !protection.stores_response() {
         return Ok(Recorded::unread(response));
@@ -134,7 +135,7 @@ async fn judge<E: 'static>(
     let is_retried = |status: StatusCode| {
         upload.as_ref().is_some_and(Failure::has_happened) && (status.is_client_error() || status.is_server_error())
     };
-    let classify = |status| if is_retried(status) { Verdict::Release } else { config.verdict(status) };
+    let classify = |status| if is_retried(status) { config.blocking(Verdict::Release, status) } else { config.verdict(status) };
     match record(config, response, classify, relay).await {
         (Verdict::Keep, Recorded::Fresh { unsent, .. }) if protection.discards() => {
             Ok(Recorded::Fresh { unsent, kept: KeptResponse::discarded().encode(Codec::Bytes, usize::MAX) })

@@ -11,15 +11,15 @@ use http::StatusCode;
 /// | 1xx, 2xx, and 3xx except 307 and 308 | [`Keep`](Self::Keep) | gets the stored response | gets 422 |
 /// | 307, 308, and 4xx except 408 and 409 | [`Reject`](Self::Reject) | runs | runs, if every earlier attempt was rejected |
 /// | 408, 409, 5xx, or an `Err` of the inner tower service | [`Release`](Self::Release) | runs | gets 422 |
-/// | a [timeout inside the layer](crate#timeouts-and-disconnects) under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse) | [`Unknown`](Self::Unknown) | gets 409 | gets 422 |
 ///
-/// Under `OnCrash::Refuse`, 408 and 504 count as timeouts, which may have cancelled the handler. Other server errors still release the key.
+/// Under [`at_most_once`](idem_core::Policy::at_most_once), a 408, a 5xx or an `Err` is [`Unknown`](Self::Unknown) instead, so duplicates
+/// get 409. Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse) alone, only a [timeout](crate#timeouts-and-disconnects) is.
 ///
 /// # Overriding the default
 ///
 /// [`IdempotencyLayer::verdict`](crate::IdempotencyLayer::verdict) replaces these defaults for a layer, and a verdict in a response's
-/// extensions overrides both. **A handler that returns a 4xx, 5xx, 307 or 308 after its side effect must set one**, or a duplicate
-/// repeats the side effect. With axum:
+/// extensions overrides both. **A handler that returns an error after its side effect must set one**, or a duplicate repeats the side
+/// effect. `at_most_once` makes that unnecessary for a 5xx, but not for a 4xx, 307 or 308. With axum:
 ///
 /// ```
 /// use axum::Extension;
@@ -27,7 +27,7 @@ use http::StatusCode;
 /// use idem::http::Verdict;
 ///
 /// async fn charge() -> (StatusCode, Extension<Verdict>, &'static str) {
-///     (StatusCode::PAYMENT_REQUIRED, Extension(Verdict::Keep), "the card was declined")
+///     (StatusCode::BAD_GATEWAY, Extension(Verdict::Keep), "the card was charged, but no receipt was sent")
 /// }
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +42,10 @@ pub enum Verdict {
     /// [`Engine::resolve`](idem_core::Engine::resolve), for example with a [`KeptResponse`](crate::KeptResponse).
     Unknown,
 }
+
+/// Marks a response that was rendered from a [`Problem`](crate::Problem), whose default verdict says nothing about the rest of the handler.
+#[derive(Clone, Copy)]
+pub(crate) struct FromProblem;
 
 impl From<StatusCode> for Verdict {
     fn from(status: StatusCode) -> Self {

@@ -57,15 +57,21 @@ impl Call {
 
     fn effective_policy(&self, engine: &Engine, in_tx: bool) -> Result<Policy, ConfigError> {
         let base = if in_tx { transaction::inherited(engine.policy()) } else { engine.policy() };
-        let mut policy = self.operation.policy.map_or(base, |own| own.inherit_from(base));
+        let mut own = self.operation.policy;
+        if self.is_at_most_once {
+            let policy = own.unwrap_or(Policy::inherit());
+            // A policy that other operations share must not exempt calls by accident.
+            if policy.runs_without_key && !policy.is_at_most_once {
+                return Err(ConfigError::AtMostOnce);
+            }
+            own = Some(policy.at_most_once());
+        }
+        let mut policy = own.map_or(base, |own| own.inherit_from(base));
         if let Some(site) = self.operation.site {
             policy = site.apply_to(policy);
         }
-        if self.is_at_most_once {
-            if in_tx || self.operation.policy.is_some_and(|own| own.asks_to_repeat()) {
-                return Err(ConfigError::AtMostOnce);
-            }
-            policy = policy.at_most_once();
+        if in_tx && policy.is_at_most_once {
+            return Err(ConfigError::AtMostOnce);
         }
         policy.check_for(|level| engine.store().store().supports(level))?;
         if self.recovers {

@@ -51,7 +51,7 @@ impl Run {
                 Err(error) => returns.refuse(error),
             },
             Verdict::GivenUp(mut given_up) => {
-                if given_up == GivenUp::Released && self.claim.policy.is_at_most_once {
+                if given_up == GivenUp::Released && self.claim.policy.is_at_most_once && !returns.is_exhaustive {
                     given_up = GivenUp::Unknown;
                 }
                 self.release(given_up).await;

@@ -135,7 +135,7 @@ impl Run {
 /// holds the transaction's connection and locks. There, the other settings are errors.
 pub(super) fn inherited(policy: Policy) -> Policy {
     let on_crash = if policy.on_crash == OnCrash::Recover { OnCrash::Refuse } else { policy.on_crash };
-    Policy { on_conflict: OnConflict::Refuse, max_attempts: None, on_crash, ..policy }
+    Policy { on_conflict: OnConflict::Refuse, max_attempts: None, on_crash, is_at_most_once: false, ..policy }
         .durability(Durability::Acknowledged)
 }
 

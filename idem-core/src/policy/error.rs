@@ -30,7 +30,7 @@ pub enum ConfigError {
     UnsupportedDurability,
     /// [`Fallback::overlap`](crate::Fallback::overlap) does not name one old location for each operation.
     Overlap,
-    /// An [`at_most_once`](crate::Call::at_most_once) call runs in a transaction, or has a policy that allows a repeat.
+    /// An [`at_most_once`](Policy::at_most_once) call runs in a transaction, or has a policy that allows a repeat.
     AtMostOnce,
 }
 
@@ -50,7 +50,8 @@ impl ConfigError {
                 "`overlap` allows one old store and one old name per operation, and neither `before_tx` nor `first_release`"
             }
             Self::AtMostOnce => {
-                "`at_most_once` cannot be used with a transaction, `OnCrash::Rerun`, `RunUnprotected` or `run_without_key`"
+                "`at_most_once` cannot be used with a transaction, `OnCrash::Rerun` or `RunUnprotected`, and with \
+                 `run_without_key` only as `Policy::at_most_once().run_without_key()`"
             }
             Self::Durability => {
                 "a durability level needs a timeout between 1 ms and a quarter of the lease (25 s at most), \

@@ -37,6 +37,12 @@ impl Policy {
         get_result_durability, result_durability: Durability;
     }
 
+    /// Returns whether [`at_most_once`](Self::at_most_once) is set.
+    #[must_use]
+    pub const fn get_at_most_once(&self) -> bool {
+        self.is_at_most_once
+    }
+
     /// Returns whether [`run_without_key`](Self::run_without_key) is set.
     #[must_use]
     pub const fn get_run_without_key(&self) -> bool {

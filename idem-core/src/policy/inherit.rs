@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{OnOutage, OnUnrecorded, Policy};
+use super::{OnUnrecorded, Policy};
 use crate::durability::Durability;
 use crate::lease::Loss;
 use crate::protocol::OnCrash;
@@ -69,6 +69,7 @@ impl Policy {
         if !self.named.inherits_others {
             return self;
         }
+        self.is_at_most_once |= base.is_at_most_once && !self.asks_to_rerun();
         inherit!(Lease: lease, Retention: retention, MaxResult: max_result, MaxRun: max_run, MaxAttempts: max_attempts);
         inherit!(OnCrash: on_crash, OnConflict: on_conflict, OnOutage: on_outage, OnUnrecorded: on_unrecorded);
         inherit!(CancelOn: cancel_on, CancelOn: runs_on_lost, RunWithoutKey: runs_without_key);
@@ -94,11 +95,9 @@ impl Policy {
         self
     }
 
-    /// Returns whether a setter has allowed the body to run again after a crash, or to run unprotected.
-    pub(crate) fn asks_to_repeat(&self) -> bool {
-        (self.named.has(Setting::OnCrash) && self.on_crash == OnCrash::Rerun)
-            || self.on_outage == OnOutage::RunUnprotected
-            || self.runs_without_key
+    /// Returns whether a setter has allowed the body to run again after a crash.
+    pub(super) const fn asks_to_rerun(&self) -> bool {
+        self.named.has(Setting::OnCrash) && matches!(self.on_crash, OnCrash::Rerun)
     }
 
     /// Returns the settings that this policy never named, and whose defaults protect less than `base` does.
@@ -116,6 +115,8 @@ impl Policy {
             (Setting::ClaimDurability, "claim_durability", waits(base.claim_durability)),
             (Setting::ResultDurability, "result_durability", waits(base.result_durability)),
         ];
-        settings.into_iter().filter(|(setting, _, is_weaker)| *is_weaker && !self.named.has(*setting)).map(|it| it.1)
+        let may_repeat = base.is_at_most_once && !self.is_at_most_once && !self.asks_to_rerun();
+        let weaker = settings.into_iter().filter(|(setting, _, is_weaker)| *is_weaker && !self.named.has(*setting));
+        weaker.map(|it| it.1).chain(may_repeat.then_some("at_most_once"))
     }
 }

@@ -23,7 +23,7 @@ use send_wrapper::SendWrapper;
 use crate::body::{Body, BoxError};
 use crate::nesting::Protection;
 use crate::request::Pattern;
-use crate::verdict::Verdict;
+use crate::verdict::{FromProblem, Verdict};
 
 pub(super) fn request_head(request: &ServiceRequest) -> Result<Parts, http::Error> {
     let version = match request.version() {
@@ -76,6 +76,9 @@ pub(super) fn from_response(
     if let Some(&verdict) = head.extensions().get::<Verdict>() {
         copy.extensions_mut().insert(verdict);
     }
+    if head.extensions().contains::<FromProblem>() {
+        copy.extensions_mut().insert(FromProblem);
+    }
     (copy, head.set_body(size))
 }
 
@@ -90,6 +93,9 @@ pub(super) fn to_response(copy: Response<Body>) -> HttpResponse {
     }
     if let Some(&verdict) = parts.extensions.get::<Verdict>() {
         response.extensions_mut().insert(verdict);
+    }
+    if parts.extensions.get::<FromProblem>().is_some() {
+        response.extensions_mut().insert(FromProblem);
     }
     response
 }
