@@ -179,7 +179,8 @@ impl Call {
         Judged { call: self, errors }
     }
 
-    /// Sets a lookup that determines the outcome of a crashed attempt before the body runs. See [`Judged::recover`].
+    /// Sets a lookup that determines an unknown outcome before the body runs. Use it with [`at_most_once`](Self::at_most_once).
+    /// See [`Judged::recover`].
     pub fn recover<T, E, A: AsyncFnOnce() -> Result<Option<T>, E>>(self, recover: A) -> Recovering<E, A> {
         self.errors(Errors::new()).recover(recover)
     }
@@ -269,6 +270,9 @@ impl<E> Judged<E> {
     /// [`UnknownOutcome`](crate::ErrorKind::UnknownOutcome). If the lookup fails or crashes, the next call tries it again,
     /// even if the key has reached [`max_attempts`](Policy::max_attempts). That limit still applies to the body.
     ///
+    /// By default, only a crash leaves an unknown outcome, and a retry after a timeout runs the body without a lookup. Add
+    /// [`at_most_once`](Call::at_most_once), so that the lookup also follows every unclassified error.
+    ///
     /// If the body starts with its own "already exists" check, move the check here. Otherwise an attempt that writes a row
     /// and then fails is turned into a stored success by the next attempt.
     ///
@@ -282,6 +286,7 @@ impl<E> Judged<E> {
     ///     .operation("payments.charge")
     ///     .key(order)
     ///     .fingerprint(&order)
+    ///     .at_most_once()
     ///     .recover(async || look_up(order).await)
     ///     .run(async |_| charge(order).await)
     ///     .await?;

@@ -1,4 +1,4 @@
-//! Everything that the attribute's expansion calls. Not public API: the attribute works with exactly this release.
+//! Runtime support for the attribute's expansion, idem-http and idem-testing. Not public API: they require exactly this release.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -19,6 +19,7 @@ pub use crate::fingerprint::{Argument, FingerprintBuilder};
 pub use crate::key::KeyOnly;
 pub use crate::returns::{Returns, returns, returns_mapped};
 pub use crate::site::Site;
+pub use crate::telemetry::throttle::Throttle;
 
 impl Site {
     /// The operation of this function.
@@ -109,6 +110,14 @@ impl Ready {
 )]
 pub const fn transaction_without_tx() {}
 
+/// Warns at compile time about a `recover` that no error leads to.
+#[deprecated(
+    since = "0.1.5",
+    note = "this `recover` runs only after a crash, so a retry after a timeout repeats the side effect without a lookup; \
+            add `at_most_once`, or write `unknown = |_| false` to cover only crashes on purpose"
+)]
+pub const fn recover_without_at_most_once() {}
+
 /// A type that a detached call can copy and borrow again in its task.
 #[diagnostic::on_unimplemented(
     message = "`detach` needs an owned copy of `{Self}` for its task",
@@ -150,8 +159,8 @@ impl<T: ?Sized> fmt::Debug for Copied<T> {
     }
 }
 
-/// Runs a whole call in a task of its own: if its caller goes away, it goes on. The engine and the tracing span are taken along,
-/// other task-locals are not.
+/// Runs a call in its own task, so that it continues if its caller is dropped. The task inherits the engine and the tracing
+/// span, but no other task-locals.
 pub async fn detached<R, E, F>(site: &'static Site, returns: Returns<R, E>, call: F) -> R
 where
     R: Send + 'static,

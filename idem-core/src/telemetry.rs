@@ -3,4 +3,5 @@
 pub(crate) mod instruments;
 pub(crate) mod oldest;
 pub(crate) mod shown;
+pub(crate) mod throttle;
 pub(crate) mod trace;

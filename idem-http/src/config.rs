@@ -8,6 +8,7 @@ use std::{fmt, slice};
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, Uri};
+use idem_core::macros::Throttle;
 use idem_core::{Engine, OnCrash, Operation, Policy};
 
 use crate::admission::Admission;
@@ -38,6 +39,7 @@ pub(crate) enum Scope {
 pub(crate) struct Warnings {
     pub(crate) unnamed: Once,
     pub(crate) overrides: [Once; 6],
+    pub(crate) hung: Throttle,
 }
 
 #[derive(Clone)]

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, Uri};
 use http_body::Body as HttpBody;
+use idem_core::macros::Throttle;
 use idem_core::{Engine, Fingerprint, IdempotencyKey, Policy};
 use serde::Serialize;
 use tokio::task::LocalKey;
@@ -490,7 +491,7 @@ impl IdempotencyLayer {
             is_webhook: false,
             is_actix: false,
             max_request: None,
-            warnings: Arc::new(Warnings { unnamed: Once::new(), overrides: [const { Once::new() }; 6] }),
+            warnings: Arc::new(Warnings { unnamed: Once::new(), overrides: [const { Once::new() }; 6], hung: Throttle::default() }),
             policy: engine.policy(),
             storage: None,
             comparison: None,

@@ -6,7 +6,7 @@
 //! detached(site, returns, async move {
 //!     let __self = __self.get();
 //!     let order = order.get();
-//!     /* the call, with `__self` in place of `self` */
+//!     /* the lookup and the body, with `__self` in place of `self` */
 //! }).await
 //! ```
 
@@ -168,7 +168,11 @@ impl<'ast> Visit<'ast> for Borrows<'_> {
     fn visit_parenthesized_generic_arguments(&mut self, _: &'ast ParenthesizedGenericArguments) {}
 
     fn visit_lifetime(&mut self, lifetime: &'ast Lifetime) {
-        // `#[async_trait]` declares a parameter for each `'_`.
+        // `#[async_trait]` adds this bound to every `impl Trait`, even one that is `'static`.
+        if lifetime.ident == "async_trait" {
+            return;
+        }
+        // It also declares a parameter for each `'_`.
         let is_parameter =
             self.generics.lifetimes().any(|param| param.lifetime == *lifetime && param.bounds.is_empty());
         if lifetime.ident == "_" || is_parameter {

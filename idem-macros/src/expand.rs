@@ -41,7 +41,8 @@
 //!
 //! With `tx = tx` the body borrows the transaction, and the last line becomes three: `claim_in`, `run_unleased`, `record_in`.
 //!
-//! With `detach` all of it is one future, which runs in a task of its own; see `detach.rs`.
+//! With `detach`, `call` is still built in the caller's task, whose task-locals the key and the scope may read. The rest runs
+//! in a task of its own; see `detach.rs`.
 //!
 //! Every path is absolute, since nothing is known of what the function's module imports or defines. Locals have mixed-site
 //! spans, so neither the body nor the user's expressions see them; items cannot have one, so they are in a block of their own.
@@ -70,13 +71,13 @@ pub(crate) fn expand(operation: &Operation) -> TokenStream {
     } else {
         quote_spanned!(here=> #body call.run_pinned(&returns, body).await)
     };
-    let statements = quote_spanned!(here=> #call #recover #run);
+    let statements = quote_spanned!(here=> #recover #run);
     let statements = match &operation.options.detach {
         Some(detach) => detach.expand(&operation.krate, statements),
         None => statements,
     };
-    let warnings = transaction_warnings(operation);
-    let statements = quote_spanned!(here=> #warnings let site = #site; #returns #statements);
+    let warnings = [transaction_warnings(operation), recover_warning(operation)];
+    let statements = quote_spanned!(here=> #(#warnings)* let site = #site; #returns #call #statements);
     let block = match &function.body {
         // The user's own braces, or what is said of the function as a whole would be said of its body.
         Body::Plain { span, .. } => braced(statements, *span),
@@ -103,6 +104,16 @@ fn transaction_warnings(operation: &Operation) -> TokenStream {
         quote_spanned!(ident.span()=> #(#attrs)* #krate::__private::transaction_without_tx();)
     };
     operation.arguments.iter().map(|argument| &argument.binding).filter(is_unchecked).map(warning).collect()
+}
+
+/// Warns about a `recover` that would run only after a crash, unless the attribute says that this is intended.
+fn recover_warning(Operation { options, krate, .. }: &Operation) -> TokenStream {
+    let recover = options.recover.iter().filter(|_| !options.at_most_once && options.unknown.is_none());
+    let warning = |recover: &Expr| {
+        let krate = located_at(krate, recover.span());
+        quote_spanned!(recover.span()=> #krate::__private::recover_without_at_most_once();)
+    };
+    recover.map(warning).collect()
 }
 
 /// `let call = …;`: who calls, and with what key and arguments. They are read now and borrowed no longer.

@@ -5,6 +5,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
+use std::thread::panicking;
 
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -158,6 +159,21 @@ impl Run {
         match self.claim.policy.cancel_on {
             Some(least) => self.claim.lease.lost(least).await,
             None => std::future::pending().await,
+        }
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        // A panic has its own message, and neither a transaction nor an unprotected call leaves a claim behind.
+        let is_running = !self.span.has_ended() && !self.claim.is_ending() && self.began.is_some();
+        if is_running && self.pending.is_renewed() && !panicking() && self.claim.instruments.drop_warning.is_due() {
+            tracing::warn!(
+                parent: self.span.span(),
+                operation = self.claim.claim.identity.name(),
+                "a running body was dropped, which counts as a crash, so a duplicate may repeat its side effect or find the \
+                 key blocked; let calls finish with `detach`, and await `Engine::shutdown` before the process exits"
+            );
         }
     }
 }

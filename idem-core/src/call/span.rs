@@ -97,6 +97,10 @@ impl CallSpan {
         }
     }
 
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Relaxed)
+    }
+
     /// Ends a lookup, which does not count as a call.
     pub(crate) fn end_uncounted(&self) {
         self.has_ended.store(true, Ordering::Relaxed);
@@ -153,7 +157,7 @@ impl CallSpan {
                 let fence = error.fence().map(Fence::get);
                 tracing::error!(parent: &self.span, operation, outcome, fence, cause, "{}", error.failure());
             }
-            ErrorKind::Store(_) if self.instruments.warns_of_store() => {
+            ErrorKind::Store(_) if self.instruments.store_warning.is_due() => {
                 let store = error.location();
                 tracing::warn!(parent: &self.span, operation, outcome, store, cause, "{}", error.failure());
             }

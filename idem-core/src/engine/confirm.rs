@@ -100,7 +100,7 @@ impl Engine {
                     cause,
                     "the outcome is not durable yet; it will be written again while its lease lasts"
                 );
-            } else if instruments.warns_of_store() {
+            } else if instruments.store_warning.is_due() {
                 tracing::warn!(operation, op, fence, cause, "a record did not reach its durability level");
             }
         })

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, Once, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use super::oldest::Oldest;
-use crate::clock::{self, Instant};
+use super::throttle::Throttle;
+use crate::clock;
 use crate::metrics::facade::{Counter, Gauge, Histogram, RecorderId, Recorders, counter, gauge, histogram};
 use crate::metrics::{
     ALL, CALLS, COUNTED_SINCE_SECONDS, IN_FLIGHT, MetricKind, NOT_DURABLE, OLDEST_RUNNING_SECONDS, STORE_ERRORS,
@@ -39,7 +40,8 @@ pub(crate) struct Instruments {
     in_flight: Gauge,
     pub(crate) oldest: Arc<Oldest>,
     store: Arc<StoreTimes>,
-    warned_of_store: Mutex<Option<Instant>>,
+    pub(crate) store_warning: Throttle,
+    pub(crate) drop_warning: Throttle,
     /// Guards the warning about a policy that weakens the engine's.
     pub(crate) weak_policy: Once,
 }
@@ -63,8 +65,6 @@ const OUTCOMES: [&str; 24] = [
     "panicked", "dropped", "mismatch", "invalid_key", "unknown_outcome", "exhausted", "lease_lost", "store_error",
     "not_durable", "shut_down", "unrecorded", "result_not_kept", "undecodable", "corrupt", "config",
 ];
-/// During an outage, a warning for each call would flood the log.
-const BETWEEN_WARNINGS: Duration = Duration::from_secs(60);
 
 impl Instrumentation {
     /// The instruments of the operation `name`; its first call registers them, so that they count from 0.
@@ -131,7 +131,8 @@ impl Instruments {
             in_flight: gauge(IN_FLIGHT, &labels),
             oldest: Oldest::new(gauge(OLDEST_RUNNING_SECONDS, &labels)),
             store,
-            warned_of_store: Mutex::default(),
+            store_warning: Throttle::default(),
+            drop_warning: Throttle::default(),
             weak_policy: Once::new(),
             operation,
         }
@@ -177,16 +178,6 @@ impl Instruments {
         if let Some(counter) = self.not_durable.get(op) {
             counter.increment(1);
         }
-    }
-
-    /// Whether to warn of a store that refused a call: only now and then.
-    pub(crate) fn warns_of_store(&self) -> bool {
-        let mut warned = self.warned_of_store.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = warned.is_none_or(|at| at.elapsed() >= BETWEEN_WARNINGS);
-        if is_due {
-            *warned = Some(Instant::now());
-        }
-        is_due
     }
 
     /// Counts a body as running until the guard is dropped, however the body ends.
