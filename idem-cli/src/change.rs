@@ -69,7 +69,8 @@ impl Change {
             Self::Store(outcome) => record.state.kept() == Some((outcome.ending, &outcome.kept)),
             Self::Erase => record.state.kept().is_some_and(|(_, kept)| *kept == Kept::nothing()),
             Self::Unknown => matches!(record.state, State::Unknown(_)),
-            Self::RunAgain | Self::Forget => matches!(record.state, State::Released(_)) && record.attempt == 0,
+            Self::RunAgain => matches!(record.state, State::Released(_)) && record.attempt == 0,
+            Self::Forget => Self::RunAgain.is_made(record) && record.fingerprint.is_none(),
         }
     }
 
@@ -114,9 +115,13 @@ impl Change {
                 ("Revoke the lease.", "Runs the operation, possibly concurrently with this attempt.")
             }
             _ if has_result => ("Delete the record and its result.", "Runs the operation and repeats its side effect."),
-            _ => (
+            Self::Forget => (
+                "Free the key, and forget its attempts and arguments.",
+                "Runs the operation with any arguments. If the side effect did happen, it is repeated.",
+            ),
+            Self::RunAgain => (
                 "Free the key and reset its attempts.",
-                "Runs the operation. If the side effect did happen, it is repeated.",
+                "Runs the operation with the same arguments. If the side effect did happen, it is repeated.",
             ),
         };
         (change.to_owned(), next)

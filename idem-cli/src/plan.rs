@@ -133,8 +133,8 @@ impl Plan {
         }
         let is_plain = match *self.change {
             Change::Store(_) => is_made || status == Expect::Unknown,
-            Change::RunAgain | Change::Forget => matches!(status, Expect::Unknown | Expect::Released),
-            Change::Erase | Change::Unknown => false,
+            Change::RunAgain => matches!(status, Expect::Unknown | Expect::Released),
+            Change::Erase | Change::Unknown | Change::Forget => false,
         };
         let is_repeat = is_made && is_plain;
         if is_repeat || self.expect.contains(&status) {
@@ -202,7 +202,7 @@ impl Plan {
             });
         }
         let amending = engine.amend(&self.id, self.expected(checked.status));
-        if matches!(*self.change, Change::RunAgain | Change::Forget) {
+        if matches!(*self.change, Change::Forget) {
             return amending.forget().await;
         }
         let amending = retention.into_iter().fold(amending.durability(durability), Amending::retention);

@@ -1,4 +1,4 @@
-//! Names of release 0.1.0, kept so that its programs still compile. Nothing else in the crate depends on them.
+//! Names of earlier releases, kept so that their programs still compile. Nothing else in the crate depends on them.
 
 #![allow(
     deprecated,
@@ -7,6 +7,7 @@
 )]
 
 mod calls;
+mod forget;
 mod settings;
 mod settle;
 

@@ -54,8 +54,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(25);
 /// - A failover must fit in two thirds of the lease, or a duplicate can take over from a live worker.
 /// - Unconfirmed outcomes count toward the memory budget for deferred writes, so a busy engine refuses new claims while a
 ///   replica is down.
-/// - `run_again` and `forget` are not confirmed. Until a result is confirmed or its lease ends, its worker treats `forget` as a
-///   loss and restores the result.
+/// - `run_again` and `forget` are not confirmed, so repeat them if a failover follows.
 /// - A primary that restarts empty before any failover also empties its replicas. Enable `appendonly` on every node.
 /// - Resharding does not wait for the target's replicas, so a failover of the target right afterward can lose moved records.
 /// - During a migration, records in the old store are only as durable as that store.

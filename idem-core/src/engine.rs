@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod builder;
 mod confirm;
 pub(crate) mod fallback;
+pub(crate) mod forget;
 mod names;
 pub(crate) mod nesting;
 pub(crate) mod owned;
@@ -227,7 +228,7 @@ impl Engine {
     }
 
     /// Returns the engines of all stores that hold records, starting with the current one.
-    fn stores(&self) -> Vec<&Self> {
+    pub(crate) fn stores(&self) -> Vec<&Self> {
         let mut all = self.old_engines();
         // Without any store, requests still go to the placeholder, whose error explains the problem.
         if all.is_empty() || self.store().store().type_of() != TypeId::of::<NoStore>() {

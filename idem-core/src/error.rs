@@ -220,7 +220,7 @@ impl Error {
     }
 
     /// Returns the identity with which to [inspect](crate::Engine::inspect), [resolve](crate::Engine::resolve) or
-    /// [forget](crate::Engine::forget) the record, or `None` if the call failed before it had one.
+    /// [amend](crate::Engine::amend) the record, or `None` if the call failed before it had one.
     #[must_use]
     pub fn identity(&self) -> Option<&Identity> {
         self.0.identity.as_ref()

@@ -38,6 +38,9 @@ const LONGEST_TTL: u64 = 3650 * 86_400_000;
 /// subtracted from the count.
 const WITHDRAWN_FLOOR: u64 = 9_999_999_999_999;
 
+/// The floor of a tombstone: a released record that stands in for a deleted result, so that no late write restores it.
+const TOMBSTONE_FLOOR: u64 = 9_999_999_999_998;
+
 /// A stored record and its remaining TTL.
 #[derive(Debug, Clone, Copy)]
 pub struct Stored<'a> {
@@ -88,6 +91,11 @@ impl<R> Step<R> {
 }
 
 impl Stored<'_> {
+    /// Returns whether this is a tombstone, which the administrative API treats as absent.
+    fn is_tombstone(&self) -> bool {
+        matches!(self.record.state, State::Released(Owner { floor: TOMBSTONE_FLOOR, .. }))
+    }
+
     /// Returns the write that makes this record `record` on behalf of an operator. It never shortens the TTL unless `ttl`
     /// `is_exact`, in which case the TTL is set even if nothing else changes.
     fn rewrite(&self, record: Record, ttl: u64, is_exact: bool) -> Write {

@@ -6,12 +6,15 @@
 -- ARGV[3]  the record to write if there is none; '' to forget
 -- ARGV[4]  the minimum TTL, in ms
 -- ARGV[5]  '1' to set exactly that TTL, else '0'
+-- ARGV[6]  to forget the arguments and any crash too, the owner token for a tombstone; else ''
 --
 -- Replies: 'amended' {'already', the record's header} 'running' 'changed' 'absent' {'corrupt', word}
 
 -- include record.lua
 
 local key, expected, fence, first, ttl, is_exact = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5] == '1'
+local token = ARGV[6]
+local resets = first == '' and token ~= ''
 
 -- Whether the record is what this request, or the same command run earlier, leaves behind.
 local function is_applied(raw)
@@ -21,6 +24,7 @@ local function is_applied(raw)
   end
   if first == '' then
     return follows and string.find(raw, '^1R') and string.sub(raw, 16, 18) == '---'
+        and (not resets or string.sub(raw, 4, 4) == '-')
   end
   if not follows or string.sub(raw, 2, 2) ~= string.sub(first, 2, 2) then
     return false
@@ -30,16 +34,16 @@ local function is_applied(raw)
 end
 
 local raw = translate_origin(redis.call('GET', key))
-if not raw then
+local wrong = raw and damage(raw)
+if wrong then
+  return {'corrupt', wrong}
+end
+if not raw or is_tombstone(raw) then
   if expected ~= '' or first == '' then
     return 'absent'
   end
   redis.call('SET', key, first, 'PX', ttl)
   return 'amended'
-end
-local wrong = damage(raw)
-if wrong then
-  return {'corrupt', wrong}
 end
 
 local state = string.sub(raw, 2, 2)
@@ -67,6 +71,14 @@ if first ~= '' then
   local arguments = string.sub(raw, 4, 4) == '-' and first or raw
   local header = string.sub(first, 1, 15) .. string.sub(attempt, 16, 18) .. string.sub(arguments, 19, 40)
   rewrite(key, raw, header .. string.sub(first, 41), ttl, is_exact)
+elseif resets then
+  local owner = (state == 'C' or state == 'F') and token .. TOMBSTONE_FLOOR or string.sub(raw, 41, 75)
+  -- Redis stops enforcing its memory limit once a script has written, so a full server can forget too.
+  local left = redis.call('PTTL', key)
+  if left > 0 then
+    redis.call('PEXPIRE', key, left)
+  end
+  rewrite(key, raw, '1R--' .. fence .. string.rep('-', 25) .. owner .. 'n', ttl, is_exact)
 elseif state == 'C' or state == 'F' then
   redis.call('DEL', key)
 else

@@ -7,6 +7,8 @@
 local DIGITS = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
 -- The floor of a withdrawn takeover: its lease has expired, and its attempt is no longer counted.
 local WITHDRAWN_FLOOR = '9999999999999'
+-- The floor of a tombstone: a released record that stands in for a deleted result.
+local TOMBSTONE_FLOOR = '9999999999998'
 -- The fingerprint that matches every call.
 local ANY_ARGUMENTS = '-any-arguments--------'
 
@@ -33,6 +35,11 @@ local function damage(raw)
     return 'unreadable'
   end
   return nil
+end
+
+-- Whether a readable record is a tombstone, which an operator's request treats as absent.
+local function is_tombstone(raw)
+  return string.sub(raw, 2, 2) == 'R' and string.sub(raw, 63, 75) == TOMBSTONE_FLOOR
 end
 
 -- Whether two unfinished records are of one claim: its fence and its token.

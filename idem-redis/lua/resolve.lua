@@ -23,6 +23,9 @@ local wrong = damage(raw)
 if wrong then
   return {'corrupt', wrong}
 end
+if is_tombstone(raw) then
+  return 'absent'
+end
 if string.sub(raw, 5, 15) ~= fence then
   return 'changed'
 end

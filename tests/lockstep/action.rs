@@ -37,6 +37,7 @@ pub(crate) enum Action {
         status: Option<usize>,
         amendment: Amendment,
         is_ttl_exact: bool,
+        resets: bool,
     },
     Inspect,
     /// The latest request of an owner or a person, once more.
@@ -140,8 +141,10 @@ fn verb() -> impl Strategy<Value = Action> {
             .prop_map(|(of, answered, given_up)| Action::Release { of, answered, given_up }),
         4 => (seen(), resolved(), any::<bool>())
             .prop_map(|(seen, resolution, is_ttl_exact)| Action::Resolve { seen, resolution, is_ttl_exact }),
-        3 => (seen(), prop::option::weighted(0.3, 0_usize..6), amendment(), any::<bool>())
-            .prop_map(|(seen, status, amendment, is_ttl_exact)| Action::Amend { seen, status, amendment, is_ttl_exact }),
+        3 => (seen(), prop::option::weighted(0.3, 0_usize..6), amendment(), any::<[bool; 2]>())
+            .prop_map(|(seen, status, amendment, [is_ttl_exact, resets])| {
+                Action::Amend { seen, status, amendment, is_ttl_exact, resets }
+            }),
         2 => Just(Action::Inspect),
         3 => Just(Action::Again),
     ]

@@ -67,9 +67,9 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
             Action::Resolve { seen, resolution, is_ttl_exact } => {
                 self.resolve(&seen, &resolution, is_ttl_exact, before.as_ref());
             }
-            Action::Amend { seen, status, amendment, is_ttl_exact } => {
+            Action::Amend { seen, status, amendment, is_ttl_exact, resets } => {
                 let mut request = self.new_amend(&seen, status, amendment, before.as_ref());
-                request.is_ttl_exact = is_ttl_exact;
+                (request.is_ttl_exact, request.resets) = (is_ttl_exact, resets);
                 // The second request is the retry after a lost reply.
                 self.amend(&request, before.as_ref());
                 let between = self.place.read();

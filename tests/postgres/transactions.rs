@@ -72,3 +72,19 @@ async fn versions_only_rise() {
     assert!(!advance(3).await && !advance(2).await);
     assert!(advance(4).await);
 }
+
+#[tokio::test]
+async fn an_engine_at_most_once_serves_transactions_and_forgets_their_records() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let store = idem::postgres::PostgresStore::new(&db.pool);
+    let engine = idem::Engine::builder(store).policy(idem::Policy::new().at_most_once()).build().unwrap();
+    let pay = async |cents| {
+        let mut tx = db.pool.begin().await.unwrap();
+        let paid = idem::with_engine(engine.clone(), capture(&mut tx, "order", cents)).await.unwrap();
+        tx.commit().await.unwrap();
+        paid.is_replayed()
+    };
+    assert_eq!([pay(1).await, pay(1).await], [false, true]);
+    assert_eq!(engine.operation("payments.capture").key("order").forget().await, Ok(true));
+    assert_eq!([pay(2).await, pay(2).await], [false, true]);
+}

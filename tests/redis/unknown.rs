@@ -232,6 +232,7 @@ async fn exhausted_attempts_change_nothing_and_a_raised_limit_works_at_once() {
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "released methods keep their behavior")]
 async fn a_running_call_is_forgotten_only_by_force_and_then_fenced_out() {
     let server = server();
     let engine = engine_with(&server, short());

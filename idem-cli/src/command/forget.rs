@@ -15,7 +15,7 @@ Example:
 
 /// Free a key, even a finished one, so that the next call runs again
 ///
-/// The next call runs as attempt 1. If the side effect has already happened, that call repeats it.
+/// The next call runs as attempt 1, with any arguments. If the side effect has already happened, that call repeats it.
 #[derive(clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {

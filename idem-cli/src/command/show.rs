@@ -1,5 +1,6 @@
 //! `idem show`
 
+use idem::call::Fingerprint;
 use idem::store::protocol::{InspectReply, Status};
 use idem::store::record::{Origin, State};
 
@@ -30,7 +31,8 @@ pub(crate) struct Args {
     result: bool,
     /// Also print the key that the body derives with `downstream_key(NAME)`
     ///
-    /// Search for it in the provider's records to find out whether the side effect happened.
+    /// Search for it in the provider's records to find out whether the side effect happened. `with_provider_key` sends
+    /// the same key, followed by -1, -2 and so on after a decline.
     #[arg(long, value_name = "NAME")]
     downstream: Option<String>,
 }
@@ -40,6 +42,7 @@ struct Report<'a> {
     #[serde(flatten)]
     summary: Summary<'a>,
     next_call: &'static str,
+    bound_to_arguments: bool,
     result_bytes: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     result: Option<StoredResult>,
@@ -58,6 +61,8 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         Some((known, record)) => next_call(known.status, &record.state),
         None => "Fails with Corrupt, unless a newer release of idem can read the record.",
     };
+    let fingerprint = reading.record.as_ref().and_then(|record| record.fingerprint);
+    let bound_to_arguments = fingerprint.is_some_and(|fingerprint| fingerprint != Fingerprint::ANY);
     let kept = reading.record.as_ref().and_then(|record| Some(record.state.kept()?.1));
     let kept = kept.filter(|kept| !kept.payload.is_empty());
     let result_bytes = kept.map(|kept| kept.payload.len());
@@ -71,12 +76,20 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         if is_held {
             summary.status = "in_flight";
         }
-        return out.json(&Report { summary, next_call, result_bytes, result });
+        return out.json(&Report { summary, next_call, bound_to_arguments, result_bytes, result });
     }
     let hint = if args.result { "" } else { " (print it with --result)" };
     let size = result_bytes.map_or_else(|| "none".to_owned(), |bytes| format!("{bytes} bytes{hint}"));
     let sent_as = args.downstream.as_ref().map(|name| format!("{} to {name}", id.downstream_key(name)));
+    let arguments = match summary::known(&reading.reply).map(|known| known.status) {
+        _ if !bound_to_arguments => "not bound: any arguments are accepted",
+        Some(Status::Released) => "bound: different arguments fail with Mismatch, until you run `idem forget`",
+        _ => "bound: different arguments fail with Mismatch",
+    };
     let mut more = vec![["Next call", next_call], ["Result", &size]];
+    if reading.record.is_some() && !is_held {
+        more.insert(0, ["Arguments", arguments]);
+    }
     more.extend(sent_as.as_deref().map(|key| ["Sent as", key]));
     out.line(summary::describe(&id, &reading, &more))?;
     result.map_or(Ok(()), |result| out.line(format_args!("\n{result}")))

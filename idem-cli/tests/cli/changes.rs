@@ -193,3 +193,34 @@ async fn a_durability_level_that_the_server_rejects_does_not_hide_the_write() {
     shell.prints(1, &resolve, "the change may have been applied");
     assert_eq!(pay(&engine, "a", 2).await.unwrap(), 1);
 }
+
+#[tokio::test]
+async fn forget_frees_a_key_that_is_bound_after_a_lookup_and_a_decline() {
+    crate::support::on_every_store(async |shop, shell| {
+        for (order, is_declined) in [("a".to_owned(), true), ("long".repeat(100), true), ("b".to_owned(), false)] {
+            let pay = async |card: &str, reply: Result<(), Option<Error>>| {
+                let call = shop.engine.operation("pay").key(&order).fingerprint(card).at_most_once();
+                let errors = Errors::new();
+                let errors = if card == "declined" { errors.reject(|_| true) } else { errors };
+                call.errors(errors).recover(async || Ok(None)).run(async |_| reply).await
+            };
+            let call = shop.engine.operation("pay").key(&order).fingerprint("declined").at_most_once();
+            assert_eq!(call.run(async |_| Err::<(), _>(None::<Error>)).await, Err(None));
+            if is_declined {
+                assert_eq!(pay("declined", Err(None)).await, Err(None));
+            }
+            assert_eq!(pay("good", Ok(())).await.unwrap_err().map(|error| error.kind()), Some(ErrorKind::Mismatch));
+
+            let id = format!("--operation pay --key {order}");
+            shell.prints(0, &format!("idem show {id}"), "bound: different arguments");
+            let command = format!("idem forget {} --yes", shell.target(&id));
+            for _ in 0..2 {
+                shell.prints(0, &command, "is now released");
+            }
+            assert_eq!(shell.show(&id)["bound_to_arguments"], false);
+            assert_eq!(pay("good", Ok(())).await, Ok(()));
+            shop.charge(&order);
+        }
+    })
+    .await;
+}

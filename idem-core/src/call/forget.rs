@@ -1,16 +1,20 @@
-//! Deletes the record of a key whose calls have ended.
+//! Frees a key whose calls have ended.
 
 use std::time::Duration;
 
 use super::Call;
-use crate::durability::Durability;
+use super::locations::{Location, Locations, Parts};
+use crate::engine::Engine;
+use crate::engine::forget::Records;
 use crate::error::{Error, Failure};
 use crate::identity::Identity;
-use crate::protocol::{AmendReply, Expected, InspectReply, Status};
+use crate::protocol::{AmendReply, Status};
+
+const IN_FLIGHT: Failure = Failure::InFlight { retry_after: Duration::from_secs(1) };
 
 impl Call {
-    /// Deletes this key's record, including any stored result, so that the next call runs and may have different arguments.
-    /// Returns `false` if the engine's store has no record of the key.
+    /// Frees this key and deletes any stored result, so that the next call runs, with any arguments. Returns `false` if
+    /// there was nothing to forget. This looks the record up, and then does what [`Amending::forget`](crate::Amending::forget) does.
     ///
     /// The next call derives the same [downstream key](crate::Attempt::downstream_key), so a provider that deduplicates
     /// would skip the new charge. A late duplicate of the old request also runs again. To avoid both, prefer a generation
@@ -27,7 +31,8 @@ impl Call {
     ///
     /// Fails with [`InFlight`](crate::ErrorKind::InFlight) while a call is running, and with
     /// [`UnknownOutcome`](crate::ErrorKind::UnknownOutcome) if the key needs to be [resolved](crate::Engine::resolve)
-    /// first. Nothing is deleted in either case. A [`Store`](crate::ErrorKind::Store) error should be retried.
+    /// first. Nothing is deleted in either case. A [`Store`](crate::ErrorKind::Store) error, which can also come from a fallback
+    /// store, should be retried.
     pub async fn forget(self) -> Result<bool, Error> {
         let name = self.operation.name;
         let invalid = |failure| Error::new(name.clone(), None, failure);
@@ -37,28 +42,29 @@ impl Call {
         let identity = Identity::new(name.clone(), scope.as_ref(), &key);
 
         let error = |failure| Error::new(name.clone(), Some(identity.clone()), failure);
-        let known = match engine.inspect(&identity).await? {
-            InspectReply::Known(known) => known,
-            InspectReply::Absent => return Ok(false),
-            InspectReply::Corrupt(corrupt) => return Err(error(Failure::Corrupt(corrupt))),
-        };
-        let amend = |expected| engine.amend(&identity, expected);
-        let reply = match known.status {
-            Status::InFlight { .. } => AmendReply::Running,
-            Status::Crashed | Status::Unknown => return Err(error(Failure::UnknownOutcome { fence: known.fence })),
-            Status::Completed | Status::Failed => amend(Expected::of(&known)).forget().await?,
-            // A store deletes only finished records. A released one would stay bound to its arguments.
-            Status::Released => match amend(Expected::of(&known)).durability(Durability::Acknowledged).erase().await? {
-                AmendReply::Amended(fence) => amend(Expected::Completed(fence)).forget().await?,
-                reply => reply,
-            },
-        };
-        match reply {
-            // A retry after a lost reply finds the record gone.
-            AmendReply::Amended(_) | AmendReply::Absent => Ok(true),
-            AmendReply::Running | AmendReply::Changed => {
-                Err(error(Failure::InFlight { retry_after: Duration::from_secs(1) }))
+        let first_scope = self.operation.first_scope.as_deref();
+        let parts = Parts { identity: &identity, scope: scope.as_ref(), first_scope, key: &key, in_tx: false };
+        let (locations, stores) = (Locations::new(&engine, &parts, *self.earlier.unwrap_or_default()), engine.stores());
+        let mut records = Records::default();
+        for Location { engine, identity, cutoff, .. } in locations.all {
+            // An engine that serves only transactions has no store of its own.
+            if let Some(store) = stores.iter().find(|store| Some(store.id()) == engine.as_ref().map(Engine::id)) {
+                records.add(store, identity, cutoff).await?.map_err(Failure::Corrupt).map_err(error)?;
             }
+        }
+        for known in records.iter() {
+            match known.status {
+                Status::InFlight { .. } => return Err(error(IN_FLIGHT)),
+                Status::Crashed | Status::Unknown => return Err(error(Failure::UnknownOutcome { fence: known.fence })),
+                Status::Released | Status::Completed | Status::Failed => {}
+            }
+        }
+        if records.iter().all(|known| known.attempt == 0 && !known.is_bound) {
+            return Ok(false);
+        }
+        match records.forget().await? {
+            AmendReply::Amended(_) | AmendReply::Absent => Ok(true),
+            AmendReply::Running | AmendReply::Changed => Err(error(IN_FLIGHT)),
             AmendReply::Corrupt(corrupt) => Err(error(Failure::Corrupt(corrupt))),
         }
     }

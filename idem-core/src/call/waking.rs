@@ -103,7 +103,11 @@ mod tests {
         let others = async {
             sleep(Duration::from_millis(5)).await;
             // To the store in this process no time passes. On another host the lease runs out.
-            engine.forget_running(&identity, fence(&engine, &identity).await).await.expect("an answer");
+            engine
+                .amend(&identity, crate::protocol::Expected::InFlight(fence(&engine, &identity).await))
+                .forget()
+                .await
+                .expect("an answer");
             job(&engine).run(async |_| Ok::<u32, Error>(2)).await.expect("it runs");
             clock::suspend(NIGHT);
             let attempt = kept.take().expect("it began");

@@ -37,14 +37,14 @@ impl Engine {
         Amending { engine: self, identity, expected, options: Options::default() }
     }
 
-    async fn send_amend(&self, request: &Amend) -> Result<AmendReply, Error> {
+    pub(crate) async fn send_amend(&self, request: &Amend) -> Result<AmendReply, Error> {
         let bytes = if let Amendment::Finished(_, kept) = &request.amendment { kept.payload.len() } else { 0 };
         let limit = self.store().timeout_for(bytes);
         self.ask_optional("resolve", &request.identity, limit, |store| store.amend(request)).await
     }
 
     /// Amends the record that has the expected fencing token, and returns the engine of its store.
-    async fn amend_existing(&self, request: &mut Amend) -> Result<(AmendReply, &Self), Error> {
+    pub(super) async fn amend_existing(&self, request: &mut Amend) -> Result<(AmendReply, &Self), Error> {
         let mut unmatched = AmendReply::Absent;
         for (holder, stored) in self.records_of(&request.identity) {
             request.identity = stored;
@@ -90,8 +90,7 @@ impl Engine {
 
 async fn has_record(locations: &[(&Engine, Identity)]) -> Result<bool, Error> {
     for (engine, identity) in locations {
-        let reply = engine.ask("inspect", identity, engine.store().timeout(), |store| store.inspect(identity)).await?;
-        if Finding::of(&reply) != Finding::Absent {
+        if Finding::of(&engine.inspect_here(identity).await?) != Finding::Absent {
             return Ok(true);
         }
     }
@@ -159,8 +158,15 @@ impl Amending<'_> {
         self.write(Amendment::Unknown, Written::Unknown).await
     }
 
-    /// Lets the next call run as attempt 1, and deletes a finished record. If that deletion is repeated, the reply is
-    /// [`AmendReply::Absent`].
+    /// Frees the key, so that the next call runs as its first attempt, with any arguments. If the side effect has happened,
+    /// that call repeats it. `idem forget` and [`Call::forget`](crate::Call::forget) do the same.
+    ///
+    /// A stored result is deleted, and repeating that replies with [`AmendReply::Absent`]. The key's text stays in the store
+    /// until the record would have expired, so that a late write cannot undo the change. An attempt that is still running
+    /// loses its lease, but may run concurrently with the next call until its worker notices.
+    ///
+    /// During a migration, the key's records in the other locations are forgotten too. The expected record goes last, so
+    /// calls see no change if this fails.
     ///
     /// # Errors
     ///
@@ -169,7 +175,7 @@ impl Amending<'_> {
         if self.options != Options::default() {
             return Err(rejected(self.identity, "`forget` takes neither a retention nor a durability level"));
         }
-        self.send(Amendment::Forget).await.map(|(reply, ..)| reply)
+        self.engine.forget_expected(self.identity, self.expected).await
     }
 
     async fn write(self, amendment: Amendment, written: Written) -> Result<AmendReply, Error> {

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::Engine;
 use crate::clock::Instant;
 use crate::error::{Error, Failure};
-use crate::protocol::{Found, List, Page};
+use crate::protocol::{Found, InspectReply, List, Page};
 use crate::store::StoreError;
 use crate::store::client::Client;
 
@@ -89,6 +89,6 @@ impl Listing {
         if page.next.is_none() {
             self.0.pop_front();
         }
-        Ok(Some(page.found))
+        Ok(Some(page.found.into_iter().filter(|found| found.reply != InspectReply::Absent).collect()))
     }
 }

@@ -22,18 +22,21 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
+    /// Fails with [`Store`](crate::ErrorKind::Store) if a request to the store or to a fallback store fails.
     pub async fn inspect(&self, identity: &Identity) -> Result<InspectReply, Error> {
         let mut deciding = InspectReply::Absent;
         for (engine, identity) in &self.records_of(identity) {
-            let reply = engine.ask("inspect", identity, self.store().timeout(), |store| store.inspect(identity)).await;
-            match reply {
-                Ok(reply) if outranks(&reply, &deciding) => deciding = reply,
-                Err(error) if deciding == InspectReply::Absent => return Err(error),
-                _ => {}
+            let reply = engine.inspect_here(identity).await?;
+            if outranks(&reply, &deciding) {
+                deciding = reply;
             }
         }
         Ok(deciding)
+    }
+
+    /// Inspects a record in this engine's own store, without its fallbacks.
+    pub(crate) async fn inspect_here(&self, identity: &Identity) -> Result<InspectReply, Error> {
+        self.ask("inspect", identity, self.store().timeout(), |store| store.inspect(identity)).await
     }
 
     /// Like [`inspect`](Self::inspect), but also returns the record with its stored result, and whether an open transaction
@@ -79,30 +82,6 @@ impl Engine {
     /// ```
     pub fn resolve<'a>(&'a self, identity: &'a Identity, fence: Fence) -> Resolving<'a> {
         Resolving { engine: self, identity, fence, options: Options::default() }
-    }
-
-    /// Frees a key so that the next call runs as attempt 1, provided that `fence` still matches the record. A stored
-    /// result is deleted, after which the key also accepts different arguments.
-    ///
-    /// An attempt keeps its fencing token when it finishes, so this also deletes a result that was stored after you looked.
-    /// [`amend`](Self::amend) checks the status too. A running attempt is not affected; see
-    /// [`forget_running`](Self::forget_running).
-    ///
-    /// # Errors
-    ///
-    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
-    pub async fn forget(&self, identity: &Identity, fence: Fence) -> Result<ResolveReply, Error> {
-        self.resolve(identity, fence).send(Resolution::Forget).await
-    }
-
-    /// Like [`forget`](Self::forget), but also frees a running attempt. Its body continues until the worker notices, so
-    /// it may run concurrently with the next call.
-    ///
-    /// # Errors
-    ///
-    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
-    pub async fn forget_running(&self, identity: &Identity, fence: Fence) -> Result<ResolveReply, Error> {
-        self.resolve(identity, fence).send(Resolution::ForgetRunning).await
     }
 
     /// Lists the attempts of the operation `name` that have an unknown outcome and started more than `older_than` ago.
@@ -310,7 +289,7 @@ impl Resolving<'_> {
         Ok(reply)
     }
 
-    async fn send(self, resolution: Resolution) -> Result<ResolveReply, Error> {
+    pub(crate) async fn send(self, resolution: Resolution) -> Result<ResolveReply, Error> {
         self.request(resolution).await.map(|(reply, ..)| reply)
     }
 
@@ -319,7 +298,7 @@ impl Resolving<'_> {
         let policy = engine.settings().policy;
         let (bytes, least) = match &resolution {
             Resolution::Finished(_, kept) => (kept.payload.len(), millis(policy.retention)),
-            // A crash is remembered for as long as without a person.
+            // Keep the record at least as long as an unresolved one.
             _ => (0, policy.unfinished_ttl(true)),
         };
         let (ttl, is_ttl_exact) = (options.ttl.unwrap_or(least), options.ttl.is_some());

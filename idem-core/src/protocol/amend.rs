@@ -5,7 +5,7 @@ use crate::identity::Identity;
 use crate::record::{Corrupt, Ending, Fence, Kept, Origin, Owner, Record, State, Token};
 
 use super::resolve::freed;
-use super::{InspectReply, Inspection, Status, Step, Stored, Write, inspect};
+use super::{InspectReply, Inspection, Status, Step, Stored, TOMBSTONE_FLOOR, Write, inspect};
 
 /// The request of [`Store::amend`](crate::Store::amend).
 #[derive(Debug, Clone)]
@@ -25,6 +25,9 @@ pub struct Amend {
     pub ttl: u64,
     /// Whether to set exactly `ttl`, even if that is shorter or an earlier request has applied the amendment.
     pub is_ttl_exact: bool,
+    /// Whether [`Amendment::Forget`] also clears the fingerprint and any earlier crash, and leaves a tombstone instead of
+    /// deleting a finished record. [`Amending::forget`](crate::Amending::forget) sets this.
+    pub resets: bool,
 }
 
 /// The status and fencing token that a record must have for an amendment to apply.
@@ -53,7 +56,7 @@ pub enum Amendment {
     Finished(Ending, Kept),
     /// Block the key until its outcome is resolved.
     Unknown,
-    /// Let the next call run as attempt 1. A finished record is deleted.
+    /// Let the next call run as attempt 1. A finished record is deleted, or replaced as [`Amend::resets`] describes.
     Forget,
 }
 
@@ -104,7 +107,7 @@ impl Amend {
     /// Creates a request that keeps a longer TTL. `proposed` becomes the fencing token if no record is expected.
     pub(crate) fn new(identity: Identity, expected: Expected, amendment: Amendment, proposed: Fence, ttl: u64) -> Self {
         let fence = expected.fence().map_or(proposed, |fence| Fence::new(fence.get().saturating_add(1)));
-        Self { identity, expected, amendment, fence, token: Token::random(), ttl, is_ttl_exact: false }
+        Self { identity, expected, amendment, fence, token: Token::random(), ttl, is_ttl_exact: false, resets: false }
     }
 
     /// Returns the record to write if the identity has none, or `None` for [`Amendment::Forget`].
@@ -116,6 +119,13 @@ impl Amend {
             Amendment::Forget => return None,
         };
         Some(Record { fingerprint: Some(Fingerprint::ANY), fence: self.fence, attempt: 1, state })
+    }
+
+    /// Returns the record of a key that is as good as new. Its fencing token makes every earlier write fail.
+    fn reset(&self, state: &State) -> Record {
+        let tombstone = Owner { token: self.token, floor: TOMBSTONE_FLOOR, origin: Origin::AfterRejection };
+        let owner = state.owner().map_or(tombstone, |owner| Owner { origin: Origin::AfterRejection, ..*owner });
+        Record { fingerprint: None, fence: self.fence, attempt: 0, state: State::Released(owner) }
     }
 
     /// Returns whether `record` is what this request, or the same command run earlier, leaves behind.
@@ -131,7 +141,11 @@ impl Amend {
                     ended == *ending && (stored == kept || (is_empty(stored) && is_empty(kept)))
                 }),
                 Amendment::Unknown => matches!(record.state, State::Unknown(_)),
-                Amendment::Forget => matches!(record.state, State::Released(_)) && record.attempt == 0,
+                Amendment::Forget => {
+                    matches!(record.state, State::Released(_))
+                        && record.attempt == 0
+                        && (!self.resets || record.fingerprint.is_none())
+                }
             }
     }
 }
@@ -168,6 +182,7 @@ pub fn amend(stored: Option<Stored<'_>>, request: &Amend) -> Step<AmendReply> {
         (Some(first), _) => {
             Record { fingerprint: record.fingerprint.or(first.fingerprint), attempt: record.attempt.max(1), ..first }
         }
+        (None, state) if request.resets => request.reset(state),
         (None, State::Completed(_) | State::Failed(_)) => return Step { reply: amended, write: Write::Delete },
         (None, State::Released(owner)) => freed(record, owner, owner.origin),
         (None, State::InFlight(owner) | State::Unknown(owner)) => freed(record, owner, Origin::AfterTakeover),

@@ -133,7 +133,7 @@ pub struct Found {
 /// Returns the status of a stored record.
 #[must_use]
 pub fn inspect(stored: Option<Stored<'_>>) -> InspectReply {
-    let Some(stored) = stored else { return InspectReply::Absent };
+    let Some(stored) = stored.filter(|stored| !stored.is_tombstone()) else { return InspectReply::Absent };
     let record = stored.record;
     let status = match &record.state {
         State::InFlight(owner) => match stored.lease_left(owner) {

@@ -25,5 +25,6 @@ impl From<Corrupt> for Reading {
 /// Returns a stored record together with its status.
 #[must_use]
 pub fn read(stored: Option<Stored<'_>>) -> Reading {
+    let stored = stored.filter(|stored| !stored.is_tombstone());
     Reading { reply: inspect(stored), record: stored.map(|stored| stored.record.clone()), is_locked: false }
 }

@@ -56,7 +56,9 @@ pub enum ResolveReply {
 /// A crashed attempt can be resolved even if no call has recorded it as unknown. The fencing token must match.
 #[must_use]
 pub fn resolve(stored: Option<Stored<'_>>, request: &Resolve) -> Step<ResolveReply> {
-    let Some(stored) = stored else { return Step::unchanged(ResolveReply::Absent) };
+    let Some(stored) = stored.filter(|stored| !stored.is_tombstone()) else {
+        return Step::unchanged(ResolveReply::Absent);
+    };
     let (record, resolution) = (stored.record, &request.resolution);
     if record.fence != request.fence {
         return Step::unchanged(ResolveReply::Changed);

@@ -1,5 +1,6 @@
 //! The fallback lookup. `tests/compat` covers it with records that release 0.1.0 wrote.
 
+mod forget;
 mod phases;
 
 use std::future::pending;

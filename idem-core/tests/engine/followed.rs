@@ -175,6 +175,7 @@ async fn a_renewal_that_meets_an_end_without_an_answer_is_no_loss() {
 }
 
 #[tokio::test(start_paused = true)]
+#[expect(deprecated, reason = "released methods keep their behavior")]
 async fn what_is_logged_of_a_lost_lease_is_true_of_a_claim_that_a_person_freed() {
     let (traced, _tracing) = Traced::begin();
     let engine = Watched::new().engine(POLICY);

@@ -222,6 +222,7 @@ async fn a_recorder_that_comes_later_gets_what_happens_from_then_on() {
 }
 
 #[tokio::test(start_paused = true)]
+#[expect(deprecated, reason = "released methods keep their behavior")]
 async fn the_sampler_counts_what_is_in_the_store_and_forgets_what_is_gone() {
     const INTERVAL: Duration = Duration::from_secs(60);
     let recorder = DebuggingRecorder::new();

@@ -82,6 +82,7 @@ async fn status(engine: &Engine) -> (Status, Fence) {
 }
 
 /// Lets the next call run, in one of the two ways that a person has.
+#[expect(deprecated, reason = "released methods keep their behavior")]
 async fn free(engine: &Engine, forget: bool) {
     let (identity, (_, fence)) = (identity(), status(engine).await);
     let answer =
@@ -288,6 +289,7 @@ async fn an_exhausted_operation_runs_again_once_a_person_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
+#[expect(deprecated, reason = "released methods keep their behavior")]
 async fn what_is_forgotten_runs_again_and_what_runs_is_not_forgotten() {
     let engine = engine(POLICY);
     assert_eq!(engine.forget_running(&identity(), Fence::new(1)).await.expect("an answer"), ResolveReply::Absent);

@@ -278,6 +278,7 @@ async fn an_outer_layer_does_not_store_what_an_inner_one_discards() {
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "released methods keep their behavior")]
 async fn a_handler_that_loses_its_lease_is_cancelled() {
     on_each(
         |layer| vec![layer.name("pay").policy(Policy::inherit().lease(Duration::from_secs(3)))],

@@ -25,8 +25,10 @@ pub(crate) async fn amend(route: &mut Route<'_>, key: &str, request: &Amend) -> 
     });
     expected.extend(request.expected.fence().iter().flat_map(|fence| fence.to_text()));
     let first = request.first_record().map(|first| first.to_bytes()).unwrap_or_default();
+    let token = request.token.to_text();
     let reply = AMEND.call(route, key, first.len(), |command| {
         command.arg(&expected).arg(&request.fence.to_text()).arg(&first[..]).arg(request.ttl).arg(request.is_ttl_exact);
+        command.arg(if request.resets { &token[..] } else { &[] });
     });
     Ok(match reply.await?.parts() {
         ("amended", None) => AmendReply::Amended(request.fence),

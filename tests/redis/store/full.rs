@@ -173,3 +173,15 @@ async fn a_person_is_told_and_may_forget_what_finished() {
     is_refused(&full.store.claim(&full.intent.claim_on_crash(OnCrash::Refuse)).await);
     assert_eq!(full.status().await, Some(Status::Crashed));
 }
+
+#[tokio::test]
+async fn a_full_server_can_forget_a_key() {
+    let full = Full::soon();
+    let engine = idem::Engine::new(RedisStore::from_url(&full.server.url()).expect("a URL"));
+    let call = || engine.operation("pay").key("a");
+    assert_eq!(call().run(async |_| Ok::<_, idem::Error>(1)).await, Ok(1));
+    full.is_full(true);
+    assert_eq!(call().forget().await, Ok(true));
+    full.is_full(false);
+    assert_eq!(call().run(async |_| Ok::<_, idem::Error>(2)).await, Ok(2));
+}
