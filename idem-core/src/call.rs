@@ -7,6 +7,7 @@ mod forget;
 mod locations;
 pub(crate) mod mapped;
 mod prepare;
+mod provider_key;
 mod record;
 mod replay;
 pub(crate) mod run;

@@ -53,7 +53,7 @@ pub(crate) fn enclosed<F: Future>(
 /// # }
 /// ```
 #[derive(Clone)]
-pub struct Attempt(Arc<OwnedClaim>);
+pub struct Attempt(pub(super) Arc<OwnedClaim>);
 
 impl Attempt {
     pub(crate) fn new(claim: Arc<OwnedClaim>) -> Self {
@@ -77,13 +77,13 @@ impl Attempt {
     }
 
     /// Returns the identity with which to [inspect](crate::Engine::inspect), [resolve](crate::Engine::resolve) or
-    /// [forget](crate::Engine::forget) the record.
+    /// [amend](crate::Engine::amend) the record.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.0.claim.identity
     }
 
-    /// Returns the attempt number, starting at 1. [`Engine::forget`](crate::Engine::forget) resets the count.
+    /// Returns the attempt number, starting at 1. An operator who frees the key resets the count.
     #[must_use]
     pub fn number(&self) -> u32 {
         self.0.grant.attempt
@@ -103,7 +103,7 @@ impl Attempt {
     }
 
     /// Returns `true` if an earlier attempt may already have performed the side effect, because it crashed, returned an
-    /// `unknown` error or was freed by an operator. This remains `true` for later attempts until one completes.
+    /// `unknown` error or was resolved with `run_again`. This remains `true` for later attempts until one completes.
     #[must_use]
     pub fn is_takeover(&self) -> bool {
         self.0.grant.origin.follows_takeover()
@@ -123,22 +123,21 @@ impl Attempt {
         self.0.lease.remaining()
     }
 
-    /// Derives an idempotency key for a downstream service, such as a payment provider.
+    /// Derives an idempotency key for a downstream service.
     ///
     /// The result is a hash of the identity and `downstream`, as 32 hexadecimal digits. It is the same for every
     /// attempt and in every process.
     ///
-    /// If the body runs again after a crash, the service recognizes the key and does not repeat the side effect.
+    /// If the body runs again after a crash, the service recognizes the key and does not repeat the side effect. A service that
+    /// also repeats its refusals, as payment providers do, needs [`with_provider_key`](Self::with_provider_key) instead.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {
     /// # let engine = idem::Engine::in_memory();
-    /// # let (order, cents) = ("order-1", 4200_u64);
-    /// # struct Stripe;
-    /// # impl Stripe { async fn charge(&self, key: &str, cents: u64) {} }
-    /// # let stripe = Stripe;
-    /// engine.operation("payments.charge").key(order).fingerprint(&cents).run(async |attempt| {
-    ///     stripe.charge(&attempt.downstream_key("stripe"), cents).await;
+    /// # async fn send_receipt(order: &str, idempotency_key: &str) {}
+    /// # let order = "order-1";
+    /// engine.operation("mail.receipt").key(order).run(async |attempt| {
+    ///     send_receipt(order, &attempt.downstream_key("mailer")).await;
     ///     Ok::<_, idem::Error>(())
     /// }).await
     /// # }

@@ -187,8 +187,21 @@ impl Claiming {
         let Guarded { claim, pending } = *guarded;
         let Self { engine: current, policy, nesting, span, running, .. } = *self;
         let (instruments, id, is_ending) = (Arc::clone(span.instruments()), span.span().id(), false.into());
-        let owned = OwnedClaim { claim, continues, grant, policy, lease, instruments, span: id, is_ending, nesting };
-        Ok(Box::new(Run::new(engine.unwrap_or(current), owned, span, pending, running)))
+        let (engine, found_nothing) = (engine.unwrap_or(current), false.into());
+        let owned = OwnedClaim {
+            engine,
+            claim,
+            continues,
+            grant,
+            policy,
+            lease,
+            instruments,
+            span: id,
+            is_ending,
+            found_nothing,
+            nesting,
+        };
+        Ok(Box::new(Run::new(owned, span, pending, running)))
     }
 
     fn guard(&self, engine: &Engine, claim: Claim) -> Box<Guarded> {

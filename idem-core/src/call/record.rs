@@ -42,7 +42,7 @@ impl Run {
         if !self.claim.is_protected() {
             return (returns.answered)(reply, self.unprotected());
         }
-        match returns.verdict(&reply, self.engine.settings().codec, self.claim.policy.max_result) {
+        match returns.verdict(&reply, self.claim.engine.settings().codec, self.claim.policy.max_result) {
             Verdict::Finished(ending, encoded) => match self.complete(ending, encoded).await {
                 Ok(stored) => {
                     self.span.end(if ending == Ending::Completed { "executed" } else { "failed" });
@@ -62,7 +62,7 @@ impl Run {
 
     /// Records the result or error of `recover`.
     pub(super) async fn record_recovered<R, E>(mut self: Box<Self>, returns: &Returns<R, E>, reply: R) -> R {
-        let verdict = returns.verdict(&reply, self.engine.settings().codec, self.claim.policy.max_result);
+        let verdict = returns.verdict(&reply, self.claim.engine.settings().codec, self.claim.policy.max_result);
         let Verdict::Finished(Ending::Completed, encoded) = verdict else {
             if self.claim.policy.max_attempts.is_some() {
                 // The body did not run, so the claim must not count toward the limit.

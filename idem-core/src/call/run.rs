@@ -13,7 +13,6 @@ use super::attempt::Attempt;
 use super::span::CallSpan;
 use super::waking::Waking;
 use crate::clock::Instant;
-use crate::engine::Engine;
 use crate::engine::owned::OwnedClaim;
 use crate::engine::pending::Pending;
 use crate::error::Failure;
@@ -24,7 +23,6 @@ use crate::store::transaction::nested;
 
 /// A call that may run its body. [`Pending`] decides what happens if it is dropped.
 pub(crate) struct Run {
-    pub(super) engine: Engine,
     pub(super) claim: Arc<OwnedClaim>,
     pub(super) span: CallSpan,
     pub(super) pending: Pending,
@@ -36,14 +34,8 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(super) fn new(
-        engine: Engine,
-        claim: OwnedClaim,
-        span: CallSpan,
-        pending: Pending,
-        running: TaskTrackerToken,
-    ) -> Self {
-        Self { engine, claim: Arc::new(claim), span, pending, is_guarded: false, began: None, _running: running }
+    pub(super) fn new(claim: OwnedClaim, span: CallSpan, pending: Pending, running: TaskTrackerToken) -> Self {
+        Self { claim: Arc::new(claim), span, pending, is_guarded: false, began: None, _running: running }
     }
 
     /// Starts renewing the lease, if there is one.
@@ -103,7 +95,7 @@ impl Run {
                     let failure = Failure::UnknownOutcome { fence: self.claim.grant.fence };
                     return Err(returns.refuse(self.span.refuse(failure)));
                 }
-                Ok(None) => {}
+                Ok(None) => self.claim.found_nothing.store(true, Ordering::Relaxed),
                 Err(loss) => return Err(returns.refuse(self.lost(loss))),
             }
         }
@@ -120,7 +112,7 @@ impl Run {
         let _running = self.claim.instruments.running();
         let attempt = Attempt::new(Arc::clone(&self.claim));
         let mut loss = pin!(self.loss());
-        let mut waking = Waking::new(&self.claim, &self.engine);
+        let mut waking = Waking::new(&self.claim, &self.claim.engine);
         poll_fn(|cx| {
             let mut polled = Poll::Pending;
             let mut poll = |cx: &mut Context<'_>| {

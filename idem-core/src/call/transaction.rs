@@ -82,11 +82,11 @@ impl Run {
         X: Transaction<Via> + ?Sized,
     {
         self.measure();
-        self.engine.store().store().on_transaction_body();
+        self.claim.engine.store().store().on_transaction_body();
         if !self.claim.is_protected() && !self.is_guarded {
             return (returns.answered)(reply, self.unprotected());
         }
-        let verdict = returns.verdict(&reply, self.engine.settings().codec, self.claim.policy.max_result);
+        let verdict = returns.verdict(&reply, self.claim.engine.settings().codec, self.claim.policy.max_result);
         if !self.claim.is_protected() {
             if matches!(verdict, Verdict::GivenUp(_)) {
                 self.undo_in(tx).await;

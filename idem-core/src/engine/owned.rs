@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tracing::Id;
 
+use super::Engine;
 use super::nesting::Nesting;
 use crate::clock::{Instant, Moment};
 use crate::identity::Identity;
@@ -19,6 +20,8 @@ use crate::telemetry::instruments::Instruments;
 
 /// A claim that this process owns.
 pub(crate) struct OwnedClaim {
+    /// The engine whose store holds the claim.
+    pub(crate) engine: Engine,
     pub(crate) claim: Claim,
     /// The identity of the key's earlier attempts, if the claim has another one.
     pub(crate) continues: Option<Box<Identity>>,
@@ -30,6 +33,8 @@ pub(crate) struct OwnedClaim {
     pub(crate) span: Option<Id>,
     /// Whether its body has ended, so that a renewal may find its outcome instead of the claim.
     pub(crate) is_ending: AtomicBool,
+    /// Whether `recover` has found that the earlier attempts had no side effect.
+    pub(crate) found_nothing: AtomicBool,
     pub(crate) nesting: Nesting,
 }
 
@@ -68,7 +73,7 @@ impl OwnedClaim {
                 self.lease.extend(sent);
                 self.note_lost_record();
             }
-            // Its own end may be what the renewal met: the answer to that end tells.
+            // The renewal may have found this call's own outcome, so the reply to that write decides.
             RenewReply::Lost if !self.is_ending() => self.lose(),
             _ => {}
         }
