@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 
 use crate::body::Body;
-use crate::media;
 use crate::config::Config;
+use crate::media;
 use crate::problem::Problem;
 use crate::verdict::Verdict;
 

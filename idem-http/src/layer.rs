@@ -491,7 +491,11 @@ impl IdempotencyLayer {
             is_webhook: false,
             is_actix: false,
             max_request: None,
-            warnings: Arc::new(Warnings { unnamed: Once::new(), overrides: [const { Once::new() }; 6], hung: Throttle::default() }),
+            warnings: Arc::new(Warnings {
+                unnamed: Once::new(),
+                overrides: [const { Once::new() }; 6],
+                hung: Throttle::default(),
+            }),
             policy: engine.policy(),
             storage: None,
             comparison: None,

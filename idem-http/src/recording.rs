@@ -85,7 +85,8 @@ pub(crate) async fn record(
 ) -> (Verdict, Recorded) {
     let is_problem = response.extensions().get::<FromProblem>().is_some();
     let explicit = response.extensions().get::<Verdict>();
-    let explicit = explicit.map(|&verdict| if is_problem { config.blocking(verdict, response.status()) } else { verdict });
+    let explicit =
+        explicit.map(|&verdict| if is_problem { config.blocking(verdict, response.status()) } else { verdict });
     let status =
         StatusReader::new(response.headers()).filter(|_| explicit.is_none() && response.status() == StatusCode::OK);
     if status.is_none() {

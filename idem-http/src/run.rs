@@ -135,7 +135,8 @@ async fn judge<E: 'static>(
     let is_retried = |status: StatusCode| {
         upload.as_ref().is_some_and(Failure::has_happened) && (status.is_client_error() || status.is_server_error())
     };
-    let classify = |status| if is_retried(status) { config.blocking(Verdict::Release, status) } else { config.verdict(status) };
+    let classify =
+        |status| if is_retried(status) { config.blocking(Verdict::Release, status) } else { config.verdict(status) };
     match record(config, response, classify, relay).await {
         (Verdict::Keep, Recorded::Fresh { unsent, .. }) if protection.discards() => {
             Ok(Recorded::Fresh { unsent, kept: KeptResponse::discarded().encode(Codec::Bytes, usize::MAX) })

@@ -168,3 +168,44 @@ fn the_guides_table_of_errors_is_true() {
         assert!(guide.contains(&row), "{row}");
     }
 }
+
+/// Removes what rustfmt and comments can change.
+fn normalized(code: &str) -> String {
+    let code = code.lines().map(|line| line.split("// ").next().unwrap_or_default());
+    code.flat_map(str::chars).filter(|c| !c.is_whitespace() && *c != ',').collect()
+}
+
+fn read(path: impl AsRef<Path>) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect("text")
+}
+
+#[test]
+fn each_recipe_that_is_no_doctest_has_a_test_with_the_same_code() {
+    let tests = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/api/recipes"), "rs");
+    let tests: Vec<_> = tests.iter().map(|path| normalized(&read(path))).collect();
+    let page = read("docs/recipes.md");
+    let recipes: Vec<_> = page.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    assert_eq!(recipes.len(), tests.len());
+    for recipe in recipes {
+        assert!(tests.iter().any(|test| test.contains(&normalized(recipe))), "{recipe}");
+    }
+}
+
+#[test]
+fn the_manuals_payments_are_the_ones_that_are_tested() {
+    let tested = normalized(&read("tests/api/checkout/payments.rs"));
+    let payment = "#[idempotent(name=\"payments.charge\"key=orderskip(card)";
+    for (page, start, end) in [
+        ("README.md", payment, ")]"),
+        ("docs/recovery.md", payment, ")]"),
+        ("docs/recipes.md", payment, ")]"),
+        ("docs/recipes.md", ".with_provider_key(", ".await"),
+        ("docs/http.md", "fnfor_payments", "}"),
+        ("docs/http.md", "implIntoResponseforPayError", "}}}"),
+        ("docs/queues.md", "Rules::new().permanent(|error|matches!(errorPayError::Declined", "Unreachable"),
+    ] {
+        let text = normalized(&read(page));
+        let shown = text.find(start).and_then(|at| text[at..].split_inclusive(end).next());
+        assert!(shown.is_some_and(|shown| tested.contains(shown)), "{page}: {shown:?}");
+    }
+}

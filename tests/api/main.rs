@@ -1,5 +1,6 @@
 //! Tests of the facade: the macros, the examples and the documentation.
 
+mod checkout;
 mod derived_keys;
 mod documents;
 mod examples;
@@ -8,6 +9,7 @@ mod futures;
 mod messages;
 mod names;
 mod payments;
+mod recipes;
 mod shutdown;
 mod switching;
 mod tutorial;

@@ -3,9 +3,12 @@
 
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use idem::{Codec, Engine, Error, MemoryStore, idempotent, with_engine};
 use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
 
 #[idempotent(key = id)]
 async fn r#match(id: u8) -> Result<u8, Error> {
@@ -76,19 +79,72 @@ impl io::Write for Log {
     }
 }
 
+impl Log {
+    /// Collects this thread's events until the guard is dropped.
+    fn start() -> (Self, impl Sized) {
+        // With a single subscriber, tracing lets a thread that has none disable a call site for all threads.
+        let second = tracing::Dispatch::new(tracing_subscriber::registry());
+        let log = Self::default();
+        let writer = log.clone();
+        let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
+        (log, (tracing::subscriber::set_default(subscriber), second))
+    }
+
+    fn text(&self) -> String {
+        String::from_utf8(self.0.lock().expect("the log").clone()).expect("text")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_bodies_are_reported_once_a_minute() {
+    const SECOND: Duration = Duration::from_secs(1);
+    let ((log, _logging), engine) = (Log::start(), Engine::in_memory());
+    let warnings = || log.text().lines().filter(|line| line.contains("WARN") && line.contains("`detach`")).count();
+    let call = |item: u8| {
+        engine.operation("batch").key(&item).run(async |_| {
+            sleep(2 * SECOND).await;
+            Ok::<_, Error>(())
+        })
+    };
+    call(0).await.unwrap();
+    drop(call(1));
+    assert_eq!(warnings(), 0);
+    for (items, expected) in [(10..30, 1), (30..50, 2)] {
+        timeout(SECOND, join_all(items.map(call))).await.unwrap_err();
+        assert_eq!(warnings(), expected, "{}", log.text());
+        sleep(60 * SECOND).await;
+    }
+}
+
+#[cfg(feature = "axum")]
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_hangs_after_its_client_left_is_reported() {
+    use tower::ServiceExt as _;
+
+    let (log, _logging) = Log::start();
+    let warnings = || log.text().matches("after its client left").count();
+    let handler = async |seconds: String| sleep(Duration::from_secs(seconds.parse().unwrap())).await;
+    let layer = idem::http::IdempotencyLayer::shared(&Engine::in_memory()).name("api");
+    let app = axum::Router::new().route("/", axum::routing::post(handler).route_layer(layer));
+    for (seconds, expected) in [(100, 0), (3600, 1)] {
+        for key in 0..4 {
+            let request = axum::http::Request::post("/").header("idempotency-key", format!("{seconds}-{key:016}"));
+            let sending = app.clone().oneshot(request.body(seconds.to_string()).unwrap());
+            timeout(Duration::from_secs(1), sending).await.unwrap_err();
+        }
+        sleep(Duration::from_secs(130)).await;
+        assert_eq!(warnings(), expected);
+    }
+}
+
 #[tokio::test]
 async fn an_associated_function_without_a_name_is_reported_once_and_keeps_its_records() {
-    // With a single subscriber, tracing lets a thread that has none disable a call site for all threads.
-    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-    let log = Log::default();
-    let writer = log.clone();
-    let _logging =
-        tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(move || writer.clone()).finish());
+    let (log, _logging) = Log::start();
     let engine = Engine::in_memory();
     for _ in 0..2 {
         with_engine(engine.clone(), async { (r#match(1).await.unwrap(), Email::send(1).await.unwrap()) }).await;
     }
-    let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+    let log = log.text();
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("set `name`")).collect();
     assert!(matches!(warnings[..], [only] if only.contains("api::messages::send")), "{log}");
     assert_eq!(engine.operation("api::messages::send").key(&1).forget().await, Ok(true));

@@ -219,3 +219,61 @@ async fn a_forgotten_key_keeps_its_downstream_key() {
     assert_eq!(call().forget().await, Ok(true));
     assert_eq!(charge(2).await, Ok((2, first)));
 }
+
+#[tokio::test]
+async fn operations_inherit_at_most_once_from_the_engine_unless_they_opt_out() {
+    let engine = Engine::builder(idem::MemoryStore::new()).policy(Policy::new().at_most_once()).build().unwrap();
+    let own = Policy::inherit();
+    let policies = [
+        (None, true),
+        (Some(own.lease(5 * SECOND)), true),
+        (Some(own.on_crash(OnCrash::Refuse)), true),
+        (Some(own.run_without_key()), true),
+        (Some(own.on_crash(OnCrash::Rerun)), false),
+        (Some(Policy::new()), false),
+    ];
+    for (key, (policy, blocks)) in policies.into_iter().enumerate() {
+        let call = || policy.into_iter().fold(engine.operation("charge"), idem::call::Operation::policy).key(&key);
+        assert_eq!(call().run(async |_| Err::<(), _>(PayError::Timeout)).await, Err(PayError::Timeout));
+        assert_eq!(call().run(async |_| Ok::<_, PayError>(())).await.is_err(), blocks, "{policy:?}");
+    }
+    let unprotected = engine.operation("charge").policy(own.on_outage(OnOutage::RunUnprotected)).key("a");
+    assert_eq!(kind(unprotected.run(async |_| Ok(())).await), ErrorKind::Config);
+}
+
+#[test]
+fn an_engine_that_contradicts_at_most_once_is_not_built() {
+    let once = Policy::new().at_most_once();
+    let rerun = Policy::new().on_crash(OnCrash::Rerun).at_most_once();
+    for policy in [once.on_crash(OnCrash::Rerun), once.on_outage(OnOutage::RunUnprotected), rerun] {
+        let built = Engine::builder(idem::MemoryStore::new()).policy(policy).build();
+        assert_eq!(built.unwrap_err(), idem::ConfigError::AtMostOnce);
+    }
+}
+
+#[tokio::test]
+async fn at_most_once_runs_keyless_calls_only_on_request() {
+    let engine = Engine::builder(idem::MemoryStore::new()).policy(Policy::new().run_without_key()).build().unwrap();
+    let call = |policy, key: Option<u8>| engine.operation("charge").policy(policy).key(&key).at_most_once();
+    let (once, fail) = (Policy::inherit().at_most_once(), async |_: Attempt| Err::<(), _>(PayError::Timeout));
+    assert_eq!(kind(call(once, None).run(fail).await), ErrorKind::InvalidKey);
+    for key in [None, None, Some(1)] {
+        assert_eq!(call(once.run_without_key(), key).run(fail).await, Err(PayError::Timeout));
+    }
+    assert_eq!(kind(call(once.run_without_key(), Some(1)).run(fail).await), ErrorKind::UnknownOutcome);
+}
+
+#[tokio::test]
+async fn a_body_that_only_makes_nested_calls_can_reject_their_idem_errors() {
+    #[idempotent(key = order, skip(inner), at_most_once,
+        reject = |error| matches!(error, PayError::Idem(error) if !error.may_have_run()))]
+    async fn check_out(inner: &Engine, order: &str) -> Result<u8, PayError> {
+        inner.operation("charge").key(order).run(async |_| Ok(1)).await
+    }
+
+    idem::test_engine!();
+    let stopped = Engine::in_memory();
+    stopped.shutdown(Duration::ZERO).await;
+    assert_eq!(kind(check_out(&stopped, "a").await), ErrorKind::ShutDown);
+    assert_eq!(check_out(&Engine::in_memory(), "a").await, Ok(1));
+}

@@ -13,6 +13,8 @@ pub(crate) enum Step {
     Test,
     /// The other tests: failovers, transactions, the CLI, earlier releases, the model and the project's tools
     Slow,
+    /// The manual's payments, through every sequence of four failures of their provider
+    Payments,
     /// Formatting
     Fmt,
     /// luacheck on the Lua scripts
@@ -66,6 +68,7 @@ pub(crate) const CI: &[Step] = &[
     Step::Clippy,
     Step::Doc,
     Step::Slow,
+    Step::Payments,
     Step::Ui,
     Step::SerdeJson,
     Step::Servers,
@@ -96,6 +99,8 @@ const SERDE_JSON: &str = "serde_json/arbitrary_precision,serde_json/preserve_ord
 const ALERTS: &str = "each_alert_fires_on_its_cause";
 /// The tests that need Chromium.
 const BROWSER: &str = "browser::in_chromium";
+/// A test that keeps every core busy.
+const PAYMENTS: &str = "four_events_never";
 /// A test that runs a build of its own.
 const UI: &str = "mistakes_are_told_once_and_where_they_are";
 
@@ -115,7 +120,8 @@ impl Step {
     pub(crate) fn run(self) -> Result<Outcome, Error> {
         match self {
             Self::Test => suite::quick(),
-            Self::Slow => suite::slow(&[ALERTS, BROWSER, UI]),
+            Self::Slow => suite::slow(&[ALERTS, BROWSER, PAYMENTS, UI]),
+            Self::Payments => check(&mut tests(&["--test", "api", "--", PAYMENTS])?),
             Self::Fmt => {
                 check(&mut cargo(&["fmt", "--all", "--check"]))?.and(cargo(&["fmt", "--check"]).args(brokers::SQS))
             }

@@ -72,3 +72,11 @@ fn outer_middleware_gets_the_original_error() {
         assert!(reply.unwrap_err().as_error::<std::io::Error>().is_some());
     }
 }
+
+#[test]
+fn under_at_most_once_a_server_error_blocks_the_key() {
+    let layer = || shared().policy(Policy::inherit().at_most_once());
+    assert_eq!(seen(send(layer(), ErrorBadGateway, ["a", "a"])), ["502 1", "409"]);
+    let nested = |_| idem::http::Problem::from(idem::ErrorKind::NotDurable).into();
+    assert_eq!(seen(send(layer(), nested, ["a", "a"])), ["503", "409"]);
+}

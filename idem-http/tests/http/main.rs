@@ -4,6 +4,7 @@ mod actix;
 mod admission;
 mod adopters;
 mod allocations;
+mod at_most_once;
 mod between;
 mod clients;
 mod comparison;

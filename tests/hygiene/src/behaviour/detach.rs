@@ -56,7 +56,7 @@ struct Mailer {
 
 impl Mailer {
     #[tracing::instrument]
-    #[idempotent(name = "mail.send", key = (&self.domain, to), detach, recover = self.find(to))]
+    #[idempotent(name = "mail.send", key = (&self.domain, to), detach, at_most_once, recover = self.find(to))]
     async fn send(&self, to: &str, lines: &[String], mut subject: Option<&str>, _: &mut u8) -> Result<String, Error> {
         use std::fmt::{self, Display};
 
@@ -118,4 +118,44 @@ async fn a_detached_call_copies_what_it_borrows() {
     let mailer: &dyn Notify = &mailer;
     assert_eq!(mailer.notify("b", None, (1, 2)).await.unwrap(), "b@example.com None 3");
     assert_eq!(mailer.traced("c").await.unwrap(), "c@example.com");
+}
+
+tokio::task_local!(static TENANT: u8);
+
+fn tenant() -> u8 {
+    TENANT.try_with(|tenant| *tenant).unwrap_or_default()
+}
+
+#[async_trait::async_trait]
+trait Greet {
+    async fn greet(&self, id: u8, name: impl Into<String> + Send + 'static) -> Result<String, Error>;
+}
+
+#[async_trait::async_trait]
+impl Greet for Mailer {
+    #[idempotent(name = "mail.greet", scope = tenant(), key = id, skip(name), detach)]
+    async fn greet(&self, id: u8, name: impl Into<String> + Send + 'static) -> Result<String, Error> {
+        Ok(name.into())
+    }
+}
+
+#[tokio::test]
+async fn a_detached_call_reads_its_identity_and_fingerprint_in_the_callers_task() {
+    #[idempotent(key = (tenant(), id), detach)]
+    async fn keyed(id: u8) -> Result<String, Error> {
+        Ok(Attempt::current().identity().text().to_owned())
+    }
+
+    #[idempotent(key = id, fingerprint = tenant(), detach)]
+    async fn compared(id: u8) -> Result<(), Error> {
+        Ok(())
+    }
+
+    idem::test_engine!();
+    let mailer = Mailer { domain: String::new() };
+    for (tenant, name) in [(1, "first"), (2, "second")] {
+        assert_eq!(TENANT.scope(tenant, mailer.greet(7, name)).await.unwrap(), name);
+        assert!(TENANT.scope(tenant, keyed(7)).await.unwrap().ends_with(&format!("::{tenant}:7")));
+        assert_eq!(TENANT.scope(tenant, compared(7)).await.is_ok(), tenant == 1);
+    }
 }

@@ -74,7 +74,7 @@ trait Flush {
 
 #[async_trait]
 impl Flush for Disk {
-    #[idempotent(name = "flush", key = id, lease = "100ms", map_err = Self::convert, recover = async { Ok(Some(bytes)) })]
+    #[idempotent(name = "flush", key = id, lease = "100ms", map_err = Self::convert, unknown = |_| false, recover = async { Ok(Some(bytes)) })]
     async fn flush(&self, id: u8, bytes: u32) -> io::Result<u32> {
         pending().await
     }

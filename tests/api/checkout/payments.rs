@@ -1,0 +1,189 @@
+//! The manual's payments, and some ways to get them wrong. `documents.rs` checks that the manual has the same options.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use axum::{Extension, Json, Router};
+use idem::http::{IdempotencyLayer, Problem, Verdict};
+use idem::queue::Rules;
+use idem::{Attempt, Engine, OnCrash, Policy, idempotent};
+use serde::{Deserialize, Serialize};
+
+use super::provider::{PayError, Provider};
+
+/// How a request reaches the payment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    Function,
+    /// A route behind the layer, whose handler calls the provider itself.
+    Layer,
+    /// A route whose handler calls the function.
+    Handler,
+    Consumer,
+    ConsumerWithDefaultRules,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protection {
+    AtMostOnce,
+    Lookup,
+    ProviderKey,
+    LookupAndProviderKey,
+    // The others are mistakes.
+    BlockingWhenUnreachable,
+    ConstantKey,
+    KeyPerAttempt,
+    KeyPerRejection,
+    LookupComparingTheCard,
+    LookupAfterCrashesOnly,
+    RefusingCrashesOnly,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Order {
+    pub(super) id: String,
+    pub(super) card: String,
+    pub(super) cents: u64,
+}
+
+#[derive(Clone)]
+pub(super) struct Payments {
+    pub(super) provider: Arc<Provider>,
+    protection: Protection,
+}
+
+impl Payments {
+    pub(super) fn new(protection: Protection) -> Self {
+        Self { provider: Arc::default(), protection }
+    }
+
+    pub(super) async fn pay(&self, Order { id, card, cents }: Order) -> Result<String, PayError> {
+        match self.protection {
+            Protection::AtMostOnce => self.at_most_once(&id, &card, cents).await,
+            Protection::Lookup | Protection::LookupAndProviderKey => self.with_lookup(&id, &card, cents).await,
+            Protection::BlockingWhenUnreachable => self.blocking_when_unreachable(&id, &card).await,
+            Protection::LookupComparingTheCard => self.comparing_the_card(&id, &card).await,
+            Protection::LookupAfterCrashesOnly => self.after_crashes_only(&id, &card).await,
+            _ => self.with_key(&id, &card, cents).await,
+        }
+    }
+
+    #[idempotent(
+        name = "payments.charge",
+        key = order,
+        skip(card),
+        retention = "30d",
+        at_most_once,
+        reject = |error| matches!(error, PayError::Declined | PayError::Unreachable),
+        detach,
+    )]
+    async fn at_most_once(&self, order: &str, card: &str, cents: u64) -> Result<String, PayError> {
+        self.send(card).await
+    }
+
+    #[idempotent(
+        name = "payments.charge",
+        key = order,
+        skip(card),
+        retention = "30d",
+        at_most_once,
+        recover = self.find_charge(order),
+        reject = |error| matches!(error, PayError::Declined | PayError::Unreachable),
+        detach,
+    )]
+    async fn with_lookup(&self, order: &str, card: &str, cents: u64) -> Result<String, PayError> {
+        self.send(card).await
+    }
+
+    #[idempotent(
+        name = "payments.charge",
+        key = order,
+        skip(card),
+        retention = "30d",
+        reject = |error| matches!(error, PayError::Declined | PayError::Unreachable),
+        detach,
+    )]
+    async fn with_key(&self, order: &str, card: &str, cents: u64) -> Result<String, PayError> {
+        self.send(card).await
+    }
+
+    #[idempotent(name = "payments.charge", key = order, skip(card), at_most_once, reject = |error| *error == PayError::Declined)]
+    async fn blocking_when_unreachable(&self, order: &str, card: &str) -> Result<String, PayError> {
+        self.send(card).await
+    }
+
+    #[idempotent(name = "payments.charge", key = order, at_most_once, recover = self.find_charge(order),
+        reject = |error| matches!(error, PayError::Declined | PayError::Unreachable))]
+    async fn comparing_the_card(&self, order: &str, card: &str) -> Result<String, PayError> {
+        self.send(card).await
+    }
+
+    #[idempotent(name = "payments.charge", key = order, skip(card), recover = self.find_charge(order), unknown = |_| false)]
+    async fn after_crashes_only(&self, order: &str, card: &str) -> Result<String, PayError> {
+        self.send(card).await
+    }
+
+    async fn find_charge(&self, _order: &str) -> Result<Option<String>, PayError> {
+        tokio::task::yield_now().await;
+        Ok(self.provider.receipt())
+    }
+
+    async fn send(&self, card: &str) -> Result<String, PayError> {
+        let (attempt, request) = (Attempt::current(), |key| self.provider.charge(Some(key), card));
+        match self.protection {
+            Protection::ProviderKey | Protection::LookupAndProviderKey => {
+                attempt
+                    .with_provider_key("production/charge", request, |error| matches!(error, PayError::Declined))
+                    .await
+            }
+            Protection::KeyPerRejection => {
+                let is_rejected = |error: &_| matches!(error, PayError::Declined | PayError::Unreachable);
+                attempt.with_provider_key("charge", request, is_rejected).await
+            }
+            Protection::ConstantKey => request(attempt.downstream_key("charge")).await,
+            Protection::KeyPerAttempt => request(attempt.downstream_key(&attempt.number().to_string())).await,
+            _ => self.provider.charge(None, card).await,
+        }
+    }
+
+    pub(super) fn route(&self, engine: &Engine, form: Form) -> Router {
+        if form != Form::Layer {
+            let handler = async |State(payments): State<Self>, Json(order)| payments.pay(order).await;
+            return Router::new().route("/", post(handler)).with_state(self.clone());
+        }
+        let layer = IdempotencyLayer::shared(engine).name("payments.charge");
+        let layer = match self.protection {
+            Protection::AtMostOnce => for_payments(layer),
+            Protection::RefusingCrashesOnly => layer.policy(Policy::inherit().on_crash(OnCrash::Refuse)),
+            _ => layer.compare_with(|_, body| serde_json::from_slice(body).ok().map(|order: Order| order.cents)),
+        };
+        let handler = async |State(payments): State<Self>, Json(order): Json<Order>| payments.send(&order.card).await;
+        Router::new().route("/", post(handler).route_layer(layer)).with_state(self.clone())
+    }
+}
+
+fn for_payments(layer: IdempotencyLayer) -> IdempotencyLayer {
+    let month = Duration::from_secs(30 * 86_400);
+    layer.policy(Policy::inherit().at_most_once().retention(month))
+}
+
+impl IntoResponse for PayError {
+    fn into_response(self) -> Response {
+        match self {
+            Self::Declined => StatusCode::PAYMENT_REQUIRED.into_response(),
+            Self::Unreachable => (StatusCode::SERVICE_UNAVAILABLE, Extension(Verdict::Reject)).into_response(),
+            Self::Provider => StatusCode::BAD_GATEWAY.into_response(),
+            Self::Idem(error) => Problem::from(error).into_response(),
+        }
+    }
+}
+
+pub(super) fn rules() -> Rules<PayError> {
+    Rules::new()
+        .permanent(|error| matches!(error, PayError::Declined))
+        .transient(|error| matches!(error, PayError::Unreachable))
+}

@@ -1,0 +1,56 @@
+//! A batch worker.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use idem::{Engine, idempotent};
+
+#[idempotent(name = "invoices.send", key = invoice, retention = "30d")]
+async fn send_invoice(invoice: u64) -> anyhow::Result<()> {
+    deliver(invoice).await // your code
+}
+
+async fn run_batch(invoices: Vec<u64>, shutdown: impl Future) {
+    let send = async |invoice| {
+        if let Err(error) = send_invoice(invoice).await {
+            eprintln!("invoice {invoice} is left for the next run: {error}");
+        }
+    };
+    stream::iter(invoices).take_until(shutdown).for_each_concurrent(20, send).await;
+    Engine::current().shutdown(Duration::from_secs(20)).await;
+}
+
+// The rest tests the recipe.
+
+use std::sync::Mutex;
+
+use idem::admin::{InspectReply, Status};
+use tokio::time::sleep;
+
+static SENT: Mutex<Vec<u64>> = Mutex::new(Vec::new());
+
+async fn deliver(invoice: u64) -> anyhow::Result<()> {
+    SENT.lock().expect("the list").push(invoice);
+    sleep(Duration::from_millis(100)).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_interrupted_batch_leaves_nothing_to_repeat() {
+    let server = test_support::RedisServer::start().unwrap();
+    let invoices = Vec::from_iter(0..100);
+    for stop_at in [30, usize::MAX] {
+        let engine = Engine::new(idem::RedisStore::from_url(&server.url()).unwrap());
+        let shutdown = async {
+            while SENT.lock().unwrap().len() < stop_at {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        idem::with_engine(engine.clone(), Box::pin(run_batch(invoices.clone(), shutdown))).await;
+        let records = engine.list(None).next_page().await.unwrap().unwrap();
+        let is_completed = |reply| matches!(reply, InspectReply::Known(known) if known.status == Status::Completed);
+        assert!(!records.is_empty() && records.iter().all(|found| is_completed(found.reply)));
+    }
+    SENT.lock().unwrap().sort_unstable();
+    assert_eq!(*SENT.lock().unwrap(), invoices);
+}

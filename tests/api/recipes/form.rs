@@ -1,0 +1,34 @@
+//! A double-clicked form.
+
+use idem::idempotent;
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+struct OrderForm {
+    token: String, // <input type="hidden" name="token" value="…">
+    quantity: u32,
+}
+
+#[idempotent(name = "orders.place", scope = user, key = form.token, wait = "10s", detach)]
+async fn place_order(user: u64, form: OrderForm) -> anyhow::Result<u64> {
+    insert_order(user, form.quantity).await // your code, which returns the order's ID
+}
+
+// The rest tests the recipe.
+
+async fn insert_order(_user: u64, _quantity: u32) -> anyhow::Result<u64> {
+    static ORDERS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(1);
+    let id = ORDERS.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    Ok(id)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_second_click_gets_the_order_of_the_first() {
+    idem::test_engine!();
+    let click = |user, quantity| place_order(user, OrderForm { token: "a".into(), quantity });
+    tokio::time::timeout(std::time::Duration::from_millis(200), click(7, 1)).await.unwrap_err();
+    assert_eq!(click(7, 1).await.unwrap(), 1);
+    assert_eq!(click(7, 5).await.unwrap_err().downcast::<idem::Error>().unwrap().kind(), idem::ErrorKind::Mismatch);
+    assert_eq!(click(8, 1).await.unwrap(), 2);
+}
