@@ -21,35 +21,7 @@ pub mod manual;
 /// | Correct, erase or delete a record | [`Engine::amend`] | [`Expected`](admin::Expected), [`Amending`](admin::Amending), [`AmendReply`](admin::AmendReply) |
 /// | Export gauges | [`Engine::sample`] | [`Sampler`] |
 ///
-/// # Example
-///
-/// This job lists the charges that started over five minutes ago and have an unknown outcome, looks each one up at the
-/// payment provider, and records what it finds.
-///
-/// ```
-/// use std::time::Duration;
-///
-/// use idem::admin::ResolveReply;
-/// use idem::{Engine, Error};
-///
-/// async fn reconcile(engine: &Engine) -> Result<(), Error> {
-///     for (identity, record) in engine.unresolved("payments.charge", Duration::from_secs(300)).await? {
-///         let resolving = engine.resolve(&identity, record.fence);
-///         let reply = match find_receipt(&identity.downstream_key("provider")).await? {
-///             Some(receipt) => resolving.completed(&receipt).await?,
-///             None => resolving.run_again().await?,
-///         };
-///         if reply != ResolveReply::Resolved {
-///             eprintln!("{} was not resolved: {reply:?}", identity.text());
-///         }
-///     }
-///     Ok(())
-/// }
-///
-/// async fn find_receipt(idempotency_key: &str) -> Result<Option<String>, Error> {
-///     todo!("query the provider")
-/// }
-/// ```
+/// The manual has a [recipe](crate::manual::recipes#settling-payments-that-nobody-retries) that resolves unknown outcomes.
 pub mod admin {
     pub use idem_core::protocol::{
         AmendReply, Expected, Found, InspectReply, Inspection, Reading, ResolveReply, Status,

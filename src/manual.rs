@@ -27,7 +27,7 @@ page!(concepts, "concepts.md", images: [
 page!(keys, "keys.md");
 page!(errors, "errors.md");
 page!(recovery, "recovery.md");
-page!(recipes, "recipes.md", features: ["axum", "chrono"]);
+page!(recipes, "recipes.md");
 page!(http, "http.md", features: ["axum"]);
 page!(postgres, "postgres.md", features: ["postgres"]);
 page!(queues, "queues.md", features: ["outbox", "redis-streams"]);

@@ -59,6 +59,7 @@ impl Bank {
     lease = "2s",
     retention = "30d",
     detach,
+    at_most_once,
     recover = bank.find(day)
 )]
 async fn settle(bank: Arc<Bank>, day: NaiveDate) -> anyhow::Result<u64> {

@@ -33,8 +33,9 @@ const DEFAULT_MIN_AGE: Duration = Duration::from_secs(15 * 60);
 /// | `ShutDown` | Leave the message queued, and stop | No |
 /// | `NoEngine` or `Config` | The same, and [`Consumer::run`](crate::Consumer::run) returns an error | No |
 ///
-/// By default, a message is dead-lettered once it has failed 10 times and has been retried for 15 minutes. An error
-/// that `keep` stores is replayed on every retry, so select it with `permanent` too.
+/// By default, a message is dead-lettered once it has failed 10 times and has been retried for 15 minutes. The rules do not
+/// see how an annotated function classifies its errors. Every retry replays an error that `keep` stores, and runs the body again
+/// after one that `reject` selects, so select final errors such as a declined card with `permanent` too.
 ///
 /// # Examples
 ///
