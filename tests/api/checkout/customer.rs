@@ -135,10 +135,9 @@ impl Customer {
             tokio::time::sleep(self.engine.policy().get_lease() + Duration::from_millis(10)).await;
         }
         match (answer, self.payments.provider.charges()) {
-            (_, 2..) => Err(Violation::ChargedTwice),
+            // A decline after a charge means that a good card would have been charged again.
+            (_, 2..) | (Answer::Declined, 1) => Err(Violation::ChargedTwice),
             (Answer::Paid, 0) => Err(Violation::WrongAnswer),
-            // A second request has reached the provider without a key that it knows, and only the decline saved the customer.
-            (Answer::Declined, 1) => Err(Violation::ChargedTwice),
             _ => Ok(answer),
         }
     }

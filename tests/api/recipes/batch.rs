@@ -38,7 +38,7 @@ async fn deliver(invoice: u64) -> anyhow::Result<()> {
 #[tokio::test]
 async fn an_interrupted_batch_leaves_nothing_to_repeat() {
     let server = test_support::RedisServer::start().unwrap();
-    let invoices = Vec::from_iter(0..100);
+    let invoices: Vec<_> = (0..100).collect();
     for stop_at in [30, usize::MAX] {
         let engine = Engine::new(idem::RedisStore::from_url(&server.url()).unwrap());
         let shutdown = async {
