@@ -18,7 +18,7 @@ use crate::{entries, id, input};
 
 /// The fields of `ls` and `show` that do not affect a change. Any other field may be a misspelled outcome.
 const IGNORED: &str = "operation scope key attempt started_at age_seconds ttl_seconds downstream_key \
-                       next_call result_bytes result";
+                       next_call bound_to_arguments result_bytes result";
 
 /// What the command line says about every record.
 pub(crate) struct Defaults<'a> {

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use idem_core::ErrorKind;
 
 use crate::body::Body;
 use crate::config::Config;
@@ -94,6 +95,7 @@ pub(crate) struct StatusReader {
     protocol: Protocol,
     code: Option<u16>,
     is_problem: bool,
+    is_conflict: bool,
     has_message: bool,
     /// An incomplete group of base64 digits.
     digits: Vec<u8>,
@@ -107,7 +109,16 @@ impl StatusReader {
     /// Returns `None` unless these are the headers of a gRPC reply.
     pub(crate) fn new(headers: &HeaderMap) -> Option<Self> {
         let (protocol, digits, frame) = (Protocol::of(headers)?, Vec::new(), Vec::new());
-        let mut reader = Self { protocol, code: None, is_problem: false, has_message: false, digits, frame, skip: 0 };
+        let mut reader = Self {
+            protocol,
+            code: None,
+            is_problem: false,
+            is_conflict: false,
+            has_message: false,
+            digits,
+            frame,
+            skip: 0,
+        };
         reader.trailers(headers);
         Some(reader)
     }
@@ -119,7 +130,9 @@ impl StatusReader {
     }
 
     fn trailer(&mut self, name: &str, value: &str) {
-        self.is_problem |= name.eq_ignore_ascii_case(PROBLEM);
+        if name.eq_ignore_ascii_case(PROBLEM) {
+            (self.is_problem, self.is_conflict) = (true, value.trim() == ErrorKind::InFlight.as_str());
+        }
         if name.eq_ignore_ascii_case(STATUS) {
             self.code = value.trim().parse().ok();
         }
@@ -167,7 +180,8 @@ impl StatusReader {
             self.trailer(name, value);
         }
         let Some(status) = self.code.map(http_status) else { return Verdict::Keep };
-        match if self.is_problem { config.blocking(status.into(), status) } else { classify(status) } {
+        match if self.is_problem { status.into() } else { classify(status) } {
+            Verdict::Release if self.is_problem && !self.is_conflict => config.doubtful(),
             // A handler that has sent a message has done some work.
             Verdict::Reject | Verdict::Release if self.has_message => config.doubtful(),
             verdict => verdict,

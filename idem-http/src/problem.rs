@@ -35,9 +35,9 @@ use crate::verdict::{FromProblem, Verdict};
 /// }
 /// ```
 ///
-/// On an [`at_most_once`](idem_core::Policy::at_most_once) route, a handler's 5xx problem blocks the key like any other 5xx response,
-/// because the handler may have had a side effect before the nested call failed. If it had none, add [`Verdict::Reject`] to the
-/// response.
+/// On an [`at_most_once`](idem_core::Policy::at_most_once) route, a handler's `conflict`, `mismatch` or `invalid_key` problem leaves the
+/// route's key free, like other 4xx responses. Any other problem blocks it, because the handler may have had a side effect before
+/// the nested call failed. If it had none, add [`Verdict::Reject`] to the response.
 ///
 /// To respond in another format, use [`render_errors`](crate::IdempotencyLayer::render_errors).
 ///
@@ -222,7 +222,10 @@ impl Problem {
     /// Adds what every rendering of this problem needs.
     pub(crate) fn annotate<B>(&self, mut response: Response<B>) -> Response<B> {
         response.extensions_mut().insert(Verdict::from(self.status));
-        response.extensions_mut().insert(FromProblem);
+        // A conflict asks the client to retry, which a blocked key would contradict.
+        if self.code != ErrorKind::InFlight.as_str() {
+            response.extensions_mut().insert(FromProblem);
+        }
         let headers = response.headers_mut();
         headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
         if let Some(after) = self.retry_after {

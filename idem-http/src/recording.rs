@@ -84,9 +84,10 @@ pub(crate) async fn record(
     relay: &mut Relay,
 ) -> (Verdict, Recorded) {
     let is_problem = response.extensions().get::<FromProblem>().is_some();
-    let explicit = response.extensions().get::<Verdict>();
-    let explicit =
-        explicit.map(|&verdict| if is_problem { config.blocking(verdict, response.status()) } else { verdict });
+    let explicit = match response.extensions().get::<Verdict>() {
+        Some(Verdict::Release) if is_problem => Some(config.doubtful()),
+        verdict => verdict.copied(),
+    };
     let status =
         StatusReader::new(response.headers()).filter(|_| explicit.is_none() && response.status() == StatusCode::OK);
     if status.is_none() {

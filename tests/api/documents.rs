@@ -198,6 +198,7 @@ fn the_manuals_payments_are_the_ones_that_are_tested() {
     for (page, start, end) in [
         ("README.md", payment, ")]"),
         ("docs/recovery.md", payment, ")]"),
+        ("docs/recovery.md", "asyncfnfind_charge", "self.search(order).await}"),
         ("docs/recipes.md", payment, ")]"),
         ("docs/recipes.md", ".with_provider_key(", ".await"),
         ("docs/http.md", "fnfor_payments", "}"),

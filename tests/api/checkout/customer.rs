@@ -81,7 +81,8 @@ impl Customer {
         }
         provider.expect([]);
 
-        let has_only_key = matches!(self.protection, Protection::ProviderKey | Protection::ConstantKey);
+        let has_only_key =
+            matches!(self.protection, Protection::ProviderKey | Protection::ConstantKey | Protection::KeyPerRejection);
         if has_only_key && !matches!(last, Answer::Paid | Answer::Declined) {
             self.pay().await?;
         }

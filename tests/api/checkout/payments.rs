@@ -53,12 +53,13 @@ pub(super) struct Order {
 #[derive(Clone)]
 pub(super) struct Payments {
     pub(super) provider: Arc<Provider>,
+    pub(super) settling_time: Duration,
     protection: Protection,
 }
 
 impl Payments {
     pub(super) fn new(protection: Protection) -> Self {
-        Self { provider: Arc::default(), protection }
+        Self { provider: Arc::default(), settling_time: Duration::ZERO, protection }
     }
 
     pub(super) async fn pay(&self, Order { id, card, cents }: Order) -> Result<String, PayError> {
@@ -127,7 +128,16 @@ impl Payments {
         self.send(card).await
     }
 
-    async fn find_charge(&self, _order: &str) -> Result<Option<String>, PayError> {
+    async fn find_charge(&self, order: &str) -> Result<Option<String>, PayError> {
+        if let Some(receipt) = self.search(order).await? {
+            return Ok(Some(receipt));
+        }
+        // The earlier request may still be in progress, or not be searchable yet.
+        tokio::time::sleep(self.settling_time).await;
+        self.search(order).await
+    }
+
+    async fn search(&self, _order: &str) -> Result<Option<String>, PayError> {
         tokio::task::yield_now().await;
         Ok(self.provider.receipt())
     }

@@ -125,3 +125,19 @@ async fn only_a_changed_key_has_a_record() {
     pay(&engine, &payments, "visa", Event::Decline).await.unwrap_err();
     assert_eq!(records().await, 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lookup_that_waits_finds_a_charge_that_was_still_in_progress() {
+    for (seconds, charges) in [(90, 1), (0, 2)] {
+        let (engine, mut payments) = (Engine::in_memory(), Payments::new(Protection::LookupAndProviderKey));
+        payments.settling_time = Duration::from_secs(seconds);
+        assert_eq!(pay(&engine, &payments, "visa", Event::TimeoutBefore).await, Err(PayError::Provider));
+        let late_charge = async {
+            tokio::time::sleep(Duration::from_secs(4)).await;
+            payments.provider.charge(None, "visa").await
+        };
+        let (retry, late) = tokio::join!(pay(&engine, &payments, "visa", Event::Success), late_charge);
+        assert!(retry.is_ok() && late.is_ok());
+        assert_eq!(payments.provider.charges(), charges);
+    }
+}
