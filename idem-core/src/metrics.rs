@@ -92,6 +92,8 @@ metrics! {
         "Unexpired records that a bounded in-memory store evicted to make room.";
     STORE_SECONDS: Histogram = "idem_store_seconds" ["op"] Seconds,
         "Store request latency, including failed requests.";
+    ADMISSION_WAIT_SECONDS: Histogram = "idem_admission_wait_seconds" ["operation"] Seconds,
+        "Time that a request was queued before it was sent or failed. Requests that are sent at once are not counted.";
     BODY_SECONDS: Histogram = "idem_body_seconds" ["operation"] Seconds,
         "Execution time of bodies that ran to completion.";
     WAIT_SECONDS: Histogram = "idem_wait_seconds" ["operation"] Seconds,

@@ -68,6 +68,15 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Returns a number that identifies the server which holds the record of `identity`, without any I/O. The default is 0.
+    ///
+    /// The engine limits requests and detects outages for each number separately, so that a silent server does not hold up
+    /// the others. The number of a record may change, but there should be only about as many numbers as servers.
+    fn shard(&self, identity: &Identity) -> u64 {
+        let _ = identity;
+        0
+    }
+
     /// Claims a key, or reports why the caller must not run.
     fn claim(&self, request: &Claim) -> impl Future<Output = Result<ClaimReply, StoreError>> + Send;
 
@@ -178,13 +187,25 @@ pub type Cause = Box<dyn std::error::Error + Send + Sync>;
 #[error("{0}")]
 pub struct Busy(pub &'static str);
 
-/// Why the engine did not send a request to a store that is replying.
+/// Why a request failed although the store is replying.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Overloaded {
     #[error("too many calls are waiting for the store")]
     Queue,
     #[error("deferred writes have used up their memory budget")]
     Budget,
+    #[error("callers are giving up while they wait for the store, so new calls are refused")]
+    Refused,
+    #[error("the engine was shut down while the call waited for the store")]
+    ShutDown,
+    #[error("the store is replying too slowly")]
+    Slow(#[source] Cause),
+}
+
+impl From<Overloaded> for StoreError {
+    fn from(cause: Overloaded) -> Self {
+        Self::Unavailable(cause.into())
+    }
 }
 
 /// The kinds of [`StoreError`].
@@ -208,7 +229,23 @@ impl StoreError {
     }
 
     pub(crate) fn is_busy(&self) -> bool {
-        matches!(self, Self::Unavailable(cause) if cause.is::<Busy>())
+        match (self, self.overload()) {
+            (_, Some(Overloaded::Slow(cause))) | (Self::Unavailable(cause), _) => cause.is::<Busy>(),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn overload(&self) -> Option<&Overloaded> {
+        if let Self::Unavailable(cause) | Self::Ambiguous(cause) = self { cause.downcast_ref() } else { None }
+    }
+
+    /// Attributes this error to overload, so that it is not an outage.
+    pub(crate) fn into_overload(self) -> Self {
+        match self {
+            Self::Unavailable(cause) => Overloaded::Slow(cause).into(),
+            Self::Ambiguous(cause) => Self::Ambiguous(Overloaded::Slow(cause).into()),
+            error => error,
+        }
     }
 
     /// Returns whether the outage policy applies. It does not if the store is misconfigured, denies access, is overloaded
@@ -216,9 +253,10 @@ impl StoreError {
     pub(crate) fn is_outage(&self) -> bool {
         match self {
             Self::Config(_) | Self::Denied(_) => false,
+            _ if self.overload().is_some() => false,
             // After a lost reply, the cause may be the error of a retry.
             Self::Ambiguous(cause) => cause.downcast_ref().is_none_or(Self::is_outage),
-            Self::Unavailable(cause) => !cause.is::<memory::Full>() && !cause.is::<Overloaded>(),
+            Self::Unavailable(cause) => !cause.is::<memory::Full>(),
             Self::Corrupt(_) => true,
         }
     }
@@ -258,6 +296,7 @@ macro_rules! any_store {
             fn set_timeout(&mut self, timeout: Duration);
             fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), Cause>> + Send + '_>>;
             fn location(&self) -> Option<String>;
+            fn shard(&self, identity: &Identity) -> u64;
             fn supports(&self, level: Durability) -> bool;
             fn has_cached_result(&self, request: &Claim) -> bool;
             fn peek<'a>(&'a self, request: &'a Claim) -> Option<Answer<'a, Option<Replay>>>;
@@ -282,6 +321,10 @@ macro_rules! any_store {
 
             fn location(&self) -> Option<String> {
                 Store::location(self)
+            }
+
+            fn shard(&self, identity: &Identity) -> u64 {
+                Store::shard(self, identity)
             }
 
             fn supports(&self, level: Durability) -> bool {

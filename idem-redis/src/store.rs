@@ -248,6 +248,11 @@ impl Store for RedisStore {
         }))
     }
 
+    fn shard(&self, identity: &Identity) -> u64 {
+        // The identity is the hash tag of its key.
+        self.topology.shard(identity.text())
+    }
+
     fn location(&self) -> Option<String> {
         self.topology.location()
     }

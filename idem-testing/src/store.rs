@@ -127,6 +127,10 @@ impl<S: Store> Store for FaultyStore<S> {
         self.inner.set_timeout(timeout);
     }
 
+    fn shard(&self, identity: &Identity) -> u64 {
+        self.inner.shard(identity)
+    }
+
     fn has_cached_result(&self, request: &Claim) -> bool {
         self.inner.has_cached_result(request)
     }

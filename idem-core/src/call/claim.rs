@@ -34,6 +34,7 @@ use crate::policy::{OnOutage, Policy};
 use crate::protocol::locate::Finding;
 use crate::protocol::{Claim, ClaimReply, Grant, InspectReply, OnCrash, Replay};
 use crate::record::{Fence, Origin, Token};
+use crate::store::{Overloaded, StoreError};
 
 /// A valid call.
 pub(super) struct Prepared {
@@ -151,6 +152,7 @@ impl Claiming {
     #[expect(clippy::result_large_err, reason = "it is moved once, and the large variant is the usual one")]
     fn own(mut self: Box<Self>, at: usize, won: Result<Won, Failure>) -> Result<Box<Run>, Answer> {
         self.report_hit(at);
+        self.span.instruments().claim_ended();
         let (engine, continues) = match self.locations.take().filter(|_| at > 0).map(|mut old| old.all.swap_remove(at))
         {
             None => (None, None),
@@ -185,7 +187,8 @@ impl Claiming {
             }
         };
         let Guarded { claim, pending } = *guarded;
-        let Self { engine: current, policy, nesting, span, running, .. } = *self;
+        let Self { engine: current, policy, mut nesting, span, running, .. } = *self;
+        nesting.is_under_claim |= grant.attempt > 0;
         let (instruments, id, is_ending) = (Arc::clone(span.instruments()), span.span().id(), false.into());
         let (engine, found_nothing) = (engine.unwrap_or(current), false.into());
         let owned = OwnedClaim {
@@ -298,7 +301,10 @@ impl Claiming {
 
     async fn send(&self, mut guarded: Box<Guarded>) -> Result<Won, Failure> {
         let Guarded { claim, pending } = &mut *guarded;
-        let (sent, reply) = pending.claim(claim, self.policy.max_result).await.map_err(Failure::Store)?;
+        // With several locations, the call has already waited its turn for its lookups.
+        let priority = if self.several_locations().is_some() { Priority::Begun } else { self.nesting.priority() };
+        let reply = pending.claim(claim, priority, self.policy.max_result).await;
+        let (sent, reply) = reply.map_err(|error| self.failure("claim", error))?;
         if reply != ClaimReply::Stale {
             self.note(Finding::of_claim(&reply));
         }
@@ -329,7 +335,7 @@ impl Claiming {
 
     /// Repeats an exhausted claim without its limit if there is an outcome for `recover` to look up.
     async fn send_for_lookup(&self, target: Target<'_>) -> Result<Won, Failure> {
-        match self.inspect(target.engine, target.identity, Priority::New).await? {
+        match self.inspect(target.engine, target.identity, Priority::Begun).await? {
             InspectReply::Known(record) if record.is_unresolved() => {
                 self.send(self.request(target, |claim| claim.max_attempts = None)).await
             }
@@ -338,9 +344,18 @@ impl Claiming {
     }
 
     async fn inspect(&self, engine: &Engine, identity: &Identity, priority: Priority) -> Result<InspectReply, Failure> {
-        let instruments = self.span.instruments();
-        let reply = engine.request(identity, (priority, engine.store().timeout()), instruments, &mut false).await;
-        reply.inspect_err(|error| instruments.store_error("inspect", error.kind().as_str())).map_err(Failure::Store)
+        let terms = (identity, priority, engine.store().timeout());
+        let reply = engine.request(identity, terms, self.span.instruments(), &mut false).await;
+        reply.map_err(|error| self.failure("inspect", error))
+    }
+
+    /// Counts and converts the error of a request that needed admission.
+    fn failure(&self, verb: &'static str, error: StoreError) -> Failure {
+        if matches!(error.overload(), Some(Overloaded::ShutDown)) {
+            return Failure::ShutDown;
+        }
+        self.span.instruments().store_error(verb, error.kind().as_str());
+        Failure::Store(error)
     }
 
     fn report_grant(&self, grant: Grant) {

@@ -173,7 +173,12 @@ impl CallSpan {
 
 impl Drop for CallSpan {
     fn drop(&mut self) {
-        self.end(if std::thread::panicking() { "panicked" } else { "dropped" });
+        if std::thread::panicking() {
+            self.end("panicked");
+        } else if !*self.has_ended.get_mut() {
+            self.instruments.gave_up();
+            self.end("dropped");
+        }
     }
 }
 

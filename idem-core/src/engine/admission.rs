@@ -1,176 +1,217 @@
-//! Admission control: limits the requests that calls have in flight, so that a burst waits instead of timing out.
+//! Admission control: limits the requests in flight to each shard, so that a burst waits instead of timing out.
 //!
-//! A request holds a slot only until its reply, so running bodies hold none. The number of slots follows the store's
-//! latency, like a congestion window. Renewals need no slot, and outcomes get one ahead of new claims.
+//! A request holds a slot until its reply, and the number of slots follows the latency. Decision 0026 gives the reasons.
 
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::clock::Instant;
-use crate::store::{Overloaded, StoreError};
+use tokio::runtime::{Handle, Id};
+use tokio::sync::oneshot;
 
-const MIN_SLOTS: usize = 64;
-const MAX_SLOTS: usize = 2048;
-/// Queued requests always get this many slots. They run in tasks, whereas a caller may stop polling while it holds a slot.
-const RESERVED_SLOTS: usize = 16;
+use self::Priority::{Begun, Large, Owner, Retry, Step};
+use crate::clock::Instant;
+use crate::metrics::ADMISSION_WAIT_SECONDS;
+use crate::store::{Overloaded, StoreError};
+use crate::telemetry::instruments::Instruments;
+
+const MIN_SLOTS: f32 = 64.0;
+const MAX_SLOTS: f32 = 2048.0;
+/// Each queue always gets this many slots, because a blocked runtime or an unpolled caller may hold all the others.
+const RESERVED_SLOTS: u16 = 8;
 /// The latency to aim for, as a fraction of the store timeout. A first try times out after half of it.
 const TARGET_LATENCY: f32 = 0.3;
 /// A request waits at most this many store timeouts for a slot.
 pub(super) const MAX_WAIT: u32 = 30;
-/// The memory for deferred writes, in bytes. Beyond it, new claims fail.
+/// New calls get no slot while more large results than this wait on their runtime.
+const MAX_BACKLOG: usize = 1024;
+/// The score at which an operation's new calls are refused. One sample adds at most a third of it.
+const MAX_SCORE: i64 = 24;
+/// The memory for deferred writes, in bytes. Beyond it, claims fail.
 const BUDGET: usize = 256 << 20;
 
-/// Determines a request's queue.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The order in which requests get slots. Renewals need none.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Priority {
     /// The call holds a claim.
     Owner,
-    /// The call holds no claim yet.
+    /// A large result. These get only three quarters of the slots.
+    Large,
+    /// A write that follows a failure. These have their own slots, half as many as the others.
+    Retry,
+    /// An enclosing call holds a claim, or the call's lookups were admitted.
+    Begun,
+    /// The enclosing calls hold no claim, so overload may refuse this one.
+    Step,
+    /// A shutdown refuses this one too.
     New,
-}
-
-/// Receives a queued request's slot, or the reason why it gets none. It must not block.
-pub(super) type Start = Box<dyn FnOnce(Result<Slot, StoreError>) + Send>;
-
-struct Waiter {
-    arrived: Instant,
-    is_cancelled: Arc<AtomicBool>,
-    start: Start,
 }
 
 pub(super) struct Admission {
     timeout: Duration,
-    state: Mutex<State>,
+    shards: Mutex<Shards>,
+    /// The memory that deferred writes hold. They may exceed the budget, because an outcome must not be dropped.
+    pub(super) deferred: AtomicUsize,
+}
+
+type Shards = BTreeMap<u64, Shard>;
+type Pressures = BTreeMap<Cow<'static, str>, Pressure>;
+type Verdict<T = ()> = Result<T, StoreError>;
+type Ticket = oneshot::Receiver<Verdict<Slot>>;
+
+#[derive(Default)]
+struct Shard {
+    /// The number of slots above the minimum.
+    growth: f32,
+    /// The slots in use, by priority.
+    in_use: [u16; 6],
+    queues: HashMap<(Priority, Id), Queue>,
+    pressure: Pressures,
+    last_reply: Option<Instant>,
+    last_slow_reply: Option<Instant>,
+    /// When the first request failed since the last reply.
+    failing_since: Option<Instant>,
 }
 
 #[derive(Default)]
-struct State {
-    slots: usize,
-    /// The fraction of a slot that replies have earned or cost so far.
-    credit: f32,
-    /// The slots in use, by callers and by requests from the queue.
-    inline: usize,
-    dequeued: usize,
-    /// One queue per priority.
-    queues: [VecDeque<Waiter>; 2],
-    /// Until then, new claims are served from the back of their queue.
-    newest_first_until: Option<Instant>,
-    is_dispatching: bool,
-    last_reply: Option<Instant>,
-    /// When the first request failed since the last reply.
-    failing_since: Option<Instant>,
-    /// The memory that deferred writes hold.
-    deferred: usize,
+struct Queue {
+    waiters: VecDeque<Waiter>,
+    in_use: u16,
+}
+
+struct Waiter {
+    arrived: Instant,
+    instruments: Arc<Instruments>,
+    slot: oneshot::Sender<Verdict<Slot>>,
+}
+
+/// How consistently one operation's callers have given up while the queue was long.
+#[derive(Default)]
+struct Pressure {
+    score: i64,
+    next_sample: Option<Instant>,
+    refuses_until: Option<Instant>,
 }
 
 /// The right to have one request in flight.
 pub(super) struct Slot {
     admission: Arc<Admission>,
+    shard: u64,
     priority: Priority,
-    is_inline: bool,
+    /// The runtime of its queue, if it had to wait.
+    runtime: Option<Id>,
 }
 
 impl Admission {
     pub(super) fn new(timeout: Duration) -> Arc<Self> {
-        Arc::new(Self { timeout, state: Mutex::new(State { slots: MIN_SLOTS, ..State::default() }) })
+        Arc::new(Self { timeout, shards: Mutex::default(), deferred: AtomicUsize::new(0) })
     }
 
     /// Returns a slot if the request does not have to queue.
-    pub(super) fn try_enter(self: &Arc<Self>, priority: Priority) -> Option<Slot> {
-        let mut state = self.state();
-        let is_next = state.queues[..=priority as usize].iter().all(VecDeque::is_empty);
-        (is_next && state.inline + state.dequeued < state.slots && !state.is_over_budget(priority)).then(|| {
-            state.inline += 1;
-            Slot { admission: Arc::clone(self), priority, is_inline: true }
-        })
+    pub(super) fn try_enter(self: &Arc<Self>, id: u64, priority: Priority) -> Option<Slot> {
+        let mut shards = self.lock();
+        let shard = shards.entry(id).or_default();
+        let is_next = priority < Step || shard.queues.values().all(|queue| queue.waiters.is_empty());
+        let is_admitted = is_next && shard.load(priority) < 1.0 && !self.is_over_budget(priority);
+        is_admitted.then(|| self.take(shard, id, priority, None))
     }
 
-    /// Queues a request. It waits in order of arrival for as long as the store keeps replying.
-    pub(super) fn enqueue(self: &Arc<Self>, priority: Priority, is_cancelled: Arc<AtomicBool>, start: Start) {
-        let mut state = self.state();
-        state.queues[priority as usize].push_back(Waiter { arrived: Instant::now(), is_cancelled, start });
-        self.dispatch(state);
+    fn take(self: &Arc<Self>, shard: &mut Shard, id: u64, priority: Priority, runtime: Option<Id>) -> Slot {
+        shard.in_use[priority as usize] += 1;
+        Slot { admission: Arc::clone(self), shard: id, priority, runtime }
     }
 
-    /// Notes that a caller gave up just after its turn had come. If the wait has reached the callers' deadline, every request
-    /// at the front ends like that, so the newest ones go first for as long as callers keep giving up.
-    pub(super) fn on_abandoned(&self) {
-        self.state().newest_first_until = Some(Instant::now() + self.timeout);
+    /// Queues a request of the current runtime, unless the shard is overloaded.
+    pub(super) fn enqueue(self: &Arc<Self>, id: u64, priority: Priority, of: &Arc<Instruments>) -> Verdict<Ticket> {
+        let ((slot, receiver), now, runtime) = (oneshot::channel(), Instant::now(), Handle::current().id());
+        let mut shards = self.lock();
+        let shard = shards.entry(id).or_default();
+        let fronts = shard.queues.iter().filter_map(|(key, queue)| queue.waiters.front().filter(|_| key.1 == runtime));
+        let is_long = fronts.map(|waiter| now - waiter.arrived).max() > Some(self.timeout / 10);
+        if is_long && self.refuses(&mut shard.pressure, priority, of, now) {
+            return Err(Overloaded::Refused.into());
+        }
+        let queue = shard.queues.entry((priority, runtime)).or_default();
+        queue.waiters.push_back(Waiter { arrived: now, instruments: Arc::clone(of), slot });
+        self.dispatch(shards, id, false);
+        Ok(receiver)
+    }
+
+    /// Samples an operation's callers while the queue is long, and returns whether to refuse its request.
+    fn refuses(&self, all: &mut Pressures, priority: Priority, of: &Instruments, now: Instant) -> bool {
+        let pressure = all.entry(of.operation().clone()).or_default();
+        if pressure.next_sample <= Some(now) {
+            pressure.next_sample = Some(now + self.timeout / 20);
+            pressure.score = (pressure.score + of.take_impatience().min(MAX_SCORE / 3)).clamp(0, MAX_SCORE);
+        }
+        // Refusing stops callers from giving up, so it continues until the queue has stayed short for a while.
+        let refuses = priority >= Step && (pressure.score == MAX_SCORE || pressure.refuses_until > Some(now));
+        if refuses {
+            (pressure.score, pressure.refuses_until) = (0, Some(now + 2 * self.timeout));
+        }
+        refuses
     }
 
     /// Starts or fails the requests at the front of the queues. Every request in flight ends and calls this, so waiting
     /// requests need no timers.
-    fn dispatch<'a>(self: &'a Arc<Self>, mut state: MutexGuard<'a, State>) {
-        // A request that was cancelled returns its slot at once, which must not recurse.
-        if state.is_dispatching || state.queues.iter().all(VecDeque::is_empty) {
-            return;
+    fn dispatch(self: &Arc<Self>, mut shards: MutexGuard<'_, Shards>, id: u64, is_stalled: bool) {
+        let Some(shard) = shards.get_mut(&id).filter(|shard| !shard.queues.is_empty()) else { return };
+        let (now, mut decided) = (Instant::now(), Vec::new());
+        let mut order: Vec<_> = shard.queues.iter().map(|(key, queue)| (*key, queue.in_use)).collect();
+        order.sort_unstable_by_key(|((priority, _), in_use)| (*priority, *in_use));
+        for (key @ (priority, runtime), _) in order {
+            while let Some(verdict) = self.judge(shard, key, now, is_stalled) {
+                let slot = verdict.map(|()| self.take(shard, id, priority, Some(runtime)));
+                let queue = shard.queues.entry(key).or_default();
+                queue.in_use += u16::from(slot.is_ok());
+                decided.push((queue.waiters.pop_front().expect("only a waiter has a verdict"), slot));
+            }
         }
-        state.is_dispatching = true;
-        let now = Instant::now();
-        while let Some((start, slot)) =
-            [Priority::Owner, Priority::New].into_iter().find_map(|priority| self.pop(&mut state, priority, now))
-        {
-            drop(state);
-            start(slot);
-            state = self.state();
+        shard.queues.retain(|_, queue| queue.in_use > 0 || !queue.waiters.is_empty());
+        drop(shards);
+        for (waiter, slot) in decided {
+            waiter.instruments.record(ADMISSION_WAIT_SECONDS, (now - waiter.arrived).as_secs_f64());
+            drop(waiter.slot.send(slot));
         }
-        state.is_dispatching = false;
     }
 
-    fn pop(
-        self: &Arc<Self>,
-        state: &mut State,
-        priority: Priority,
-        now: Instant,
-    ) -> Option<(Start, Result<Slot, StoreError>)> {
-        let oldest = state.queues[priority as usize].front()?;
-        let is_cancelled = oldest.is_cancelled.load(Ordering::Acquire);
-        let is_newest_first = priority == Priority::New && state.newest_first_until > Some(now);
-        if is_cancelled && is_newest_first {
-            state.newest_first_until = Some(now + self.timeout);
-        }
-        let slot = if is_cancelled || now - oldest.arrived > self.timeout * MAX_WAIT {
-            Err(StoreError::Unavailable(Overloaded::Queue.into()))
-        } else if state.is_over_budget(priority) {
-            Err(state.failing_since.map_or_else(|| StoreError::Unavailable(Overloaded::Budget.into()), |_| stalled()))
-        } else if state.inline + state.dequeued < state.slots || state.dequeued < RESERVED_SLOTS {
-            state.dequeued += 1;
-            Ok(Slot { admission: Arc::clone(self), priority, is_inline: false })
+    /// Decides about the first request of a queue. Returns `None` if there is none, or if it has to wait.
+    fn judge(&self, shard: &mut Shard, key: (Priority, Id), now: Instant, is_stalled: bool) -> Option<Verdict> {
+        let ((priority, runtime), queue) = (key, shard.queues.get(&key)?);
+        let first = queue.waiters.front()?;
+        let (waited, is_over_budget) = (now - first.arrived, self.is_over_budget(priority));
+        let backlog = |ahead| shard.queues.get(&(ahead, runtime)).map_or(0, |queue| queue.waiters.len());
+        if is_stalled || (is_over_budget && shard.failing_since.is_some()) {
+            Some(Err(StoreError::Unavailable("the store is not replying, so the request was not sent".into())))
+        } else if is_over_budget {
+            Some(Err(Overloaded::Budget.into()))
+        } else if waited > self.timeout / 5 && self.refuses(&mut shard.pressure, priority, &first.instruments, now) {
+            Some(Err(Overloaded::Refused.into()))
+        } else if first.slot.is_closed() || waited > self.timeout * MAX_WAIT {
+            Some(Err(Overloaded::Queue.into()))
         } else {
-            return None;
-        };
-        let queue = &mut state.queues[priority as usize];
-        let next = if is_newest_first && slot.is_ok() { queue.pop_back() } else { queue.pop_front() };
-        next.map(|waiter| (waiter.start, slot))
+            let is_next = || priority < Step || (backlog(Owner) + backlog(Begun) == 0 && backlog(Large) <= MAX_BACKLOG);
+            ((shard.load(priority) < 1.0 || queue.in_use < RESERVED_SLOTS) && is_next()).then_some(Ok(()))
+        }
     }
 
-    /// Charges a deferred write to the budget. This cannot fail, because an outcome must not be dropped.
-    pub(super) fn charge(&self, bytes: usize) {
-        self.state().deferred += bytes;
-    }
-
-    pub(super) fn refund(&self, bytes: usize) {
-        self.state().deferred -= bytes;
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn stalled() -> StoreError {
-    StoreError::Unavailable("the store is not replying, so the request was not sent".into())
-}
-
-impl State {
     fn is_over_budget(&self, priority: Priority) -> bool {
-        priority == Priority::New && self.deferred >= BUDGET
+        priority >= Begun && self.deferred.load(Ordering::Relaxed) >= BUDGET
     }
 
-    fn resize(&mut self, by: isize) {
-        self.slots = self.slots.saturating_add_signed(by).clamp(MIN_SLOTS, MAX_SLOTS);
+    fn lock(&self) -> MutexGuard<'_, Shards> {
+        self.shards.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Shard {
+    /// Returns the share of the slots that is in use, as a request with `priority` sees it.
+    fn load(&self, priority: Priority) -> f32 {
+        let [large, retries] = [Large, Retry].map(|priority| self.in_use[priority as usize]);
+        let others = (self.in_use.iter().sum::<u16>() - retries).max(if priority == Large { large * 4 / 3 } else { 0 });
+        f32::from(if priority == Retry { 2 * retries } else { others }) / (MIN_SLOTS + self.growth)
     }
 }
 
@@ -178,48 +219,44 @@ impl Slot {
     /// Adapts the number of slots to the reply to a request that was `sent` then. The steps get smaller near the target, so
     /// that the latency does not overshoot it.
     pub(super) fn on_reply(&self, sent: Instant) {
-        let now = Instant::now();
+        let (now, mut shards) = (Instant::now(), self.admission.lock());
+        let shard = shards.entry(self.shard).or_default();
         let headroom = 1.0 - (now - sent).div_duration_f32(self.admission.timeout) / TARGET_LATENCY;
-        let mut state = self.admission.state();
-        (state.last_reply, state.failing_since) = (Some(now), None);
-        // A store may serve outcomes first, so only claims show that it has room.
-        let is_needed = self.priority == Priority::New && state.inline + state.dequeued > state.slots / 2;
-        if headroom < 0.0 || is_needed {
-            state.credit += headroom.max(-1.0) / 2.0;
-        }
-        if state.credit.abs() >= 1.0 {
-            let by = if state.credit < 0.0 { -1 } else { 1 };
-            state.resize(by);
-            state.credit = state.credit.fract();
+        (shard.last_reply, shard.failing_since) = (Some(now), None);
+        shard.last_slow_reply = if headroom < 0.5 { Some(now) } else { shard.last_slow_reply };
+        // A store may serve outcomes first and large results last, so only the slowest kind shows that it has room.
+        let is_mostly_large = f32::from(2 * shard.in_use[Large as usize]) > MIN_SLOTS + shard.growth;
+        let is_slowest = if is_mostly_large { self.priority == Large } else { self.priority >= Begun };
+        if headroom < 0.0 || (is_slowest && shard.load(Owner) > 0.5) {
+            shard.growth = (shard.growth + headroom.max(-1.0) / 2.0).clamp(0.0, MAX_SLOTS - MIN_SLOTS);
         }
     }
 
-    /// Notes that a request that was `sent` then has failed because of an outage. If the store has stalled, this fails all
-    /// queued requests.
-    pub(super) fn on_failure(&self, sent: Instant) {
-        let (mut state, now) = (self.admission.state(), Instant::now());
-        let since = *state.failing_since.get_or_insert(now);
+    /// Notes that a request that was `sent` then has failed as in an outage, and returns the error for its call. If the shard
+    /// has stalled, this fails all queued requests.
+    pub(super) fn on_failure(&self, sent: Instant, error: StoreError) -> StoreError {
+        let (now, mut shards) = (Instant::now(), self.admission.lock());
+        let shard = shards.entry(self.shard).or_default();
+        let since = *shard.failing_since.get_or_insert(now);
+        shard.growth = (shard.growth - f32::from(error.is_busy())).max(0.0);
+        let is_overloaded = if error.is_busy() { shard.last_reply } else { shard.last_slow_reply } > Some(sent);
         // A busy runtime makes all requests in flight time out together, so only a later one proves a stall.
         if sent >= since && now - since >= self.admission.timeout / 3 {
-            state.slots = MIN_SLOTS;
-            let queues = std::mem::take(&mut state.queues);
-            drop(state);
-            queues.into_iter().flatten().for_each(|waiter| (waiter.start)(Err(stalled())));
+            (shard.growth, shard.pressure) = Default::default();
+            self.admission.dispatch(shards, self.shard, true);
         }
-    }
-
-    /// Notes that the store had no room for a request that was `sent` then. Returns whether it has served others meanwhile.
-    pub(super) fn on_busy(&self, sent: Instant) -> bool {
-        let mut state = self.admission.state();
-        state.resize(-1);
-        state.last_reply > Some(sent)
+        if is_overloaded && self.priority >= Begun { error.into_overload() } else { error }
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut state = self.admission.state();
-        *if self.is_inline { &mut state.inline } else { &mut state.dequeued } -= 1;
-        self.admission.dispatch(state);
+        let mut shards = self.admission.lock();
+        let shard = shards.entry(self.shard).or_default();
+        shard.in_use[self.priority as usize] -= 1;
+        if let Some(runtime) = self.runtime {
+            shard.queues.entry((self.priority, runtime)).or_default().in_use -= 1;
+        }
+        self.admission.dispatch(shards, self.shard, false);
     }
 }

@@ -1,8 +1,9 @@
-//! Tracks the calls that enclose a call, so that graceful shutdown admits the steps of a running one.
+//! Tracks the calls that enclose a call, so that neither a shutdown nor overload refuses the steps of a running one.
 
 use std::sync::Arc;
 
 use super::Engine;
+use super::admission::Priority;
 use crate::outcome::Answered;
 
 /// Receives how each call ended.
@@ -16,6 +17,8 @@ pub(crate) struct Nesting {
     others: Vec<u64>,
     /// Whether a call on the same engine encloses this one.
     pub(crate) is_step: bool,
+    /// Whether an enclosing call holds a claim, on any engine.
+    pub(crate) is_under_claim: bool,
     pub(crate) listener: Option<Listener>,
 }
 
@@ -31,5 +34,14 @@ impl Nesting {
             self.others.push(outer);
         }
         self
+    }
+
+    /// Returns the priority of the call's first requests.
+    pub(crate) fn priority(&self) -> Priority {
+        match (self.is_under_claim, self.is_step) {
+            (true, _) => Priority::Begun,
+            (false, true) => Priority::Step,
+            (false, false) => Priority::New,
+        }
     }
 }

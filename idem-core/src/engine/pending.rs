@@ -7,6 +7,7 @@ mod state;
 mod write;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -70,9 +71,14 @@ impl Pending {
     }
 
     /// Sends the guard's claim, whose reply may carry a result of `max_result` bytes. Also returns when it was first sent.
-    pub(crate) async fn claim(&mut self, claim: &Claim, max_result: usize) -> Result<(Moment, ClaimReply), StoreError> {
-        let limit = self.engine.store().timeout_for(max_result);
-        let reply = self.engine.request(claim, (Priority::New, limit), &self.instruments, &mut self.is_due).await;
+    pub(crate) async fn claim(
+        &mut self,
+        claim: &Claim,
+        priority: Priority,
+        max_result: usize,
+    ) -> Result<(Moment, ClaimReply), StoreError> {
+        let terms = (&claim.identity, priority, self.engine.store().timeout_for(max_result));
+        let reply = self.engine.request(claim, terms, &self.instruments, &mut self.is_due).await;
         self.is_due &= match &reply {
             Ok((_, ClaimReply::Acquired(_))) => true,
             // A duplicate may have taken this very claim for a crash while its reply was missing.
@@ -80,7 +86,7 @@ impl Pending {
             Ok(_) => false,
             Err(error) => error.kind() == StoreErrorKind::Ambiguous,
         };
-        reply.inspect_err(|error| self.instruments.store_error("claim", error.kind().as_str()))
+        reply
     }
 
     /// Renews the lease from now on.
@@ -143,7 +149,8 @@ impl Pending {
                 Ok(Box::pin(self.write.confirm(&self.engine, false)).await)
             } else {
                 let limit = self.write.limit(self.engine.store(), state.timeouts);
-                self.engine.request(&self.write, (Priority::Owner, limit), &self.instruments, &mut false).await
+                let terms = (self.write.identity(), self.write.priority(&state), limit);
+                self.engine.request(&self.write, terms, &self.instruments, &mut false).await
             };
             let reply = result.as_ref().map_or_else(Reply::of_error, |reply| *reply);
             let state = self.advance(state, reply);
@@ -180,7 +187,7 @@ impl Pending {
             is_due: true,
             ..*self
         };
-        self.engine.0.admission.charge(OVERHEAD + self.write.bytes());
+        self.engine.0.admission.deferred.fetch_add(OVERHEAD + self.write.bytes(), Ordering::Relaxed);
         let (mut deferred, running) = (Deferred(pending, None), self.engine.0.running.token());
         self.background.spawn(async move {
             let mut running = Some(running);
@@ -212,7 +219,7 @@ impl Drop for Deferred {
     fn drop(&mut self) {
         let Self(pending, reply) = self;
         pending.is_due = false;
-        pending.engine.0.admission.refund(OVERHEAD + pending.write.bytes());
+        pending.engine.0.admission.deferred.fetch_sub(OVERHEAD + pending.write.bytes(), Ordering::Relaxed);
 
         let state = pending.state.unwrap_or_else(|| pending.write.first_state());
         let operation = &**pending.instruments.operation();

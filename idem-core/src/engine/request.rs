@@ -1,13 +1,11 @@
 //! Sends the requests of calls through admission control.
 
-use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering::AcqRel};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
-use tokio::sync::oneshot;
-use tracing::{Instrument as _, Span};
+use tokio::task::JoinHandle;
+use tracing::Instrument as _;
 
 use super::Engine;
 use super::admission::{MAX_WAIT, Priority, Slot};
@@ -51,13 +49,10 @@ impl Admitted<'_> {
         limit: Duration,
         reply: Answer<'_, R>,
     ) -> Result<R, StoreError> {
-        let reply = Client::send(verb, sent, limit, self.instruments.store(), reply).await;
-        match (&reply, &self.slot) {
-            (Ok(_), Some(slot)) => slot.on_reply(sent),
-            (Err(error), Some(slot)) if error.is_outage() => slot.on_failure(sent),
-            _ => {}
+        match (Client::send(verb, sent, limit, self.instruments.store(), reply).await, &self.slot) {
+            (Err(error), Some(slot)) if error.is_outage() => Err(slot.on_failure(sent, error)),
+            (reply, slot) => reply.inspect(|_| slot.iter().for_each(|slot| slot.on_reply(sent))),
         }
-        reply
     }
 }
 
@@ -67,54 +62,36 @@ impl Engine {
     pub(crate) async fn request<R: Request>(
         &self,
         request: &R,
-        (priority, limit): (Priority, Duration),
+        (identity, priority, limit): (&Identity, Priority, Duration),
         instruments: &Arc<Instruments>,
         is_sent: &mut bool,
     ) -> Result<R::Reply, StoreError> {
-        let (slot, client) = (self.0.admission.try_enter(priority), self.store());
-        if slot.is_none() && !request.is_cached(client.store()) {
-            let mut queued = self.queue(request.clone(), (priority, limit), Arc::clone(instruments), is_sent);
-            return (&mut queued.reply).await.unwrap_or_else(|ended| Err(StoreError::Ambiguous(ended.into())));
+        let (client, shard) = (self.store(), self.store().store().shard(identity));
+        let slot = self.0.admission.try_enter(shard, priority);
+        if slot.is_some() || request.is_cached(client.store()) {
+            *is_sent = true;
+            return request.send(Admitted { client, instruments, slot }, limit).await;
         }
-        *is_sent = true;
-        request.send(Admitted { client, instruments, slot }, limit).await
-    }
-
-    /// Queues `request`, and sends it from a task. In the caller's future, it would block the queue whenever that is not
-    /// polled, as in a buffered stream whose consumer awaits another call.
-    fn queue<'a, R: Request>(
-        &self,
-        request: R,
-        (priority, limit): (Priority, Duration),
-        instruments: Arc<Instruments>,
-        is_sent: &'a mut bool,
-    ) -> Queued<'a, R::Reply> {
-        let ((mut caller, reply), has_left) = (oneshot::channel(), Arc::new(AtomicBool::new(false)));
-        let (engine, runtime, span, leaves) = (self.clone(), Handle::current(), Span::current(), Arc::clone(&has_left));
-        let start = move |slot: Result<Slot, StoreError>| match slot {
-            Err(error) => drop(caller.send(Err(error))),
-            Ok(_) if leaves.swap(true, Ordering::AcqRel) => {}
-            Ok(slot) => {
-                let send = async move {
-                    let via = Admitted { client: engine.store(), instruments: &instruments, slot: Some(slot) };
-                    let reply = tokio::select! {
-                        biased;
-                        () = caller.closed() => return engine.0.admission.on_abandoned(),
-                        reply = request.send(via, limit) => reply,
-                    };
-                    drop(caller.send(reply));
-                };
-                runtime.spawn(send.instrument(span));
+        let (slot, has_left) = (self.0.admission.enqueue(shard, priority, instruments)?, Arc::new(false.into()));
+        let owned = (self.clone(), request.clone(), Arc::clone(instruments), Arc::<AtomicBool>::clone(&has_left));
+        // In the caller's future, this would block the queue whenever that is not polled, as in a buffered stream.
+        let send = async move {
+            let (engine, request, instruments, has_left) = owned;
+            let slot = slot.await.expect("the engine keeps each waiter until it has a verdict");
+            if (priority == Priority::New && engine.is_closed()) || (slot.is_ok() && has_left.swap(true, AcqRel)) {
+                return Err(Overloaded::ShutDown.into());
             }
+            let via = Admitted { client: engine.store(), instruments: &instruments, slot: Some(slot?) };
+            Box::pin(request.send(via, limit)).await
         };
-        self.0.admission.enqueue(priority, Arc::clone(&has_left), Box::new(start));
-        Queued { reply, has_left, is_sent }
+        let mut queued = Queued { task: tokio::spawn(send.in_current_span()), has_left, is_sent };
+        (&mut queued.task).await.unwrap_or_else(|_| Err(StoreError::Ambiguous("the request's task has ended".into())))
     }
 }
 
 /// A request in the queue. Dropping this cancels it.
 struct Queued<'a, T> {
-    reply: oneshot::Receiver<Result<T, StoreError>>,
+    task: JoinHandle<T>,
     /// Whether the request has left the queue, to be sent or because it was cancelled. The first to set this decides.
     has_left: Arc<AtomicBool>,
     is_sent: &'a mut bool,
@@ -122,7 +99,8 @@ struct Queued<'a, T> {
 
 impl<T> Drop for Queued<'_, T> {
     fn drop(&mut self) {
-        *self.is_sent |= self.has_left.swap(true, Ordering::AcqRel);
+        *self.is_sent |= self.has_left.swap(true, AcqRel);
+        self.task.abort();
     }
 }
 
@@ -134,7 +112,7 @@ impl Request for Claim {
         let mut sent = Instant::now();
         // Noted before the request, because the host may be suspended until the reply arrives.
         let mut began = Moment::known(sent);
-        let admitted = sent;
+        let gives_up = sent + via.client.timeout() * MAX_WAIT;
         let (mut until, mut pause, mut missing, mut has_timed_out) = (sent + limit, FIRST_PAUSE, None, false);
         loop {
             // Leave time for one retry after a timeout. Further, shorter tries would only add load to a slow link.
@@ -142,15 +120,8 @@ impl Request for Claim {
             let error = match via.reply("claim", sent, limit, via.client.store().claim(self)).await {
                 Ok(reply) => return Ok((began, reply)),
                 // Nothing was sent, and the store is making progress, so the claim waits for its turn there.
-                Err(error)
-                    if missing.is_none()
-                        && error.is_busy()
-                        && via.slot.as_ref().is_some_and(|slot| slot.on_busy(sent)) =>
-                {
+                Err(error) if missing.is_none() && error.is_busy() && !error.is_outage() && sent < gives_up => {
                     sent = Instant::now();
-                    if sent - admitted > via.client.timeout() * MAX_WAIT {
-                        return Err(StoreError::Unavailable(Overloaded::Queue.into()));
-                    }
                     (began, until) = (Moment::known(sent), sent + 2 * limit);
                     continue;
                 }
@@ -185,12 +156,11 @@ impl Request for Identity {
     type Reply = InspectReply;
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<InspectReply, StoreError> {
-        let store = via.client.store();
-        match via.reply("inspect", Instant::now(), limit / 2, store.inspect(self)).await {
-            Err(StoreError::Ambiguous(_)) => {}
-            reply => return reply,
+        let inspect = || via.reply("inspect", Instant::now(), limit / 2, via.client.store().inspect(self));
+        match inspect().await {
+            Err(StoreError::Ambiguous(_)) => inspect().await,
+            reply => reply,
         }
-        via.reply("inspect", Instant::now(), limit / 2, store.inspect(self)).await
     }
 }
 

@@ -258,6 +258,10 @@ impl<S: Store> Store for CachedStore<S> {
         self.store.on_transaction_body();
     }
 
+    fn shard(&self, identity: &Identity) -> u64 {
+        self.store.shard(identity)
+    }
+
     fn location(&self) -> Option<String> {
         self.store.location()
     }

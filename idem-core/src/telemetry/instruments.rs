@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ pub(crate) struct Instruments {
     store: Arc<StoreTimes>,
     pub(crate) store_warning: Throttle,
     pub(crate) drop_warning: Throttle,
+    /// See [`take_impatience`](Self::take_impatience).
+    impatience: AtomicI64,
     /// Guards the warning about a policy that weakens the engine's.
     pub(crate) weak_policy: Once,
 }
@@ -133,6 +136,7 @@ impl Instruments {
             store,
             store_warning: Throttle::default(),
             drop_warning: Throttle::default(),
+            impatience: AtomicI64::new(0),
             weak_policy: Once::new(),
             operation,
         }
@@ -178,6 +182,21 @@ impl Instruments {
         if let Some(counter) = self.not_durable.get(op) {
             counter.increment(1);
         }
+    }
+
+    /// Counts a call whose claim has ended, with any result.
+    pub(crate) fn claim_ended(&self) {
+        self.impatience.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Counts a caller that has stopped waiting for its call.
+    pub(crate) fn gave_up(&self) {
+        self.impatience.fetch_add(2, Ordering::Relaxed);
+    }
+
+    /// Returns a number that is positive if, since the last call, more than one caller has given up for every two claims.
+    pub(crate) fn take_impatience(&self) -> i64 {
+        self.impatience.swap(0, Ordering::Relaxed)
     }
 
     /// Counts a body as running until the guard is dropped, however the body ends.

@@ -1,125 +1,21 @@
 //! Bursts wait their turn, and outcomes outlast outages.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use idem_core::metrics::UNRECORDED;
-use idem_core::protocol::{List, Page, Step, Stored};
 use idem_core::record::Kept;
-use idem_core::store::{Busy, RecordStore, StoreError};
 use idem_core::{
-    Codec, DecodeError, EncodeError, Engine, Error, ErrorKind, Errors, Identity, Keepable, MemoryStore, OnConflict,
-    OnOutage, Outcome, Policy, StoreErrorKind,
+    Codec, DecodeError, EncodeError, Error, ErrorKind, Errors, Keepable, OnConflict, Policy, StoreErrorKind,
 };
 use metrics_util::debugging::DebuggingRecorder;
-use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::measured::Measured;
-
-const SECOND: Duration = Duration::from_secs(1);
-const FAILS_OPEN: Policy = Policy::new().on_outage(OnOutage::RunUnprotected);
-
-/// A store that serves a limited number of requests at a time. Like a real server, it also serves those that were cancelled.
-#[derive(Debug, Clone)]
-struct Server(Arc<Inner>);
-
-#[derive(Debug)]
-struct Inner {
-    memory: MemoryStore,
-    workers: Arc<Semaphore>,
-    millis: AtomicU64,
-    /// Whether a request gives up after waiting a third of a second for a worker, as on Postgres.
-    sheds: AtomicBool,
-    is_down: AtomicBool,
-    is_silent: AtomicBool,
-    requests: AtomicUsize,
-}
-
-impl Server {
-    fn new(workers: usize, millis: u64) -> Self {
-        Self(Arc::new(Inner {
-            memory: MemoryStore::new(),
-            workers: Semaphore::new(workers).into(),
-            millis: millis.into(),
-            sheds: false.into(),
-            is_down: false.into(),
-            is_silent: false.into(),
-            requests: 0.into(),
-        }))
-    }
-
-    fn engine(&self, policy: Policy) -> Engine {
-        Engine::builder(self.clone()).policy(policy).build().expect("an engine")
-    }
-
-    async fn records(&self) -> usize {
-        let engine = self.engine(Policy::new());
-        let (mut listing, mut records) = (engine.list(None), 0);
-        while let Some(page) = listing.next_page().await.expect("a page") {
-            records += page.len();
-        }
-        records
-    }
-}
-
-impl RecordStore for Server {
-    async fn update<R: Send>(
-        &self,
-        identity: &Identity,
-        decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
-    ) -> Result<R, StoreError> {
-        self.0.requests.fetch_add(1, SeqCst);
-        if self.0.is_down.load(SeqCst) {
-            return Err(StoreError::Unavailable("refused".into()));
-        }
-        if self.0.is_silent.load(SeqCst) {
-            std::future::pending::<()>().await;
-        }
-        let (workers, latency) = (Arc::clone(&self.0.workers), Duration::from_millis(self.0.millis.load(SeqCst)));
-        let patience = if self.0.sheds.load(SeqCst) { SECOND / 3 } else { 3600 * SECOND };
-        let served = tokio::spawn(async move {
-            let _worker = timeout(patience, workers.acquire()).await.ok()?;
-            sleep(latency).await;
-            Some(())
-        });
-        served.await.expect("the worker").ok_or(StoreError::Unavailable(Busy("no worker").into()))?;
-        self.0.memory.update(identity, decide).await
-    }
-
-    async fn page(&self, request: &List) -> Result<Page, StoreError> {
-        self.0.memory.page(request).await
-    }
-}
-
-/// Returns the attempt number, which is 0 for an unprotected call.
-async fn call(engine: Engine, key: usize, busy: Duration) -> Result<Outcome<u32>, Error> {
-    let call = engine.operation("job").key(&key).run(async |attempt| {
-        sleep(busy).await;
-        Ok(attempt.number().into())
-    });
-    call.await
-}
-
-fn burst(
-    engine: &Engine,
-    keys: std::ops::Range<usize>,
-    busy: Duration,
-) -> Vec<JoinHandle<Result<Outcome<u32>, Error>>> {
-    keys.map(|key| tokio::spawn(call(engine.clone(), key, busy))).collect()
-}
-
-async fn results<T>(calls: Vec<JoinHandle<T>>) -> Vec<T> {
-    join_all(calls).await.into_iter().map(Result::unwrap).collect()
-}
-
-fn ran_once(result: &Result<Outcome<u32>, Error>) -> bool {
-    result.as_ref().is_ok_and(|outcome| **outcome == 1 && outcome.is_recorded())
-}
+use crate::support::server::{FAILS_OPEN, SECOND, Server, burst, call, ran_once, results};
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_completes_with_two_requests_per_call() {
@@ -223,6 +119,7 @@ async fn waiting_calls_keep_their_order_and_leave_no_trace_if_cancelled() {
     sleep(SECOND).await;
     let finished: Vec<_> = calls[..1000].iter().map(JoinHandle::is_finished).collect();
     assert!(finished[0] && !finished[999] && finished.is_sorted_by(|a, b| a >= b));
+    join_all(calls).await;
     assert_eq!(engine.shutdown(10 * SECOND).await, 0);
     assert_eq!((server.0.requests.load(SeqCst), server.records().await), (2000, 1000));
 }

@@ -6,5 +6,6 @@ mod rest;
 pub(crate) mod confirming;
 pub(crate) mod measured;
 pub(crate) mod outcomes;
+pub(crate) mod server;
 pub(crate) mod traced;
 pub(crate) mod watched;

@@ -58,6 +58,12 @@ impl Topology {
         Some(format!("Redis {}", self.map.standalone()?.endpoint().location()))
     }
 
+    /// Identifies the last known owner of `key` in a cluster. Any other topology has one primary, which is 0.
+    pub(crate) fn shard(&self, key: &str) -> u64 {
+        let owner = self.is_cluster().then(|| self.map.last_owner(key)).flatten();
+        owner.map_or(0, |node| Arc::as_ptr(&node).addr() as u64)
+    }
+
     pub(crate) fn sentinels(&self) -> Option<&Sentinels> {
         self.map.sentinels.as_ref()
     }

@@ -17,6 +17,7 @@ mod discovery;
 mod durability;
 mod full;
 mod incidents;
+mod isolation;
 mod listing;
 mod pools;
 mod ready;

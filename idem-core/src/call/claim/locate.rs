@@ -58,8 +58,8 @@ impl Claiming {
             } else {
                 // If no other location has a record, the claim itself is the lookup at home.
                 let others = self.refresh(locations, &mut lookups, |at| at != home, None);
-                if let (Some(replay), ()) = join(self.peek(&locations.all[home]), others).await {
-                    return (home, Ok(Won::Replay { replay, is_confirmed: true }));
+                if let (Some(peeked), ()) = join(self.peek(&locations.all[home]), others).await {
+                    return (home, peeked.map(|replay| Won::Replay { replay, is_confirmed: true }));
                 }
                 if lookups.iter().any(|lookup| lookup.finding() != Finding::Absent) {
                     self.refresh(locations, &mut lookups, |at| at == home, None).await;
@@ -133,12 +133,15 @@ impl Claiming {
     }
 
     /// Returns the stored result at `home`, which no other location can outrank. This saves a replay its second round trip.
-    /// After a failure, the claim decides as usual.
-    async fn peek(&self, home: &Location) -> Option<Replay> {
+    /// Admission decides about the call here. After any other failure, the claim decides as usual.
+    async fn peek(&self, home: &Location) -> Option<Result<Replay, Failure>> {
         let Target { engine, identity, .. } = self.target(home, &Lookup::ABSENT);
         let request = Peek(Claim { identity: identity.clone(), ..self.claim });
-        let limit = engine.store().timeout_for(self.policy.max_result);
-        engine.request(&request, (Priority::New, limit), self.span.instruments(), &mut false).await.ok()?
+        let terms = (identity, self.nesting.priority(), engine.store().timeout_for(self.policy.max_result));
+        match engine.request(&request, terms, self.span.instruments(), &mut false).await {
+            Err(error) if error.overload().is_some() => Some(Err(self.failure("inspect", error))),
+            reply => reply.ok()?.map(Ok),
+        }
     }
 
     /// Looks up the `selected` locations concurrently, except for those that have failed or are unrelated.
@@ -162,7 +165,7 @@ impl Claiming {
     /// Reads a location in a store. The call's own `held` claim does not count.
     pub(super) async fn look_up(&self, location: &Location, held: Option<(&Claim, Grant)>) -> Result<Lookup, Failure> {
         let engine = location.engine.as_ref().unwrap_or(&self.engine);
-        let priority = if held.is_some() { Priority::Owner } else { Priority::New };
+        let priority = if held.is_some() { Priority::Owner } else { self.nesting.priority() };
         let reply = self.inspect(engine, &location.identity, priority).await?;
         let record = if let InspectReply::Known(record) = reply { Some(record) } else { None };
         if record.zip(location.cutoff).is_some_and(|(record, cutoff)| record.fence >= cutoff) {

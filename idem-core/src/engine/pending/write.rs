@@ -7,10 +7,12 @@ use super::state::{Kind, Reply, State};
 use crate::clock::{Instant, Moment};
 use crate::durability::Durability;
 use crate::engine::Engine;
+use crate::engine::admission::Priority;
 use crate::engine::confirm::Unconfirmed;
 use crate::engine::owned::OwnedClaim;
 use crate::engine::request::{Admitted, Request};
 use crate::error::Failure;
+use crate::identity::Identity;
 use crate::protocol::{Claim, Complete, CompleteReply, GivenUp, Release, ReleaseReply, RenewReply, Written};
 use crate::record::{Ending, Kept};
 use crate::store::StoreError;
@@ -20,6 +22,8 @@ use crate::store::client::Client;
 const MAX_DOUBLINGS: u8 = 4;
 /// A result below this size doubles its timeout only once. Longer tries would delay the recovery from an outage.
 const SMALL_RESULT: usize = 16 << 10;
+/// A store may let other requests overtake a result of this size. Redis does so from 1 KiB, including the key and header.
+const LARGE_RESULT: usize = 512;
 
 #[derive(Clone)]
 pub(crate) enum Write {
@@ -42,6 +46,22 @@ impl Write {
         match self {
             Self::Withdraw { .. } => None,
             Self::Release { claim, .. } | Self::Complete { claim, .. } => Some(claim),
+        }
+    }
+
+    pub(super) fn identity(&self) -> &Identity {
+        match self {
+            Self::Withdraw { request, .. } => &request.identity,
+            Self::Release { claim, .. } | Self::Complete { claim, .. } => &claim.claim.identity,
+        }
+    }
+
+    pub(super) fn priority(&self, state: &State) -> Priority {
+        match (self.bytes(), state.tries) {
+            (LARGE_RESULT.., _) => Priority::Large,
+            // A withdrawal usually follows a claim that got no reply.
+            (_, 0) if self.owner().is_some() => Priority::Owner,
+            _ => Priority::Retry,
         }
     }
 

@@ -1,0 +1,198 @@
+//! Which calls wait under overload, which go first, and which are refused. Most servers complete 250 calls per second.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use idem_core::metrics::{ADMISSION_WAIT_SECONDS, STORE_ERRORS};
+use idem_core::{Engine, Error, ErrorKind, Fallback, MemoryStore, Outcome, Policy};
+use metrics_util::debugging::DebuggingRecorder;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::support::measured::Measured;
+use crate::support::server::{FAILS_OPEN, SECOND, Server, burst, call, ran_once, results};
+
+/// Starts `rate` calls per second for `seconds`, whether or not earlier ones have ended.
+async fn offer<F>(rate: usize, seconds: usize, call: impl Fn(usize) -> F) -> Vec<JoinHandle<F::Output>>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    let mut calls = Vec::new();
+    for tick in 1..=100 * seconds {
+        calls.extend((calls.len()..tick * rate / 100).map(|key| tokio::spawn(call(key))));
+        sleep(SECOND / 100).await;
+    }
+    calls
+}
+
+/// Runs a batch that starts a new call whenever one ends, and returns how many of its 1,500 calls failed.
+async fn failures_of_a_batch(engine: &Engine) -> usize {
+    let calls = stream::iter(100_000..101_500).map(|key| call(engine.clone(), key, Duration::ZERO));
+    calls.buffer_unordered(500).filter(|result| std::future::ready(!ran_once(result))).count().await
+}
+
+/// Offers 1.5 times the capacity, with a deadline of 3 s and a body of 1 s, and checks the last four seconds.
+async fn assert_callers_with_deadlines_are_served(engine: &Engine) {
+    let unfinished = Arc::new(AtomicUsize::new(0));
+    let calls = offer(375, 12, |key| {
+        let (unfinished, called) = (Arc::clone(&unfinished), Instant::now());
+        let call = engine.operation("job").key(&key).run(async move |attempt| {
+            assert!(attempt.is_protected());
+            unfinished.fetch_add(1, SeqCst);
+            sleep(SECOND).await;
+            unfinished.fetch_sub(1, SeqCst);
+            Ok::<_, Error>(())
+        });
+        async move { (timeout(3 * SECOND, call).await, called.elapsed()) }
+    });
+    let (mut served, mut refused_at_once) = (0, 0);
+    for (result, took) in results(calls.await).await.into_iter().skip(3000) {
+        match result.expect("no caller has to give up") {
+            Ok(()) => served += 1,
+            Err(error) => {
+                assert!(error.retry_after().is_some() && !error.may_have_run() && took < SECOND / 2, "{error:?}");
+                refused_at_once += usize::from(took.is_zero());
+            }
+        }
+    }
+    assert!(served > 900 && refused_at_once > 150, "{served} and {refused_at_once}");
+    // The first callers have to give up before the engine can notice.
+    assert!(unfinished.load(SeqCst) < 250, "{unfinished:?} bodies were cancelled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn sustained_overload_refuses_new_calls_until_it_ends() {
+    let engine = Server::new(1, 2).engine(FAILS_OPEN);
+    assert_callers_with_deadlines_are_served(&engine).await;
+    sleep(2 * SECOND).await;
+    assert_eq!(failures_of_a_batch(&engine).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_sheds_requests_is_overloaded_in_the_same_way() {
+    let server = Server::new(1, 5);
+    server.0.sheds.store(true, SeqCst);
+    let engine = server.engine(FAILS_OPEN);
+    let calls = offer(150, 20, |key| timeout(4 * SECOND, call(engine.clone(), key, SECOND))).await;
+    let answers: Vec<_> = results(calls).await.into_iter().skip(2250).filter_map(|it| it.unwrap().ok()).collect();
+    assert!(answers.len() > 450 && answers.iter().all(|attempt| **attempt == 1), "{}", answers.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_with_a_fallback_store_waits_its_turn_only_once() {
+    let builder = Engine::builder(Server::new(1, 2)).policy(FAILS_OPEN);
+    let engine = builder.fallback(Fallback::new().store(MemoryStore::new())).build().unwrap();
+    assert_callers_with_deadlines_are_served(&engine).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn overload_repeats_no_finished_call() {
+    let engine = Server::new(1, 2).engine(FAILS_OPEN);
+    assert!(results(burst(&engine, 100_000..100_400, Duration::ZERO)).await.iter().all(ran_once));
+    let load = offer(375, 10, |key| timeout(3 * SECOND, call(engine.clone(), key, SECOND)));
+    let duplicates = offer(40, 10, |key| call(engine.clone(), 100_000 + key, Duration::ZERO));
+    let (_, duplicates) = tokio::join!(load, duplicates);
+    let answers: Vec<_> = results(duplicates).await.into_iter().flatten().collect();
+    assert!(answers.len() > 200 && answers.iter().all(Outcome::is_replayed), "{}", answers.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_is_no_outage_while_the_store_replies_to_others() {
+    // With 64 requests in flight, the last ones wait longer than the timeout.
+    let engine = Server::new(1, 20).engine(FAILS_OPEN);
+    let (ran, failed): (Vec<_>, Vec<_>) =
+        results(burst(&engine, 0..64, Duration::ZERO)).await.into_iter().partition(Result::is_ok);
+    assert!(!failed.is_empty() && ran.into_iter().all(|attempt| *attempt.unwrap() == 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn nested_calls_go_before_new_ones() {
+    let engine = Engine::builder(Server::new(1, 1)).store_timeout(SECOND / 5).build().unwrap();
+    let calls = offer(500, 10, |key| {
+        let inner = call(engine.clone(), key, Duration::ZERO);
+        engine.operation("outer").key(&key).run(async move |_| Ok::<_, Error>(inner.await.is_ok()))
+    });
+    let began: Vec<_> = results(calls.await).await.into_iter().flatten().collect();
+    assert!(began.len() > 2500, "{}", began.len());
+    assert_eq!(began.iter().filter(|has_finished| !**has_finished).count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_call_does_not_wait_for_a_burst() {
+    let engine = Server::new(1, 2).engine(Policy::new());
+    let outer = engine.operation("outer").key("k").run(async |_| {
+        let _waiting = burst(&engine, 0..1500, Duration::ZERO);
+        sleep(SECOND).await;
+        Ok::<_, Error>(timeout(SECOND, call(engine.clone(), 3000, Duration::ZERO)).await.is_ok_and(|it| ran_once(&it)))
+    });
+    assert!(outer.await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_few_impatient_callers_do_not_fail_a_batch() {
+    let engine = Server::new(1, 2).engine(Policy::new());
+    let impatient = offer(25, 5, |key| timeout(SECOND, call(engine.clone(), key, Duration::ZERO)));
+    let (failures, impatient) = tokio::join!(failures_of_a_batch(&engine), impatient);
+    assert!(results(impatient).await.iter().filter(|result| result.is_err()).count() > 50);
+    assert_eq!(failures, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_batch_does_not_fail_the_next_one() {
+    let engine = Server::new(1, 2).engine(Policy::new());
+    let cancelled = burst(&engine, 0..1500, Duration::ZERO);
+    let cancel = async {
+        sleep(SECOND).await;
+        cancelled.iter().for_each(JoinHandle::abort);
+    };
+    assert_eq!(tokio::join!(failures_of_a_batch(&engine), cancel).0, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_deadlines_of_one_operation_do_not_fail_the_batch_of_another() {
+    let engine = Server::new(1, 2).engine(Policy::new());
+    let impatient =
+        offer(200, 5, |key| timeout(SECOND, engine.operation("web").key(&key).run(async |_| Ok::<_, Error>(()))));
+    let (failures, impatient) = tokio::join!(failures_of_a_batch(&engine), impatient);
+    assert!(results(impatient).await.iter().flatten().filter(|result| result.is_err()).count() > 250);
+    assert_eq!(failures, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_refuses_waiting_calls_but_not_the_steps_of_running_ones() {
+    let recorder = DebuggingRecorder::new();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let server = Server::new(1, 2);
+    let engine = server.engine(Policy::new().run_without_key());
+    let outers = [Some(10_000), None].map(|key: Option<usize>| {
+        let (inner, first) = (engine.clone(), key.unwrap_or(20_000));
+        tokio::spawn(engine.operation("outer").key(&key).run(async move |_| {
+            sleep(SECOND * 9 / 10).await;
+            let steps = (first..first + 100).map(|key| call(inner.clone(), key, Duration::ZERO));
+            Ok::<_, Error>(futures_util::future::join_all(steps).await.iter().all(ran_once))
+        }))
+    });
+    let calls = burst(&engine, 0..2000, Duration::ZERO);
+    sleep(SECOND).await;
+    assert_eq!(engine.shutdown(3 * SECOND).await, 0);
+    assert!(results(outers.into()).await.into_iter().all(Result::unwrap));
+    let (ran, refused): (Vec<_>, Vec<_>) = results(calls).await.into_iter().partition(ran_once);
+    assert!(refused.len() > 1500 && refused.into_iter().all(|it| it.unwrap_err().kind() == ErrorKind::ShutDown));
+    assert_eq!(server.records().await, ran.len() + 201);
+    assert_eq!(Measured::take(&recorder.snapshotter()).count(STORE_ERRORS, &[]), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_admission_is_measured() {
+    let recorder = DebuggingRecorder::new();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let waits = || Measured::take(&recorder.snapshotter()).values(ADMISSION_WAIT_SECONDS, &[("operation", "job")]);
+    let engine = Server::new(1, 2).engine(Policy::new());
+    results(burst(&engine, 0..10, Duration::ZERO)).await;
+    assert!(waits().is_empty());
+    results(burst(&engine, 10..510, Duration::ZERO)).await;
+    let longest = waits().into_iter().fold(0.0, f64::max);
+    assert!((1.0..2.0).contains(&longest), "{longest}");
+}

@@ -1,0 +1,113 @@
+//! A simulated server with a limited capacity, and the calls that load it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use idem_core::protocol::{List, Page, Step, Stored};
+use idem_core::store::{Busy, RecordStore, StoreError};
+use idem_core::{Engine, Error, Identity, MemoryStore, OnOutage, Outcome, Policy};
+use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const FAILS_OPEN: Policy = Policy::new().on_outage(OnOutage::RunUnprotected);
+
+/// A store that serves a limited number of requests at a time. Like a real server, it also serves those that were cancelled.
+#[derive(Debug, Clone)]
+pub(crate) struct Server(pub(crate) Arc<Inner>);
+
+#[derive(Debug)]
+pub(crate) struct Inner {
+    memory: MemoryStore,
+    workers: Arc<Semaphore>,
+    pub(crate) millis: AtomicU64,
+    /// Whether a request gives up after waiting a third of a second for a worker, as on Postgres.
+    pub(crate) sheds: AtomicBool,
+    pub(crate) is_down: AtomicBool,
+    pub(crate) is_silent: AtomicBool,
+    pub(crate) requests: AtomicUsize,
+}
+
+impl Server {
+    pub(crate) fn new(workers: usize, millis: u64) -> Self {
+        Self(Arc::new(Inner {
+            memory: MemoryStore::new(),
+            workers: Semaphore::new(workers).into(),
+            millis: millis.into(),
+            sheds: false.into(),
+            is_down: false.into(),
+            is_silent: false.into(),
+            requests: 0.into(),
+        }))
+    }
+
+    pub(crate) fn engine(&self, policy: Policy) -> Engine {
+        Engine::builder(self.clone()).policy(policy).build().expect("an engine")
+    }
+
+    pub(crate) async fn records(&self) -> usize {
+        let engine = self.engine(Policy::new());
+        let (mut listing, mut records) = (engine.list(None), 0);
+        while let Some(page) = listing.next_page().await.expect("a page") {
+            records += page.len();
+        }
+        records
+    }
+}
+
+impl RecordStore for Server {
+    async fn update<R: Send>(
+        &self,
+        identity: &Identity,
+        decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
+    ) -> Result<R, StoreError> {
+        self.0.requests.fetch_add(1, SeqCst);
+        if self.0.is_down.load(SeqCst) {
+            return Err(StoreError::Unavailable("refused".into()));
+        }
+        if self.0.is_silent.load(SeqCst) {
+            std::future::pending::<()>().await;
+        }
+        let (workers, latency) = (Arc::clone(&self.0.workers), Duration::from_millis(self.0.millis.load(SeqCst)));
+        let patience = if self.0.sheds.load(SeqCst) { SECOND / 3 } else { 3600 * SECOND };
+        let served = tokio::spawn(async move {
+            let _worker = timeout(patience, workers.acquire()).await.ok()?;
+            sleep(latency).await;
+            Some(())
+        });
+        served.await.expect("the worker").ok_or(StoreError::Unavailable(Busy("no worker").into()))?;
+        self.0.memory.update(identity, decide).await
+    }
+
+    async fn page(&self, request: &List) -> Result<Page, StoreError> {
+        self.0.memory.page(request).await
+    }
+}
+
+/// Returns the attempt number, which is 0 for an unprotected call.
+pub(crate) async fn call(engine: Engine, key: usize, busy: Duration) -> Result<Outcome<u32>, Error> {
+    let call = engine.operation("job").key(&key).run(async |attempt| {
+        sleep(busy).await;
+        Ok(attempt.number().into())
+    });
+    call.await
+}
+
+pub(crate) fn burst(
+    engine: &Engine,
+    keys: std::ops::Range<usize>,
+    busy: Duration,
+) -> Vec<JoinHandle<Result<Outcome<u32>, Error>>> {
+    keys.map(|key| tokio::spawn(call(engine.clone(), key, busy))).collect()
+}
+
+pub(crate) async fn results<T>(calls: Vec<JoinHandle<T>>) -> Vec<T> {
+    join_all(calls).await.into_iter().map(Result::unwrap).collect()
+}
+
+pub(crate) fn ran_once(result: &Result<Outcome<u32>, Error>) -> bool {
+    result.as_ref().is_ok_and(|outcome| **outcome == 1 && outcome.is_recorded())
+}
