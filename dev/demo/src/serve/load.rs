@@ -113,6 +113,16 @@ pub(super) fn start_bad_days(shop: &Arc<Shop>) {
             let _ = outage::restart(&restarted).await;
         }
     });
+    let batches = Arc::clone(shop);
+    tokio::spawn(async move {
+        loop {
+            sleep(Duration::from_secs(20)).await;
+            // More than the engine sends at once, so that some wait for admission.
+            for order in (0..100).map(|_| batches.order()) {
+                tokio::spawn(async move { drop(quote(&order).await) });
+            }
+        }
+    });
     let clerk = Arc::clone(shop);
     tokio::spawn(async move {
         loop {

@@ -67,6 +67,11 @@ jobs:
     idem_result_bytes_bucket{operation="pay", le="+Inf"}: '0+60x21, 0+120x21'
     idem_result_bytes_count{operation="pay"}: '0+60x21, 0+120x21'
     idem_result_bytes_sum{operation="pay"}: '0+3000x21, 0+6000x21'
+    idem_admission_wait_seconds_bucket{operation="pay", le="1"}: '0+60x21, 0+84x21'
+    idem_admission_wait_seconds_bucket{operation="pay", le="2"}: '0+60x21, 0+120x21'
+    idem_admission_wait_seconds_bucket{operation="pay", le="+Inf"}: '0+60x21, 0+120x21'
+    idem_admission_wait_seconds_count{operation="pay"}: '0+60x21, 0+120x21'
+    idem_admission_wait_seconds_sum{operation="pay"}: '0+36x21, 0+90x21'
     idem_store_seconds_bucket{op="claim", le="0.01"}: '0+60x21, 0+84x21'
     idem_store_seconds_bucket{op="claim", le="0.02"}: '0+60x21, 0+120x21'
     idem_store_seconds_bucket{op="claim", le="+Inf"}: '0+60x21, 0+120x21'
@@ -133,6 +138,8 @@ expect:
   Lease renewal lag (upper bound): {instance="p0": 0.5, instance="p1": 1}
   Store requests: {op="claim": 3}
   Store latency (p99 estimate): {op="claim": 0.0195}
+  Wait for admission A: {operation="pay": 0.7}
+  Wait for admission B: {operation="pay": 1.95}
   Store errors A: {'op="claim", kind="ambiguous"': 0.8}
   Store errors B: {op="complete": 0.9}
   Records:
