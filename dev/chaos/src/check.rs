@@ -4,6 +4,7 @@
 //! fault that causes this exception could reach the key at that time. A wrong replay is never acceptable.
 
 mod attempts;
+mod availability;
 mod pending;
 #[cfg(test)]
 mod tests;
@@ -52,6 +53,8 @@ pub(super) enum Anomaly {
     PhantomAttempt,
     /// A key looked crashed although no side effect had happened.
     PhantomCrash,
+    /// A call to a healthy shard failed during a fault of another one.
+    CollateralFailure,
     /// A worker did not serve the key although the faults had ended.
     NoRecovery,
     /// A committed message left the outbox, but is not in the stream.
@@ -117,6 +120,9 @@ impl History {
             findings.extend(invalid.map(|anomaly| Finding { key, anomaly, cause: None }));
             if events.iter().any(|event| attempts::is_overcounted(event, events, self.lease)) {
                 findings.push(Finding { key, anomaly: Anomaly::PhantomAttempt, cause: None });
+            }
+            if events.iter().any(|event| self.is_collateral(event, events)) {
+                findings.push(Finding { key, anomaly: Anomaly::CollateralFailure, cause: None });
             }
             if let Some(takeover) = self.first_takeover(&executions) {
                 let cause = self.unreleased_claim(takeover, events);

@@ -82,7 +82,9 @@ pub(super) enum Reply {
     Cancelled,
     /// The caller dropped an HTTP request, whose handler continues.
     Disconnected,
-    /// A conflict, or an error that faults are expected to cause.
+    /// The store was unavailable, or did not reply.
+    StoreError(String),
+    /// A conflict, or another error that faults are expected to cause.
     Failed(String),
     /// An error that no fault should cause, such as a mismatch or a corrupt record.
     Unexpected(String),

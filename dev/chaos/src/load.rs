@@ -21,6 +21,8 @@ const MAX_RECOVERY: Time = 300 * SECOND;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Enough keys per worker to reach every shard of a cluster, almost always.
 const PROBES: usize = 12;
+/// Enough calls that those of one shard outnumber the requests that an engine has in flight at first.
+const CROWD: usize = 300;
 /// How long before a fault [`straddle`] starts its calls.
 pub(super) const LEAD: Duration = Duration::from_millis(400);
 
@@ -51,7 +53,7 @@ pub(super) fn steady(
                 0 => Work::Decline,
                 // This body keeps its claim only if the lease is renewed.
                 1 => Work::Take((lease + SECOND).unsigned_abs() / 1000),
-                2..=4 => Work::Take(700),
+                2..=4 => Work::Take(1000),
                 5 if fleet.options.has(Choice::Cancel) => Work::Cancel(rng.random_range(1..=5)),
                 _ => Work::Take(5),
             };
@@ -70,6 +72,11 @@ pub(super) fn straddle(fleet: &Fleet) -> Result<(), Error> {
     }
     thread::sleep(LEAD);
     Ok(())
+}
+
+/// Starts many calls on `worker`, whose bodies finish during the next fault.
+pub(super) fn crowd(fleet: &Fleet, worker: usize) -> Result<(), Error> {
+    (0..CROWD).try_for_each(|_| fleet.deliver(worker, fleet.new_key(), Work::Take(1000)).map(drop))
 }
 
 /// Sends new keys to every worker, and returns those that are not served in time.

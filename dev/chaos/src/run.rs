@@ -138,6 +138,10 @@ impl Run<'_> {
             let (worker, delay) = (rng.random_range(0..WORKERS), Duration::from_millis(rng.random_range(0..1500)));
             let urls = deployment.urls(worker);
             thread::sleep(Duration::from_millis(rng.random_range(1000..3000)).saturating_sub(load::LEAD));
+            if self.setup.is_sharded() && matches!(kind, Kind::Partition | Kind::FreezeServer) {
+                // On the worker that gets a fault of its own, that fault would explain any failure.
+                load::crowd(fleet, (worker + 1) % WORKERS)?;
+            }
             load::straddle(fleet)?;
             let also = worker_kind.map(|kind| format!(" and {kind:?}")).unwrap_or_default();
             self.progress(fleet, origin, &format!("{kind:?}{also}"));

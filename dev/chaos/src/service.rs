@@ -198,7 +198,7 @@ fn classify(kind: &str, details: String) -> Reply {
         "not_durable" => Reply::NotDurable,
         "exhausted" => Reply::Exhausted,
         "conflict" | "lease_lost" | "unrecorded" => Reply::Failed(kind.into()),
-        "store_error" => Reply::Failed(details),
+        "store_error" => Reply::StoreError(details),
         _ => Reply::Unexpected(details),
     }
 }

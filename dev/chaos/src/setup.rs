@@ -27,6 +27,10 @@ impl Setup {
         matches!(self, Self::Tx | Self::Outbox)
     }
 
+    pub(super) fn is_sharded(self) -> bool {
+        matches!(self, Self::Cluster | Self::ClusterReplicated)
+    }
+
     pub(super) fn durability(self) -> Durability {
         let timeout = Duration::from_millis(400);
         match self {

@@ -239,3 +239,23 @@ fn a_burst_does_not_explain_a_key_that_looks_crashed_although_nothing_ran() {
         assert_eq!(found, [(Anomaly::PhantomCrash, explained)], "{kind:?} at {start}, taken over at {taken_over}");
     }
 }
+
+#[test]
+fn a_fault_of_one_shard_explains_no_store_error_on_another() {
+    let call = CallId { key: 8, number: 0 };
+    let steps = [(10, Step::Called), (11, Step::Returned(Reply::StoreError(String::new())))];
+    let failed = [steps.map(|(at, step)| Event { call, ..event(0, at, step) }).into()];
+    let on_slot = |slot, start| fault(Harm::Interrupts, Reach::Slots([slot].into()), start);
+    for (shard_fault, stricken_worker, is_found) in [
+        (on_slot(SLOT + 1, 10), 1, true),
+        (on_slot(SLOT + 1, 10), 0, false),
+        (on_slot(SLOT + 1, 20), 1, false),
+        (on_slot(SLOT, 10), 1, false),
+    ] {
+        let mut history = history(Setup::Cluster, &failed, shard_fault);
+        history.slots.insert(call.key, SLOT);
+        history.faults.push(fault(Harm::Interrupts, Reach::Worker(stricken_worker), 10));
+        let finding = Finding { key: call.key, anomaly: Anomaly::CollateralFailure, cause: None };
+        assert_eq!(history.check(), Vec::from_iter(is_found.then_some(finding)));
+    }
+}
