@@ -16,9 +16,11 @@ mod effect;
 mod far;
 mod http;
 mod in_process;
+mod isolation;
 mod load;
 mod many_keys;
 mod memory;
+mod open_loop;
 mod overhead;
 mod overload;
 mod peer;
@@ -62,7 +64,7 @@ struct Args {
     /// Act as the child process of the queues section
     #[arg(long, hide = true, value_name = "URL")]
     drain_queue: Option<String>,
-    /// Act as the child process of the overload section
+    /// Act as the child process of the bursts section
     #[arg(long, hide = true, num_args = 2, value_names = ["URL", "CALLS"])]
     burst: Vec<String>,
 }
@@ -83,8 +85,12 @@ enum Section {
     Durability,
     /// The Postgres store under overload, and the latency of calls in a transaction
     Postgres,
-    /// Bursts, and a sustained load of twice the capacity
+    /// Many calls at once
+    Bursts,
+    /// A sustained load of 1.5 times the capacity, from callers with deadlines
     Overload,
+    /// Calls to a cluster with a frozen primary
+    Isolation,
 }
 
 fn main() -> ExitCode {
@@ -123,7 +129,9 @@ fn run(args: &Args) -> Result<(), Failure> {
             Section::Compression => render(&compression::measure(&runtime, plan)?),
             Section::Postgres => render(&postgres::measure(&runtime, plan)?),
             Section::Queues => render(&queues::measure(&runtime, plan)?),
-            Section::Overload => render(&overload::measure(&runtime, plan, args.quick)?),
+            Section::Bursts => render(&overload::burst::measure(&runtime, if args.quick { 1 } else { 5 })?),
+            Section::Overload => render(&overload::sustained::measure(&runtime)?),
+            Section::Isolation => render(&isolation::measure(&runtime)?),
         }?;
         if !args.json {
             println!("## {section:?}\n\n{text}");

@@ -1,7 +1,8 @@
 //! Many calls spawned at once, at default settings.
 
 use std::process::{Command, Stdio};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 use std::{env, fmt};
 
@@ -10,15 +11,17 @@ use serde::{Deserialize, Serialize};
 use test_support::RedisServer;
 use tokio::runtime::Runtime;
 
-use super::{SHUTDOWN, Tally, blocked_keys};
+use super::{SHUTDOWN, blocked_keys};
+use crate::effect;
 use crate::report::median;
 use crate::resident::peak_resident_kib;
 use crate::side::Failure;
+use crate::with_idem::charge;
 
 const SIZES: [usize; 2] = [20_000, 200_000];
 
 #[derive(Serialize)]
-pub(super) struct Bursts {
+pub(crate) struct Bursts {
     rows: [Row; 2],
     time_ratio: f64,
     memory_ratio: f64,
@@ -42,7 +45,8 @@ struct Sample {
     peak_resident_kib: u32,
 }
 
-pub(super) fn measure(runtime: &Runtime, server: &RedisServer, rounds: usize) -> Result<Bursts, Failure> {
+pub(crate) fn measure(runtime: &Runtime, rounds: usize) -> Result<Bursts, Failure> {
+    let server = RedisServer::start()?;
     let mut samples = [Vec::new(), Vec::new()];
     for at in (0..rounds).flat_map(|_| 0..SIZES.len()) {
         eprintln!("  a burst of {} calls", SIZES[at]);
@@ -55,7 +59,7 @@ pub(super) fn measure(runtime: &Runtime, server: &RedisServer, rounds: usize) ->
             return Err(format!("the burst's process ended with {}", output.status).into());
         }
         let sample: Sample = serde_json::from_slice(&output.stdout)?;
-        samples[at].push((sample, runtime.block_on(blocked_keys(server))?));
+        samples[at].push((sample, runtime.block_on(blocked_keys(&server))?));
     }
     let [small, large] = [0, 1].map(|at| Row::new(SIZES[at], &samples[at]));
     Ok(Bursts {
@@ -79,6 +83,38 @@ impl Row {
     }
 }
 
+/// Counts the calls that have ended. Unlike in the other sections, a failed call is part of the measurement.
+#[derive(Default)]
+struct Tally {
+    succeeded: AtomicUsize,
+    first_error: OnceLock<idem::Error>,
+    wrong: AtomicUsize,
+}
+
+impl Tally {
+    /// Makes the first call with the key `number`.
+    async fn call(&self, number: usize) {
+        let order = effect::key(0, 0, number);
+        let counter = match charge(&order, 4200).await {
+            Ok(receipt) if effect::is_receipt(&receipt, &order) => &self.succeeded,
+            Ok(_) => &self.wrong,
+            Err(error) => {
+                self.first_error.get_or_init(|| error);
+                return;
+            }
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Prints the first error, and fails if any result was wrong.
+    fn finish(&self) -> Result<(), Failure> {
+        if let Some(error) = self.first_error.get() {
+            eprintln!("    first error: {error:?}");
+        }
+        if self.wrong.load(Ordering::Relaxed) == 0 { Ok(()) } else { Err("a call returned a wrong result".into()) }
+    }
+}
+
 /// Spawns `calls` calls at once, shuts the engine down, and prints a [`Sample`].
 #[tokio::main]
 pub(crate) async fn run(url: &str, calls: usize) -> Result<(), Failure> {
@@ -97,7 +133,7 @@ pub(crate) async fn run(url: &str, calls: usize) -> Result<(), Failure> {
     let seconds = start.elapsed().as_secs_f64();
     engine.shutdown(SHUTDOWN).await;
     tally.finish()?;
-    let [succeeded, _] = tally.counts();
+    let succeeded = tally.succeeded.load(Ordering::Relaxed);
     println!("{}", serde_json::to_string(&Sample { succeeded, seconds, peak_resident_kib: peak_resident_kib()? })?);
     Ok(())
 }

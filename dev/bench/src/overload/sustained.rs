@@ -1,189 +1,206 @@
-//! An open-loop load of twice the capacity: calls start on schedule, whether or not earlier ones have ended.
+//! An open-loop load of 1.5 times the capacity of the store's link, from callers with and without a deadline.
 
+use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
-use std::{fmt, thread};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
-use idem::{Engine, RedisStore};
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::State;
+use axum::http::{HeaderMap, Request, StatusCode, header};
+use axum::routing::post;
+use idem::http::IdempotencyLayer;
+use idem::{Engine, RedisStore, idempotent};
 use serde::Serialize;
-use test_support::{Direction, Proxy, RedisServer, wait_until};
+use test_support::{Direction, Proxy, RedisServer};
 use tokio::runtime::Runtime;
+use tokio::time::{sleep, timeout};
+use tower::ServiceExt as _;
 
-use super::{SHUTDOWN, Tally, blocked_keys};
+use super::{SHUTDOWN, blocked_keys};
 use crate::effect;
 use crate::load::{Stop, drive, per_second};
-use crate::report::median;
-use crate::side::{Failure, Side};
-use crate::throughput::{Plan, expect_result};
+use crate::open_loop::offer;
+use crate::side::Failure;
 
-/// The capacity is the higher throughput of these closed loops.
-const CALLERS: [usize; 2] = [64, 512];
-/// The engine lets a call wait for admission for this many store timeouts.
-const MAX_WAIT: u32 = 30;
-/// In bits per second. It makes the store the bottleneck, and leaves the client time to start and fail the excess calls.
-const BANDWIDTH: u64 = 8_000_000;
-const TICK: Duration = Duration::from_millis(1);
+/// In bits per second. It makes the store the bottleneck, and leaves the client time to start and refuse the excess calls.
+const BANDWIDTH: u64 = 4_000_000;
+const BODY: Duration = Duration::from_secs(1);
+/// The queue grows until the first callers give up.
+const WARM_UP: Duration = Duration::from_secs(10);
+const MEASURED: Duration = Duration::from_secs(6);
 
-/// What ends a call's wait. At default settings, the queue would grow for a minute and hold millions of calls.
 #[derive(Clone, Copy)]
-enum Limit {
-    StoreTimeout(Duration),
-    /// The caller drops its call after this time.
-    Deadline(Duration),
+enum Caller {
+    Function,
+    Detached,
+    NamedRoute,
+    UnnamedRoute,
 }
 
-const LIMITS: [Limit; 2] = [Limit::StoreTimeout(Duration::from_millis(100)), Limit::Deadline(Duration::from_secs(1))];
+const CALLERS: [(Caller, &str, Duration); 4] = [
+    (Caller::Function, "Function", Duration::from_secs(3)),
+    (Caller::Detached, "Function with `detach`", Duration::from_secs(2)),
+    (Caller::NamedRoute, "Named route", Duration::from_secs(2)),
+    (Caller::UnnamedRoute, "Unnamed route", Duration::from_secs(3)),
+];
 
 #[derive(Serialize)]
-pub(super) struct Sustained(Vec<Row>);
+pub(crate) struct Sustained(Vec<Row>);
 
-/// Rates are per second. In a steady state, `succeeded` and `failed` add up to `offered`.
+/// Rates are per second, after the warm-up. The counts include it.
 #[derive(Serialize)]
 struct Row {
-    bottleneck: &'static str,
-    limit: String,
+    caller: &'static str,
+    deadline_seconds: u64,
     capacity: f64,
-    offered: f64,
-    succeeded: f64,
-    failed: f64,
+    answered: f64,
+    refused: f64,
+    late: f64,
     ratio: f64,
+    calls: usize,
+    cancelled_bodies: usize,
     blocked: usize,
 }
 
-pub(super) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Result<Sustained, Failure> {
+/// What a caller gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    Answered,
+    Refused,
+    Late,
+}
+
+#[derive(Clone)]
+struct Work {
+    length: Duration,
+    unfinished: Arc<AtomicUsize>,
+}
+
+impl Work {
+    async fn run(&self, order: &str) -> String {
+        self.unfinished.fetch_add(1, Relaxed);
+        sleep(self.length).await;
+        self.unfinished.fetch_sub(1, Relaxed);
+        effect::effect(order).await
+    }
+}
+
+#[idempotent(name = "bench.attached", key = order, engine = engine, skip(engine, work))]
+async fn attached(engine: &Engine, work: &Work, order: &str) -> Result<String, idem::Error> {
+    Ok(work.run(order).await)
+}
+
+#[idempotent(name = "bench.detached", key = order, engine = engine, skip(engine, work), detach)]
+async fn detached(engine: &Engine, work: &Work, order: &str) -> Result<String, idem::Error> {
+    Ok(work.run(order).await)
+}
+
+async fn handle(State(work): State<Work>, headers: HeaderMap) -> Result<String, StatusCode> {
+    let order = headers.get("idempotency-key").and_then(|key| key.to_str().ok());
+    Ok(work.run(order.ok_or(StatusCode::BAD_REQUEST)?).await)
+}
+
+#[derive(Clone)]
+struct Service {
+    caller: Caller,
+    engine: Engine,
+    work: Work,
+    router: Router,
+}
+
+impl Service {
+    async fn start(caller: Caller, url: &str, length: Duration) -> Result<Self, Failure> {
+        let (engine, work) = (Engine::new(RedisStore::from_url(url)?), Work { length, unfinished: Arc::default() });
+        engine.ready().await?;
+        let layer = IdempotencyLayer::shared(&engine);
+        let layer = if matches!(caller, Caller::NamedRoute) { layer.name("bench.route") } else { layer };
+        let router = Router::new().route("/charges", post(handle).layer(layer)).with_state(work.clone());
+        Ok(Self { caller, engine, work, router })
+    }
+
+    /// Makes a first call. Fails unless it returns its receipt, or an error that asks for a retry.
+    async fn call(self, order: String) -> Result<End, Failure> {
+        let result = match self.caller {
+            Caller::Function => attached(&self.engine, &self.work, &order).await,
+            Caller::Detached => detached(&self.engine, &self.work, &order).await,
+            Caller::NamedRoute | Caller::UnnamedRoute => {
+                let request = Request::post("/charges").header("idempotency-key", &order).body(Body::empty())?;
+                let (head, body) = self.router.oneshot(request).await?.into_parts();
+                if head.status == StatusCode::SERVICE_UNAVAILABLE && head.headers.contains_key(header::RETRY_AFTER) {
+                    return Ok(End::Refused);
+                }
+                Ok(String::from_utf8(to_bytes(body, usize::MAX).await?.into())?)
+            }
+        };
+        match result {
+            Ok(receipt) if effect::is_receipt(&receipt, &order) => Ok(End::Answered),
+            Err(error) if error.is_retryable() => Ok(End::Refused),
+            other => Err(format!("expected a receipt or a retryable error, got {other:?}").into()),
+        }
+    }
+}
+
+pub(crate) fn measure(runtime: &Runtime) -> Result<Sustained, Failure> {
+    let server = RedisServer::start()?;
     let link = Proxy::start(server.port())?;
     link.throttle(Direction::ToServer, BANDWIDTH);
-    let mut rows = Vec::new();
-    for (bottleneck, url) in [("the store's link", link.url()), ("the client's CPU", server.url())] {
-        for limit in LIMITS {
-            rows.push(overload(runtime, server, (bottleneck, &url), plan, limit)?);
-        }
-    }
-    Ok(Sustained(rows))
+    let rows = CALLERS.into_iter().map(|caller| runtime.block_on(overload(&server, &link.url(), caller)));
+    rows.collect::<Result<_, _>>().map(Sustained)
 }
 
-fn capacity(runtime: &Runtime, server: &RedisServer, url: &str, plan: Plan) -> Result<f64, Failure> {
-    let side = Side::On(Engine::new(RedisStore::from_url(url)?));
+/// Returns the throughput of a closed loop with empty bodies.
+async fn capacity(caller: Caller, url: &str) -> Result<f64, Failure> {
+    let service = Service::start(caller, url, Duration::ZERO).await?;
     let call = move |caller, number| {
-        let (side, order) = (side.clone(), effect::key(0, caller, number));
-        async move { expect_result(&order, &side.call(&order).await?) }
+        let call = service.clone().call(effect::key(0, caller, number));
+        async { if call.await? == End::Answered { Ok(()) } else { Err("a call failed without overload".into()) } }
     };
-    let mut best = 0.0;
-    for callers in CALLERS {
-        let mut rates = Vec::new();
-        for _ in 0..plan.rounds {
-            rates.push(runtime.block_on(drive(callers, Stop::After(plan.round), call.clone()))?.per_second);
-            server.command(&["FLUSHALL"])?;
-        }
-        best = median(&rates).max(best);
-    }
-    Ok(best)
+    Ok(drive(64, Stop::After(Duration::from_secs(3)), call).await?.per_second)
 }
 
-fn overload(
-    runtime: &Runtime,
+async fn overload(
     server: &RedisServer,
-    (bottleneck, url): (&'static str, &str),
-    plan: Plan,
-    limit: Limit,
+    url: &str,
+    (caller, name, deadline): (Caller, &'static str, Duration),
 ) -> Result<Row, Failure> {
-    eprintln!("  twice the capacity of {bottleneck}, with {limit}");
+    eprintln!("  {name}, with a deadline of {deadline:?}");
     server.command(&["FLUSHALL"])?;
-    let capacity = capacity(runtime, server, url, plan)?;
-    let builder = Engine::builder(RedisStore::from_url(url)?);
-    let (engine, longest_wait) = match limit {
-        Limit::StoreTimeout(timeout) => (builder.store_timeout(timeout).build()?, timeout * MAX_WAIT),
-        Limit::Deadline(deadline) => (builder.build()?, deadline),
-    };
-    runtime.block_on(engine.ready())?;
-    let interval = Duration::from_secs_f64(0.5 / capacity);
-    let mut load = Load { engine, limit, interval, due: Instant::now(), started: 0, tally: Arc::default() };
-
-    // At twice the capacity, the wait grows by half a second per second, so it reaches its limit after two of these.
-    load.offer(runtime, longest_wait * 3);
-    let (before, start) = (load.counts(), Instant::now());
-    load.offer(runtime, plan.round * 2 * u32::try_from(plan.rounds)?);
-    let (after, elapsed) = (load.counts(), start.elapsed());
-    let [offered, succeeded, failed] = [0, 1, 2].map(|at| per_second(after[at] - before[at], elapsed));
-
-    // Each call holds a reference to the tally.
-    if !wait_until(Duration::from_secs(120), || Arc::strong_count(&load.tally) == 1) {
-        return Err("calls are still running two minutes after the load".into());
-    }
-    runtime.block_on(load.engine.shutdown(SHUTDOWN));
-    load.tally.finish()?;
-    let blocked = runtime.block_on(blocked_keys(server))?;
+    let capacity = capacity(caller, url).await?;
+    let service = Service::start(caller, url, BODY).await?;
+    // The load continues until the measured calls have ended, so that these gain nothing from its end.
+    let calls = offer(1.5 * capacity, WARM_UP + MEASURED + deadline, |number| {
+        let call = timeout(deadline, service.clone().call(effect::key(1, 0, number)));
+        async { call.await.unwrap_or(Ok(End::Late)) }
+    });
+    let ends = calls.await?;
+    service.engine.shutdown(SHUTDOWN).await;
+    let measured = || ends.iter().filter(|(started, _)| (WARM_UP..WARM_UP + MEASURED).contains(started));
+    let [answered, refused, late] = [End::Answered, End::Refused, End::Late]
+        .map(|kind| per_second(measured().filter(|(_, end)| *end == kind).count(), MEASURED));
     Ok(Row {
-        bottleneck,
-        limit: limit.to_string(),
+        caller: name,
+        deadline_seconds: deadline.as_secs(),
         capacity,
-        offered,
-        succeeded,
-        failed,
-        ratio: succeeded / capacity,
-        blocked,
+        answered,
+        refused,
+        late,
+        ratio: answered / capacity,
+        calls: ends.len(),
+        cancelled_bodies: service.work.unfinished.load(Relaxed),
+        blocked: blocked_keys(server).await?,
     })
-}
-
-struct Load {
-    engine: Engine,
-    limit: Limit,
-    interval: Duration,
-    /// When the next call starts.
-    due: Instant,
-    started: usize,
-    tally: Arc<Tally>,
-}
-
-impl Load {
-    /// Starts calls for `length`. This thread is outside the runtime, so that a busy runtime cannot slow the schedule.
-    fn offer(&mut self, runtime: &Runtime, length: Duration) {
-        let end = Instant::now() + length;
-        loop {
-            match Instant::now() {
-                now if now >= end => return,
-                now if now < self.due => thread::sleep(TICK),
-                _ => self.start_call(runtime),
-            }
-        }
-    }
-
-    fn start_call(&mut self, runtime: &Runtime) {
-        let (tally, limit, due, number) = (Arc::clone(&self.tally), self.limit, self.due, self.started);
-        runtime.spawn(idem::with_engine(self.engine.clone(), async move {
-            let Limit::Deadline(deadline) = limit else { return tally.call(number).await };
-            if tokio::time::timeout_at((due + deadline).into(), tally.call(number)).await.is_err() {
-                tally.failed.fetch_add(1, Ordering::Relaxed);
-            }
-        }));
-        self.due += self.interval;
-        self.started += 1;
-    }
-
-    /// Returns how many calls have started, succeeded and failed so far.
-    fn counts(&self) -> [usize; 3] {
-        let [succeeded, failed] = self.tally.counts();
-        [self.started, succeeded, failed]
-    }
-}
-
-impl fmt::Display for Limit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::StoreTimeout(timeout) => write!(f, "a store timeout of {timeout:?}"),
-            Self::Deadline(deadline) => write!(f, "a caller's deadline of {deadline:?}"),
-        }
-    }
 }
 
 impl fmt::Display for Sustained {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "| Bottleneck | Sustained load with | Capacity/s | Offered/s | Succeeded/s | Failed/s ")?;
-        writeln!(f, "| Succeeded / capacity | Keys left blocked |\n|---|---|--:|--:|--:|--:|--:|--:|")?;
-        for Row { bottleneck, limit, capacity, offered, succeeded, failed, ratio, blocked } in &self.0 {
-            write!(f, "| {bottleneck} | {limit} | {capacity:.0} | {offered:.0} | {succeeded:.0} | {failed:.0} ")?;
-            writeln!(f, "| {ratio:.2} | {blocked} |")?;
+        write!(f, "| Caller | Deadline | Capacity/s | Answered/s | Refused/s | Late/s | Answered / capacity ")?;
+        writeln!(f, "| All calls | Bodies cancelled | Keys left blocked |\n|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|")?;
+        for row in &self.0 {
+            let Row { caller, deadline_seconds, capacity, answered, refused, late, ratio, .. } = row;
+            write!(f, "| {caller} | {deadline_seconds} s | {capacity:.0} | {answered:.0} | {refused:.0} | {late:.0} ")?;
+            writeln!(f, "| {ratio:.2} | {} | {} | {} |", row.calls, row.cancelled_bodies, row.blocked)?;
         }
         Ok(())
     }
