@@ -150,7 +150,7 @@ impl Engine {
     }
 
     /// Shuts down gracefully, waiting up to `limit` for running calls and deferred writes, and returns how many remain.
-    /// New calls fail with [`ShutDown`](crate::ErrorKind::ShutDown).
+    /// New calls, and those that still wait for admission, fail with [`ShutDown`](crate::ErrorKind::ShutDown).
     ///
     /// A running call can still make nested calls, including `detach`ed ones. A call from a task that its body spawns counts as
     /// new.

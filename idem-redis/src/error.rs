@@ -94,7 +94,7 @@ impl fmt::Display for RedisCause {
 
 impl std::error::Error for RedisCause {}
 
-/// The words of the server that matter to a call or to a person.
+/// The Redis error codes that idem recognizes.
 const WORDS: [&str; 18] = [
     "OOM",
     "READONLY",
@@ -163,7 +163,7 @@ pub(crate) enum RequestError {
     Unanswered(RedisCause),
 }
 
-/// Where a node sends whoever asks for a key that it doesn't have.
+/// The target of a `MOVED` or `ASK` redirect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Redirect {
     /// Empty for the host that was queried, and `?` if the node has no known endpoint.

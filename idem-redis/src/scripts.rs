@@ -1,4 +1,4 @@
-//! Calls the scripts, with a file for each verb: it writes the request to `KEYS` and `ARGV`, and reads the reply.
+//! Calls the scripts, with a file for each protocol step: it writes the request to `KEYS` and `ARGV`, and reads the reply.
 
 mod amend;
 mod claim;
@@ -25,7 +25,7 @@ pub(crate) use release::release;
 pub(crate) use renew::renew;
 pub(crate) use resolve::resolve;
 
-/// The script of a verb.
+/// The script of a protocol step.
 macro_rules! script {
     ($verb:literal) => {
         std::sync::LazyLock::new(|| $crate::scripts::Script::new(include_str!(concat!("../../lua/", $verb, ".lua"))))

@@ -1,4 +1,4 @@
-//! The Redis store. Each verb is one command or script.
+//! The Redis store. Each protocol step is one command or script.
 
 mod builder;
 

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -114,8 +114,8 @@ impl Admission {
         let mut shards = self.lock();
         let shard = shards.entry(id).or_default();
         let is_next = priority < Step || shard.queues.values().all(|queue| queue.waiters.is_empty());
-        let is_admitted = is_next && shard.load(priority) < 1.0 && !self.is_over_budget(priority);
-        is_admitted.then(|| self.take(shard, id, priority, None))
+        let has_room = shard.load(priority) < 1.0 && self.deferred.load(Relaxed) < BUDGET;
+        (is_next && has_room).then(|| self.take(shard, id, priority, None))
     }
 
     fn take(self: &Arc<Self>, shard: &mut Shard, id: u64, priority: Priority, runtime: Option<Id>) -> Slot {
@@ -154,8 +154,7 @@ impl Admission {
         refuses
     }
 
-    /// Starts or fails the requests at the front of the queues. Every request in flight ends and calls this, so waiting
-    /// requests need no timers.
+    /// Starts or fails the first requests of each queue. Every request that ends calls this, so waiters need no timers.
     fn dispatch(self: &Arc<Self>, mut shards: MutexGuard<'_, Shards>, id: u64, is_stalled: bool) {
         let Some(shard) = shards.get_mut(&id).filter(|shard| !shard.queues.is_empty()) else { return };
         let (now, mut decided) = (Instant::now(), Vec::new());
@@ -180,8 +179,8 @@ impl Admission {
     /// Decides about the first request of a queue. Returns `None` if there is none, or if it has to wait.
     fn judge(&self, shard: &mut Shard, key: (Priority, Id), now: Instant, is_stalled: bool) -> Option<Verdict> {
         let ((priority, runtime), queue) = (key, shard.queues.get(&key)?);
-        let first = queue.waiters.front()?;
-        let (waited, is_over_budget) = (now - first.arrived, self.is_over_budget(priority));
+        let (first, waited) = queue.waiters.front().map(|first| (first, now - first.arrived))?;
+        let is_over_budget = priority >= Begun && self.deferred.load(Relaxed) >= BUDGET;
         let backlog = |ahead| shard.queues.get(&(ahead, runtime)).map_or(0, |queue| queue.waiters.len());
         if is_stalled || (is_over_budget && shard.failing_since.is_some()) {
             Some(Err(StoreError::Unavailable("the store is not replying, so the request was not sent".into())))
@@ -195,10 +194,6 @@ impl Admission {
             let is_next = || priority < Step || (backlog(Owner) + backlog(Begun) == 0 && backlog(Large) <= MAX_BACKLOG);
             ((shard.load(priority) < 1.0 || queue.in_use < RESERVED_SLOTS) && is_next()).then_some(Ok(()))
         }
-    }
-
-    fn is_over_budget(&self, priority: Priority) -> bool {
-        priority >= Begun && self.deferred.load(Ordering::Relaxed) >= BUDGET
     }
 
     fn lock(&self) -> MutexGuard<'_, Shards> {

@@ -105,6 +105,7 @@ impl EngineBuilder {
     ///
     /// In a burst, requests wait in order until the store has room, for at most 30 times this timeout. They then fail with
     /// a retryable [`Store`](crate::ErrorKind::Store) error. If the store stops replying, they fail after about one timeout.
+    /// While an operation's callers keep giving up, its new calls fail at once instead of joining a long queue.
     pub fn store_timeout(mut self, timeout: Duration) -> Self {
         self.store_timeout = timeout;
         self

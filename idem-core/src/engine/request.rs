@@ -72,17 +72,16 @@ impl Engine {
             *is_sent = true;
             return request.send(Admitted { client, instruments, slot }, limit).await;
         }
-        let (slot, has_left) = (self.0.admission.enqueue(shard, priority, instruments)?, Arc::new(false.into()));
-        let owned = (self.clone(), request.clone(), Arc::clone(instruments), Arc::<AtomicBool>::clone(&has_left));
+        let (turn, has_left) = (self.0.admission.enqueue(shard, priority, instruments)?, Arc::<AtomicBool>::default());
+        let (engine, request, of, leaves) = (self.clone(), request.clone(), instruments.clone(), has_left.clone());
         // In the caller's future, this would block the queue whenever that is not polled, as in a buffered stream.
         let send = async move {
-            let (engine, request, instruments, has_left) = owned;
-            let slot = slot.await.expect("the engine keeps each waiter until it has a verdict");
-            if (priority == Priority::New && engine.is_closed()) || (slot.is_ok() && has_left.swap(true, AcqRel)) {
+            let slot = Some(turn.await.expect("the engine keeps each waiter until it has a verdict")?);
+            // Nobody sees the error of a cancelled request.
+            if (priority == Priority::New && engine.is_closed()) || leaves.swap(true, AcqRel) {
                 return Err(Overloaded::ShutDown.into());
             }
-            let via = Admitted { client: engine.store(), instruments: &instruments, slot: Some(slot?) };
-            Box::pin(request.send(via, limit)).await
+            Box::pin(request.send(Admitted { client: engine.store(), instruments: &of, slot }, limit)).await
         };
         let mut queued = Queued { task: tokio::spawn(send.in_current_span()), has_left, is_sent };
         (&mut queued.task).await.unwrap_or_else(|_| Err(StoreError::Ambiguous("the request's task has ended".into())))
@@ -109,10 +108,9 @@ impl Request for Claim {
     type Reply = (Moment, ClaimReply);
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Self::Reply, StoreError> {
-        let mut sent = Instant::now();
+        let (mut sent, max_wait) = (Instant::now(), via.client.timeout() * MAX_WAIT);
         // Noted before the request, because the host may be suspended until the reply arrives.
-        let mut began = Moment::known(sent);
-        let gives_up = sent + via.client.timeout() * MAX_WAIT;
+        let (mut began, gives_up) = (Moment::known(sent), sent + max_wait);
         let (mut until, mut pause, mut missing, mut has_timed_out) = (sent + limit, FIRST_PAUSE, None, false);
         loop {
             // Leave time for one retry after a timeout. Further, shorter tries would only add load to a slow link.

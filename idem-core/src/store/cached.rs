@@ -47,7 +47,7 @@ pub struct CachedStore<S> {
     epoch: RwLock<u64>,
 }
 
-/// What claims are asking the store about now. Each receiver is told when its claim has an answer, or has given up.
+/// The identities with a claim in flight. Each receiver wakes when that claim ends. Each receiver is told when its claim has an answer, or has given up.
 type Asking = HashMap<Identity, watch::Receiver<()>>;
 
 /// A record as this process wrote it or was told after `since`.
@@ -167,7 +167,7 @@ impl Cached {
         }
     }
 
-    /// The reply to `request`, if this record alone tells it and nothing would be written.
+    /// Returns the reply if the cached record determines it and no write is needed.
     fn reply(&self, request: &Claim, age: Duration) -> Option<ClaimReply> {
         let left = self.life.map(|life| life.saturating_sub(millis(age)));
         if left == Some(0) {
