@@ -1,6 +1,7 @@
 //! Builds a call, which then goes through [`claim`](claim), [`run`](run) and [`record`](record).
 
 pub(crate) mod attempt;
+pub(crate) mod caller;
 mod claim;
 pub(crate) mod earlier;
 mod forget;

@@ -12,6 +12,7 @@ use crate::call::{Call, Operation, attempt};
 use crate::error::{Error, Failure};
 use crate::store::Transaction;
 
+pub use crate::call::caller::Caller;
 pub use crate::call::earlier::{Alias, Former};
 pub use crate::call::withdrawal::{Claimed, Withdrawal};
 pub use crate::engine::current::{RuntimeEngine, carried, enter_engine, test_engine};
@@ -161,12 +162,14 @@ impl<T: ?Sized> fmt::Debug for Copied<T> {
 
 /// Runs a call in its own task, so that it continues if its caller is dropped. The task inherits the engine and the tracing
 /// span, but no other task-locals.
-pub async fn detached<R, E, F>(site: &'static Site, returns: Returns<R, E>, call: F) -> R
+pub async fn detached<R, E, F>(site: &'static Site, returns: Returns<R, E>, mut caller: Caller, call: F) -> R
 where
     R: Send + 'static,
     F: Future<Output = R> + Send + 'static,
 {
-    spawn(call).await.unwrap_or_else(|| returns.refuse(Error::new(site.name.into(), None, Failure::LeaseLost)))
+    let result = spawn(call).await;
+    caller.on_end();
+    result.unwrap_or_else(|| returns.refuse(Error::new(site.name.into(), None, Failure::LeaseLost)))
 }
 
 /// Spawns `call` and propagates its panic. Yields `None` if the runtime shuts down first, which leaves the outcome unknown.

@@ -12,7 +12,7 @@ use http::request::Parts;
 use http::{Request, Response};
 use http_body::Body as HttpBody;
 use idem_core::Error;
-use idem_core::macros::{carried, returns};
+use idem_core::macros::{Caller, carried, returns};
 use tower_service::Service;
 
 use crate::admission::Refusal;
@@ -149,16 +149,22 @@ fn protect<E: Send + 'static>(
     if config.name.is_none() {
         config.warnings.unnamed.call_once(|| Routing::of(&config, &prepared.request.parts).advise_naming());
     }
+    // A request that is cancelled with its client counts itself.
+    let mut caller = if config.cancels { Caller::default() } else { prepared.address.operation.caller() };
     let running = run(prepared, inner, handler);
     let running = if config.keeps_engine { carried(running).boxed() } else { running.boxed() };
     let mut running = Detachable::new(with_locals(&config.locals, running), &config);
-    poll_fn(move |cx| match catch_head(|| running.poll_unpin(cx)) {
-        (Poll::Ready(Some(reply)), _) => Poll::Ready(reply),
-        (_, Some(head)) => {
-            // The recording must not depend on the client reading a streaming response.
-            running.detach();
-            Poll::Ready(Ok(*head))
-        }
-        (_, None) => Poll::Pending,
+    poll_fn(move |cx| {
+        let reply = match catch_head(|| running.poll_unpin(cx)) {
+            (Poll::Ready(Some(reply)), _) => reply,
+            (_, Some(head)) => {
+                // The recording must not depend on the client reading a streaming response.
+                running.detach();
+                Ok(*head)
+            }
+            (_, None) => return Poll::Pending,
+        };
+        caller.on_end();
+        Poll::Ready(reply)
     })
 }

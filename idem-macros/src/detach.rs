@@ -3,7 +3,7 @@
 //! ```text
 //! let __self = copy(self);
 //! let order = copy(order);
-//! detached(site, returns, async move {
+//! detached(site, returns, call.caller(), async move {
 //!     let __self = __self.get();
 //!     let order = order.get();
 //!     /* the lookup and the body, with `__self` in place of `self` */
@@ -102,7 +102,7 @@ impl Detach {
         }
         quote_spanned! {Span::mixed_site()=>
             #copies
-            #krate::__private::detached(site, returns, async move { #borrows #statements }).await
+            #krate::__private::detached(site, returns, call.caller(), async move { #borrows #statements }).await
         }
     }
 }

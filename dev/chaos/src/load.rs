@@ -76,7 +76,12 @@ pub(super) fn straddle(fleet: &Fleet) -> Result<(), Error> {
 
 /// Starts many calls on `worker`, whose bodies finish during the next fault.
 pub(super) fn crowd(fleet: &Fleet, worker: usize) -> Result<(), Error> {
-    (0..CROWD).try_for_each(|_| fleet.deliver(worker, fleet.new_key(), Work::Take(1000)).map(drop))
+    for _ in 0..CROWD {
+        fleet.deliver(worker, fleet.new_key(), Work::Take(1500))?;
+        // A burst would raise the engine's limit on requests in flight.
+        thread::sleep(Duration::from_millis(3));
+    }
+    Ok(())
 }
 
 /// Sends new keys to every worker, and returns those that are not served in time.

@@ -87,6 +87,11 @@ impl Instrumentation {
         }
     }
 
+    /// The instruments of the operation `name`, unless it has not been called yet.
+    pub(crate) fn existing(&self, name: &str) -> Option<Arc<Instruments>> {
+        self.find(Recorders::current(), name)
+    }
+
     pub(crate) fn store(&self) -> Arc<StoreTimes> {
         Arc::clone(&self.registered(Recorders::current()).store)
     }

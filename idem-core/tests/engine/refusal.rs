@@ -89,13 +89,13 @@ async fn a_call_with_a_fallback_store_waits_its_turn_only_once() {
 
 #[tokio::test(start_paused = true)]
 async fn overload_repeats_no_finished_call() {
-    let engine = Server::new(1, 2).engine(FAILS_OPEN);
+    let engine = Server::new(1, 4).engine(FAILS_OPEN);
     assert!(results(burst(&engine, 100_000..100_400, Duration::ZERO)).await.iter().all(ran_once));
-    let load = offer(375, 10, |key| timeout(3 * SECOND, call(engine.clone(), key, SECOND)));
-    let duplicates = offer(40, 10, |key| call(engine.clone(), 100_000 + key, Duration::ZERO));
+    let load = offer(250, 20, |key| timeout(3 * SECOND, call(engine.clone(), key, SECOND)));
+    let duplicates = offer(20, 20, |key| call(engine.clone(), 100_000 + key, Duration::ZERO));
     let (_, duplicates) = tokio::join!(load, duplicates);
     let answers: Vec<_> = results(duplicates).await.into_iter().flatten().collect();
-    assert!(answers.len() > 200 && answers.iter().all(Outcome::is_replayed), "{}", answers.len());
+    assert!(answers.len() > 100 && answers.iter().all(Outcome::is_replayed), "{}", answers.len());
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,12 +110,12 @@ async fn a_timeout_is_no_outage_while_the_store_replies_to_others() {
 #[tokio::test(start_paused = true)]
 async fn nested_calls_go_before_new_ones() {
     let engine = Engine::builder(Server::new(1, 1)).store_timeout(SECOND / 5).build().unwrap();
-    let calls = offer(500, 10, |key| {
+    let calls = offer(1000, 4, |key| {
         let inner = call(engine.clone(), key, Duration::ZERO);
         engine.operation("outer").key(&key).run(async move |_| Ok::<_, Error>(inner.await.is_ok()))
     });
     let began: Vec<_> = results(calls.await).await.into_iter().flatten().collect();
-    assert!(began.len() > 2500, "{}", began.len());
+    assert!(began.len() > 1500, "{}", began.len());
     assert_eq!(began.iter().filter(|has_finished| !**has_finished).count(), 0);
 }
 

@@ -18,6 +18,7 @@ mod grpc_status;
 mod layers;
 mod nesting;
 mod options;
+mod overload;
 mod problems;
 mod properties;
 mod recipes;

@@ -1,0 +1,55 @@
+//! Tells admission control when a caller gives up on a call that continues without it. Not public API.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::{Call, Operation};
+use crate::clock::Instant;
+use crate::telemetry::instruments::Instruments;
+
+/// Waits for a detached call. Dropping this before the call has [ended](Self::on_end) counts as giving up.
+#[derive(Default)]
+pub struct Caller(Option<(Arc<Instruments>, Instant)>);
+
+impl Caller {
+    /// Notes that the caller has its result.
+    pub fn on_end(&mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Caller {
+    fn drop(&mut self) {
+        if let Some((instruments, _)) = self.0.take().filter(|(_, has_waited)| *has_waited <= Instant::now()) {
+            instruments.gave_up();
+        }
+    }
+}
+
+impl fmt::Debug for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Caller")
+    }
+}
+
+impl Operation {
+    /// Starts waiting for a detached call of this operation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn caller(&self) -> Caller {
+        Caller(self.engine.as_ref().and_then(|engine| {
+            // A caller that leaves sooner never meant to wait, and relies on the call to run.
+            let has_waited = Instant::now() + engine.store().timeout() / 10;
+            Some((engine.instrumentation().existing(&self.name)?, has_waited))
+        }))
+    }
+}
+
+impl Call {
+    /// Starts waiting for this call, which is about to be detached.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn caller(&self) -> Caller {
+        self.operation.caller()
+    }
+}
