@@ -27,8 +27,8 @@ use crate::side::Failure;
 /// In bits per second. It makes the store the bottleneck, and leaves the client time to start and refuse the excess calls.
 const BANDWIDTH: u64 = 4_000_000;
 const BODY: Duration = Duration::from_secs(1);
-/// The queue grows until the first callers give up.
-const WARM_UP: Duration = Duration::from_secs(10);
+/// The queue grows until the first callers give up, which takes longer if the capacity was underestimated.
+const WARM_UP: Duration = Duration::from_secs(18);
 const MEASURED: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy)]
