@@ -80,9 +80,10 @@ impl Run {
         }
     }
 
-    async fn send(&mut self, outcome: Write) -> Result<Reply, StoreError> {
+    fn send(&mut self, outcome: Write) -> impl Future<Output = Result<Reply, StoreError>> {
         self.claim.is_ending.store(true, Ordering::Release);
-        self.span.inside(pin!(self.pending.send(outcome))).await
+        self.pending.set_outcome(outcome);
+        async { self.span.inside(pin!(self.pending.send())).await }
     }
 
     /// Stores a result. Fails if another call has taken over, or if the policy requires a write that did not succeed.

@@ -124,19 +124,20 @@ impl Admission {
     }
 
     /// Queues a request of the current runtime, unless the shard is overloaded.
-    pub(super) fn enqueue(self: &Arc<Self>, id: u64, priority: Priority, of: &Arc<Instruments>) -> Verdict<Ticket> {
+    pub(super) fn enqueue(self: &Arc<Self>, id: u64, priority: Priority, of: &Arc<Instruments>) -> Ticket {
         let ((slot, receiver), now, runtime) = (oneshot::channel(), Instant::now(), Handle::current().id());
         let mut shards = self.lock();
         let shard = shards.entry(id).or_default();
         let fronts = shard.queues.iter().filter_map(|(key, queue)| queue.waiters.front().filter(|_| key.1 == runtime));
         let is_long = fronts.map(|waiter| now - waiter.arrived).max() > Some(self.timeout / 10);
         if is_long && self.refuses(&mut shard.pressure, priority, of, now) {
-            return Err(Overloaded::Refused.into());
+            drop(slot.send(Err(Overloaded::Refused.into())));
+        } else {
+            let queue = shard.queues.entry((priority, runtime)).or_default();
+            queue.waiters.push_back(Waiter { arrived: now, instruments: Arc::clone(of), slot });
+            self.dispatch(shards, id, false);
         }
-        let queue = shard.queues.entry((priority, runtime)).or_default();
-        queue.waiters.push_back(Waiter { arrived: now, instruments: Arc::clone(of), slot });
-        self.dispatch(shards, id, false);
-        Ok(receiver)
+        receiver
     }
 
     /// Samples an operation's callers while the queue is long, and returns whether to refuse its request.
@@ -211,8 +212,7 @@ impl Shard {
 }
 
 impl Slot {
-    /// Adapts the number of slots to the reply to a request that was `sent` then. The steps get smaller near the target, so
-    /// that the latency does not overshoot it.
+    /// Adapts the number of slots to a reply. The steps get smaller near the target latency, so as not to overshoot it.
     pub(super) fn on_reply(&self, sent: Instant) {
         let (now, mut shards) = (Instant::now(), self.admission.lock());
         let shard = shards.entry(self.shard).or_default();
@@ -227,8 +227,7 @@ impl Slot {
         }
     }
 
-    /// Notes that a request that was `sent` then has failed as in an outage, and returns the error for its call. If the shard
-    /// has stalled, this fails all queued requests.
+    /// Notes an error that looks like an outage, and returns the one for the call. A stalled shard's queues fail too.
     pub(super) fn on_failure(&self, sent: Instant, error: StoreError) -> StoreError {
         let (now, mut shards) = (Instant::now(), self.admission.lock());
         let shard = shards.entry(self.shard).or_default();

@@ -77,8 +77,11 @@ impl Pending {
         priority: Priority,
         max_result: usize,
     ) -> Result<(Moment, ClaimReply), StoreError> {
-        let terms = (&claim.identity, priority, self.engine.store().timeout_for(max_result));
-        let reply = self.engine.request(claim, terms, &self.instruments, &mut self.is_due).await;
+        let reply = {
+            let terms = (&claim.identity, priority, self.engine.store().timeout_for(max_result));
+            self.engine.request(claim, terms, &self.instruments, &mut self.is_due)
+        };
+        let reply = reply.await;
         self.is_due &= match &reply {
             Ok((_, ClaimReply::Acquired(_))) => true,
             // A duplicate may have taken this very claim for a crash while its reply was missing.
@@ -115,23 +118,29 @@ impl Pending {
         sent.map(drop)
     }
 
-    /// Sends an outcome. The caller waits for a result while the lease lasts, and for one try otherwise.
-    pub(crate) async fn send(&mut self, outcome: Write) -> Result<Reply, StoreError> {
-        let is_result = matches!(outcome, Write::Complete { .. });
-        let state = outcome.first_state();
+    /// Makes `outcome` the write that is due. This is apart from [`send`](Self::send), whose future would otherwise be too
+    /// large for the allocator's cache.
+    pub(crate) fn set_outcome(&mut self, outcome: Write) {
+        (self.write, self.state, self.is_due) = (outcome, None, true);
+    }
+
+    /// Sends the outcome. The caller waits for a result while the lease lasts, and for one try otherwise.
+    pub(crate) fn send(&mut self) -> impl Future<Output = Result<Reply, StoreError>> {
+        let is_result = matches!(self.write, Write::Complete { .. });
+        let state = self.state.insert(self.write.first_state());
         let until = state.lease_ends.min(state.began + MAX_PATIENCE);
-        (self.write, self.state, self.is_due) = (outcome, Some(state), true);
-        let is_patient = |state: &State| state.tries < MIN_TRIES || Instant::now() + state.pause < until;
-        self.drive(|state, reply| if is_result { !state.has_reply && is_patient(state) } else { once(state, reply) })
-            .await
+        let is_patient = move |state: &State| state.tries < MIN_TRIES || Instant::now() + state.pause < until;
+        self.drive(
+            move |state, reply| if is_result { !state.has_reply && is_patient(state) } else { once(state, reply) },
+        )
     }
 
     /// Waits once for the outcome to reach its durability level, unless there is nothing to wait for.
     pub(crate) async fn confirm(&mut self) -> Reply {
         match self.state {
-            Some(state) if state.needs_confirmation => {
-                let reply = self.write.confirm(&self.engine, true).await;
-                self.advance(state, reply);
+            Some(State { needs_confirmation: true, .. }) => {
+                let reply = Box::pin(self.write.confirm(&self.engine, true)).await;
+                self.advance(reply);
                 reply
             }
             _ => Reply::Durable,
@@ -141,19 +150,19 @@ impl Pending {
     /// Takes steps until the write is finished or `goes_on` returns `false`, and returns the last reply.
     async fn drive(&mut self, goes_on: impl Fn(&State, Reply) -> bool) -> Result<Reply, StoreError> {
         loop {
-            let state = *self.state.get_or_insert_with(|| self.write.first_state());
-            if !state.pause.is_zero() {
-                tokio::time::sleep(rand::random_range(state.pause / 2..=state.pause)).await;
+            let State { pause, step, tries, timeouts, .. } = *self.state();
+            if !pause.is_zero() {
+                tokio::time::sleep(rand::random_range(pause / 2..=pause)).await;
             }
-            let result = if state.step == Step::Confirm {
+            let result = if step == Step::Confirm {
                 Ok(Box::pin(self.write.confirm(&self.engine, false)).await)
             } else {
-                let limit = self.write.limit(self.engine.store(), state.timeouts);
-                let terms = (self.write.identity(), self.write.priority(&state), limit);
+                let limit = self.write.limit(self.engine.store(), timeouts);
+                let terms = (self.write.identity(), self.write.priority(tries), limit);
                 self.engine.request(&self.write, terms, &self.instruments, &mut false).await
             };
             let reply = result.as_ref().map_or_else(Reply::of_error, |reply| *reply);
-            let state = self.advance(state, reply);
+            let state = self.advance(reply);
             if state.step == Step::Done || !goes_on(&state, reply) {
                 return result
                     .inspect_err(|error| self.instruments.store_error(self.write.verb(), error.kind().as_str()));
@@ -161,7 +170,12 @@ impl Pending {
         }
     }
 
-    fn advance(&mut self, state: State, reply: Reply) -> State {
+    fn state(&mut self) -> &State {
+        self.state.get_or_insert_with(|| self.write.first_state())
+    }
+
+    fn advance(&mut self, reply: Reply) -> State {
+        let state = *self.state();
         let state = next(self.write.refresh(state), reply, Instant::now());
         (self.state, self.is_due) = (Some(state), state.step != Step::Done);
         self.write.on_tried();

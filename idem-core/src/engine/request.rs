@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::AcqRel};
 use std::time::Duration;
 
+use futures_util::future::Either;
 use tokio::task::JoinHandle;
 use tracing::Instrument as _;
 
@@ -57,22 +58,21 @@ impl Admitted<'_> {
 }
 
 impl Engine {
-    /// Sends `request` once it is admitted. `is_sent` becomes `true` unless it is certain that nothing was sent, even if
-    /// this future is dropped.
-    pub(crate) async fn request<R: Request>(
-        &self,
-        request: &R,
+    /// Sends `request` once it is admitted. Even if the future is dropped, `is_sent` is set unless nothing was sent.
+    pub(crate) fn request<'a, R: Request>(
+        &'a self,
+        request: &'a R,
         (identity, priority, limit): (&Identity, Priority, Duration),
-        instruments: &Arc<Instruments>,
-        is_sent: &mut bool,
-    ) -> Result<R::Reply, StoreError> {
+        instruments: &'a Arc<Instruments>,
+        is_sent: &'a mut bool,
+    ) -> impl Future<Output = Result<R::Reply, StoreError>> + use<'a, R> {
         let (client, shard) = (self.store(), self.store().store().shard(identity));
         let slot = self.0.admission.try_enter(shard, priority);
         if slot.is_some() || request.is_cached(client.store()) {
             *is_sent = true;
-            return request.send(Admitted { client, instruments, slot }, limit).await;
+            return Either::Left(request.send(Admitted { client, instruments, slot }, limit));
         }
-        let (turn, has_left) = (self.0.admission.enqueue(shard, priority, instruments)?, Arc::<AtomicBool>::default());
+        let (turn, has_left) = (self.0.admission.enqueue(shard, priority, instruments), Arc::<AtomicBool>::default());
         let (engine, request, of, leaves) = (self.clone(), request.clone(), instruments.clone(), has_left.clone());
         // In the caller's future, this would block the queue whenever that is not polled, as in a buffered stream.
         let send = async move {
@@ -84,7 +84,8 @@ impl Engine {
             Box::pin(request.send(Admitted { client: engine.store(), instruments: &of, slot }, limit)).await
         };
         let mut queued = Queued { task: tokio::spawn(send.in_current_span()), has_left, is_sent };
-        (&mut queued.task).await.unwrap_or_else(|_| Err(StoreError::Ambiguous("the request's task has ended".into())))
+        let ended = |_| Err(StoreError::Ambiguous("the request's task has ended".into()));
+        Either::Right(async move { (&mut queued.task).await.unwrap_or_else(ended) })
     }
 }
 

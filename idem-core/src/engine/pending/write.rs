@@ -56,8 +56,8 @@ impl Write {
         }
     }
 
-    pub(super) fn priority(&self, state: &State) -> Priority {
-        match (self.bytes(), state.tries) {
+    pub(super) fn priority(&self, tries: u8) -> Priority {
+        match (self.bytes(), tries) {
             (LARGE_RESULT.., _) => Priority::Large,
             // A withdrawal usually follows a claim that got no reply.
             (_, 0) if self.owner().is_some() => Priority::Owner,
