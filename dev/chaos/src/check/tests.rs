@@ -256,6 +256,6 @@ fn a_fault_of_one_shard_explains_no_store_error_on_another() {
         history.slots.insert(call.key, SLOT);
         history.faults.push(fault(Harm::Interrupts, Reach::Worker(stricken_worker), 10));
         let finding = Finding { key: call.key, anomaly: Anomaly::CollateralFailure, cause: None };
-        assert_eq!(history.check(), Vec::from_iter(is_found.then_some(finding)));
+        assert_eq!(history.check(), is_found.then_some(finding).into_iter().collect::<Vec<_>>());
     }
 }
