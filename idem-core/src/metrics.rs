@@ -5,6 +5,8 @@
 
 #[doc(hidden)]
 pub mod facade;
+#[doc(hidden)]
+pub mod oldest;
 
 use facade::Unit;
 

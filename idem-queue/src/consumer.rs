@@ -17,7 +17,7 @@ use idem_core::ErrorKind;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::ages::Ages;
+use crate::ages::oldest_handler;
 use crate::disposition::Disposition;
 use crate::error::{QueueError, require};
 use crate::failure::{Failure, Hook};
@@ -231,7 +231,7 @@ impl<S: Source, E> Consumer<S, E> {
             handler_timeout: self.handler_timeout,
             hook: self.hook.as_ref(),
             unwritten: Mutex::default(),
-            ages: Ages::new(self.source.name()),
+            oldest: oldest_handler(self.source.name()),
             flow: Mutex::new(Flow::new(self.pause_after, self.retry_budget)),
             instruments: Instruments::new(self.source.name()),
         };
@@ -283,7 +283,7 @@ impl<S: Source, E> Consumer<S, E> {
                 biased;
                 () = &mut shutdown => exit.is_requested = true,
                 () = &mut next_report => {
-                    processor.ages.report();
+                    processor.oldest.report();
                     next_report.set(sleep(REPORT_INTERVAL));
                 }
                 Some(result) = running.next() => exit.observe(result),

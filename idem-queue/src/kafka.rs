@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 use crate::disposition::Reason;
 use crate::error::QueueError;
-use crate::source::{Delivery, Source};
+use crate::source::{Delivery, Source, close_or_warn};
 use client::Client;
 use context::Context;
 use partitions::{Checkpoint, Receipt, Shared};
@@ -34,8 +34,6 @@ use route::Route;
 
 /// Also the resolution of retry delays.
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
-/// Shorter than the consumer's own limit, so that a group which is waiting for a dead member does not fail a shutdown.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Consumes a Kafka topic as a member of a consumer group, using rdkafka 0.40.
 ///
@@ -260,11 +258,10 @@ impl<C: ClientContext + 'static> Source for Kafka<C> {
     }
 
     async fn close(&mut self) -> Result<(), QueueError> {
-        let Some(poller) = self.poller.take() else { return Ok(()) };
-        timeout(CLOSE_TIMEOUT, poller.close()).await.unwrap_or_else(|_| {
-            tracing::warn!(queue = self.name(), "failed to leave the group in time; some records may be redelivered");
-            Ok(())
-        })
+        if let Some(poller) = self.poller.take() {
+            close_or_warn(self.name(), poller.close()).await;
+        }
+        Ok(())
     }
 }
 

@@ -28,15 +28,13 @@ use tokio::time::{Instant, timeout};
 use crate::disposition::Reason;
 use crate::error::QueueError;
 use crate::redrive::{Redrive, RedriveReport, Selection};
-use crate::source::{Delivery, Source};
+use crate::source::{Delivery, Source, close_or_warn};
 use broker::Broker;
 use errors::is_refusal;
 use link::{Link, TICK, WARNING_TICKS, persist};
 use recovery::Subscriber;
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(100);
-/// Shorter than the consumer's own limit, so that an unreachable broker does not fail a shutdown.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long after its arrival a message may wait out a conflict in the process.
 const SHORT_WAIT: Duration = Duration::from_secs(10);
 
@@ -373,11 +371,8 @@ impl Source for RabbitMq {
             let closing = Box::pin(self.unsubscribe(subscriber));
             if let link @ Link::Fixed(connection) = &self.broker.link {
                 result = link.request(connection, "close", closing).await;
-            } else if !matches!(timeout(CLOSE_TIMEOUT, closing).await, Ok(Ok(()))) {
-                tracing::warn!(
-                    queue = self.name(),
-                    "failed to unsubscribe; RabbitMQ will redeliver unsettled messages"
-                );
+            } else {
+                close_or_warn(self.name(), closing).await;
             }
         }
         self.broker.release().await;

@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use redis::aio::ConnectionLike;
 use redis::{Value, cmd};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::disposition::Reason;
 use crate::error::{QueueError, require};
 use crate::redrive::{Redrive, RedriveReport, Selection};
-use crate::source::{Delivery, Source};
+use crate::source::{Delivery, Source, close_or_warn};
 use entry::{Entry, Lane, PAYLOAD_FIELD, check_payload_field};
 use group::Group;
 use membership::Membership;
@@ -27,7 +27,6 @@ use reconnect::{Failure, Link, lock};
 
 /// How long a request waits for a new connection, and so delays a shutdown.
 const PATIENCE: Duration = Duration::from_secs(1);
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CLAIM_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -360,9 +359,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
         if !self.group.link.reconnects() {
             return leave.await.map_err(Failure::into_error);
         }
-        if !matches!(timeout(CLOSE_TIMEOUT, leave).await, Ok(Ok(()))) {
-            tracing::warn!(queue = self.name(), "failed to leave the group; unsettled entries will be redelivered");
-        }
+        close_or_warn(self.name(), leave).await;
         Ok(())
     }
 }

@@ -111,3 +111,12 @@ pub trait Publisher: Send + Sync {
         false
     }
 }
+
+/// Waits for an adapter to leave its broker, but not as long as the consumer does, so that an unreachable broker does
+/// not fail a shutdown.
+#[cfg(any(feature = "lapin", feature = "rdkafka", feature = "redis-streams"))]
+pub(crate) async fn close_or_warn<E>(queue: &str, closing: impl Future<Output = Result<(), E>>) {
+    if !matches!(tokio::time::timeout(Duration::from_secs(8), closing).await, Ok(Ok(()))) {
+        tracing::warn!(queue, "failed to unsubscribe; the broker will redeliver unsettled messages");
+    }
+}

@@ -15,8 +15,8 @@ use crate::clock::{self, Instant, Moment};
 use crate::durability::Durability;
 use crate::metrics::RENEWER_LAG_SECONDS;
 use crate::metrics::facade::histogram;
+use crate::metrics::oldest::Running;
 use crate::protocol::{RenewReply, Written};
-use crate::telemetry::oldest::LongRun;
 
 /// The handle to one renewer. A cheap clone.
 #[derive(Clone)]
@@ -40,7 +40,7 @@ struct Entry {
     /// After `max_run` as well, when the store is only asked: the owner must still hear that another call took over.
     renew_at: Option<Instant>,
     /// Set from the first renewal until the body ends.
-    long_run: Option<LongRun>,
+    long_run: Option<Running>,
 }
 
 /// Keeps a claim renewed until it is dropped.
@@ -199,7 +199,9 @@ impl Claims {
                 if is_ending {
                     *long_run = None;
                 } else {
-                    long_run.get_or_insert_with(|| claim.instruments.oldest.register(claim.lease.began().at)).report();
+                    // A body is registered at its first renewal, so short calls pay nothing.
+                    long_run.get_or_insert_with(|| claim.instruments.oldest.register(claim.lease.began().at));
+                    claim.instruments.oldest.report();
                 }
                 // If nothing is heard by then, the renewal came to nothing.
                 *renew_at = Some(now + period(claim) * 9 / 8);

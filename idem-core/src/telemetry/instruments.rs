@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
-use super::oldest::Oldest;
 use super::throttle::Throttle;
 use crate::clock;
 use crate::metrics::facade::{Counter, Gauge, Histogram, RecorderId, Recorders, counter, gauge, histogram};
+use crate::metrics::oldest::Oldest;
 use crate::metrics::{
     ALL, CALLS, COUNTED_SINCE_SECONDS, IN_FLIGHT, MetricKind, NOT_DURABLE, OLDEST_RUNNING_SECONDS, STORE_ERRORS,
     STORE_SECONDS, describe_metrics,
@@ -137,7 +137,7 @@ impl Instruments {
                 counter(NOT_DURABLE, &[("operation", operation.clone()), ("op", op.into())])
             }),
             in_flight: gauge(IN_FLIGHT, &labels),
-            oldest: Oldest::new(gauge(OLDEST_RUNNING_SECONDS, &labels)),
+            oldest: Oldest::new(Arc::default(), gauge(OLDEST_RUNNING_SECONDS, &labels)),
             store,
             store_warning: Throttle::default(),
             drop_warning: Throttle::default(),

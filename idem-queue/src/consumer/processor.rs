@@ -7,17 +7,18 @@ use std::error::Error as StdError;
 use std::future::pending;
 use std::hash::BuildHasher as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use idem_core::metrics::oldest::Oldest;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::admission::{Admission, MAX_CRASHES, forgive};
 use super::flow::{Flow, State};
 use super::instruments::Instruments;
-use crate::ages::{Ages, lock};
+use crate::ages::lock;
 use crate::disposition::{Disposition, Reason};
 use crate::error::QueueError;
 use crate::failure::{Failure, Hook};
@@ -39,7 +40,7 @@ pub(super) struct Processor<'a, S, E> {
     /// The reasons of dead letters whose write failed. The history carries only the code.
     pub(super) unwritten: Mutex<HashMap<u64, Reason>>,
     pub(super) instruments: Instruments,
-    pub(super) ages: Ages,
+    pub(super) oldest: Arc<Oldest>,
 }
 
 /// What remains to be done for a delivery.
@@ -96,7 +97,7 @@ impl<S: Source, E> Processor<'_, S, E> {
             Work::Settle(disposition) => Ok(disposition),
             Work::Judge(verdict) => Err(verdict),
             Work::Await(handling) => {
-                let _running = self.ages.start();
+                let _running = self.oldest.register(Instant::now());
                 let deciding = handling.map(|result| {
                     let error = result.as_ref().err().map(HandlerError::as_error);
                     self.decide(self.rules.classify(&result), error, message, &mut history)

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use idem_core::metrics::oldest::Running;
 use tokio::time::Instant;
 
-use crate::ages::{Ages, Running};
+use crate::ages::oldest_handler;
 
 /// Conflicts and short outages end sooner than this.
 const FIRST_WARNING: Duration = Duration::from_secs(10);
@@ -13,16 +14,14 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Counts as one running handler, so the alert for stuck handlers covers it.
 pub(super) struct Blockage {
     _running: Running,
-    /// Dropped last, which updates the gauge even if the consumer has stopped.
-    _ages: Ages,
     since: Instant,
     next_warning: Instant,
 }
 
 impl Blockage {
     pub(super) fn new(queue: &str) -> Self {
-        let (ages, since) = (Ages::new(queue), Instant::now());
-        Self { _running: ages.start(), _ages: ages, since, next_warning: since + FIRST_WARNING }
+        let since = Instant::now();
+        Self { _running: oldest_handler(queue).register(since), since, next_warning: since + FIRST_WARNING }
     }
 
     /// Logs a warning if one is due.
