@@ -57,6 +57,7 @@ pub enum Disposition {
 /// |---|---|
 /// | `idem-dead-group` | The consumer group, or the queue on RabbitMQ |
 /// | `idem-dead-origin` | The queue on RabbitMQ, `<topic>/<partition>/<offset>` on Kafka, and `<stream>/<entry id>` on Redis |
+/// | `idem-first-failure` | The Unix time in milliseconds of the message's first failure, or 0 if that is unknown. Redrives preserve it |
 /// | `idem-dead-time` | On RabbitMQ, the Unix time in milliseconds |
 /// | `idem-dead-omitted-headers` | On RabbitMQ, the number of headers that did not fit in the frame, if any |
 /// | `idem-dead-redrive-topic` | On Kafka, the topic that a redrive copies the record to |

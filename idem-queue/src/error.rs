@@ -25,6 +25,23 @@ impl QueueError {
     pub fn client(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self::Client(error.into())
     }
+
+    /// Names the topic, group or queue that a client's error concerns.
+    #[cfg(any(feature = "lapin", feature = "rdkafka"))]
+    pub(crate) fn about(self, kind: &'static str, name: &str) -> Self {
+        #[derive(Debug, thiserror::Error)]
+        #[error("{kind} {name:?}: {source}")]
+        struct About {
+            kind: &'static str,
+            name: String,
+            source: Box<dyn StdError + Send + Sync>,
+        }
+
+        match self {
+            Self::Client(source) => Self::client(About { kind, name: name.to_owned(), source }),
+            other => other,
+        }
+    }
 }
 
 pub(crate) fn require(condition: bool, requirement: &'static str) -> Result<(), QueueError> {

@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::marker::PhantomData;
 
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Deserializer, Error as _, Visitor};
 
 use crate::disposition::Reason;
 use crate::message::Message;
@@ -65,7 +65,8 @@ where
 
 /// Creates a handler that parses each payload as JSON and passes the value to `function`.
 ///
-/// A UTF-8 byte order mark is ignored. A payload that does not parse is dead-lettered.
+/// A UTF-8 byte order mark is ignored. A payload that does not parse is dead-lettered. A Kafka tombstone is `None` if
+/// `function` takes an `Option`, and is dead-lettered otherwise.
 pub fn json<P, F: FnMut(P) -> Fut, Fut>(function: F) -> Json<F, P> {
     Json { function, payload: PhantomData }
 }
@@ -88,7 +89,29 @@ where
 
     fn handle(&mut self, message: &Message) -> Result<Fut, Reason> {
         let payload = message.payload.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&message.payload);
-        serde_json::from_slice(payload).map(&mut self.function).map_err(Reason::unparsable)
+        let is_tombstone = message.is_tombstone && payload.is_empty();
+        let parsed = if is_tombstone { P::deserialize(Tombstone) } else { serde_json::from_slice(payload) };
+        parsed.map(&mut self.function).map_err(Reason::unparsable)
+    }
+}
+
+/// Deserializes only as `None`. Parsing `null` instead would also pass tombstones to handlers of `Value` or `()`.
+struct Tombstone;
+
+impl<'de> Deserializer<'de> for Tombstone {
+    type Error = serde_json::Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _visitor: V) -> Result<V::Value, Self::Error> {
+        Err(Self::Error::custom("the record is a tombstone, and the handler does not take an `Option`"))
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
+        visitor.visit_none()
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct
+        newtype_struct seq tuple tuple_struct map struct enum identifier ignored_any
     }
 }
 

@@ -19,6 +19,8 @@ pub struct History {
     pub(crate) crashes: u32,
     /// The reason code of a dead letter that has yet to be written.
     pub(crate) verdict: Option<&'static str>,
+    /// The Unix time of the first retry, once an outage has replaced it in `since`.
+    first: Option<u64>,
 }
 
 impl History {
@@ -32,6 +34,7 @@ impl History {
             since: fields.next()?.parse().ok()?,
             crashes: fields.next().and_then(|crashes| crashes.parse().ok()).unwrap_or(0),
             verdict: fields.next().and_then(|verdict| Reason::codes().find(|code| *code == verdict)),
+            first: fields.next().and_then(|first| first.parse().ok()),
         })
     }
 
@@ -45,7 +48,12 @@ impl History {
         earlier
     }
 
+    pub(crate) fn first_retry(self) -> Option<u64> {
+        self.first.or((self.retries > 0).then_some(self.since))
+    }
+
     pub(crate) fn restart_age(&mut self) {
+        self.first = self.first_retry();
         self.since = unix_millis();
     }
 
@@ -57,13 +65,13 @@ impl History {
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.failures, self.retries, self.since)?;
-        match (self.crashes, self.verdict) {
-            (0, None) => Ok(()),
-            (crashes, verdict) => write!(f, ":{crashes}:{}", verdict.unwrap_or_default()),
+        if self.crashes > 0 || self.verdict.is_some() || self.first.is_some() {
+            write!(f, ":{}:{}", self.crashes, self.verdict.unwrap_or_default())?;
         }
+        self.first.map_or(Ok(()), |first| write!(f, ":{first}"))
     }
 }
 
-fn unix_millis() -> u64 {
+pub(crate) fn unix_millis() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
 }

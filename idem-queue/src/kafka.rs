@@ -1,9 +1,12 @@
 //! The Kafka adapter.
 
 mod blockage;
+mod buffer;
 mod checkpoint;
 mod client;
 mod context;
+mod errors;
+mod inspector;
 mod partitions;
 mod poller;
 pub(crate) mod publisher;
@@ -11,6 +14,7 @@ mod record;
 mod redrive;
 mod route;
 mod settings;
+mod writer;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +33,9 @@ use client::Client;
 use context::Context;
 use partitions::{Checkpoint, Receipt, Shared};
 use poller::Poller;
-use publisher::{KafkaPublisher, check_topic};
+use publisher::check_topic;
 use route::Route;
+use writer::Writer;
 
 /// Also the resolution of retry delays.
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
@@ -42,13 +47,22 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Open a source, and pass it to [`Consumer::new`](crate::Consumer::new):
 ///
 /// ```
+/// # use std::time::Duration;
+/// # use idem::queue::{Consumer, Rules};
 /// # async fn open() -> anyhow::Result<()> {
 /// let mut config = rdkafka::ClientConfig::new();
 /// config.set("bootstrap.servers", std::env::var("KAFKA_BROKERS")?).set("group.id", "billing");
 /// let source = idem::queue::Kafka::new(&config, "payments")?;
+/// let rules = Rules::new()
+///     .min_age(Duration::from_secs(10))
+///     .backoff(Duration::from_millis(100), Duration::from_secs(2));
+/// let consumer = Consumer::new(source).rules(rules);
+/// # let _: Consumer<_, std::io::Error> = consumer;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// A failing record holds up its partition, so these rules retry it for about ten seconds instead of the default 15 minutes.
 ///
 /// # Setup
 ///
@@ -56,13 +70,28 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 /// `max.message.bytes`. Don't enable compaction for it, which keeps only one dead letter per key and rejects those
 /// without a key, and give it a `retention.ms` that outlasts an incident. Enable TLS and compression codecs on your own `rdkafka` dependency.
 ///
-/// The client reconnects by itself. Wrong credentials, missing permissions and a missing topic stop the consumer at
-/// startup, and are retried afterwards. There are two exceptions. OAuth failures are always retried, because an outage
-/// of the token endpoint looks the same as wrong credentials. With `group.protocol=consumer`, the consumer always logs
+/// The client reconnects by itself. Wrong credentials, and a consumed topic or group that is missing or forbidden, stop the
+/// consumer at startup, and are retried afterwards. There are two exceptions. OAuth failures are always retried, because an
+/// outage of the token endpoint looks the same as wrong credentials. With `group.protocol=consumer`, the consumer always logs
 /// a missing topic and waits for it.
+///
+/// A dead-letter topic that is missing, forbidden or compacted causes only a warning at startup. Kafka does not reveal whether
+/// a user who can describe that topic can also write to it, so only the first dead letter checks that permission.
+///
+/// A group that is deleted, or whose offsets expire, starts again at the beginning of the topic, and the records that are
+/// older than the retention run again. The adapter warns if a partition without an offset starts at a record older than a day.
 ///
 /// Stop the consumers before you delete a topic and create it again. Otherwise, librdkafka keeps its old position and
 /// skips records.
+///
+/// # Permissions
+///
+/// | Resource | Consumer | Redrive |
+/// |---|---|---|
+/// | The topic, and the redrive topic if there is one | `Read` | `Write`, and `DescribeConfigs` to check for compaction |
+/// | The dead-letter topic | `Write` | `Read` and `Write` |
+/// | The group | `Read` | |
+/// | The group `<group.id>.redrive` | | `Read` |
 ///
 /// # Ordering and offsets
 ///
@@ -72,10 +101,12 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 ///
 /// An offset is stored only after its record has been handled or dead-lettered, and [`new`](Kafka::new) rejects
 /// settings that would defeat this. After a rebalance, even one during a shutdown, the new owner starts at the
-/// committed offset, and failure counts may restart.
+/// committed offset, and failure counts may restart. The offset of an idle partition also moves past transaction markers, so
+/// its lag reaches zero.
 ///
-/// Polling continues during slow handlers and retries, so neither exceeds `max.poll.interval.ms`. Each partition
-/// buffers about 2 MiB in addition to librdkafka's prefetch queue.
+/// Polling continues during slow handlers and retries, so neither exceeds `max.poll.interval.ms`. In addition to
+/// librdkafka's prefetch queue, the adapter buffers about 2 MiB for each partition, and up to 64 MiB more for all of them
+/// together. It pauses a partition that is stuck, or that has two seconds of work buffered.
 ///
 /// # Crashes
 ///
@@ -86,8 +117,8 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 ///
 /// # Records
 ///
-/// [`Message::id`](crate::Message::id) is the `idem-id` header, and a tombstone has an empty payload. A header whose
-/// name is not UTF-8 is dropped.
+/// [`Message::id`](crate::Message::id) is the `idem-id` header, and a header whose name is not UTF-8 is dropped. A
+/// tombstone has an empty payload, which [`json`](crate::json) passes to a handler of an `Option` as `None`.
 ///
 /// # Redriving on a shared topic
 ///
@@ -105,13 +136,13 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 /// # Test coverage
 ///
 /// The tests run on Apache Kafka 4.4. They cover the eager, cooperative and `consumer` rebalance protocols, killed
-/// consumers and leaders, transactions, compaction, SASL/PLAIN and records from the Java producer. They don't cover
-/// TLS, SCRAM, OAuth or ACLs.
+/// consumers and leaders, transactions, compaction, SASL/PLAIN, ACLs and records from the Java producer. They don't
+/// cover TLS, SCRAM or OAuth.
 pub struct Kafka<C: ClientContext + 'static = DefaultClientContext> {
     config: ClientConfig,
     context: Arc<C>,
     route: Route,
-    publisher: KafkaPublisher<Context<C>>,
+    writer: Writer<C>,
     shared: Arc<Shared>,
     poller: Option<Poller<C>>,
 }
@@ -119,8 +150,11 @@ pub struct Kafka<C: ClientContext + 'static = DefaultClientContext> {
 impl Kafka {
     /// Creates a source whose consumer and dead-letter producer both use `config`.
     ///
-    /// Unless `config` sets them, `auto.offset.reset` is `earliest`, `message.timeout.ms` is 30 seconds, and only
-    /// the broker limits the size of a dead letter.
+    /// Unless `config` sets them, `auto.offset.reset` is `earliest`, `fetch.queue.backoff.ms` is 10, `message.timeout.ms`
+    /// is 30 seconds, and only the broker limits the size of a dead letter.
+    ///
+    /// Unless it sets a codec, dead letters and their copies are compressed with lz4. One that is still too large is tried
+    /// with gzip and zstd, if your build of rdkafka has them.
     ///
     /// # Errors
     ///
@@ -136,22 +170,14 @@ impl<C: ClientContext + 'static> Kafka<C> {
     pub fn with_context(config: &ClientConfig, topic: &str, context: C) -> Result<Self, QueueError> {
         check_topic(topic)?;
         let (config, context) = (settings::for_source(config)?, Arc::new(context));
-        let mut producer_config = config.clone();
-        if config.get("message.max.bytes").is_none() {
-            // Leave the limit to the broker. A record that the client refuses to dead-letter blocks its partition.
-            producer_config.set("message.max.bytes", "1000000000");
-        }
-        let user = Arc::clone(&context);
-        let publisher = KafkaPublisher::replaceable(move || {
-            producer_config.create_with_context(Context::new(&user, Arc::default()))
-        })?;
+        let writer = Writer::new(&config, &context)?;
         let route = Route {
             group: config.get("group.id").unwrap_or_default().to_owned(),
             topic: topic.to_owned(),
             dead_topic: format!("{topic}.dead"),
             redrive_topic: None,
         };
-        Ok(Self { config, context, route, publisher, shared: Arc::default(), poller: None })
+        Ok(Self { config, context, route, writer, shared: Arc::default(), poller: None })
     }
 
     /// Sets the dead-letter topic, which you must create. The default is `<topic>.dead`.
@@ -163,8 +189,9 @@ impl<C: ClientContext + 'static> Kafka<C> {
 
     /// Also consumes `topic`, which you must create for this source and group alone, and redrives to it.
     ///
-    /// Use this if other clients read the main topic, since only this adapter skips the records that were redriven for
-    /// another group.
+    /// Use this if the main topic is compacted. Also use it if other clients read the main topic, since only this adapter
+    /// skips the records that were redriven for another group. Without a committed offset, `topic` is read from its
+    /// beginning, whatever `auto.offset.reset` says.
     #[must_use]
     pub fn redrive_topic(mut self, topic: &str) -> Self {
         self.route.redrive_topic = Some(topic.to_owned());
@@ -210,10 +237,14 @@ impl<C: ClientContext + 'static> Source for Kafka<C> {
 
     async fn start(&mut self, _concurrency: u16) -> Result<(), QueueError> {
         self.route.check()?;
-        let context = Context::new(&self.context, Arc::clone(&self.shared));
+        let mut context = Context::new(&self.context);
+        context.shared = Arc::clone(&self.shared);
+        context.rewound_topic =
+            self.route.redrive_topic.clone().filter(|_| !settings::starts_at_beginning(&self.config));
         let client: StreamConsumer<_> = self.config.create_with_context(context).map_err(QueueError::client)?;
         client.subscribe(&self.route.subscription()).map_err(QueueError::client)?;
-        self.poller = Some(Poller::spawn(client, self.route.clone(), &self.config));
+        let check = inspector::check_dead_topic(self.config.clone(), Arc::clone(&self.context), self.route.clone());
+        self.poller = Some(Poller::spawn(client, self.route.clone(), &self.config, check));
         Ok(())
     }
 
@@ -224,7 +255,7 @@ impl<C: ClientContext + 'static> Source for Kafka<C> {
                 self.advance(&client, &skipped.receipt)?;
             }
             let watched = deliveries.iter_mut().filter(|delivery| delivery.receipt.is_watched);
-            join_all(watched.map(|delivery| checkpoint::begin(&client, delivery))).await;
+            join_all(watched.map(|delivery| checkpoint::begin(&client, delivery, self.name()))).await;
             // A rebalance may have happened in the meantime.
             deliveries.retain(|delivery| self.shared.lock().is_current(&delivery.receipt));
         }
@@ -254,7 +285,7 @@ impl<C: ClientContext + 'static> Source for Kafka<C> {
             // The partition's new owner receives the record and decides for itself.
             return Ok(());
         }
-        self.publisher.send(&self.route.dead_topic, &[self.route.dead_letter(&delivery.receipt, reason)]).await
+        self.writer.write(&self.route.dead_topic, &self.route.dead_letter(delivery, reason)).await
     }
 
     async fn close(&mut self) -> Result<(), QueueError> {

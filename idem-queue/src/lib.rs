@@ -22,6 +22,8 @@ mod consumer;
 mod disposition;
 mod error;
 mod failure;
+#[cfg_attr(not(any(feature = "lapin", feature = "rdkafka", feature = "redis-streams")), expect(dead_code))]
+mod first_failure;
 mod handler;
 mod history;
 #[cfg(feature = "rdkafka")]

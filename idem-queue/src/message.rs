@@ -32,6 +32,8 @@ pub struct Message {
     pub payload: Bytes,
     /// The headers. Names that start with `idem-` are reserved.
     pub headers: Vec<(String, Bytes)>,
+    /// Whether this is a Kafka record without a value, as opposed to one with an empty value.
+    pub(crate) is_tombstone: bool,
 }
 
 impl Message {

@@ -30,7 +30,7 @@ use crate::error::QueueError;
 use crate::redrive::{Redrive, RedriveReport, Selection};
 use crate::source::{Delivery, Source, close_or_warn};
 use broker::Broker;
-use errors::is_refusal;
+use errors::{is_deleted, is_refusal};
 use link::{Link, TICK, WARNING_TICKS, persist};
 use recovery::Subscriber;
 
@@ -68,6 +68,10 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// A retry or a dead letter is a copy, which the source publishes to the default exchange. The user therefore needs
 /// write permission on `amq.default`. The original is acknowledged only after the broker has confirmed the copy. If
 /// that confirmation is lost, the copy can become a duplicate.
+///
+/// If the work queue is deleted, its consumers stop with an error, because it would return without its bindings. Declare
+/// and bind it before you restart them. If the broker comes back with none of the queues, a source from
+/// [`connect`](Self::connect) logs a warning and declares them again.
 ///
 /// # The delivery limit
 ///
@@ -155,6 +159,7 @@ impl RabbitMq {
     /// declared at once.
     ///
     /// Don't use lapin's `enable_auto_recover`. The source replaces a failed connection without waiting for its recovery.
+    /// Leave heartbeats enabled, because an idle subscription has no other way to detect that its connection is dead.
     ///
     /// # Errors
     ///
@@ -183,6 +188,15 @@ impl RabbitMq {
         Ok(Self::with_broker(broker))
     }
 
+    /// Like [`new`](Self::new), but declares nothing, and fails if `queue` or its dead-letter queue does not exist.
+    ///
+    /// Use this for a [redrive](Self::redrive_with), so that a misspelled name is an error.
+    pub async fn existing(connection: impl Into<Arc<Connection>>, queue: &str) -> Result<Self, QueueError> {
+        let broker = Broker::new(Link::Fixed(connection.into()), queue)?;
+        broker.require_queues().await?;
+        Ok(Self::with_broker(broker))
+    }
+
     fn with_broker(broker: Broker) -> Self {
         Self { broker: Arc::new(broker), prefetch: 0, subscription: Mutex::default(), held: Vec::new().into() }
     }
@@ -195,9 +209,19 @@ impl RabbitMq {
     /// AMQP cannot browse a queue, and a requeue counts toward the delivery limit. The dead letters that stay are therefore
     /// replaced with copies in the same order. Even a dry run publishes, and waits for the end of a resource alarm.
     ///
-    /// An error or cancellation can duplicate a message, even in a dry run, but cannot lose one.
+    /// An error or an exit of the process can duplicate a message, even in a dry run, but cannot lose one. If the future is
+    /// dropped, the current dead letter is settled in the background. A redrive that ends early leaves the letters that it has
+    /// replaced behind the others.
+    ///
+    /// AMQP does not show a queue's settings. If you limit the length of a work queue that you declare yourself, set
+    /// `overflow: reject-publish`, or redriven messages push out the oldest ones.
     pub async fn redrive_with(&self, redrive: Redrive) -> Result<RedriveReport, QueueError> {
         Box::pin(redrive::run(&self.broker, Selection::new(redrive)?)).await
+    }
+
+    /// Returns the number of dead letters. Unlike a dry run, this neither receives nor publishes a message.
+    pub async fn count_dead_letters(&self) -> Result<usize, QueueError> {
+        Box::pin(redrive::count(&self.broker)).await
     }
 
     /// Moves up to `limit` dead letters of any reason and age back to the queue, and returns how many it moved.
@@ -222,9 +246,9 @@ impl RabbitMq {
         Some(held.remove(index).delivery)
     }
 
-    fn resubscribe(&self, is_fatal: fn(&QueueError) -> bool) -> Subscription {
+    fn resubscribe(&self, was_cancelled: bool, is_fatal: fn(&QueueError) -> bool) -> Subscription {
         let (broker, prefetch, mut pending) = (Arc::clone(&self.broker), self.prefetch, JoinSet::new());
-        pending.spawn(async move { persist(|| broker.subscribe(prefetch), is_fatal).await });
+        pending.spawn(async move { persist(|| broker.subscribe(prefetch, was_cancelled), is_fatal).await });
         Subscription { pending, ..Subscription::default() }
     }
 
@@ -232,23 +256,23 @@ impl RabbitMq {
     async fn next(&self) -> Result<Delivery<Receipt>, QueueError> {
         let mut subscription = self.subscription.lock().await;
         loop {
-            let Some(Subscriber { consumer, .. }) = &mut subscription.active else {
+            let Some(Subscriber { consumer, channel }) = &mut subscription.active else {
                 let joined = subscription.pending.join_next().await;
                 let joined = joined.ok_or(QueueError::Config("call `start` before `receive`"))?;
                 subscription.active = Some(joined.map_err(QueueError::client)??);
                 continue;
             };
-            let error = match consumer.next().await {
+            let (error, was_cancelled) = match consumer.next().await {
                 Some(Ok(delivery)) if delivery.poisoned() => continue,
                 Some(Ok(delivery)) => return Ok(convert(delivery)),
-                Some(Err(error)) => QueueError::client(error),
-                None => QueueError::client("RabbitMQ cancelled the subscription"),
+                Some(Err(error)) => (QueueError::client(error), false),
+                None => (QueueError::client("RabbitMQ cancelled the subscription"), channel.status().connected()),
             };
             if !self.broker.link.reconnects() {
-                return Err(error);
+                return Err(error.about("queue", self.name()));
             }
             tracing::warn!(queue = self.name(), %error, "lost the RabbitMQ subscription; reconnecting");
-            *subscription = self.resubscribe(|_| false);
+            *subscription = self.resubscribe(was_cancelled, is_deleted);
         }
     }
 
@@ -259,7 +283,7 @@ impl RabbitMq {
             subscription.next_warning = None;
         } else if self.broker.link.reconnects() {
             tracing::warn!(queue = self.name(), "lost the RabbitMQ connection; reconnecting");
-            *subscription = self.resubscribe(|_| false);
+            *subscription = self.resubscribe(false, is_deleted);
         } else if self.broker.has_stuck_ack() {
             return Err(QueueError::client("lapin cannot recover the RabbitMQ connection; open a new one"));
         } else if subscription.next_warning.is_none_or(|due| due <= Instant::now()) {
@@ -306,9 +330,9 @@ impl Source for RabbitMq {
     async fn start(&mut self, concurrency: u16) -> Result<(), QueueError> {
         self.prefetch = concurrency;
         if self.broker.link.reconnects() {
-            self.subscription = self.resubscribe(is_refusal).into();
+            self.subscription = self.resubscribe(false, |error| is_refusal(error) || is_deleted(error)).into();
         } else {
-            self.subscription.get_mut().active = Some(Box::pin(self.broker.subscribe(concurrency)).await?);
+            self.subscription.get_mut().active = Some(Box::pin(self.broker.subscribe(concurrency, false)).await?);
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::disposition::Reason;
 use crate::error::{QueueError, require};
+use crate::first_failure;
 use crate::redrive::{Redrive, RedriveReport, Selection};
 use crate::source::{Delivery, Source, close_or_warn};
 use entry::{Entry, Lane, PAYLOAD_FIELD, check_payload_field};
@@ -178,12 +179,27 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
         Self::open(Link::fixed(connection), stream, group, start).await
     }
 
+    /// Like [`new`](Self::new), but creates nothing, and fails if the stream or the group does not exist.
+    ///
+    /// Use this for a [redrive](Self::redrive_with), so that a misspelled name is an error.
+    pub async fn existing(connection: C, stream: &str, group: &str) -> Result<Self, QueueError> {
+        let source = Self::with_link(Link::fixed(connection), stream, group, Membership::existing())?;
+        // The server's error names both.
+        let pending = source.group.query::<Value>(cmd("XPENDING").arg((stream, group, "-", "+", 1))).await;
+        pending.map_err(Failure::into_error)?;
+        Ok(source)
+    }
+
     async fn open(link: Link<C>, stream: &str, group: &str, start: &str) -> Result<Self, QueueError> {
+        let mut source = Self::with_link(link, stream, group, Membership::new(start)?)?;
+        source.polling.get_mut().membership.join(&source.group).await.or_else(Failure::tolerate)?;
+        Ok(source)
+    }
+
+    fn with_link(link: Link<C>, stream: &str, group: &str, membership: Membership) -> Result<Self, QueueError> {
         require(!stream.is_empty() && !group.is_empty(), "the stream and group names must not be empty")?;
-        let (group, mut membership) = (Group::new(link, stream, group), Membership::new(start)?);
-        membership.join(&group).await.or_else(Failure::tolerate)?;
         Ok(Self {
-            group,
+            group: Group::new(link, stream, group),
             payload_field: PAYLOAD_FIELD.to_owned(),
             polling: tokio::sync::Mutex::new(Polling {
                 lane: Lane::Shared,
@@ -336,7 +352,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
 
     async fn dead_letter(&self, delivery: &Delivery<Receipt>, reason: &Reason) -> Result<(), QueueError> {
         let entry = &delivery.receipt.entry;
-        let mut copy = entry.copy(&self.group.stream_of(entry.lane), &self.group.key("dead"));
+        let failed_at = first_failure::of_delivery(entry.field(first_failure::HEADER), delivery.history);
+        let mut copy = entry.copy(&self.group.stream_of(entry.lane), &self.group.key("dead"), failed_at);
         copy.arg(("idem-dead-group", &self.group.name)).arg(reason.headers());
         self.group.query(&copy).await.map_err(Failure::into_error)
     }

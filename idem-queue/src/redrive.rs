@@ -1,30 +1,38 @@
 //! Selects the dead letters that a redrive returns to their queue.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::fmt;
+use std::ops::ControlFlow;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use idem_core::ErrorKind;
 
 use crate::disposition::Reason;
 use crate::error::{QueueError, require};
+use crate::first_failure::UNKNOWN;
+use crate::history::unix_millis;
 
 /// The reason of a dead letter that idem did not write, or that a later release wrote.
 const OTHER: &str = "other";
 /// The reasons that don't imply a record of an earlier run.
 const DEFAULT_REASONS: [&str; 5] =
     [Reason::UNPARSABLE, Reason::PERMANENT, Reason::MAX_FAILURES, Reason::CRASHED, ErrorKind::InvalidKey.as_str()];
-/// Half of the default retention, because a record can be older than its dead letter.
+/// Half of the default retention, because a record can be older than the first failure of its message.
 const DEFAULT_AGE: Duration = Duration::from_secs(12 * 3600);
 
 /// Selects the dead letters to return to their queue. Pass it to an adapter's `redrive_with` method.
 ///
 /// A redriven message is deduplicated only while its record exists, and runs again after the retention. By default, a
-/// redrive therefore leaves alone the dead letters that are older than 12 hours, and those whose reason shows that the
-/// operation has run or may have run, such as `mismatch` and `unknown_outcome`.
+/// redrive therefore skips the messages that first failed more than 12 hours ago, and those whose reason shows that the
+/// key has a record, such as `mismatch` and `unknown_outcome`.
 ///
 /// Run one redrive at a time for each consumer group, since concurrent ones can return a message twice. Create the
-/// source with the same names as your consumer does. On RabbitMQ and Redis, the constructor creates a missing queue or
-/// group, so a misspelled name gives an empty report instead of an error.
+/// source with the same names as your consumer does. On RabbitMQ and Redis, use the `existing` constructor, because the
+/// others create the queue or group that a misspelled name refers to.
+///
+/// The command `idem redrive` does all this without a program of your own.
 ///
 /// # Examples
 ///
@@ -43,13 +51,25 @@ pub struct Redrive {
     newer_than: Duration,
     limit: usize,
     is_dry_run: bool,
+    progress: Option<Progress>,
+}
+
+type Callback = dyn Fn(&RedriveReport) -> ControlFlow<()> + Send + Sync;
+
+#[derive(Clone)]
+struct Progress(Arc<AssertUnwindSafe<Box<Callback>>>);
+
+impl fmt::Debug for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Progress")
+    }
 }
 
 impl Redrive {
     /// Creates a redrive with the default selection.
     pub fn new() -> Self {
         let reasons = DEFAULT_REASONS.map(str::to_owned).into();
-        Self { reasons, newer_than: DEFAULT_AGE, limit: usize::MAX, is_dry_run: false }
+        Self { reasons, newer_than: DEFAULT_AGE, limit: usize::MAX, is_dry_run: false, progress: None }
     }
 
     /// Selects dead letters by their [reason](Reason::code), or by `other` if they have none that idem knows.
@@ -61,7 +81,10 @@ impl Redrive {
         self
     }
 
-    /// Selects the dead letters that were written less than `age` ago. The default is 12 hours.
+    /// Selects the messages that first failed less than `age` ago. The default is 12 hours.
+    ///
+    /// A message keeps that time when it is redriven and fails again. A dead letter from idem 0.1.4 or earlier counts from
+    /// when it was written.
     ///
     /// Keep this well below the retention, unless you know that no step of the handler has run. `Duration::MAX` also
     /// selects dead letters of unknown age.
@@ -76,9 +99,20 @@ impl Redrive {
         self
     }
 
-    /// Sets whether the redrive only reports what it would move.
+    /// Sets whether the redrive only counts what it would move.
+    ///
+    /// On RabbitMQ, counting by reason replaces each dead letter with a copy. `RabbitMq::count_dead_letters` does not.
     pub fn dry_run(mut self, is_dry_run: bool) -> Self {
         self.is_dry_run = is_dry_run;
+        self
+    }
+
+    /// Calls `callback` with the counts so far, whenever the redrive has read a dead letter. The callback must not block.
+    ///
+    /// If it returns `Break`, the redrive finishes moving what it has selected and returns its report. Unlike an exit of
+    /// the process, this cannot duplicate a message.
+    pub fn on_progress(mut self, callback: impl Fn(&RedriveReport) -> ControlFlow<()> + Send + Sync + 'static) -> Self {
+        self.progress = Some(Progress(Arc::new(AssertUnwindSafe(Box::new(callback)))));
         self
     }
 }
@@ -99,6 +133,12 @@ pub struct RedriveReport {
     pub skipped: BTreeMap<&'static str, usize>,
     /// The dead letters that have a selected reason, but stay because they are too old or their age is unknown.
     pub too_old: BTreeMap<&'static str, usize>,
+    /// The earliest known first failure among all the counted dead letters.
+    pub oldest: Option<SystemTime>,
+    /// The earliest known first failure among the selected ones.
+    pub oldest_selected: Option<SystemTime>,
+    /// Likely mistakes that did not fail the redrive, which are also logged. Only Kafka reports any.
+    pub warnings: Vec<String>,
 }
 
 impl RedriveReport {
@@ -113,9 +153,27 @@ fn known_reasons() -> impl Iterator<Item = &'static str> {
     Reason::codes().chain([OTHER])
 }
 
+/// What a redrive selects a dead letter by.
+#[derive(Clone, Copy)]
+pub(crate) struct Letter {
+    reason: &'static str,
+    /// In Unix milliseconds.
+    pub(crate) first_failure: u64,
+}
+
+impl Letter {
+    /// `reason` is the value of the `idem-dead-reason` header.
+    pub(crate) fn new(reason: Option<&[u8]>, first_failure: u64) -> Self {
+        Self { reason: known_reasons().find(|known| Some(known.as_bytes()) == reason).unwrap_or(OTHER), first_failure }
+    }
+}
+
 /// A redrive in progress.
 pub(crate) struct Selection {
     redrive: Redrive,
+    /// The Unix time in milliseconds at which ages are measured.
+    pub(crate) now: u64,
+    is_stopped: bool,
     pub(crate) report: RedriveReport,
 }
 
@@ -126,17 +184,22 @@ impl Selection {
             redrive.reasons.iter().all(|name| known_reasons().any(|known| known == name)),
             "a redrive names an unknown reason; use a value of the `idem-dead-reason` header, or `other`",
         )?;
-        Ok(Self { redrive, report: RedriveReport::default() })
+        Ok(Self::unchecked(redrive))
     }
 
     /// Selects every dead letter, as the deprecated `redrive` methods do.
     pub(crate) fn everything(limit: usize) -> Self {
-        let redrive = Redrive::new().reasons(known_reasons()).newer_than(Duration::MAX).limit(limit);
-        Self { redrive, report: RedriveReport::default() }
+        Self::unchecked(Redrive::new().reasons(known_reasons()).newer_than(Duration::MAX).limit(limit))
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.report.total_selected() >= self.redrive.limit
+    fn unchecked(redrive: Redrive) -> Self {
+        Self { redrive, now: unix_millis(), is_stopped: false, report: RedriveReport::default() }
+    }
+
+    /// Returns a selection that takes the dead letters which this one would move, and reports no progress.
+    #[cfg(feature = "rdkafka")]
+    pub(crate) fn rehearsal(&self) -> Self {
+        Self { now: self.now, ..Self::unchecked(Redrive { progress: None, ..self.redrive.clone().dry_run(false) }) }
     }
 
     #[cfg(feature = "rdkafka")]
@@ -144,17 +207,37 @@ impl Selection {
         self.redrive.is_dry_run
     }
 
-    /// Counts a dead letter with this `idem-dead-reason` header and age, and returns whether to move it.
-    pub(crate) fn take(&mut self, reason: Option<&[u8]>, age: Option<Duration>) -> bool {
-        let reason = known_reasons().find(|known| Some(known.as_bytes()) == reason).unwrap_or(OTHER);
+    /// Returns whether the limit has been reached or the redrive was stopped.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.is_stopped || self.report.total_selected() >= self.redrive.limit
+    }
+
+    /// Calls the progress callback, and returns whether it has ever stopped the redrive.
+    pub(crate) fn report_progress(&mut self) -> ControlFlow<()> {
+        self.is_stopped |=
+            self.redrive.progress.as_ref().is_some_and(|progress| (progress.0.0)(&self.report).is_break());
+        if self.is_stopped { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+
+    /// Counts a dead letter unless the redrive is finished, and returns whether to move it.
+    pub(crate) fn take(&mut self, Letter { reason, first_failure }: Letter) -> bool {
+        if self.is_finished() {
+            return false;
+        }
+        let known = Some(first_failure).filter(|millis| *millis != UNKNOWN);
+        let age = known.map_or(Duration::MAX, |millis| Duration::from_millis(self.now.saturating_sub(millis)));
+        let report = &mut self.report;
         let (counts, is_selected) = if !self.redrive.reasons.iter().any(|name| name == reason) {
-            (&mut self.report.skipped, false)
-        } else if age.unwrap_or(Duration::MAX) > self.redrive.newer_than {
-            (&mut self.report.too_old, false)
+            (&mut report.skipped, false)
+        } else if age > self.redrive.newer_than {
+            (&mut report.too_old, false)
         } else {
-            (&mut self.report.selected, true)
+            (&mut report.selected, true)
         };
         *counts.entry(reason).or_default() += 1;
+        let time = known.and_then(|millis| UNIX_EPOCH.checked_add(Duration::from_millis(millis)));
+        report.oldest = report.oldest.into_iter().chain(time).min();
+        report.oldest_selected = report.oldest_selected.into_iter().chain(time.filter(|_| is_selected)).min();
         is_selected && !self.redrive.is_dry_run
     }
 }

@@ -6,6 +6,7 @@ use std::env;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -42,6 +43,19 @@ transaction.state.log.num.partitions=1
 transaction.state.log.min.isr=1
 ";
 
+/// What [`KafkaServer::allow`] grants, on a topic unless it says otherwise.
+#[derive(Debug, Clone, Copy)]
+pub enum Permission<'a> {
+    /// Consume.
+    Read(&'a str),
+    /// Produce.
+    Write(&'a str),
+    /// Read the settings.
+    DescribeConfigs(&'a str),
+    /// Use a consumer group.
+    Group(&'a str),
+}
+
 /// Brokers from the jars in the directory that `IDEM_KAFKA` names. They are killed when dropped, or when this process exits.
 ///
 /// Nodes are numbered from 0, and each is also a controller. They keep their ports and data across restarts.
@@ -64,6 +78,12 @@ impl KafkaServer {
     /// Starts one node and waits until it accepts requests.
     pub fn start() -> Result<Self, Error> {
         Self::start_with(1, &[])
+    }
+
+    /// Starts one node on which the SASL user has only the permissions from [`allow`](Self::allow). Other clients have all.
+    pub fn start_with_acls() -> Result<Self, Error> {
+        let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        Self::start_with(1, &[authorizer, "super.users=User:ANONYMOUS"])
     }
 
     /// Starts a cluster with additional broker settings, such as `min.insync.replicas=2`.
@@ -115,6 +135,14 @@ impl KafkaServer {
         } else {
             Err(Error::Timeout { what: "the creation of a topic", limit: LIMIT })
         }
+    }
+
+    /// Adds ACLs for the SASL user, and waits until they apply.
+    pub fn allow(&self, permissions: &[Permission<'_>]) -> Result<(), Error> {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        permissions.iter().try_for_each(|permission| admin::allow(self.nodes[0].port, "User:idem", *permission))?;
+        // A broker applies changes in order, and reports each just before it has applied it.
+        (0..2).try_for_each(|_| self.create_topic(&format!("acl-{}", COUNT.fetch_add(1, Relaxed)), 1, &[]))
     }
 
     /// Returns the value for `bootstrap.servers`.

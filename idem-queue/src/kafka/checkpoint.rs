@@ -15,27 +15,53 @@ use tokio::time::timeout;
 
 use super::client::{Client, detach};
 use super::partitions::{Checkpoint, Receipt};
+use crate::history::unix_millis;
 use crate::source::Delivery;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The default retention, after which a record that is delivered again runs again.
+const DAY_MILLIS: u64 = 24 * 3600 * 1000;
 
 /// Restores what the partition's previous owner committed, and counts a watched delivery as a crash in advance.
-pub(super) async fn begin<C: ClientContext + 'static>(client: &Arc<Client<C>>, delivery: &mut Delivery<Receipt>) {
+pub(super) async fn begin<C: ClientContext + 'static>(
+    client: &Arc<Client<C>>,
+    delivery: &mut Delivery<Receipt>,
+    queue: &str,
+) {
     let mut found = None;
     if delivery.receipt.opens_assignment {
         let list = delivery.receipt.partition.to_list();
         let reading = request(client, move |client| {
             Ok(client.committed_offsets(list, TIMEOUT)?.elements().iter().find_map(|found| match found.offset() {
-                Offset::Offset(offset) => Checkpoint::parse(offset, found.metadata()),
+                Offset::Offset(offset) => Some(Checkpoint::parse(offset, found.metadata())),
                 _ => None,
             }))
         });
-        found = reading.await.flatten();
+        match reading.await {
+            Some(Some(checkpoint)) => found = checkpoint,
+            Some(None) => warn_of_replay(&delivery.receipt, queue),
+            None => {}
+        }
     }
     client.context().shared.lock().watch(delivery, found);
     let Delivery { receipt, crashes, history, .. } = &*delivery;
     let checkpoint = Checkpoint { offset: receipt.offset, crashes: crashes.saturating_add(1), history: *history };
     commit(client, receipt, checkpoint).await;
+}
+
+/// Warns if a partition without a committed offset starts at an old record, as it does after its group was deleted.
+fn warn_of_replay(Receipt { partition, record, .. }: &Receipt, queue: &str) {
+    let days = record.timestamp.map_or(0, |written| unix_millis().saturating_sub(written) / DAY_MILLIS);
+    if days > 0 {
+        tracing::warn!(
+            queue,
+            topic = &*partition.topic,
+            partition = partition.index,
+            days,
+            "the group has no offset for this partition and starts at old records; if it has handled them before, those \
+             older than the retention run again"
+        );
+    }
 }
 
 /// Commits the result of a delivery if it is watched.

@@ -2,24 +2,46 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rdkafka::client::OAuthToken;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::{ClientContext, TopicPartitionList};
+use rdkafka::{ClientContext, Offset, TopicPartitionList};
 use tokio::time::Instant;
 
 use super::partitions::{PartitionId, Shared};
 
+const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
+
 pub(super) struct Context<C> {
     user: Arc<C>,
     pub(super) shared: Arc<Shared>,
+    /// The redrive topic, if `auto.offset.reset` would skip the copies that were written before its first commit.
+    pub(super) rewound_topic: Option<String>,
 }
 
-impl<C> Context<C> {
-    pub(super) fn new(user: &Arc<C>, shared: Arc<Shared>) -> Self {
-        Self { user: Arc::clone(user), shared }
+impl<C: ClientContext> Context<C> {
+    pub(super) fn new(user: &Arc<C>) -> Self {
+        Self { user: Arc::clone(user), shared: Arc::default(), rewound_topic: None }
+    }
+
+    /// Starts the partitions of the redrive topic that have no committed offset at their first record.
+    fn rewind(&self, consumer: &BaseConsumer<Self>, assigned: &TopicPartitionList) -> KafkaResult<()> {
+        let Some(topic) = &self.rewound_topic else { return Ok(()) };
+        if assigned.elements_for_topic(topic).is_empty() {
+            return Ok(());
+        }
+        for found in consumer.committed_offsets(assigned.clone(), OFFSET_TIMEOUT)?.elements_for_topic(topic) {
+            found.error()?;
+            if found.offset() == Offset::Invalid
+                && let Some(mut partition) = assigned.find_partition(topic, found.partition())
+            {
+                partition.set_offset(Offset::Beginning)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -48,8 +70,12 @@ impl<C: ClientContext> ClientContext for Context<C> {
 
 impl<C: ClientContext> ConsumerContext for Context<C> {
     fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
-        if matches!(rebalance, Rebalance::Assign(_)) {
+        if let Rebalance::Assign(assigned) = rebalance {
             self.shared.lock().joined_at.get_or_insert_with(Instant::now);
+            if let Err(error) = self.rewind(consumer, assigned) {
+                let topic = self.rewound_topic.as_deref();
+                tracing::warn!(topic, %error, "failed to read the redrive topic's offsets; `auto.offset.reset` applies");
+            }
         }
         let Rebalance::Revoke(revoked) = rebalance else { return };
         if revoked.count() == 0 {

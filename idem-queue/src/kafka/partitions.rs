@@ -1,6 +1,6 @@
 //! Buffers the assigned partitions and hands out one record of each at a time.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,14 +11,12 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::blockage::Blockage;
+use super::buffer::Buffer;
 use super::record::Record;
 use crate::history::History;
 use crate::source::Delivery;
 
-/// A partition is paused at this size and resumed at half of it. Pausing discards what librdkafka has prefetched, so a
-/// much smaller buffer would fetch most records several times.
-const BUFFER_BYTES: usize = 2 << 20;
-/// How long every record is watched after a possible crash.
+/// After a possible crash, crashes are counted for every record for this long.
 const WATCH_PERIOD: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -87,10 +85,7 @@ pub(super) struct Partitions {
 
 #[derive(Default)]
 struct Partition {
-    /// The first record stays here until it is acknowledged.
-    records: VecDeque<(i64, Record)>,
-    bytes: usize,
-    is_paused: bool,
+    buffer: Buffer,
     /// Identifies the latest delivery. A result from before a rebalance never matches it.
     ticket: u64,
     is_busy: bool,
@@ -117,26 +112,23 @@ pub struct Receipt {
 }
 
 impl Partitions {
-    /// Buffers a record and returns whether its partition must now be paused.
-    pub(super) fn push(&mut self, partition: PartitionId, offset: i64, record: Record) -> bool {
-        let partition = self.assigned.entry(partition).or_default();
-        partition.bytes += record.size();
-        partition.records.push_back((offset, record));
-        let must_pause = !partition.is_paused && partition.bytes >= BUFFER_BYTES;
-        partition.is_paused |= must_pause;
-        must_pause
+    pub(super) fn push(&mut self, partition: PartitionId, offset: i64, record: Record) {
+        self.assigned.entry(partition).or_default().buffer.push(offset, record);
     }
 
-    /// Returns the paused partitions that have room again, and marks them as resumed.
-    pub(super) fn take_resumable(&mut self) -> Vec<PartitionId> {
-        let mut resumable = Vec::new();
-        for (id, partition) in &mut self.assigned {
-            if partition.is_paused && partition.bytes <= BUFFER_BYTES / 2 {
-                partition.is_paused = false;
-                resumable.push(id.clone());
-            }
-        }
-        resumable
+    /// Returns the partitions that must now be paused (`true`) or resumed (`false`).
+    pub(super) fn regulate(&mut self) -> Vec<(PartitionId, bool)> {
+        let changes = self.assigned.iter_mut().filter_map(|(id, partition)| Some((partition.buffer.regulate()?, id)));
+        changes.map(|(must_pause, id)| (id.clone(), must_pause)).collect()
+    }
+
+    pub(super) fn have_room(&self) -> bool {
+        Buffer::have_room(self.assigned.values().map(|partition| &partition.buffer))
+    }
+
+    /// Returns whether every record that the partition has received is acknowledged.
+    pub(super) fn is_idle(&self, partition: &PartitionId) -> bool {
+        self.assigned.get(partition).is_none_or(|partition| partition.buffer.front().is_none())
     }
 
     /// Returns the checkpoint that withdraws a crash which was counted in advance.
@@ -153,10 +145,10 @@ impl Partitions {
     pub(super) fn deliver(&mut self) -> Option<Delivery<Receipt>> {
         let now = Instant::now();
         let ready = self.assigned.iter_mut().filter(|(_, partition)| {
-            !partition.is_busy && !partition.records.is_empty() && partition.retry_at.is_none_or(|at| at <= now)
+            !partition.is_busy && partition.buffer.front().is_some() && partition.retry_at.is_none_or(|at| at <= now)
         });
         let (id, partition) = ready.min_by_key(|(_, partition)| partition.ticket)?;
-        let (offset, record) = partition.records.front()?.clone();
+        let (offset, record) = partition.buffer.front()?.clone();
         self.last_ticket += 1;
         (partition.ticket, partition.is_busy, partition.retry_at) = (self.last_ticket, true, None);
         let opens_assignment = partition.watch_until.is_none();
@@ -191,9 +183,8 @@ impl Partitions {
     /// Advances past the record. Returns `false` if its partition has been revoked since the delivery.
     pub(super) fn ack(&mut self, receipt: &Receipt) -> bool {
         let Some(partition) = self.current(receipt) else { return false };
-        partition.records.pop_front();
+        partition.buffer.pop();
         partition.blockage = None;
-        partition.bytes -= receipt.record.size();
         (partition.is_busy, partition.history, partition.handover) = (false, History::default(), None);
         true
     }
@@ -247,15 +238,5 @@ mod tests {
         partitions.retry(&late, Duration::ZERO, "q");
         assert!(partitions.deliver().is_none());
         assert!(partitions.ack(&current.receipt));
-    }
-
-    #[test]
-    fn a_full_partition_is_paused_until_it_drains() {
-        let mut partitions = Partitions::default();
-        assert!(partitions.push(id(), 0, record(BUFFER_BYTES)));
-        let delivery = partitions.deliver().unwrap();
-        assert!(partitions.take_resumable().is_empty());
-        partitions.ack(&delivery.receipt);
-        assert_eq!(partitions.take_resumable(), [id()]);
     }
 }

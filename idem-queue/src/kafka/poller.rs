@@ -2,26 +2,30 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
+use std::future::pending;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::metadata::MetadataTopic;
-use rdkafka::{ClientConfig, ClientContext, Message};
+use rdkafka::{ClientConfig, ClientContext, Message, Offset};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, coop};
 use tokio::time::{Instant, interval, sleep};
 
 use super::client::{Client, detach};
 use super::context::Context;
+use super::errors::{is_access_error, is_fatal};
 use super::partitions::PartitionId;
 use super::record::Record;
 use super::route::Route;
 use super::settings;
 use crate::error::QueueError;
 
-const RESUME_INTERVAL: Duration = Duration::from_millis(50);
+const REGULATE_INTERVAL: Duration = Duration::from_millis(50);
+const POSITION_INTERVAL: Duration = Duration::from_millis(500);
 /// Startup ends with the first record, or this long after joining the group, since only a fetch checks read access.
 const STARTUP_PERIOD: Duration = Duration::from_secs(10);
 /// During an outage, librdkafka reports the same error many times per second.
@@ -39,7 +43,13 @@ pub(super) struct Poller<C: ClientContext + 'static> {
 }
 
 impl<C: ClientContext + 'static> Poller<C> {
-    pub(super) fn spawn(consumer: StreamConsumer<Context<C>>, route: Route, config: &ClientConfig) -> Self {
+    /// `check` runs concurrently with the first polls.
+    pub(super) fn spawn(
+        consumer: StreamConsumer<Context<C>>,
+        route: Route,
+        config: &ClientConfig,
+        check: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
         let (uses_oauth, checks_topics) = (settings::uses_oauth(config), settings::uses_consumer_protocol(config));
         let (client, closed) = Client::new(consumer);
         let client = Arc::new(client);
@@ -51,6 +61,7 @@ impl<C: ClientContext + 'static> Poller<C> {
                     client.context().shared.lock().abandon();
                 },
                 result = poll(&client, &route.topic, uses_oauth) => client.context().shared.lock().fatal = result.err(),
+                never = check.then(|()| pending::<Infallible>()) => match never {},
                 never = check_topics(&client, &route), if checks_topics => match never {},
             }
         });
@@ -79,21 +90,23 @@ async fn poll<C: ClientContext + 'static>(client: &Client<C>, topic: &str, uses_
             && shared.lock().joined_at.is_none_or(|at| at.elapsed() < STARTUP_PERIOD)
     };
     let (mut has_received, mut warned_at) = (false, HashMap::new());
-    let mut ticks = interval(RESUME_INTERVAL);
+    let (mut regulation, mut positions) = (interval(REGULATE_INTERVAL), interval(POSITION_INTERVAL));
     loop {
         coop::consume_budget().await;
+        let changes = shared.lock().regulate();
+        for (partition, must_pause) in changes {
+            if must_pause { client.pause(&partition.to_list()) } else { client.resume(&partition.to_list()) }?;
+        }
+        let has_room = shared.lock().have_room();
         tokio::select! {
-            _ = ticks.tick() => {
-                let resumable = shared.lock().take_resumable();
-                resumable.into_iter().try_for_each(|partition| client.resume(&partition.to_list()))?;
-            }
-            received = client.recv() => match received {
+            _ = regulation.tick() => {}
+            _ = positions.tick() => store_idle_positions(client),
+            received = client.recv(), if has_room => match received {
                 Ok(record) => {
                     has_received = true;
                     let partition = PartitionId::new(record.topic(), record.partition());
-                    if shared.lock().push(partition.clone(), record.offset(), Record::read(&record)) {
-                        client.pause(&partition.to_list())?;
-                    }
+                    let copy = Record::read(&record);
+                    shared.lock().push(partition, record.offset(), copy);
                     shared.changed.notify_one();
                 }
                 Err(KafkaError::PartitionEOF(_)) => {}
@@ -106,6 +119,22 @@ async fn poll<C: ClientContext + 'static>(client: &Client<C>, topic: &str, uses_
                     }
                 }
             },
+        }
+    }
+}
+
+/// Moves the offsets of idle partitions past transaction markers and aborted records, which would otherwise count as lag.
+///
+/// The position is only safe to store between two polls, when every record before it has been buffered.
+fn store_idle_positions<C: ClientContext + 'static>(client: &Client<C>) {
+    let Ok(positions) = client.position() else { return };
+    let partitions = client.context().shared.lock();
+    for position in positions.elements() {
+        let partition = PartitionId::new(position.topic(), position.partition());
+        if matches!(position.offset(), Offset::Offset(_)) && partitions.is_idle(&partition) {
+            let mut list = partition.to_list();
+            // This fails only during a rebalance, and the new owner then does the same.
+            let _ = list.set_all_offsets(position.offset()).and_then(|()| client.store_offsets(&list));
         }
     }
 }
@@ -125,35 +154,4 @@ async fn check_topics<C: ClientContext + 'static>(client: &Arc<Client<C>>, route
         }
         sleep(TOPIC_CHECK_INTERVAL).await;
     }
-}
-
-pub(super) fn is_fatal(error: &KafkaError) -> bool {
-    use RDKafkaErrorCode as Code;
-    matches!(
-        error,
-        KafkaError::MessageConsumptionFatal(_)
-            | KafkaError::MessageConsumption(
-                Code::Fatal
-                    | Code::AutoOffsetReset
-                    // librdkafka can skip a batch that it cannot decode, and a later offset would commit past it.
-                    | Code::BadCompression
-                    | Code::BadMessage
-                    | Code::NotImplemented
-            )
-    )
-}
-
-/// These mean a wrong configuration at startup. Later they mean a failed token refresh, a credential rotation or a
-/// broker with stale metadata, and librdkafka keeps retrying.
-pub(super) fn is_access_error(error: &KafkaError) -> bool {
-    use RDKafkaErrorCode as Code;
-    matches!(
-        error,
-        KafkaError::MessageConsumption(
-            Code::Authentication
-                | Code::TopicAuthorizationFailed
-                | Code::GroupAuthorizationFailed
-                | Code::UnknownTopicOrPartition
-        )
-    )
 }

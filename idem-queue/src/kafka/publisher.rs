@@ -20,7 +20,7 @@ type Create<C> = dyn Fn() -> KafkaResult<FutureProducer<C>> + Send + Sync;
 /// Publishes messages to the topic that the destination names. The id is sent in the `idem-id` header.
 ///
 /// A message is sent only after the previous one with the same key has been confirmed, so lower `linger.ms` if one key
-/// is busy.
+/// is busy. If Java producers write the same keys to the topic, set `partitioner=murmur2_random` to match their partitions.
 pub struct KafkaPublisher<C: ClientContext + 'static = DefaultClientContext> {
     producer: Mutex<FutureProducer<C>>,
     create: Option<Box<Create<C>>>,

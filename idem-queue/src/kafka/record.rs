@@ -8,6 +8,7 @@ use rdkafka::message::{BorrowedMessage, Header, Headers, OwnedHeaders};
 use rdkafka::producer::FutureRecord;
 
 use crate::disposition::Reason;
+use crate::first_failure;
 use crate::message::{ID_HEADER, Message};
 
 /// Holds the `<topic>/<group>` that a record was redriven for. The prefix makes every release remove it from a dead letter.
@@ -21,10 +22,16 @@ pub(super) struct Record {
     pub(super) key: Option<Bytes>,
     payload: Option<Bytes>,
     headers: Vec<(String, Option<Bytes>)>,
+    /// When a received record was written, in Unix milliseconds. A copy gets a new timestamp.
+    pub(super) timestamp: Option<u64>,
 }
 
 impl Record {
     pub(super) fn read(record: &BorrowedMessage<'_>) -> Self {
+        Self { payload: record.payload().map(Bytes::copy_from_slice), ..Self::read_without_payload(record) }
+    }
+
+    pub(super) fn read_without_payload(record: &BorrowedMessage<'_>) -> Self {
         // rdkafka panics on a header name that is not UTF-8. Skip that header rather than block the partition.
         let headers = record.headers().into_iter().flat_map(|headers| {
             (0..headers.count()).filter_map(move |index| catch_unwind(AssertUnwindSafe(|| headers.get(index))).ok())
@@ -32,25 +39,28 @@ impl Record {
         Self {
             partition: None,
             key: record.key().map(Bytes::copy_from_slice),
-            payload: record.payload().map(Bytes::copy_from_slice),
+            payload: None,
             headers: headers.map(|header| (header.key.to_owned(), header.value.map(Bytes::copy_from_slice))).collect(),
+            timestamp: record.timestamp().to_millis().and_then(|millis| millis.try_into().ok()),
         }
     }
 
     pub(super) fn from_message(message: &Message) -> Self {
-        let Message { id, key, payload, headers } = message.clone();
+        let Message { id, key, payload, headers, .. } = message.clone();
         let headers = headers.into_iter().chain(id.map(|id| (ID_HEADER.to_owned(), id.into())));
         Self {
             partition: None,
             key,
             payload: Some(payload),
             headers: headers.map(|(name, value)| (name, Some(value))).collect(),
+            timestamp: None,
         }
     }
 
     pub(super) fn message(&self) -> Message {
         let mut message = Message::new(self.payload.clone().unwrap_or_default());
         message.key.clone_from(&self.key);
+        message.is_tombstone = self.payload.is_none();
         for (name, value) in &self.headers {
             let value = value.clone().unwrap_or_default();
             if name == ID_HEADER {
@@ -59,7 +69,7 @@ impl Record {
                 message.headers.push((name.clone(), value));
             }
         }
-        message
+        first_failure::hide(message)
     }
 
     /// Returns the last header called `name`, if it is text.
@@ -69,7 +79,7 @@ impl Record {
 
     /// Replaces the dead-letter headers.
     pub(super) fn with_dead_headers(mut self, added: impl IntoIterator<Item = (&'static str, String)>) -> Self {
-        self.headers.retain(|(name, _)| !name.starts_with(Reason::HEADER_PREFIX));
+        self.headers.retain(|(name, _)| !name.starts_with(Reason::HEADER_PREFIX) && name != first_failure::HEADER);
         self.headers.extend(added.into_iter().map(|(name, value)| (name.to_owned(), Some(value.into()))));
         self
     }

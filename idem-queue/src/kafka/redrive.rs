@@ -1,47 +1,66 @@
 //! Copies a group's dead letters back to their topic.
 //!
-//! A dead letter cannot be removed from its topic, so the redrive has to remember what it has copied. The offset of the
-//! group `<group.id>.redrive` points at the first dead letter that is still waiting. That is not enough, because later
-//! ones may have been selected, and Kafka expires the offset of an idle group. Each copy is therefore followed by a
-//! *marker* in the dead letter's partition, which names a range of offsets where nothing is waiting.
+//! A first pass finds the dead letters that are waiting, so that a redrive can be refused before it has written anything.
+//! A second pass copies the selected ones in batches.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-use std::ops::{ControlFlow, Range};
+mod backlog;
+mod checks;
+
+use std::collections::{BTreeMap, HashSet};
+use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext};
+use rdkafka::consumer::{CommitMode, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
-use rdkafka::metadata::MetadataTopic;
 use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
-use tokio::sync::{mpsc, oneshot};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 use super::Kafka;
 use super::client::detach;
-use super::context::Context;
-use super::poller::{is_access_error, is_fatal};
+use super::inspector::Inspector;
 use super::record::Record;
 use super::route::Route;
-use crate::disposition::Reason;
+use super::writer::Writer;
 use crate::error::QueueError;
 use crate::redrive::{Redrive, RedriveReport, Selection};
+use backlog::Backlog;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// The limits of a batch, which is the most that an exit of the process can duplicate.
+const BATCH_RECORDS: usize = 128;
+const BATCH_BYTES: usize = 4 << 20;
 
 impl<C: ClientContext + 'static> Kafka<C> {
     /// Copies the dead letters of this `group.id` that `redrive` selects back to the group, with their failure counts reset.
     ///
     /// A copy goes to the partition that the record came from, or to the [`redrive_topic`](Self::redrive_topic) if there is
-    /// one. Dead letters that name no group are included. An error or cancellation can duplicate a message but cannot lose one.
+    /// one, and the copies of each key stay in order. Dead letters that name no group are included.
     ///
     /// To remember what it has copied, the redrive commits offsets for the group `<group.id>.redrive`, and appends small
     /// marker records to the dead-letter topic. This adapter skips them, and other readers of that topic can recognize them by
-    /// their `idem-dead-redriven` header. It therefore needs access to that group, and write access to both topics.
+    /// their `idem-dead-redriven` header. See [Permissions](Self#permissions) for the ACLs.
     ///
-    /// A copy has one more header than the original. If that exceeds the topic's `max.message.bytes`, the redrive fails at
-    /// that dead letter until you raise the limit.
+    /// # Compacted topics
+    ///
+    /// On a compacted topic, a copy would replace the newer records of its key for every reader. The redrive therefore fails
+    /// before it writes anything, and you need a `redrive_topic` without compaction. If the user lacks `DescribeConfigs` on
+    /// the topic, the redrive cannot check. It then fails only if it has selected a tombstone, and otherwise adds to the
+    /// report's [`warnings`](RedriveReport::warnings).
+    ///
+    /// A dry run writes nothing. It reports these failures as warnings, and also warns if the group seems not to exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails with the name of a topic or group that is missing or forbidden. A copy has two more headers than the original. If
+    /// that exceeds the topic's `max.message.bytes`, the redrive fails at that dead letter until you raise the limit.
+    ///
+    /// # Cancellation
+    ///
+    /// If the future is dropped, the current batch is finished in the background. An error or an exit of the process can
+    /// duplicate a batch of up to 128 messages, but cannot lose one.
     pub async fn redrive_with(&self, redrive: Redrive) -> Result<RedriveReport, QueueError> {
         self.copy_back(Selection::new(redrive)?, true).await
     }
@@ -56,99 +75,139 @@ impl<C: ClientContext + 'static> Kafka<C> {
 
     async fn copy_back(&self, selection: Selection, writes_markers: bool) -> Result<RedriveReport, QueueError> {
         self.route.check()?;
-        let mut config = self.config.clone();
-        config
-            .set("group.id", self.route.redrive_group())
-            .remove("group.instance.id")
-            .set("enable.auto.commit", "false")
-            .set("enable.partition.eof", "true")
-            // Every other request of the reader waits behind its fetch, which finds nothing at the end of a partition.
-            .set("fetch.wait.max.ms", "10")
-            .set("auto.offset.reset", "earliest");
-        let (context, route) = (Context::new(&self.context, Arc::default()), self.route.clone());
-        let (sender, mut writes) = mpsc::channel(1);
-        let reader = detach(move || {
-            Reader { client: config.create_with_context(context)?, route, writes_markers, sender }.run(selection)
+        let (mut config, context, route) = (self.config.clone(), Arc::clone(&self.context), self.route.clone());
+        let (runtime, (caller, _waiting)) = (Handle::current(), oneshot::channel());
+        let finished = detach(move || {
+            let inspector = Inspector::new(&config, &context, Some(&route.redrive_group()));
+            let inspector = inspector.map_err(|error| QueueError::client(error).about("topic", &route.dead_topic))?;
+            // A copy waits for the previous one with its key, so lingering would only add latency.
+            config.remove("queue.buffering.max.ms").set("linger.ms", "0");
+            let writer = Writer::new(&config, &context)?;
+            Run { inspector, writer, route, writes_markers, runtime, caller }.run(selection)
         });
-        while let Some((topic, record, confirm)) = writes.recv().await {
-            self.publisher.send(&topic, &[record]).await?;
-            let _ = confirm.send(());
+        let report = finished.await.map_err(QueueError::client)??;
+        for warning in &report.warnings {
+            tracing::warn!(queue = self.route.topic, "{warning}");
         }
-        reader.await.map_err(QueueError::client)?.map_err(QueueError::client)
+        Ok(report)
     }
 }
 
-/// Reads the dead-letter topic on a thread of its own, and passes its writes to the caller.
-struct Reader<C: ConsumerContext> {
-    client: BaseConsumer<C>,
+/// A redrive on a thread of its own.
+struct Run<C: ClientContext + 'static> {
+    inspector: Inspector<C>,
+    writer: Writer<C>,
     route: Route,
     writes_markers: bool,
-    sender: mpsc::Sender<(String, Record, oneshot::Sender<()>)>,
+    runtime: Handle,
+    /// Closed once the caller's future is dropped.
+    caller: oneshot::Sender<()>,
 }
 
-impl<C: ConsumerContext> Reader<C> {
-    fn run(self, mut selection: Selection) -> KafkaResult<RedriveReport> {
-        // Serve the OAuth callback, without which the client cannot connect.
-        let _ = self.client.poll(Duration::from_millis(100));
-        // Messages that fail again during the redrive come after these offsets.
-        let ends = (0..self.partitions(&self.route.dead_topic)?)
-            .map(|partition| Ok(self.client.fetch_watermarks(&self.route.dead_topic, partition, TIMEOUT)?.1))
-            .collect::<KafkaResult<Vec<_>>>()?;
-        for (partition, end) in (0..).zip(ends) {
-            if end > 0 && !selection.is_full() {
-                self.drain(partition, end, &mut selection)?;
+/// The record that redrives the dead letter at `offset`.
+struct Copy {
+    offset: i64,
+    topic: Arc<str>,
+    record: Record,
+}
+
+impl<C: ClientContext + 'static> Run<C> {
+    fn run(self, mut selection: Selection) -> Result<RedriveReport, QueueError> {
+        let dead_topic = &self.route.dead_topic;
+        let partitions = self.inspector.partitions(dead_topic).map_err(|error| self.name(error))?;
+        let starts = self.inspector.committed(dead_topic, partitions).map_err(|error| self.name(error))?;
+        let mut backlogs = Vec::new();
+        for (partition, start) in (0..).zip(&starts) {
+            backlogs.push(self.read(partition, *start, &mut selection)?);
+            if self.progress(&mut selection).is_break() {
+                return Ok(selection.report);
             }
+        }
+        let counts = checks::destinations(&self.inspector, &backlogs, &mut selection, &self.runtime)?;
+        if selection.is_dry_run() {
+            for waiting in backlogs.iter().flat_map(|backlog| backlog.waiting.values()) {
+                selection.take(waiting.letter);
+            }
+            if starts.iter().all(Option::is_none) && !backlogs.iter().any(|backlog| backlog.names_group) {
+                selection.report.warnings.extend(checks::group(&self.inspector, &self.route));
+            }
+            return Ok(selection.report);
+        }
+        for backlog in &mut backlogs {
+            if selection.is_finished() || self.progress(&mut selection).is_break() {
+                break;
+            }
+            self.drain(backlog, &counts, &mut selection)?;
+            self.commit(backlog)?;
         }
         Ok(selection.report)
     }
 
-    fn partitions(&self, topic: &str) -> KafkaResult<i32> {
-        let metadata = self.client.fetch_metadata(Some(topic), TIMEOUT)?;
-        if let Some(error) = metadata.topics().iter().find_map(MetadataTopic::error) {
-            tracing::error!(topic, "the redrive cannot use this Kafka topic");
-            return Err(KafkaError::MetadataFetch(error.into()));
+    fn read(&self, partition: i32, start: Option<i64>, selection: &mut Selection) -> Result<Backlog, QueueError> {
+        let mut backlog = Backlog::new(partition);
+        let end = self.inspector.end(&self.route.dead_topic, partition).map_err(|error| self.name(error))?;
+        if end > 0 && start != Some(end) {
+            self.scan(partition, start.map_or(Offset::Beginning, Offset::Offset), end, |record| {
+                backlog.read(record, &self.route);
+                Ok(self.progress(selection))
+            })?;
         }
-        Ok(metadata.topics().iter().flat_map(MetadataTopic::partitions).map(|found| found.id() + 1).max().unwrap_or(0))
+        Ok(backlog)
     }
 
-    fn drain(&self, partition: i32, end: i64, selection: &mut Selection) -> KafkaResult<()> {
-        let (mut first, mut markers) = (None, Markers::default());
-        self.scan(partition, Offset::Stored, end, |record| {
-            first.get_or_insert(record.offset());
-            if let Some(range) = self.route.read_marker(&Record::read(record)) {
-                markers.insert(range);
+    /// Copies the selected dead letters of one partition. `counts` has the number of partitions of each destination.
+    fn drain(
+        &self,
+        backlog: &mut Backlog,
+        counts: &BTreeMap<Arc<str>, i32>,
+        selection: &mut Selection,
+    ) -> Result<(), QueueError> {
+        let Some(span) = backlog.span() else { return Ok(()) };
+        // The first copy goes alone, so that a user who cannot record progress duplicates only that one.
+        let (mut batch, mut bytes, mut limit) = (Vec::new(), 0, 1);
+        let scanned = self.scan(backlog.partition, Offset::Offset(span.start), span.end, |dead| {
+            if let Some(waiting) = backlog.waiting.get(&dead.offset())
+                && selection.take(waiting.letter)
+            {
+                let topic = Arc::clone(&waiting.destination);
+                let mut record = self.route.redriven(Record::read(dead), &topic, waiting.letter);
+                // The topic may have been created again with fewer partitions.
+                record.partition =
+                    record.partition.filter(|index| counts.get(&topic).is_some_and(|count| index < count));
+                bytes += record.size();
+                batch.push(Copy { offset: dead.offset(), topic, record });
             }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        let Some(first) = first else { return Ok(()) };
-        let mut partition_counts = BTreeMap::new();
-        // The redrive group's next offset, and the offset after the last dead letter that stays.
-        let (mut position, mut clear_from) = (first, 0);
-        self.scan(partition, Offset::Offset(first), end, |record| {
-            let (dead, next) = (Record::read(record), record.offset() + 1);
-            if self.route.owns(&dead) && !markers.cover(record.offset()) {
-                if selection.take(dead.header(Reason::HEADER).map(str::as_bytes), age(record)) {
-                    let (topic, mut copy) = self.route.redriven(dead);
-                    // The topic may have been created again with fewer partitions.
-                    let count = match partition_counts.entry(topic.clone()) {
-                        Entry::Occupied(known) => *known.get(),
-                        Entry::Vacant(unknown) => *unknown.insert(self.partitions(&topic)?),
-                    };
-                    copy.partition = copy.partition.filter(|index| *index < count);
-                    self.write(topic, copy)?;
-                    if self.writes_markers {
-                        self.write(self.route.dead_topic.clone(), self.route.marker(partition, &(clear_from..next)))?;
-                    } else {
-                        self.commit(partition, next)?;
-                    }
-                } else {
-                    clear_from = next;
-                }
+            if batch.len() >= limit || bytes >= BATCH_BYTES {
+                (bytes, limit) = (0, BATCH_RECORDS);
+                self.write(&std::mem::take(&mut batch), backlog)?;
             }
-            position = if clear_from == 0 { next } else { position };
-            Ok(if selection.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
-        if position > first && !selection.is_dry_run() { self.commit(partition, position) } else { Ok(()) }
+            Ok(if selection.is_finished() { ControlFlow::Break(()) } else { self.progress(selection) })
+        });
+        scanned.and_then(|()| self.write(&batch, backlog))
+    }
+
+    /// Writes a batch, and then records the copies that were confirmed, even if others failed.
+    fn write(&self, mut batch: &[Copy], backlog: &mut Backlog) -> Result<(), QueueError> {
+        let (mut confirmed, mut result) = (Vec::new(), Ok(()));
+        while !batch.is_empty() && result.is_ok() {
+            // A copy is sent only after the previous one with its key has been confirmed.
+            let mut keys = HashSet::new();
+            let distinct =
+                batch.iter().take_while(|copy| copy.record.key.as_deref().is_none_or(|key| keys.insert(key)));
+            let records: Vec<_> = distinct.map(|copy| (&*copy.topic, &copy.record)).collect();
+            for (sent, copy) in self.runtime.block_on(self.writer.write_all(&records)).into_iter().zip(batch) {
+                confirmed.extend(sent.is_ok().then_some(copy.offset));
+                result = result.and(sent);
+            }
+            batch = &batch[records.len()..];
+        }
+        let ranges = backlog.remove(&confirmed);
+        if !self.writes_markers {
+            return result.and(self.commit(backlog));
+        }
+        let markers: Vec<_> = ranges.iter().map(|range| self.route.marker(backlog.partition, range)).collect();
+        let records: Vec<_> = markers.iter().map(|marker| (&*self.route.dead_topic, marker)).collect();
+        result.and(self.runtime.block_on(self.writer.write_all(&records)).into_iter().collect())
     }
 
     /// Passes the records from `start` to `end` to `visit`.
@@ -157,36 +216,38 @@ impl<C: ConsumerContext> Reader<C> {
         partition: i32,
         start: Offset,
         end: i64,
-        mut visit: impl FnMut(&BorrowedMessage<'_>) -> KafkaResult<ControlFlow<()>>,
-    ) -> KafkaResult<()> {
-        self.client.assign(&self.list(partition, start)?)?;
+        mut visit: impl FnMut(&BorrowedMessage<'_>) -> Result<ControlFlow<()>, QueueError>,
+    ) -> Result<(), QueueError> {
+        let client = &self.inspector.client;
+        self.list(partition, start).and_then(|list| client.assign(&list)).map_err(|error| self.name(error))?;
         let mut last_progress = Instant::now();
         loop {
-            match self.client.poll(Duration::from_millis(100)) {
+            match client.poll(Duration::from_millis(100)) {
                 Some(Ok(record)) if record.offset() < end => {
                     if visit(&record)?.is_break() || record.offset() + 1 == end {
-                        return Ok(());
+                        break;
                     }
                     last_progress = Instant::now();
                 }
-                Some(Ok(_) | Err(KafkaError::PartitionEOF(_))) => return Ok(()),
-                Some(Err(error)) if is_fatal(&error) || is_access_error(&error) => return Err(error),
+                Some(Ok(_) | Err(KafkaError::PartitionEOF(_))) => break,
+                Some(Err(error)) if self.inspector.is_final(&error) => return Err(self.name(error)),
                 _ if last_progress.elapsed() > TIMEOUT => {
-                    return Err(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut));
+                    return Err(self.name(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut)));
                 }
                 _ => {}
             }
         }
+        client.unassign().map_err(|error| self.name(error))
     }
 
-    fn write(&self, topic: String, record: Record) -> KafkaResult<()> {
-        let (confirm, confirmed) = oneshot::channel();
-        self.sender.blocking_send((topic, record, confirm)).map_err(|_| KafkaError::Canceled)?;
-        confirmed.blocking_recv().map_err(|_| KafkaError::Canceled)
+    fn progress(&self, selection: &mut Selection) -> ControlFlow<()> {
+        if self.caller.is_closed() { ControlFlow::Break(()) } else { selection.report_progress() }
     }
 
-    fn commit(&self, partition: i32, offset: i64) -> KafkaResult<()> {
-        self.client.commit(&self.list(partition, Offset::Offset(offset))?, CommitMode::Sync)
+    fn commit(&self, backlog: &Backlog) -> Result<(), QueueError> {
+        let Some(position) = backlog.position() else { return Ok(()) };
+        let list = self.list(backlog.partition, Offset::Offset(position));
+        list.and_then(|list| self.inspector.client.commit(&list, CommitMode::Sync)).map_err(|error| self.name(error))
     }
 
     fn list(&self, partition: i32, offset: Offset) -> KafkaResult<TopicPartitionList> {
@@ -194,27 +255,13 @@ impl<C: ConsumerContext> Reader<C> {
         list.add_partition_offset(&self.route.dead_topic, partition, offset)?;
         Ok(list)
     }
-}
 
-fn age(record: &BorrowedMessage<'_>) -> Option<Duration> {
-    let written = Duration::from_millis(record.timestamp().to_millis()?.try_into().ok()?);
-    Some(UNIX_EPOCH.elapsed().ok()?.saturating_sub(written))
-}
-
-/// The offsets that markers name, as a map from the start of each disjoint range to its end.
-#[derive(Default)]
-struct Markers(BTreeMap<i64, i64>);
-
-impl Markers {
-    fn insert(&mut self, Range { mut start, mut end }: Range<i64>) {
-        while let Some((&other, &other_end)) = self.0.range(..=end).next_back().filter(|(_, last)| **last >= start) {
-            self.0.remove(&other);
-            (start, end) = (start.min(other), end.max(other_end));
+    /// Adds the name of the redrive group or the dead-letter topic to an error of the reader.
+    fn name(&self, error: KafkaError) -> QueueError {
+        if error.rdkafka_error_code() == Some(RDKafkaErrorCode::GroupAuthorizationFailed) {
+            QueueError::client(error).about("group", &self.route.redrive_group())
+        } else {
+            QueueError::client(error).about("topic", &self.route.dead_topic)
         }
-        self.0.insert(start, end);
-    }
-
-    fn cover(&self, offset: i64) -> bool {
-        self.0.range(..=offset).next_back().is_some_and(|(_, end)| offset < *end)
     }
 }

@@ -8,7 +8,10 @@ use super::publisher::check_topic;
 use super::record::{RECIPIENT_HEADER, Record};
 use crate::disposition::Reason;
 use crate::error::{QueueError, require};
+use crate::first_failure;
 use crate::message::Message;
+use crate::redrive::Letter;
+use crate::source::Delivery;
 
 const GROUP_HEADER: &str = "idem-dead-group";
 const ORIGIN_HEADER: &str = "idem-dead-origin";
@@ -42,12 +45,14 @@ impl Route {
         check_topic(&self.dead_topic)
     }
 
-    pub(super) fn dead_letter(&self, receipt: &Receipt, reason: &Reason) -> Record {
-        let Receipt { partition, offset, record, .. } = receipt;
+    pub(super) fn dead_letter(&self, delivery: &Delivery<Receipt>, reason: &Reason) -> Record {
+        let Receipt { partition, offset, record, .. } = &delivery.receipt;
+        let carried = record.header(first_failure::HEADER).map(str::as_bytes);
         record.clone().with_dead_headers(reason.headers().into_iter().chain([
             (GROUP_HEADER, self.group.clone()),
             (ORIGIN_HEADER, format!("{}/{}/{offset}", partition.topic, partition.index)),
             (RETURN_HEADER, self.return_topic().to_owned()),
+            (first_failure::HEADER, first_failure::of_delivery(carried, delivery.history).to_string()),
         ]))
     }
 
@@ -59,15 +64,25 @@ impl Route {
         dead.header(GROUP_HEADER).is_none_or(|group| group == self.group)
     }
 
-    /// Returns the topic and the record that redrive a dead letter.
-    pub(super) fn redriven(&self, mut dead: Record) -> (String, Record) {
-        let named = dead.header(RETURN_HEADER).filter(|topic| *topic != self.topic);
-        let topic = named.unwrap_or(self.return_topic()).to_owned();
+    pub(super) fn is_named_by(&self, dead: &Record) -> bool {
+        dead.header(GROUP_HEADER) == Some(&self.group)
+    }
+
+    /// Returns the topic that a dead letter is redriven to.
+    pub(super) fn destination<'a>(&'a self, dead: &'a Record) -> &'a str {
+        dead.header(RETURN_HEADER).filter(|topic| *topic != self.topic).unwrap_or(self.return_topic())
+    }
+
+    /// Returns the record that redrives a dead letter to `topic`.
+    pub(super) fn redriven(&self, mut dead: Record, topic: &str, letter: Letter) -> Record {
         // The original's producer may use another partitioner, as Java clients do by default.
-        let origin = dead.header(ORIGIN_HEADER).and_then(|origin| origin.strip_prefix(&topic)?.strip_prefix('/'));
+        let origin = dead.header(ORIGIN_HEADER).and_then(|origin| origin.strip_prefix(topic)?.strip_prefix('/'));
         dead.partition = origin.and_then(|origin| origin.split_once('/')?.0.parse().ok());
         let recipient = format!("{topic}/{}", self.group);
-        (topic, dead.with_dead_headers([(RECIPIENT_HEADER, recipient)]))
+        dead.with_dead_headers([
+            (RECIPIENT_HEADER, recipient),
+            (first_failure::HEADER, letter.first_failure.to_string()),
+        ])
     }
 
     /// Returns the record which says that no dead letter of this group is waiting at these offsets.

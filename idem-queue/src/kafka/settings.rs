@@ -11,7 +11,13 @@ pub(super) fn for_source(config: &ClientConfig) -> Result<ClientConfig, QueueErr
     require(config.get("group.id").is_some_and(|group| !group.is_empty()), "`group.id` is required")?;
     let (config, native) = complete(
         config,
-        &[(&["enable.auto.offset.store"], "false"), (&["auto.offset.reset"], "earliest"), (MESSAGE_TIMEOUT, "30000")],
+        &[
+            (&["enable.auto.offset.store"], "false"),
+            (&["auto.offset.reset"], "earliest"),
+            // By default, fetching stops for a second whenever the prefetch queue is full.
+            (&["fetch.queue.backoff.ms"], "10"),
+            (MESSAGE_TIMEOUT, "30000"),
+        ],
     )?;
     require(
         has(&native, "enable.auto.offset.store", "false"),
@@ -30,6 +36,12 @@ pub(super) fn for_source(config: &ClientConfig) -> Result<ClientConfig, QueueErr
 
 pub(super) fn for_publisher(config: &ClientConfig) -> Result<ClientConfig, QueueError> {
     Ok(complete(config, &[(&["enable.idempotence"], "true"), (MESSAGE_TIMEOUT, "9000")])?.0)
+}
+
+/// Returns whether a partition without a committed offset starts at its first record.
+pub(super) fn starts_at_beginning(config: &ClientConfig) -> bool {
+    let names = ["earliest", "smallest", "beginning"];
+    config.get("auto.offset.reset").is_some_and(|reset| names.iter().any(|name| reset.eq_ignore_ascii_case(name)))
 }
 
 pub(super) fn uses_oauth(config: &ClientConfig) -> bool {

@@ -83,6 +83,7 @@ fn decode(row: &PgRow) -> Result<Row, sqlx::Error> {
         destination: row.try_get("destination")?,
         failures: row.try_get::<i32, _>("failures")?.unsigned_abs(),
         message: Message {
+            is_tombstone: false,
             id: row.try_get("message_id")?,
             key: row.try_get::<Option<Vec<u8>>, _>("key")?.map(Into::into),
             payload: row.try_get::<Vec<u8>, _>("payload")?.into(),

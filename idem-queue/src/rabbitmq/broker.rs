@@ -10,7 +10,7 @@ use lapin::{BasicProperties, Connection};
 use tokio::time::{sleep, timeout};
 
 use super::delays::DelayQueue;
-use super::errors::is_refusal;
+use super::errors::{Deleted, is_refusal};
 use super::link::{Link, TICK, WARNING_TICKS};
 use super::publisher::{POLL_INTERVAL, RabbitMqPublisher};
 use super::recovery::Subscriber;
@@ -52,11 +52,46 @@ impl Broker {
     }
 
     pub(super) async fn declare(&self) -> Result<(), QueueError> {
+        if self.exists(&self.dead_queue).await? && !self.exists(&self.queue).await? {
+            tracing::warn!(queue = self.queue, "the queue may have been deleted; declaring it again, without bindings");
+        }
         let connection = self.link.get().await?;
-        for (name, target) in [(&self.dead_queue, None), (&self.queue, Some(self.dead_queue.as_str()))] {
+        // In this order, a dead-letter queue without a work queue means that the latter was deleted.
+        for (name, target) in [(&self.queue, Some(self.dead_queue.as_str())), (&self.dead_queue, None)] {
             self.link.request(&connection, "declare", Box::pin(queues::ensure(&connection, name, target))).await?;
         }
         Ok(())
+    }
+
+    /// Fails unless the work queue and the dead-letter queue exist.
+    pub(super) async fn require_queues(&self) -> Result<(), QueueError> {
+        for name in [&self.queue, &self.dead_queue] {
+            if !self.exists(name).await? {
+                return Err(QueueError::client(format!("the queue {name:?} does not exist")));
+            }
+        }
+        Ok(())
+    }
+
+    async fn exists(&self, name: &str) -> Result<bool, QueueError> {
+        let connection = self.link.get().await?;
+        self.link.request(&connection, "declare", Box::pin(queues::exists(&connection, name))).await
+    }
+
+    /// Declares the queues again if the broker has lost its data, but fails if someone has deleted the work queue. It would
+    /// return without its bindings, and the consumer would look healthy while its messages go nowhere.
+    async fn restore(&self, was_cancelled: bool) -> Result<(), QueueError> {
+        let has_dead_queue = self.exists(&self.dead_queue).await?;
+        if self.exists(&self.queue).await? {
+            let connection = self.link.get().await?;
+            let declaring = Box::pin(queues::ensure(&connection, &self.dead_queue, None));
+            self.link.request(&connection, "declare", declaring).await
+        } else if was_cancelled || has_dead_queue {
+            Err(QueueError::client(Deleted(self.queue.clone())))
+        } else {
+            tracing::warn!(queue = self.queue, "RabbitMQ has lost the queues; declaring them again, without bindings");
+            self.declare().await
+        }
     }
 
     /// Declares every queue and checks the permission to publish copies.
@@ -72,13 +107,14 @@ impl Broker {
         }
     }
 
-    pub(super) async fn subscribe(&self, prefetch: u16) -> Result<Subscriber, QueueError> {
+    /// `was_cancelled` says whether the broker itself ended the previous subscription.
+    pub(super) async fn subscribe(&self, prefetch: u16, was_cancelled: bool) -> Result<Subscriber, QueueError> {
         self.release().await;
         let connection = self.link.get().await?;
         // With `new`, delay queues are declared on first use, so some may be missing.
         let target = self.link.reconnects().then_some(self.queue.as_str());
         if target.is_some() {
-            self.declare().await?;
+            self.restore(was_cancelled).await?;
         }
         let kept = join_all(self.delays.iter().map(|delay| delay.keep(&connection, target)));
         let kept = timeout(DELAY_QUEUE_TIMEOUT, kept).await;
@@ -153,7 +189,7 @@ impl Broker {
     ) -> Result<(), QueueError> {
         // The consumers of a queue are its only group.
         headers.extend(["idem-dead-group", "idem-dead-origin"].map(|name| (name, self.queue.clone())));
-        headers.push(deaths::time_header());
+        headers.extend(deaths::time_headers(&delivery.receipt.inner, delivery.history));
         let copy = async {
             let connection = self.link.get().await?;
             let properties = properties::shrink(properties::copy(&delivery.receipt.inner, &headers), room(&connection));

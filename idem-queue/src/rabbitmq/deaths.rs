@@ -1,22 +1,30 @@
 //! When and why a message became a dead letter, according to idem's headers or the broker's.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
 use lapin::message::Delivery;
 use lapin::types::{AMQPValue, FieldTable};
 
 use super::properties::{header, number};
 use crate::disposition::Reason;
+use crate::first_failure;
+use crate::history::{History, unix_millis};
+use crate::redrive::Letter;
 
 /// Unix time in milliseconds. Because of its prefix, every release removes it from a redriven message.
 const TIME_HEADER: &str = "idem-dead-time";
 
-pub(super) fn time_header() -> (&'static str, String) {
-    (TIME_HEADER, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().to_string())
+/// Returns the headers that date a new dead letter.
+pub(super) fn time_headers(delivery: &Delivery, history: History) -> [(&'static str, String); 2] {
+    let failed_at = first_failure::of_delivery(header(delivery, first_failure::HEADER).and_then(text), history);
+    [(TIME_HEADER, unix_millis().to_string()), (first_failure::HEADER, failed_at.to_string())]
+}
+
+pub(super) fn describe(letter: &Delivery, queue: &str) -> Letter {
+    let carried = header(letter, first_failure::HEADER).and_then(text);
+    Letter::new(reason(letter, queue), first_failure::of_letter(carried, time(letter)))
 }
 
 /// Returns the letter's reason, which is `crashed` if it exceeded the delivery limit of the work queue.
-pub(super) fn reason<'a>(letter: &'a Delivery, queue: &str) -> Option<&'a [u8]> {
+fn reason<'a>(letter: &'a Delivery, queue: &str) -> Option<&'a [u8]> {
     let is_crash = |death: &FieldTable| {
         let field = |name: &str| death.inner().get(name).and_then(text);
         field("queue") == Some(queue.as_bytes()) && field("reason") == Some(b"delivery_limit")
@@ -26,10 +34,9 @@ pub(super) fn reason<'a>(letter: &'a Delivery, queue: &str) -> Option<&'a [u8]> 
 }
 
 /// Returns when the letter was written, or an earlier time. Even a death in a delay queue precedes that.
-pub(super) fn time(letter: &Delivery) -> Option<SystemTime> {
+fn time(letter: &Delivery) -> Option<u64> {
     let last_death = || deaths(letter).filter_map(|death| death.inner().get("time")?.as_timestamp()).max();
-    let written = number(letter, TIME_HEADER).map(Duration::from_millis);
-    UNIX_EPOCH.checked_add(written.or_else(|| last_death().map(Duration::from_secs))?)
+    number(letter, TIME_HEADER).or_else(|| last_death()?.checked_mul(1000))
 }
 
 fn deaths(letter: &Delivery) -> impl Iterator<Item = &FieldTable> {

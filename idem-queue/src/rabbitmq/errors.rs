@@ -10,6 +10,14 @@ use crate::error::QueueError;
 
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
+#[derive(Debug, thiserror::Error)]
+#[error("the queue {0:?} was deleted; declare it and its bindings again before you restart the consumer")]
+pub(super) struct Deleted(pub(super) String);
+
+pub(super) fn is_deleted(error: &QueueError) -> bool {
+    matches!(error, QueueError::Client(error) if error.is::<Deleted>())
+}
+
 /// Each mistake, and how the messages for it begin. lapin reports an invalid URL as an I/O error that only its text
 /// distinguishes from a failed DNS lookup.
 const URL_MISTAKES: [(&str, &[&str]); 8] = [

@@ -13,6 +13,7 @@ use super::delays::DelayQueue;
 use super::queues::long;
 use crate::disposition::Reason;
 use crate::error::QueueError;
+use crate::first_failure;
 use crate::history::History;
 use crate::message::{KEY_HEADER, Message};
 
@@ -113,7 +114,7 @@ pub(super) fn decode(delivery: &lapin::message::Delivery, payload: Vec<u8>) -> (
         message = message.with_header(ROUTING_KEY_HEADER, delivery.routing_key.to_string());
     }
     expose(&delivery.properties, &mut message);
-    (message, history)
+    (first_failure::hide(message), history)
 }
 
 pub(super) fn header<'a>(delivery: &'a lapin::message::Delivery, name: &str) -> Option<&'a AMQPValue> {

@@ -3,7 +3,7 @@
 use lapin::options::{BasicConsumeOptions, BasicQosOptions, QueueDeclareOptions};
 use lapin::protocol::{AMQPErrorKind, AMQPSoftError};
 use lapin::types::{AMQPValue, FieldTable};
-use lapin::{Channel, Connection, ErrorKind};
+use lapin::{Connection, ErrorKind};
 
 use super::recovery::Subscriber;
 
@@ -13,9 +13,8 @@ pub(super) fn long(bytes: impl AsRef<[u8]>) -> AMQPValue {
 
 /// Declares a quorum queue unless `name` exists. Messages that expire or exceed the delivery limit move to `target`.
 pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&str>) -> lapin::Result<()> {
-    // A failed declaration closes its channel.
-    match ready_count(&connection.create_channel().await?, name).await {
-        Err(error) if is_not_found(&error) => {}
+    match count(connection, name).await {
+        Err(error) if not_found(&error).is_some() => {}
         result => return result.map(drop),
     }
     let mut arguments = FieldTable::default();
@@ -48,11 +47,24 @@ pub(super) async fn subscribe(connection: &Connection, name: &str, prefetch: u16
     subscribing.await.map_err(std::io::Error::from)?
 }
 
-pub(super) async fn ready_count(channel: &Channel, name: &str) -> lapin::Result<usize> {
+/// Returns the number of ready messages, and fails if the queue does not exist.
+pub(super) async fn count(connection: &Connection, name: &str) -> lapin::Result<usize> {
+    // A failed declaration closes its channel.
+    let channel = connection.create_channel().await?;
     let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
     Ok(channel.queue_declare(name.into(), passive, FieldTable::default()).await?.message_count() as usize)
 }
 
-fn is_not_found(error: &lapin::Error) -> bool {
-    matches!(error.kind(), ErrorKind::ProtocolError(error) if *error.kind() == AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND))
+pub(super) async fn exists(connection: &Connection, name: &str) -> lapin::Result<bool> {
+    match count(connection, name).await {
+        // A queue whose node is down has the same error code, with another text.
+        Err(error) if not_found(&error).is_some_and(|text| text.contains("no queue '")) => Ok(false),
+        result => result.map(|_| true),
+    }
+}
+
+/// Returns the broker's text for a `NOT_FOUND` error.
+fn not_found(error: &lapin::Error) -> Option<&str> {
+    let ErrorKind::ProtocolError(error) = error.kind() else { return None };
+    (*error.kind() == AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND)).then(|| error.get_message().as_str())
 }

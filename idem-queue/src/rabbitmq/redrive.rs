@@ -4,39 +4,78 @@
 //! and shuffles the requeued messages. A letter that stays is therefore renewed: it is replaced with a copy at the end of
 //! the queue. So are the letters beyond the redrive's limit, which preserves their order.
 
-use std::time::SystemTime;
+use std::sync::Arc;
+use std::time::Duration;
 
 use lapin::Connection;
 use lapin::options::BasicGetOptions;
 use lapin::protocol::constants::REPLY_SUCCESS;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+use tracing::Instrument as _;
 
 use super::broker::{Broker, room};
 use super::{Receipt, convert, deaths, properties, queues};
 use crate::error::QueueError;
+use crate::first_failure;
 use crate::redrive::{RedriveReport, Selection};
 use crate::source::Delivery;
 
-pub(super) async fn run(broker: &Broker, mut selection: Selection) -> Result<RedriveReport, QueueError> {
+/// How long a cancelled redrive may take to settle its current letter.
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
+
+/// Redrives on a task of its own, because a cancellation between a copy and its ack would duplicate the letter.
+pub(super) async fn run(broker: &Arc<Broker>, selection: Selection) -> Result<RedriveReport, QueueError> {
+    let broker = Arc::clone(broker);
+    let ((caller, _waiting), (_guard, dropped)) = (oneshot::channel::<()>(), oneshot::channel::<()>());
+    let task = async move {
+        let abandoned = async {
+            let _ = dropped.await;
+            sleep(GRACE_PERIOD).await;
+        };
+        tokio::select! {
+            result = Box::pin(walk(&broker, selection, || caller.is_closed())) => result,
+            () = abandoned => Err(QueueError::client("the redrive was cancelled")),
+        }
+    };
+    tokio::spawn(task.in_current_span()).await.map_err(QueueError::client)?
+}
+
+/// Returns the number of dead letters without receiving any.
+pub(super) async fn count(Broker { link, dead_queue, .. }: &Broker) -> Result<usize, QueueError> {
+    let connection = link.get().await?;
+    link.request(&connection, "count", queues::count(&connection, dead_queue)).await
+}
+
+async fn walk(
+    broker: &Broker,
+    mut selection: Selection,
+    is_cancelled: impl Fn() -> bool,
+) -> Result<RedriveReport, QueueError> {
     let Broker { link, queue, dead_queue, publisher, .. } = broker;
     let connection = link.get().await?;
     let channel = link.request(&connection, "redrive", connection.create_channel()).await?;
-    let count = link.request(&connection, "redrive", queues::ready_count(&channel, dead_queue)).await?;
     let (mut has_kept, mut rejected) = (false, Vec::new());
-    for _ in 0..count {
-        if selection.is_full() && !has_kept {
+    for _ in 0..count(broker).await? {
+        if is_cancelled() || (selection.is_finished() && !has_kept) {
             break;
         }
         let next = channel.basic_get(dead_queue.as_str().into(), BasicGetOptions::default());
         let Some(next) = link.request(&connection, "redrive", next).await? else { break };
         let letter = convert(next.delivery);
         let inner = &*letter.receipt.inner;
-        let age = deaths::time(inner).map(|time| SystemTime::now().duration_since(time).unwrap_or_default());
-        if !selection.is_full() && selection.take(deaths::reason(inner, queue), age) {
-            publisher.send(queue, vec![(&letter.message.payload, properties::copy(inner, &[]))]).await?;
+        let described = deaths::describe(inner, queue);
+        if selection.take(described) {
+            let copy = properties::copy(inner, &[(first_failure::HEADER, described.first_failure.to_string())]);
+            let sent = publisher.send(queue, vec![(&letter.message.payload, copy)]).await;
+            sent.map_err(|error| error.about("queue", queue))?;
             broker.ack(&letter.receipt).await;
         } else {
             has_kept = true;
             rejected.extend(renew(broker, &connection, letter).await?);
+        }
+        if selection.report_progress().is_break() {
+            break;
         }
     }
     // A full queue accepts copies again once enough of its letters are unacknowledged.
@@ -64,7 +103,8 @@ async fn renew(
     letter: Delivery<Receipt>,
 ) -> Result<Option<Delivery<Receipt>>, QueueError> {
     let properties = properties::shrink(properties::renewal(&letter.receipt.inner), room(connection));
-    if broker.publisher.try_send(&broker.dead_queue, vec![(&letter.message.payload, properties)]).await?.is_some() {
+    let sent = broker.publisher.try_send(&broker.dead_queue, vec![(&letter.message.payload, properties)]).await;
+    if sent.map_err(|error| error.about("queue", &broker.dead_queue))?.is_some() {
         return Ok(Some(letter));
     }
     broker.ack(&letter.receipt).await;

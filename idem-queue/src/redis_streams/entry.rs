@@ -5,6 +5,7 @@ use redis::{Cmd, Value};
 
 use crate::disposition::Reason;
 use crate::error::{QueueError, require};
+use crate::first_failure;
 use crate::history::History;
 use crate::message::{ID_HEADER, KEY_HEADER, Message};
 
@@ -72,17 +73,19 @@ impl Entry {
                 name => message.headers.push((name.to_owned(), value.clone())),
             }
         }
-        Message { payload: payload.unwrap_or_default(), ..message }
+        first_failure::hide(Message { payload: payload.unwrap_or_default(), ..message })
     }
 
-    /// Builds an `XADD` of the original fields and their origin, without the reason of an earlier dead letter.
-    pub(super) fn copy(&self, from: &str, to: &str) -> Cmd {
+    /// Builds an `XADD` of the original fields, their origin and the first failure, without the reason of an earlier dead letter.
+    pub(super) fn copy(&self, from: &str, to: &str, failed_at: u64) -> Cmd {
+        let is_stale =
+            |name: &Bytes| name.starts_with(Reason::HEADER_PREFIX.as_bytes()) || name == first_failure::HEADER;
         let mut command = redis::cmd("XADD");
         command.arg(to).arg("*");
-        for (name, value) in self.fields.iter().filter(|(name, _)| !name.starts_with(Reason::HEADER_PREFIX.as_bytes()))
-        {
+        for (name, value) in self.fields.iter().filter(|(name, _)| !is_stale(name)) {
             command.arg(&name[..]).arg(&value[..]);
         }
+        command.arg((first_failure::HEADER, failed_at));
         match self.field(ORIGIN_FIELD).filter(|_| self.lane == Lane::Redriven) {
             Some(origin) => command.arg(ORIGIN_FIELD).arg(origin),
             None => command.arg(ORIGIN_FIELD).arg(format!("{from}/{}", self.id)),

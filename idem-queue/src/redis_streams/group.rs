@@ -11,7 +11,8 @@ use super::entry::{Entry, Lane, Position, position};
 use super::reconnect::{Failure, Link, lock};
 use crate::disposition::Reason;
 use crate::error::QueueError;
-use crate::redrive::{RedriveReport, Selection};
+use crate::first_failure;
+use crate::redrive::{Letter, RedriveReport, Selection};
 
 /// The number of dead letters that a redrive reads at once.
 const PAGE: usize = 16;
@@ -140,21 +141,24 @@ impl<C: ConnectionLike + Clone + Send + Sync> Group<C> {
 
     pub(super) async fn redrive(&self, mut selection: Selection) -> Result<RedriveReport, Failure> {
         let (dead, redriven) = (self.key("dead"), self.stream_of(Lane::Redriven));
-        let now: u64 = self.script(Lane::Shared, "now", None::<&str>).await?;
+        selection.now = self.script(Lane::Shared, "now", None::<&str>).await?;
         // Messages that fail again during the redrive come after these.
         let (mut remaining, mut cursor): (usize, _) = (self.query(cmd("XLEN").arg(&dead)).await?, "-".to_owned());
-        while remaining > 0 && !selection.is_full() {
+        while remaining > 0 && !selection.is_finished() {
             let page = self.query(cmd("XRANGE").arg((&dead, &cursor, "+", "COUNT", remaining.min(PAGE)))).await?;
             let page = Entry::parse_list(page, Lane::Redriven)?;
             let Some(last) = page.last() else { break };
             (remaining, cursor) = (remaining - page.len(), format!("({}", last.id));
             for entry in page {
-                let age = position(&entry.id).map(|(written, _)| Duration::from_millis(now.saturating_sub(written)));
-                if !selection.is_full() && selection.take(entry.field(Reason::HEADER), age) {
-                    self.query::<()>(&entry.copy(&dead, &redriven)).await?;
+                let written = position(&entry.id).map(|(millis, _)| millis);
+                let failed_at = first_failure::of_letter(entry.field(first_failure::HEADER), written);
+                let letter = Letter::new(entry.field(Reason::HEADER), failed_at);
+                if selection.take(letter) {
+                    self.query::<()>(&entry.copy(&dead, &redriven, letter.first_failure)).await?;
                     self.script::<()>(Lane::Redriven, "release", None::<&str>).await?;
                     self.query::<()>(cmd("XDEL").arg((&dead, &entry.id))).await?;
                 }
+                _ = selection.report_progress();
             }
         }
         Ok(selection.report)

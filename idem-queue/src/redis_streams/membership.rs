@@ -14,7 +14,7 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// What a consumer knows about its group's past.
 pub(super) struct Membership {
-    /// Where the group starts if it does not exist at startup.
+    /// Where the group starts if it does not exist at startup, or empty if it must exist.
     start: String,
     /// The link's count of interruptions when the group was last known to exist.
     joined_at: Option<u64>,
@@ -29,13 +29,11 @@ impl Membership {
     pub(super) fn new(start: &str) -> Result<Self, QueueError> {
         let is_valid = start == "$" || start.parse::<u64>().is_ok() || position(start).is_some();
         require(is_valid, "a group starts at `0`, at `$` or after an entry id")?;
-        Ok(Self {
-            start: start.to_owned(),
-            joined_at: None,
-            horizon: None,
-            last_reply: Instant::now(),
-            available_since: None,
-        })
+        Ok(Self { start: start.to_owned(), ..Self::existing() })
+    }
+
+    pub(super) fn existing() -> Self {
+        Self { start: String::new(), joined_at: None, horizon: None, last_reply: Instant::now(), available_since: None }
     }
 
     pub(super) fn is_joined<C>(&self, group: &Group<C>) -> bool {

@@ -4,8 +4,10 @@
 
 mod access;
 mod apache;
+mod backlogs;
 mod blockage;
 mod faults;
+mod incidents;
 mod outages;
 mod payments;
 mod rebalances;
@@ -17,6 +19,8 @@ use std::future::ready;
 
 use futures_util::future::join_all;
 use idem_queue::{Kafka, KafkaPublisher, Message, Publisher, Redrive, RedriveReport, Source, json};
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{Rng as _, SeedableRng as _};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
@@ -212,4 +216,11 @@ async fn take(source: &Kafka) -> String {
 /// Creates messages for one partition.
 fn ordered<const N: usize>(payloads: [&'static str; N]) -> [Message; N] {
     payloads.map(|payload| Message::new(payload).with_key("same"))
+}
+
+/// Returns pseudorandom bytes with only the bits of `mask`. With a narrow mask, gzip compresses them but lz4 does not.
+fn noise(length: usize, mask: u8) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    Xoshiro256PlusPlus::seed_from_u64(1).fill_bytes(&mut bytes);
+    bytes.into_iter().map(|byte| byte & mask).collect()
 }

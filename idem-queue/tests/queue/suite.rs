@@ -15,7 +15,10 @@ use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use test_support::{Proxy, RedisServer};
 use tokio::time::sleep;
 
-pub(crate) use self::redrives::{a_redrive_leaves_old_dead_letters, a_redrive_leaves_the_messages_that_have_run};
+pub(crate) use self::redrives::{
+    a_message_keeps_its_age_through_redrives, a_redrive_leaves_old_dead_letters,
+    a_redrive_leaves_the_messages_that_have_run, retries_and_outages_count_toward_the_age,
+};
 use crate::{AppError, app_rules, ms, until};
 
 /// One queue on a private broker.
@@ -44,6 +47,8 @@ macro_rules! shared_tests {
             poison_messages_are_dead_lettered_and_can_be_redriven,
             a_redrive_leaves_the_messages_that_have_run,
             a_redrive_leaves_old_dead_letters,
+            a_message_keeps_its_age_through_redrives,
+            retries_and_outages_count_toward_the_age,
             a_store_outage_dead_letters_nothing,
             terminal_results_run_once_and_hold_up_nothing,
             a_message_that_turns_unparsable_after_a_crash_may_have_run,

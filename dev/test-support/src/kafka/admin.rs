@@ -1,13 +1,14 @@
-//! The two requests that create a topic. A client library would add librdkafka to every test build.
+//! The requests that create topics and ACLs. A client library would add librdkafka to every test build.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 
-use super::LIMIT;
+use super::{LIMIT, Permission};
 use crate::Error;
 
 /// API keys and versions.
 const CREATE_TOPICS: (i16, i16) = (19, 4);
+const CREATE_ACLS: (i16, i16) = (30, 1);
 const DESCRIBE_CONFIGS: (i16, i16) = (32, 1);
 
 pub(super) fn create_topic(port: u16, name: &str, partitions: i32, settings: &[(&str, &str)]) -> Result<(), Error> {
@@ -34,6 +35,29 @@ pub(super) fn create_topic(port: u16, name: &str, partitions: i32, settings: &[(
     }
 }
 
+pub(super) fn allow(port: u16, principal: &str, permission: Permission<'_>) -> Result<(), Error> {
+    let (topic, group, literal, allow) = (2, 3, 3, 3);
+    let (resource, name, operation) = match permission {
+        Permission::Read(name) => (topic, name, 3),
+        Permission::Write(name) => (topic, name, 4),
+        Permission::DescribeConfigs(name) => (topic, name, 10),
+        Permission::Group(name) => (group, name, 3),
+    };
+    let body = [
+        &length(1)?[..],
+        &[resource],
+        &string(name)?,
+        &[literal],
+        &string(principal)?,
+        &string("*")?,
+        &[operation, allow],
+    ];
+    match &request(port, CREATE_ACLS, &body.concat())?[..] {
+        [0, 0, ..] => Ok(()),
+        error => Err(Error::Refused(String::from_utf8_lossy(error.get(4..).unwrap_or_default()).into_owned())),
+    }
+}
+
 /// Returns whether the topic has reached this broker's metadata.
 pub(super) fn has_topic(port: u16, name: &str) -> io::Result<bool> {
     let (topic_resource, all_keys, include_synonyms) = (2_u8, -1_i32, 0_u8);
@@ -42,7 +66,7 @@ pub(super) fn has_topic(port: u16, name: &str) -> io::Result<bool> {
     Ok(request(port, DESCRIBE_CONFIGS, &body.concat())?.starts_with(&[0, 0]))
 }
 
-/// Sends a request about one topic, and returns the result for that topic.
+/// Sends a request about one resource, and returns the result for it.
 fn request(port: u16, (key, version): (i16, i16), body: &[u8]) -> io::Result<Vec<u8>> {
     let correlation_id = [0; 4];
     let frame = [&key.to_be_bytes()[..], &version.to_be_bytes(), &correlation_id, &string("idem")?, body].concat();

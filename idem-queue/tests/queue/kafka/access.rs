@@ -1,45 +1,45 @@
-//! Wrong credentials and missing topics.
+//! Wrong credentials, missing permissions and missing topics.
 
 use std::fs;
 
 use futures_util::future::join_all;
-use idem_queue::{Kafka, QueueError, Source};
+use idem_queue::{Kafka, QueueError, Reason, Redrive, Source};
 use rdkafka::admin::AdminOptions;
 use tempfile::NamedTempFile;
-use test_support::KafkaServer;
+use test_support::{KafkaServer, Permission};
 use tokio::time::sleep;
 use tracing::dispatcher::{DefaultGuard, Dispatch};
 
 use super::apache::{Apache, CONSUMER, EAGER, PROTOCOLS, SERVER};
 use super::{PARTITIONS, ordered, started, take};
-use crate::suite::Broker;
+use crate::suite::{Broker, next};
 use crate::{ms, until};
 
 /// Captures the events of the current thread.
-struct Log {
+pub(super) struct Log {
     file: NamedTempFile,
     /// With a single subscriber, tracing disables an event for good if another test's thread reaches it first.
     _subscribers: (Dispatch, DefaultGuard),
 }
 
 impl Log {
-    fn capture() -> Self {
+    pub(super) fn capture() -> Self {
         let (file, second) = (NamedTempFile::new().unwrap(), Dispatch::new(tracing_subscriber::registry()));
         let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
         Self { file, _subscribers: (second, tracing::subscriber::set_default(subscriber)) }
     }
 
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         fs::read_to_string(&self.file).unwrap()
     }
 
-    async fn shows(&self, broker: &Apache, error: &str) {
+    pub(super) async fn shows(&self, broker: &Apache, error: &str) {
         let queue = format!("{:?}", broker.topic);
         until(async || self.text().lines().any(|line| line.contains(&queue) && line.contains(error))).await;
     }
 }
 
-fn log_in(mut broker: Apache, server: &KafkaServer, password: &str) -> Apache {
+pub(super) fn log_in(mut broker: Apache, server: &KafkaServer, password: &str) -> Apache {
     broker
         .config
         .set("bootstrap.servers", server.sasl_servers())
@@ -146,4 +146,51 @@ async fn a_deleted_topic_is_logged_and_awaited() {
         until(async || take(&source).await == "e").await;
     };
     join_all(PROTOCOLS.map(run)).await;
+}
+
+#[tokio::test]
+async fn a_dead_letter_topic_that_is_missing_forbidden_or_compacted_is_named_at_startup() {
+    let (log, missing, compacted) = (Log::capture(), Apache::without_topics(EAGER), Apache::without_topics(CONSUMER));
+    for broker in [&missing, &compacted] {
+        SERVER.create_topic(&broker.topic, 1, &[]).unwrap();
+    }
+    SERVER.create_topic(&compacted.dead_topic(), 1, &[("cleanup.policy", "compact")]).unwrap();
+    let forbidden = Apache::with(EAGER);
+    forbidden.publish(&ordered(["a"])).await;
+    SERVER.allow(&[Permission::Read(&forbidden.topic), Permission::Group(&forbidden.topic)]).unwrap();
+    let forbidden = log_in(forbidden, &SERVER, "secret");
+    let mut sources = Vec::new();
+    for (broker, problem) in [(&missing, "UnknownTopic"), (&compacted, "compacted"), (&forbidden, "TopicAuthorization")]
+    {
+        sources.push(started(broker.member()).await);
+        until(async || log.text().lines().any(|line| line.contains(&broker.dead_topic()) && line.contains(problem)))
+            .await;
+    }
+    let error = sources[2].dead_letter(&next(&sources[2]).await, &Reason::unparsable("")).await.unwrap_err();
+    assert!(error.to_string().contains(&forbidden.dead_topic()), "{error}");
+    // This would fail if the check had created the topic.
+    SERVER.create_topic(&missing.dead_topic(), 1, &[]).unwrap();
+}
+
+#[tokio::test]
+async fn a_redrive_names_each_missing_permission_and_needs_only_the_documented_ones() {
+    let broker = Apache::with(EAGER);
+    let (topic, dead, group) = (broker.topic.clone(), broker.dead_topic(), format!("{}.redrive", broker.topic));
+    let letters = ordered(["a", "b", "c"]).map(|letter| letter.with_header("idem-dead-reason", "permanent"));
+    broker.publish_to(&dead, &letters).await;
+    let user = |password| log_in(Apache::named("", &topic, EAGER), &SERVER, password).member();
+    let error = user("hunter2").redrive_with(Redrive::new()).await.unwrap_err().to_string();
+    assert!(error.contains("Authentication") && error.contains(&dead) && !error.contains("hunter2"), "{error}");
+    for (name, permission) in [
+        (&dead, Permission::Read(&dead)),
+        (&group, Permission::Group(&group)),
+        (&topic, Permission::Write(&topic)),
+        (&dead, Permission::Write(&dead)),
+    ] {
+        let error = user("secret").redrive_with(Redrive::new()).await.unwrap_err().to_string();
+        assert!(error.contains("Authorization") && error.contains(&format!("{name:?}")), "{name}: {error}");
+        SERVER.allow(&[permission]).unwrap();
+    }
+    assert_eq!(user("secret").redrive_with(Redrive::new()).await.unwrap().total_selected(), 3);
+    assert_eq!(broker.backlog().await, 4, "only the first copy was written without its marker");
 }

@@ -14,7 +14,7 @@ use crate::suite::Broker;
 use crate::until;
 
 /// Shared by the tests that do not kill it.
-pub(super) static SERVER: LazyLock<KafkaServer> = LazyLock::new(|| KafkaServer::start().unwrap());
+pub(super) static SERVER: LazyLock<KafkaServer> = LazyLock::new(|| KafkaServer::start_with_acls().unwrap());
 
 /// The client setting that selects a rebalance protocol.
 pub(super) type Protocol = (&'static str, &'static str);
@@ -75,6 +75,10 @@ impl Apache {
         Kafka::new(&self.config, &self.topic).unwrap()
     }
 
+    pub(super) async fn publish_to(&self, topic: &str, messages: &[Message]) {
+        KafkaPublisher::new(self.config.create().unwrap()).publish(topic, messages).await.unwrap();
+    }
+
     pub(super) fn admin(&self) -> AdminClient<DefaultClientContext> {
         self.config.create().unwrap()
     }
@@ -114,7 +118,7 @@ impl Broker for Apache {
     }
 
     async fn publish(&self, messages: &[Message]) {
-        KafkaPublisher::new(self.config.create().unwrap()).publish(&self.topic, messages).await.unwrap();
+        self.publish_to(&self.topic, messages).await;
     }
 
     async fn reject_dead_letters(&self, reject: bool) {

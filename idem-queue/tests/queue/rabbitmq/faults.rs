@@ -166,3 +166,35 @@ async fn a_shutdown_while_subscribing_leaves_no_connection_behind() {
     }
     until(async || proxy.connections().open == 0).await;
 }
+
+#[tokio::test]
+async fn a_deleted_queue_stops_a_source_that_reconnects_but_a_broker_without_data_does_not() {
+    let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
+    let url = format!("amqp://127.0.0.1:{}/%2f", proxy.port());
+    // Whether the source is connected, and the queues that disappear.
+    for (is_connected, suffixes) in [(true, &[".dead", ""][..]), (false, &[""]), (false, &["", ".dead"])] {
+        let source = started(RabbitMq::connect(dial(&url), &broker.queue).await.unwrap()).await;
+        broker.publish(&numbers(1)).await;
+        source.ack(&next(&source).await).await.unwrap();
+        if !is_connected {
+            proxy.refuse(true);
+            proxy.cut();
+        }
+        for suffix in suffixes {
+            broker.delete(suffix).await;
+        }
+        proxy.refuse(false);
+        let (publisher, mut outcome) = (RabbitMqPublisher::new(broker.connection.clone(), ""), Ok(()));
+        until(async || {
+            outcome = source.receive(1).await.map(drop);
+            outcome.is_err() || publisher.publish(&broker.queue, &numbers(1)).await.is_ok()
+        })
+        .await;
+        if is_connected || suffixes.len() == 1 {
+            let error = outcome.unwrap_err().to_string();
+            assert!(error.contains("was deleted") && error.contains(&broker.queue), "{error}");
+        } else {
+            next(&source).await;
+        }
+    }
+}

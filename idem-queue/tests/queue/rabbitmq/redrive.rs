@@ -2,10 +2,11 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use idem_queue::{Message, Publisher, RabbitMqPublisher, Redrive, Source};
+use idem_queue::{Message, Publisher, RabbitMqPublisher, Reason, Redrive, Source};
 use lapin::BasicProperties;
 use lapin::options::{BasicGetOptions, BasicNackOptions, BasicPublishOptions};
 use lapin::types::{AMQPValue, FieldTable};
+use tokio::time::timeout;
 
 use super::{Rabbit, next, started};
 use crate::suite::{Broker, numbers};
@@ -134,4 +135,34 @@ async fn a_death_in_a_delay_queue_bounds_the_age_but_is_not_a_crash() {
         [vec![("permanent", 1)], vec![("other", 1)], vec![("max_failures", 1), ("unparsable", 1)]]
     );
     assert_eq!(broker.redrive(usize::MAX).await, 3, "the deprecated method moves everything");
+}
+
+#[tokio::test]
+async fn interrupted_dry_runs_duplicate_nothing() {
+    let broker = Rabbit::start().await;
+    broker.fill_dead_queue(table([("x-queue-type", text("quorum"))]), 500).await;
+    let source = broker.open("").await;
+    for millis in 50..70 {
+        _ = timeout(ms(millis), source.redrive_with(Redrive::new().dry_run(true))).await;
+    }
+    // Runs can overlap while they settle their last letters, so only a count that has stopped changing is final.
+    let mut letters: Vec<u32> = Vec::new();
+    until(async || {
+        let taken = broker.take_dead_letters().await;
+        letters.extend(&taken);
+        taken.is_empty() && letters.len() >= 500
+    })
+    .await;
+    letters.sort_unstable();
+    assert_eq!(letters, (0..500).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn an_unknown_age_stays_unknown() {
+    let broker = Rabbit::start().await;
+    broker.fill_dead_queue(FieldTable::default(), 1).await;
+    assert_eq!(broker.redrive(1).await, 1);
+    let source = started(broker.open("").await).await;
+    source.dead_letter(&next(&source).await, &Reason::unparsable("")).await.unwrap();
+    assert_eq!(broker.redrive_with(Redrive::new()).await.too_old, [("unparsable", 1)].into());
 }

@@ -1,13 +1,14 @@
 //! The selective redrive, which every adapter must support.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use idem::Engine;
-use idem_queue::{Message, Redrive, RedriveReport, json};
+use idem::{Engine, RedisStore};
+use idem_queue::{History, Message, Reason, Redrive, RedriveReport, Rules, Source, json};
+use test_support::{Proxy, RedisServer};
 use tokio::time::{Instant, sleep};
 
-use super::{Broker, Ledger, consumer, numbers, peek};
+use super::{Broker, Ledger, consumer, next, numbers, peek};
 use crate::{AppError, ms, until};
 
 fn counts(report: &RedriveReport) -> [Vec<(&'static str, usize)>; 3] {
@@ -63,4 +64,44 @@ pub(crate) async fn a_redrive_leaves_old_dead_letters(broker: &impl Broker) {
     assert_eq!(counts(&report), [vec![], vec![], vec![("permanent", 2)]]);
     assert_eq!(broker.redrive_with(Redrive::new().newer_than(Duration::from_secs(3600))).await.total_selected(), 2);
     assert_eq!(broker.redrive_with(Redrive::new().newer_than(Duration::MAX)).await, RedriveReport::default());
+}
+
+pub(crate) async fn a_message_keeps_its_age_through_redrives(broker: &impl Broker) {
+    broker.publish(&numbers(2)[1..]).await;
+    fail(broker, 1).await;
+    let first_failure = Instant::now();
+    sleep(ms(1500)).await;
+    for _ in 0..2 {
+        assert_eq!(broker.redrive_with(Redrive::new()).await.total_selected(), 1);
+        fail(broker, 1).await;
+    }
+    // The records of the steps before the first failure are at least this old.
+    let retention = first_failure.elapsed().saturating_sub(ms(100));
+    let report = broker.redrive_with(Redrive::new().newer_than(retention)).await;
+    assert_eq!(counts(&report), [vec![], vec![], vec![("permanent", 1)]]);
+    assert_eq!(broker.backlog().await, 0);
+}
+
+pub(crate) async fn retries_and_outages_count_toward_the_age(broker: &impl Broker) {
+    let hour = Duration::from_secs(3600);
+    let first_retry = UNIX_EPOCH.elapsed().unwrap().saturating_sub(2 * hour).as_millis();
+    let mut history = History::parse(&format!("1:1:{first_retry}")).unwrap();
+    let store = RedisServer::start().unwrap();
+    let proxy = Proxy::start(store.port()).unwrap();
+    proxy.refuse(true);
+    let engine = Engine::builder(RedisStore::from_url(&proxy.url()).unwrap()).store_timeout(ms(50)).build().unwrap();
+    let outage: Result<(), AppError> = engine.operation("charge").key("p").run(async |_| Ok(())).await;
+    _ = Rules::new().decide(&outage, &mut history);
+    assert!(!history.to_string().starts_with(&format!("1:2:{first_retry}")), "an outage restarts the retry period");
+
+    broker.publish(&numbers(1)).await;
+    let mut source = broker.source().await;
+    source.start(1).await.unwrap();
+    let mut delivery = next(&source).await;
+    delivery.history = History::parse(&history.to_string()).unwrap();
+    source.dead_letter(&delivery, &Reason::unparsable("")).await.unwrap();
+    source.ack(&delivery).await.unwrap();
+    assert_eq!(broker.redrive_with(Redrive::new().newer_than(hour)).await.too_old, [("unparsable", 1)].into());
+    assert_eq!(broker.redrive_with(Redrive::new().newer_than(3 * hour)).await.total_selected(), 1);
+    assert_eq!(next(&source).await.message.header("idem-first-failure"), None, "handlers see the original headers");
 }

@@ -1,0 +1,124 @@
+//! The records that a partition has received, and when to stop fetching more.
+//!
+//! Pausing a partition discards what librdkafka has prefetched, and resuming it takes up to a second. A partition is
+//! therefore paused only if it is stuck or has enough work to cover that delay. A faster one borrows from a reserve that all
+//! partitions share. When that is used up, the poller stops reading, and librdkafka's own limit stops the fetches.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::record::Record;
+
+/// What a partition may always buffer.
+const OWN_BYTES: usize = 2 << 20;
+const RESERVE_BYTES: usize = 64 << 20;
+/// A partition is paused with this much work buffered, and resumed at half of it.
+const MAX_WORK: Duration = Duration::from_secs(2);
+/// A partition is stuck if its first record has not been acknowledged for this long.
+const STUCK_AFTER: Duration = Duration::from_millis(500);
+/// The number of records over which the pace is averaged.
+const PACE_RECORDS: u32 = 32;
+
+#[derive(Default)]
+pub(super) struct Buffer {
+    /// The first record stays here until it is acknowledged.
+    records: VecDeque<(i64, Record)>,
+    bytes: usize,
+    is_paused: bool,
+    /// When the first record became the first.
+    front_since: Option<Instant>,
+    /// A moving average of how long a record stays the first.
+    pace: Duration,
+}
+
+impl Buffer {
+    pub(super) fn front(&self) -> Option<&(i64, Record)> {
+        self.records.front()
+    }
+
+    pub(super) fn push(&mut self, offset: i64, record: Record) {
+        self.front_since.get_or_insert_with(Instant::now);
+        self.bytes += record.size();
+        self.records.push_back((offset, record));
+    }
+
+    pub(super) fn pop(&mut self) {
+        let Some(((_, record), since)) = self.records.pop_front().zip(self.front_since) else { return };
+        self.bytes -= record.size();
+        self.pace = (self.pace * (PACE_RECORDS - 1) + since.elapsed()) / PACE_RECORDS;
+        self.front_since = self.front().map(|_| Instant::now());
+    }
+
+    /// Decides whether the partition must be paused, and returns the answer if it has changed.
+    pub(super) fn regulate(&mut self) -> Option<bool> {
+        let divisor = if self.is_paused { 2_u8 } else { 1 };
+        let must_pause = self.bytes >= OWN_BYTES / usize::from(divisor) && self.work() > MAX_WORK / divisor.into();
+        (std::mem::replace(&mut self.is_paused, must_pause) != must_pause).then_some(must_pause)
+    }
+
+    /// Estimates how long the buffered records will take.
+    fn work(&self) -> Duration {
+        if self.front_since.is_some_and(|since| since.elapsed() >= STUCK_AFTER) {
+            return Duration::MAX;
+        }
+        self.pace.saturating_mul(self.records.len().try_into().unwrap_or(u32::MAX))
+    }
+
+    /// Returns whether the poller may read another record, which can belong to any partition that is not paused.
+    pub(super) fn have_room<'a>(buffers: impl Iterator<Item = &'a Self> + Clone) -> bool {
+        buffers.clone().all(|buffer| buffer.is_paused || buffer.bytes < OWN_BYTES)
+            || buffers.map(|buffer| buffer.bytes.saturating_sub(OWN_BYTES)).sum::<usize>() < RESERVE_BYTES
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::message::Message;
+
+    /// Pushes records of 1 MiB until there is no room, and returns their number.
+    fn fill(buffer: &mut Buffer, other: &Buffer) -> usize {
+        let (record, before) = (Record::from_message(&Message::new(vec![0; 1 << 20])), buffer.records.len());
+        while Buffer::have_room([&*buffer, other].into_iter()) {
+            buffer.push(0, record.clone());
+            assert_eq!(buffer.regulate(), None);
+        }
+        buffer.records.len() - before
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fast_partition_is_never_paused_and_its_memory_is_bounded() {
+        let mut buffer = Buffer::default();
+        assert_eq!(fill(&mut buffer, &Buffer::default()), 66);
+        for _ in 0..500 {
+            advance(Duration::from_millis(10)).await;
+            buffer.pop();
+            assert_eq!(fill(&mut buffer, &Buffer::default()), 1);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stuck_partition_is_paused_so_that_the_others_continue_within_their_own_share() {
+        let (mut stuck, mut other) = (Buffer::default(), Buffer::default());
+        fill(&mut stuck, &other);
+        advance(STUCK_AFTER).await;
+        assert_eq!(stuck.regulate(), Some(true));
+        assert_eq!(fill(&mut other, &stuck), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_partition_is_resumed_before_it_runs_out_of_work() {
+        let (mut buffer, mut changes) = (Buffer::default(), Vec::new());
+        fill(&mut buffer, &Buffer::default());
+        while buffer.front().is_some() {
+            advance(Duration::from_millis(200)).await;
+            buffer.pop();
+            changes.extend(buffer.regulate().map(|is_paused| (is_paused, buffer.records.len())));
+        }
+        assert!(matches!(changes[..], [(true, 55..), (false, 5)]), "{changes:?}");
+    }
+}

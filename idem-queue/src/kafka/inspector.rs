@@ -1,0 +1,154 @@
+//! Reads the state of topics and groups without joining a group or creating anything. Every request blocks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::metadata::MetadataTopic;
+use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+
+use super::client::detach;
+use super::context::Context;
+use super::errors::{is_access_error, is_fatal};
+use super::route::Route;
+use super::settings;
+
+/// The timeouts of a request's attempts, in seconds. A refusal often arrives only as an event, between two attempts.
+const ATTEMPTS: [u64; 5] = [1, 2, 4, 8, 15];
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(super) struct Inspector<C: ClientContext + 'static> {
+    pub(super) client: BaseConsumer<Context<C>>,
+    config: ClientConfig,
+    context: Arc<C>,
+}
+
+impl<C: ClientContext + 'static> Inspector<C> {
+    pub(super) fn new(config: &ClientConfig, context: &Arc<C>, group: Option<&str>) -> KafkaResult<Self> {
+        let mut config = config.clone();
+        config
+            .remove("group.id")
+            .remove("group.instance.id")
+            .set("allow.auto.create.topics", "false")
+            .set("auto.offset.reset", "earliest")
+            .set("enable.auto.commit", "false")
+            .set("enable.partition.eof", "true")
+            // Every other request waits behind a fetch, which finds nothing at the end of a partition.
+            .set("fetch.wait.max.ms", "10");
+        if let Some(group) = group {
+            config.set("group.id", group);
+        }
+        let client: BaseConsumer<_> = config.create_with_context(Context::new(context))?;
+        let inspector = Self { client, config, context: Arc::clone(context) };
+        // Serve the OAuth callback, without which the client cannot connect.
+        inspector.serve_events()?;
+        Ok(inspector)
+    }
+
+    pub(super) fn for_group(&self, group: &str) -> KafkaResult<Self> {
+        Self::new(&self.config, &self.context, Some(group))
+    }
+
+    /// Returns the number of partitions, and fails if the topic is missing or forbidden.
+    pub(super) fn partitions(&self, topic: &str) -> KafkaResult<i32> {
+        let metadata = self.request(|timeout| self.client.fetch_metadata(Some(topic), timeout))?;
+        if let Some(error) = metadata.topics().iter().find_map(MetadataTopic::error) {
+            return Err(KafkaError::MetadataFetch(error.into()));
+        }
+        Ok(metadata.topics().iter().flat_map(MetadataTopic::partitions).map(|found| found.id() + 1).max().unwrap_or(0))
+    }
+
+    /// Returns the offset after a partition's last record.
+    pub(super) fn end(&self, topic: &str, partition: i32) -> KafkaResult<i64> {
+        Ok(self.request(|timeout| self.client.fetch_watermarks(topic, partition, timeout))?.1)
+    }
+
+    /// Returns the group's offset for each partition.
+    pub(super) fn committed(&self, topic: &str, partitions: i32) -> KafkaResult<Vec<Option<i64>>> {
+        let mut list = TopicPartitionList::new();
+        list.add_partition_range(topic, 0, partitions - 1);
+        let list = self.request(|timeout| self.client.committed_offsets(list.clone(), timeout))?;
+        let offset = |offset| if let Offset::Offset(offset) = offset { Some(offset) } else { None };
+        list.elements().iter().map(|element| element.error().map(|()| offset(element.offset()))).collect()
+    }
+
+    /// Returns `None` if the broker does not say, usually because the user lacks the `DescribeConfigs` permission.
+    pub(super) fn is_compacted(&self, topic: &str, runtime: &Handle) -> Option<bool> {
+        let admin: AdminClient<_> = self.config.create_with_context(Context::new(&self.context)).ok()?;
+        let options = AdminOptions::new().request_timeout(Some(DESCRIBE_TIMEOUT));
+        let described = runtime.block_on(admin.describe_configs(&[ResourceSpecifier::Topic(topic)], &options));
+        // rdkafka reports a refusal as a topic without settings.
+        Some(described.ok()?.pop()?.ok()?.get("cleanup.policy")?.value.as_ref()?.contains("compact"))
+    }
+
+    fn request<T>(&self, request: impl Fn(Duration) -> KafkaResult<T>) -> KafkaResult<T> {
+        let mut result = Err(KafkaError::Canceled);
+        for seconds in ATTEMPTS {
+            result = request(Duration::from_secs(seconds));
+            if result.as_ref().err().is_none_or(is_refusal) {
+                break;
+            }
+            self.serve_events()?;
+        }
+        result
+    }
+
+    /// Handles the pending events, and fails on one that no retry can fix. This discards any fetched records.
+    fn serve_events(&self) -> KafkaResult<()> {
+        while let Some(event) = self.client.poll(Duration::from_millis(10)) {
+            match event {
+                Err(error) if self.is_final(&error) => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether an error from a poll ends the request.
+    pub(super) fn is_final(&self, error: &KafkaError) -> bool {
+        // A token endpoint that is down looks the same as wrong credentials.
+        let is_login = error.rdkafka_error_code() == Some(RDKafkaErrorCode::Authentication);
+        is_fatal(error) || (is_access_error(error) && !(is_login && settings::uses_oauth(&self.config)))
+    }
+}
+
+/// Returns whether the broker has replied that a topic or group is missing or forbidden.
+fn is_refusal(error: &KafkaError) -> bool {
+    use RDKafkaErrorCode as Code;
+    matches!(
+        error.rdkafka_error_code(),
+        Some(Code::TopicAuthorizationFailed | Code::GroupAuthorizationFailed | Code::UnknownTopicOrPartition)
+    )
+}
+
+/// Warns about a dead-letter topic that is missing, forbidden or compacted, as soon as the cluster replies.
+pub(super) async fn check_dead_topic<C: ClientContext + 'static>(config: ClientConfig, context: Arc<C>, route: Route) {
+    let Route { topic: queue, dead_topic: topic, .. } = &route;
+    loop {
+        let (config, context, name, runtime) = (config.clone(), Arc::clone(&context), topic.clone(), Handle::current());
+        let check = detach(move || {
+            let inspector = Inspector::new(&config, &context, None)?;
+            inspector.partitions(&name).map(|_| inspector.is_compacted(&name, &runtime))
+        });
+        match check.await {
+            Ok(Ok(Some(true))) => {
+                return tracing::warn!(queue, topic, "the dead-letter topic is compacted, which deletes dead letters");
+            }
+            Ok(Err(error)) if is_refusal(&error) => {
+                return tracing::warn!(
+                    queue,
+                    topic,
+                    %error,
+                    "cannot use the dead-letter topic; until it is created or allowed, a dead letter blocks its partition"
+                );
+            }
+            Ok(Err(_)) => sleep(CHECK_INTERVAL).await,
+            Ok(Ok(_)) | Err(_) => return,
+        }
+    }
+}

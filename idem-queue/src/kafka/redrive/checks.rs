@@ -1,0 +1,85 @@
+//! Finds the mistakes that would make a redrive destroy records or look as if there were nothing to do.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rdkafka::ClientContext;
+use tokio::runtime::Handle;
+
+use super::backlog::Backlog;
+use crate::error::QueueError;
+use crate::kafka::inspector::Inspector;
+use crate::kafka::route::Route;
+use crate::redrive::Selection;
+
+const REMEDY: &str =
+    "give the group's consumers a redrive topic that is not compacted (`Kafka::redrive_topic`), and redrive to it";
+
+/// What the selected dead letters would write to one topic.
+#[derive(Default)]
+struct Copies {
+    have_keys: bool,
+    have_tombstones: bool,
+}
+
+/// Checks the topics that the selected dead letters return to, and returns their partition counts.
+///
+/// A dry run reports as warnings what would fail a real one.
+pub(super) fn destinations<C: ClientContext + 'static>(
+    inspector: &Inspector<C>,
+    backlogs: &[Backlog],
+    selection: &mut Selection,
+    runtime: &Handle,
+) -> Result<BTreeMap<Arc<str>, i32>, QueueError> {
+    let (mut rehearsal, mut topics) = (selection.rehearsal(), BTreeMap::<_, Copies>::new());
+    for waiting in backlogs.iter().flat_map(|backlog| backlog.waiting.values()) {
+        if rehearsal.take(waiting.letter) {
+            let copies = topics.entry(Arc::clone(&waiting.destination)).or_default();
+            copies.have_keys |= waiting.has_key;
+            copies.have_tombstones |= waiting.has_key && waiting.is_tombstone;
+        }
+    }
+    let mut counts = BTreeMap::new();
+    for (topic, copies) in topics {
+        let checked =
+            inspector.partitions(&topic).map_err(|error| format!("topic {topic:?}: {error}")).and_then(|count| {
+                let is_compacted = if copies.have_keys { inspector.is_compacted(&topic, runtime) } else { Some(false) };
+                selection.report.warnings.extend(compaction(&topic, is_compacted, &copies)?);
+                Ok(count)
+            });
+        match checked {
+            Ok(count) => drop(counts.insert(topic, count)),
+            Err(refusal) if selection.is_dry_run() => selection.report.warnings.push(refusal),
+            Err(refusal) => return Err(QueueError::client(refusal)),
+        }
+    }
+    Ok(counts)
+}
+
+/// Returns a warning or a refusal. On a compacted topic, a copy replaces the newer records of its key for every reader.
+fn compaction(topic: &str, is_compacted: Option<bool>, copies: &Copies) -> Result<Option<String>, String> {
+    let unknown =
+        || format!("cannot check that the topic {topic:?} is not compacted, which needs DescribeConfigs on it");
+    match is_compacted {
+        Some(false) => Ok(None),
+        Some(true) => Err(format!("the topic {topic:?} is compacted, so copies would replace newer records; {REMEDY}")),
+        None if copies.have_tombstones => {
+            Err(format!("{}, and a selected tombstone would delete its key; grant that, or {REMEDY}", unknown()))
+        }
+        // Redrives have never needed that permission.
+        None => Ok(Some(format!("{}; if it is, copies replace newer records", unknown()))),
+    }
+}
+
+/// Returns a warning if a group that no dead letter names has not consumed the topic either.
+pub(super) fn group<C: ClientContext + 'static>(inspector: &Inspector<C>, route: &Route) -> Option<String> {
+    let Route { group, topic, .. } = route;
+    let partitions = match inspector.partitions(topic) {
+        Ok(partitions) => partitions,
+        Err(error) => return Some(format!("topic {topic:?}: {error}")),
+    };
+    // The user may be allowed to use only the redrive group, which then confirms the name.
+    let offsets = inspector.for_group(group).and_then(|member| member.committed(topic, partitions)).ok()?;
+    let is_unknown = offsets.iter().all(Option::is_none);
+    is_unknown.then(|| format!("the group {group:?} has neither dead letters nor offsets in {topic:?}; check its name"))
+}
