@@ -25,7 +25,7 @@ pub(crate) struct Connection {
     ///
     /// `idem doctor` also has fixed overall limits.
     #[arg(long, global = true, default_value = "10s", value_name = "DURATION", value_parser = humantime::parse_duration)]
-    timeout: Duration,
+    pub(crate) timeout: Duration,
     #[command(flatten)]
     redis: RedisOptions,
 }
@@ -101,7 +101,7 @@ impl Connection {
 }
 
 /// An unescaped delimiter would turn part of a password into a host or a database name, which errors do show.
-fn check_url(option: &str, url: &str) -> Result<(), Error> {
+pub(crate) fn check_url(option: &str, url: &str) -> Result<(), Error> {
     let Some((_, rest)) = url.split_once(":/") else {
         return Err(Exit::Usage.because(format!("{option}: expected a URL such as redis://HOST or postgres://HOST/DB")));
     };

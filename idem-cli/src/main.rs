@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::backend::Connection;
-use crate::command::{doctor, forget, ls, resolve, show, stats};
+use crate::command::{doctor, forget, ls, redrive, resolve, show, stats};
 use crate::error::{Error, Exit};
 use crate::output::Output;
 
@@ -44,7 +44,7 @@ Exit codes:
   5  A requirement of `doctor --require` is not met
   6  The change was not confirmed"#;
 
-/// Inspect and resolve idem's records in Redis or Postgres
+/// Inspect and resolve idem's records in Redis or Postgres, and redrive dead letters
 ///
 /// There is no default store, so set `IDEM_URL` or pass --url. Records of `tx` calls are in Postgres even if the engine
 /// uses Redis.
@@ -77,6 +77,7 @@ enum Command {
     Show(show::Args),
     Resolve(resolve::Args),
     Forget(forget::Args),
+    Redrive(redrive::Args),
     /// Print a shell completion script
     #[command(after_help = "Example:\n  source <(idem completions bash)")]
     Completions {
@@ -107,6 +108,7 @@ async fn run(Cli { command, connection, json }: Cli, out: &mut Output) -> Result
         Command::Show(args) => show::run(&args, &connection.open()?, out).await,
         Command::Resolve(args) => resolve::run(&args, &connection.open()?, out).await,
         Command::Forget(args) => forget::run(&args, &connection.open()?, out).await,
+        Command::Redrive(args) => redrive::run(&args, connection.timeout, out).await,
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "idem", &mut script);

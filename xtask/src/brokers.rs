@@ -1,4 +1,4 @@
-//! The queue adapters whose clients are too heavy for the default test build.
+//! The queue adapters and CLI features whose clients are too heavy for the default test build.
 
 use std::process::Command;
 
@@ -7,18 +7,20 @@ use crate::error::Error;
 use crate::suite::with_servers;
 use crate::{conda, kafka, setup};
 
-const QUEUE: [&str; 3] = ["--package", "idem-queue", "--all-features"];
+/// One build for both packages, so that librdkafka is compiled once.
+const PACKAGES: [&str; 5] = ["--package", "idem-queue", "--package", "idem-cli", "--all-features"];
 pub(crate) const SQS: [&str; 2] = ["--manifest-path", "examples/sqs/Cargo.toml"];
-/// Only make reads this. Setting `CFLAGS` itself would also rebuild blake3, and with it every crate of idem.
-const UNOPTIMIZED_LIBRDKAFKA: [(&str, &str); 1] = [("GNUMAKEFLAGS", r"CFLAGS=-O0\ -g0")];
-/// The tests that need neither client, which `cargo xtask test` has already run.
-const ALREADY_RUN: [&str; 4] = ["consumer::", "outbox::", "redis_streams::", "rules::"];
+/// Replaces librdkafka's `-g -O2`. Only make reads this, whereas `CFLAGS` would also rebuild blake3, and with it every
+/// crate of idem.
+const UNOPTIMIZED_LIBRDKAFKA: [(&str, &str); 1] = [("GNUMAKEFLAGS", r"CPPFLAGS=-fPIC\ -I.")];
+/// Parts of the names of the tests that need a broker's client. The other steps run the rest.
+const FILTERS: [&str; 4] = ["kafka", "rabbitmq", "payments::", "redrive::invalid_arguments"];
 
 pub(crate) fn rabbitmq_and_kafka() -> Result<Outcome, Error> {
     let rabbitmq = conda::prefix("rabbitmq-server=4.2")?;
     let mut tests = queue_tests()?;
-    tests.env("IDEM_RABBITMQ", rabbitmq).arg("--").args(ALREADY_RUN.iter().flat_map(|name| ["--skip", name]));
-    check(&mut tests)?.and(clippy(&QUEUE).envs(UNOPTIMIZED_LIBRDKAFKA))
+    tests.env("IDEM_RABBITMQ", rabbitmq).arg("--").args(FILTERS);
+    check(&mut tests)?.and(clippy(&PACKAGES).envs(UNOPTIMIZED_LIBRDKAFKA))
 }
 
 pub(crate) fn slow_kafka() -> Result<Outcome, Error> {
@@ -27,8 +29,9 @@ pub(crate) fn slow_kafka() -> Result<Outcome, Error> {
 
 fn queue_tests() -> Result<Command, Error> {
     setup::build_tools()?;
+    setup::openssl_headers()?;
     let mut command = with_servers(&["test"])?;
-    command.args(QUEUE).env("IDEM_KAFKA", kafka::jars()?).envs(UNOPTIMIZED_LIBRDKAFKA);
+    command.args(PACKAGES).env("IDEM_KAFKA", kafka::jars()?).envs(UNOPTIMIZED_LIBRDKAFKA);
     Ok(command)
 }
 

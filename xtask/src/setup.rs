@@ -39,6 +39,14 @@ pub(crate) fn build_tools() -> Result<PathBuf, Error> {
     find_or_install("make or c++", "build-essential", || find_program("make").and(find_program("c++")))
 }
 
+/// Finds or installs what the CLI's broker features need to link with OpenSSL.
+pub(crate) fn openssl_headers() -> Result<PathBuf, Error> {
+    let pkg_config = find_or_install("pkg-config", "pkg-config", || find_program("pkg-config"))?;
+    let exists =
+        || Command::new(&pkg_config).args(["--exists", "openssl"]).status().is_ok_and(|status| status.success());
+    find_or_install("OpenSSL's headers", "libssl-dev", || exists().then(|| pkg_config.clone()))
+}
+
 /// Finds or installs a JDK. Kafka needs only a runtime, but a test runs a Java producer from source.
 pub(crate) fn jdk() -> Result<PathBuf, Error> {
     find_or_install("javac", "default-jdk-headless", || find_program("javac"))

@@ -9,4 +9,5 @@ mod finding;
 mod incident;
 mod mistakes;
 mod reading;
+mod redrive;
 mod support;

@@ -1,0 +1,111 @@
+//! `idem redrive kafka`
+
+use std::sync::LazyLock;
+
+use idem::queue::{Kafka, KafkaPublisher, Message, Publisher};
+use rdkafka::ClientConfig;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use test_support::{KafkaServer, Permission};
+
+use super::{interrupt, letters, payments, recover_from_a_bad_deploy};
+use crate::support::{PATIENCE, Shell};
+
+static SERVER: LazyLock<KafkaServer> = LazyLock::new(|| KafkaServer::start_with_acls().unwrap());
+
+fn config() -> ClientConfig {
+    ClientConfig::new().set("bootstrap.servers", SERVER.bootstrap_servers()).clone()
+}
+
+/// Creates a topic and its dead-letter topic, and returns the command for the group with the same name.
+fn create(topic: &str, policy: &str) -> String {
+    SERVER.create_topic(topic, 1, &[("cleanup.policy", policy)]).unwrap();
+    SERVER.create_topic(&format!("{topic}.dead"), 1, &[]).unwrap();
+    format!("idem redrive kafka {topic} --group {topic} --timeout 1m --broker {}", SERVER.bootstrap_servers())
+}
+
+async fn publish(topic: &str, messages: &[Message]) {
+    KafkaPublisher::connect(config().set("linger.ms", "0")).unwrap().publish(topic, messages).await.unwrap();
+}
+
+fn length(topic: &str) -> impl Fn() -> usize {
+    let client: BaseConsumer = config().create().unwrap();
+    move || client.fetch_watermarks(topic, 0, PATIENCE).unwrap().1.try_into().unwrap()
+}
+
+#[tokio::test]
+async fn a_bad_deploy_is_redriven() {
+    let command = create("deploy", "delete");
+    publish("deploy", &payments(5)).await;
+    let source = Kafka::new(config().set("group.id", "deploy"), "deploy").unwrap();
+    recover_from_a_bad_deploy(source, &Shell::new(""), &command, "").await;
+}
+
+#[tokio::test]
+async fn wrong_names_and_a_compacted_topic_are_errors() {
+    let (command, shell) = (create("state", "compact"), Shell::new(""));
+    let ours = letters(1, "crashed").remove(0).with_header("idem-dead-group", "state");
+    publish("state.dead", &[ours]).await;
+    shell.write("create.properties", "allow.auto.create.topics=true");
+    for flag in ["", "--yes"] {
+        let typo = command.replacen("state", "stat", 1);
+        shell.prints(1, &format!("{typo} --config create.properties {flag}"), r#"topic "stat.dead""#);
+        shell.prints(1, &format!("{} {flag}", command.replace("group state", "group stat")), r#"the group "stat""#);
+        shell.prints(1, &format!("{command} --redrive-topic state.onw {flag}"), r#"topic "state.onw""#);
+        shell.prints(1, &format!("{command} {flag}"), "is compacted");
+    }
+    shell.prints(1, &format!("{command} --ignore-warnings --yes"), "is compacted");
+    // These would fail if a command had created the topics.
+    for topic in ["stat.dead", "state.onw"] {
+        SERVER.create_topic(topic, 1, &[]).unwrap();
+    }
+    shell.prints(0, &format!("{command} --redrive-topic state.onw --yes"), "Moved 1");
+    assert_eq!([length("state")(), length("state.onw")()], [0, 1]);
+}
+
+#[tokio::test]
+async fn a_properties_file_logs_in_and_an_unchecked_topic_needs_consent() {
+    let (_, shell) = (create("secured", "delete"), Shell::new(""));
+    publish("secured.dead", &letters(2, "crashed")).await;
+    let properties = format!(
+        "# A comment\r\nbootstrap.servers = {}\n\ngroup.id=g\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
+         sasl.username=idem\n",
+        SERVER.sasl_servers()
+    );
+    let command = "idem redrive kafka secured --config client.properties --timeout 1m --limit 1 --yes";
+    for (code, last_line, expected) in [
+        (2, "hunter2", "line 8"),
+        (2, "sasl.jaas.config=PlainLoginModule required password=hunter2;", "sasl.jaas.config"),
+        (1, "sasl.password=hunter2", "Invalid username or password"),
+        (1, "sasl.password=secret", r#"topic "secured.dead""#),
+    ] {
+        shell.write("client.properties", format!("{properties}{last_line}"));
+        let text = shell.exits(code, command);
+        assert!(text.contains(expected) && !text.contains("hunter2"), "{text}");
+    }
+    let dead = "secured.dead";
+    SERVER
+        .allow(&[
+            Permission::Read(dead),
+            Permission::Write(dead),
+            Permission::Group("g.redrive"),
+            Permission::Write("secured"),
+        ])
+        .unwrap();
+    shell.prints(1, command, "DescribeConfigs");
+    shell.prints(0, &format!("{command} --ignore-warnings"), "Moved 1");
+    SERVER.allow(&[Permission::DescribeConfigs("secured")]).unwrap();
+    shell.prints(0, command, "Moved 1");
+}
+
+#[tokio::test]
+async fn an_interrupted_redrive_continues_without_duplicates() {
+    let (command, shell) = (create("large", "delete") + " --yes", Shell::new(""));
+    // With a single key, each copy takes a round trip.
+    let ours = |letter: Message| letter.with_header("idem-dead-group", "large");
+    publish("large.dead", &letters(2000, "crashed").into_iter().map(ours).collect::<Vec<_>>()).await;
+    let copies = length("large");
+    let moved = interrupt(&shell, &command, async || copies() > 0).await;
+    assert_eq!(copies(), moved);
+    assert_eq!(shell.json(&command)[0]["moved"], 2000 - moved);
+    assert_eq!(copies(), 2000);
+}
