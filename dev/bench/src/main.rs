@@ -17,6 +17,8 @@ mod far;
 mod http;
 mod in_process;
 mod isolation;
+#[cfg(feature = "kafka")]
+mod kafka;
 mod load;
 mod many_keys;
 mod memory;
@@ -81,6 +83,9 @@ enum Section {
     Compression,
     /// The Redis Streams consumer, compared with a hand-written loop
     Queues,
+    /// The Kafka consumer with large records, compared with a plain loop, and the duration of a redrive
+    #[cfg(feature = "kafka")]
+    Kafka,
     /// First calls at each durability level
     Durability,
     /// The Postgres store under overload, and the latency of calls in a transaction
@@ -132,6 +137,8 @@ fn run(args: &Args) -> Result<(), Failure> {
             Section::Bursts => render(&overload::burst::measure(&runtime, if args.quick { 1 } else { 5 })?),
             Section::Overload => render(&overload::sustained::measure(&runtime)?),
             Section::Isolation => render(&isolation::measure(&runtime)?),
+            #[cfg(feature = "kafka")]
+            Section::Kafka => render(&kafka::measure(&runtime, args.quick)?),
         }?;
         if !args.json {
             println!("## {section:?}\n\n{text}");
