@@ -20,7 +20,7 @@ pub(crate) fn rabbitmq_and_kafka() -> Result<Outcome, Error> {
     let rabbitmq = conda::prefix("rabbitmq-server=4.2")?;
     let mut tests = queue_tests()?;
     tests.env("IDEM_RABBITMQ", rabbitmq).arg("--").args(FILTERS);
-    check(&mut tests)?.and(clippy(&PACKAGES).envs(UNOPTIMIZED_LIBRDKAFKA))
+    check(&mut tests)?.and(clippy(&[&PACKAGES[..], &["--package", "bench"]].concat()).envs(UNOPTIMIZED_LIBRDKAFKA))
 }
 
 pub(crate) fn slow_kafka() -> Result<Outcome, Error> {

@@ -53,8 +53,8 @@ impl Buffer {
 
     /// Decides whether the partition must be paused, and returns the answer if it has changed.
     pub(super) fn regulate(&mut self) -> Option<bool> {
-        let divisor = if self.is_paused { 2_u8 } else { 1 };
-        let must_pause = self.bytes >= OWN_BYTES / usize::from(divisor) && self.work() > MAX_WORK / divisor.into();
+        let (bytes, work) = if self.is_paused { (OWN_BYTES / 2, MAX_WORK / 2) } else { (OWN_BYTES, MAX_WORK) };
+        let must_pause = self.bytes >= bytes && self.work() > work;
         (std::mem::replace(&mut self.is_paused, must_pause) != must_pause).then_some(must_pause)
     }
 

@@ -39,15 +39,15 @@ async fn large_backlog() -> (Kafka<Pauses>, Arc<AtomicU64>) {
 #[tokio::test]
 async fn a_partition_that_keeps_up_is_not_paused_for_every_few_records() {
     let (source, pauses) = large_backlog().await;
-    let (handled, busy) = (&Cell::new(0), &Cell::new(Duration::ZERO));
+    let (count, busy) = (&Cell::new(0), &Cell::new(Duration::ZERO));
     let handler = |_: Message| async move {
         let start = Instant::now();
         sleep(ms(2)).await;
         busy.update(|busy| busy + start.elapsed());
-        handled.update(|handled| handled + 1);
+        count.update(|count| count + 1);
         Ok(())
     };
-    consumer(source).run(handler, until(async || handled.get() == 300)).await.unwrap();
+    consumer(source).run(handler, until(async || count.get() == 300)).await.unwrap();
     // On a busy machine, the handler really is slow, which justifies a pause for each second of work.
     assert!(pauses.load(Relaxed) <= 3 + 2 * busy.get().as_secs(), "{pauses:?} in {busy:?}");
 }
