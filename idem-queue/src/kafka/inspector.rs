@@ -1,7 +1,8 @@
 //! Reads the state of topics and groups without joining a group or creating anything. Every request blocks.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -17,8 +18,9 @@ use super::errors::{is_access_error, is_fatal};
 use super::route::Route;
 use super::settings;
 
-/// The timeouts of a request's attempts, in seconds. A refusal often arrives only as an event, between two attempts.
-const ATTEMPTS: [u64; 5] = [1, 2, 4, 8, 15];
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Also the shortest attempt. A refusal often arrives only as an event, which is handled between two attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -72,9 +74,11 @@ impl<C: ClientContext + 'static> Inspector<C> {
     pub(super) fn committed(&self, topic: &str, partitions: i32) -> KafkaResult<Vec<Option<i64>>> {
         let mut list = TopicPartitionList::new();
         list.add_partition_range(topic, 0, partitions - 1);
-        let list = self.request(|timeout| self.client.committed_offsets(list.clone(), timeout))?;
         let offset = |offset| if let Offset::Offset(offset) = offset { Some(offset) } else { None };
-        list.elements().iter().map(|element| element.error().map(|()| offset(element.offset()))).collect()
+        self.request(|timeout| {
+            let list = self.client.committed_offsets(list.clone(), timeout)?;
+            list.elements().iter().map(|element| element.error().map(|()| offset(element.offset()))).collect()
+        })
     }
 
     /// Returns `None` if the broker does not say, usually because the user lacks the `DescribeConfigs` permission.
@@ -86,16 +90,18 @@ impl<C: ClientContext + 'static> Inspector<C> {
         Some(described.ok()?.pop()?.ok()?.get("cleanup.policy")?.value.as_ref()?.contains("compact"))
     }
 
+    /// Repeats a request until it succeeds or is refused, because a leader or the group's coordinator may be moving.
     fn request<T>(&self, request: impl Fn(Duration) -> KafkaResult<T>) -> KafkaResult<T> {
-        let mut result = Err(KafkaError::Canceled);
-        for seconds in ATTEMPTS {
-            result = request(Duration::from_secs(seconds));
-            if result.as_ref().err().is_none_or(is_refusal) {
-                break;
+        let start = Instant::now();
+        loop {
+            let (attempted_at, left) = (Instant::now(), REQUEST_TIMEOUT.saturating_sub(start.elapsed()));
+            let result = request(start.elapsed().min(left).max(RETRY_INTERVAL));
+            if result.as_ref().err().is_none_or(is_refusal) || start.elapsed() >= REQUEST_TIMEOUT {
+                return result;
             }
+            thread::sleep(RETRY_INTERVAL.saturating_sub(attempted_at.elapsed()));
             self.serve_events()?;
         }
-        result
     }
 
     /// Handles the pending events, and fails on one that no retry can fix. This discards any fetched records.
