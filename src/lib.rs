@@ -6,6 +6,8 @@
 mod compat;
 #[cfg(any(doc, doctest))]
 pub mod manual;
+#[cfg(all(feature = "signal", any(unix, windows)))]
+mod signal;
 
 /// The administrative API: types for inspecting, listing, resolving, amending and sampling records.
 ///
@@ -103,6 +105,8 @@ pub use idem_redis::RedisStore;
 #[cfg(feature = "testing")]
 #[doc(inline)]
 pub use idem_testing as testing;
+#[cfg(all(feature = "signal", any(unix, windows)))]
+pub use signal::shutdown_signal;
 
 /// For the attribute's expansion. Not public API.
 #[doc(hidden)]

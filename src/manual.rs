@@ -7,7 +7,7 @@
 /// embedded, because rustdoc does not copy image files.
 macro_rules! page {
     ($name:ident, $file:literal $(, features: [$($feature:literal),+])? $(, images: [$($image:literal),+])?) => {
-        #[cfg(any(not(doctest), all(feature = "macros", feature = "redis" $($(, feature = $feature)+)?)))]
+        #[cfg(any(not(doctest), all(feature = "macros", feature = "redis", feature = "signal" $($(, feature = $feature)+)?)))]
         #[doc = include_str!(concat!("../docs/", $file))]
         $($(#[doc = concat!(
             "<script type=\"image/svg+xml\" id=\"", $image, "\">",

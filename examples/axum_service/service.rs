@@ -15,7 +15,6 @@ use idem::http::{IdempotencyLayer, KeyHeader, Problem, Replayed};
 use idem::{Engine, Outcome, idempotent};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{error::Elapsed, sleep, timeout};
 
 /// The amount that this gateway does not answer to.
@@ -53,22 +52,10 @@ pub(crate) fn router(engine: &Engine, shop: Arc<Shop>) -> Router {
 
 /// Serves `app` until SIGTERM or Ctrl-C, and then finishes the requests in flight.
 pub(crate) async fn serve(listener: TcpListener, app: Router, engine: &Engine) -> std::io::Result<()> {
-    axum::serve(listener, app).with_graceful_shutdown(shutdown_signal()?).await?;
+    axum::serve(listener, app).with_graceful_shutdown(idem::shutdown_signal()?).await?;
     // axum waits only for open connections. This waits for calls whose client has disconnected, and for deferred writes.
     engine.shutdown(Duration::from_secs(20)).await;
     Ok(())
-}
-
-/// Registers handlers for SIGTERM and Ctrl-C, and returns a future that waits for either.
-fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
 }
 
 /// A client may choose its key, but not its tenant: that is whom its credentials belong to.

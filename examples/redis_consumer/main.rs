@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use idem::queue::{Consumer, RedisStreams, Rules, json};
 use idem::{Engine, RedisStore, idempotent};
-use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Payment {
@@ -49,20 +48,8 @@ async fn main() -> anyhow::Result<()> {
 
     let result = Consumer::new(RedisStreams::connect(connect, "payments", "billing").await?)
         .rules(Rules::new().permanent(|error| matches!(error, PayError::InvalidAmount)))
-        .run(json(capture), shutdown_signal()?)
+        .run(json(capture), idem::shutdown_signal()?)
         .await;
     engine.shutdown(Duration::from_secs(5)).await;
     Ok(result?)
-}
-
-/// Registers handlers for SIGTERM and Ctrl-C, and returns a future that waits for either.
-fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
 }

@@ -15,7 +15,6 @@ use actix_web::error::ErrorUnauthorized;
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
 use idem::http::{IdempotencyLayer, Problem, parse_key};
 use idem::{Engine, Outcome, RedisStore, idempotent};
-use tokio::signal::unix::{SignalKind, signal};
 use uuid::Uuid;
 
 #[derive(Clone)]
@@ -80,7 +79,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let listener = std::net::TcpListener::bind(std::env::args().nth(1).as_deref().unwrap_or("127.0.0.1:8080"))?;
     println!("listening on {}", listener.local_addr()?);
 
-    let (shutdown, draining) = (shutdown_signal()?, engine.clone());
+    let (shutdown, draining) = (idem::shutdown_signal()?, engine.clone());
     let server = HttpServer::new(move || App::new().configure(|config| routes(config, &engine)))
         // A worker that stops cancels the calls whose clients have disconnected, so shut down the engine first.
         .shutdown_signal(async move {
@@ -88,16 +87,4 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             draining.shutdown(Duration::from_secs(20)).await;
         });
     Ok(server.listen(listener)?.run().await?)
-}
-
-/// Registers handlers for SIGTERM and Ctrl-C, and returns a future that waits for either.
-fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
 }

@@ -17,7 +17,6 @@ use idem::Engine;
 use idem::http::IdempotencyLayer;
 use idem::postgres::{PostgresStore, SCHEMA};
 use sqlx::PgPool;
-use tokio::signal::unix::{SignalKind, signal};
 
 pub(crate) type Tx = axum_sqlx_tx::Tx<sqlx::Postgres>;
 
@@ -47,19 +46,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     sqlx::raw_sql(TABLES).execute(&pool).await?;
     let engine = Engine::new(PostgresStore::new(&pool));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
-    axum::serve(listener, app(&engine, pool)).with_graceful_shutdown(shutdown_signal()?).await?;
+    axum::serve(listener, app(&engine, pool)).with_graceful_shutdown(idem::shutdown_signal()?).await?;
     engine.shutdown(Duration::from_secs(20)).await;
     Ok(())
-}
-
-/// Registers handlers for SIGTERM and Ctrl-C, and returns a future that waits for either.
-fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
 }

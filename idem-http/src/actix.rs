@@ -56,7 +56,6 @@ impl IdempotencyLayer {
 /// use actix_web::middleware::{Next, from_fn};
 /// use actix_web::{App, Error, HttpMessage, HttpServer, web};
 /// use idem::{Engine, RedisStore, http::IdempotencyLayer};
-/// use tokio::signal::unix::{SignalKind, signal};
 ///
 /// #[derive(Clone)]
 /// struct Account(String);
@@ -81,24 +80,12 @@ impl IdempotencyLayer {
 ///             .wrap(from_fn(authenticate)) // the last `wrap` is the outermost, so this runs first
 ///             .route("/charges", web::post().to(async || "charged"))
 ///     });
-///     let shutdown = shutdown_signal()?;
+///     let shutdown = idem::shutdown_signal()?;
 ///     let server = server.shutdown_signal(async move {
 ///         shutdown.await;
 ///         engine.shutdown(Duration::from_secs(20)).await;
 ///     });
 ///     Ok(server.bind("127.0.0.1:8080")?.run().await?)
-/// }
-///
-/// /// Registers handlers for SIGTERM and Ctrl-C, and returns a future that waits for either.
-/// fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
-///     let mut terminate = signal(SignalKind::terminate())?;
-///     let mut interrupt = signal(SignalKind::interrupt())?;
-///     Ok(async move {
-///         tokio::select! {
-///             _ = terminate.recv() => {}
-///             _ = interrupt.recv() => {}
-///         }
-///     })
 /// }
 /// ```
 ///

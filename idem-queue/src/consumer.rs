@@ -73,7 +73,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// use idem::queue::{Consumer, Source, json};
 /// use idem::{Engine, idempotent};
-/// use tokio::signal::unix::{SignalKind, signal};
 ///
 /// #[idempotent(name = "orders.ship", key = order)]
 /// async fn ship(order: u64) -> Result<(), idem::Error> {
@@ -82,21 +81,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// }
 ///
 /// async fn consume(source: impl Source, engine: &Engine) -> anyhow::Result<()> {
-///     let result = Consumer::new(source).concurrency(8).run(json(ship), shutdown_signal()?).await;
+///     let result = Consumer::new(source).concurrency(8).run(json(ship), idem::shutdown_signal()?).await;
 ///     engine.shutdown(Duration::from_secs(5)).await;
 ///     Ok(result?)
-/// }
-///
-/// /// Registers handlers for SIGTERM and Ctrl-C, and returns a future that waits for either.
-/// fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
-///     let mut terminate = signal(SignalKind::terminate())?;
-///     let mut interrupt = signal(SignalKind::interrupt())?;
-///     Ok(async move {
-///         tokio::select! {
-///             _ = terminate.recv() => {}
-///             _ = interrupt.recv() => {}
-///         }
-///     })
 /// }
 /// ```
 #[derive(Debug)]

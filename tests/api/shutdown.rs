@@ -12,9 +12,7 @@ fn the_manual_shows_the_consumer_example() {
 }
 
 #[test]
-fn every_snippet_has_the_signal_handler_that_is_tested() {
-    let normalize = |text: &str| text.replace("///", "").split_whitespace().collect::<String>();
-    let handler = normalize(&CONSUMER[CONSUMER.find("fn shutdown_signal").expect("a handler")..]);
+fn every_snippet_handles_the_signals_as_the_tested_examples_do() {
     for (path, copies) in [
         ("docs/http.md", 1),
         ("docs/production.md", 1),
@@ -23,9 +21,8 @@ fn every_snippet_has_the_signal_handler_that_is_tested() {
         ("idem-queue/src/consumer.rs", 1),
         ("idem-queue/src/outbox/relay.rs", 1),
     ] {
-        let text = normalize(&std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect("text"));
-        assert_eq!(text.matches(&handler).count(), copies, "{path}");
-        assert_eq!(text.matches("shutdown_signal()?)").count(), copies, "{path}");
+        let text = std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect("text");
+        assert_eq!(text.matches("idem::shutdown_signal()?)").count(), copies, "{path}");
     }
 }
 

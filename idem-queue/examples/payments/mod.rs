@@ -2,15 +2,11 @@
 
 #![allow(clippy::print_stdout, reason = "the example shows what it does")]
 
-mod shutdown;
-
 use std::time::Duration;
 
 use idem::queue::{Consumer, Message, Rules, Source, json};
 use idem::{Engine, idempotent};
 use serde::{Deserialize, Serialize};
-
-use shutdown::shutdown_signal;
 
 #[derive(Serialize, Deserialize)]
 struct Payment {
@@ -46,8 +42,8 @@ pub(crate) async fn consume(source: impl Source) -> anyhow::Result<()> {
     // In production, use a Redis or Postgres store that all workers share.
     let engine = Engine::in_memory();
     idem::install(engine.clone())?;
-    // The timeout only ends the example. A service passes `shutdown_signal()?` alone.
-    let shutdown = tokio::time::timeout(Duration::from_secs(10), shutdown_signal()?);
+    // The timeout only ends the example. A service passes `idem::shutdown_signal()?` alone.
+    let shutdown = tokio::time::timeout(Duration::from_secs(10), idem::shutdown_signal()?);
     println!("consuming for 10 seconds, or until SIGTERM or Ctrl-C");
     let result = Consumer::new(source)
         .rules(Rules::new().permanent(|error| matches!(error, PayError::InvalidAmount)))

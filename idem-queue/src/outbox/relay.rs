@@ -55,22 +55,9 @@ const ELECT: &str = "
 /// ```
 /// use idem::queue::Publisher;
 /// use idem::queue::outbox::Relay;
-/// use tokio::signal::unix::{SignalKind, signal};
 ///
 /// async fn relay(pool: sqlx::PgPool, publisher: impl Publisher) -> anyhow::Result<()> {
-///     Ok(Relay::new(pool, publisher).run(shutdown_signal()?).await?)
-/// }
-///
-/// /// Registers handlers for SIGTERM and Ctrl-C, and returns a future that waits for either.
-/// fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
-///     let mut terminate = signal(SignalKind::terminate())?;
-///     let mut interrupt = signal(SignalKind::interrupt())?;
-///     Ok(async move {
-///         tokio::select! {
-///             _ = terminate.recv() => {}
-///             _ = interrupt.recv() => {}
-///         }
-///     })
+///     Ok(Relay::new(pool, publisher).run(idem::shutdown_signal()?).await?)
 /// }
 /// ```
 #[must_use = "a relay does nothing until `run` is awaited"]

@@ -1,8 +1,5 @@
 //! A relay that is stopped with SIGTERM finishes its batch.
 
-#[path = "../../../examples/payments/shutdown.rs"]
-mod example;
-
 use futures_util::FutureExt;
 use idem_queue::outbox::Relay;
 use idem_queue::{Message, Publisher, QueueError, RedisStreamsPublisher};
@@ -28,7 +25,7 @@ impl<P: Publisher, F: Future<Output = ()> + Clone + Send + Sync> Publisher for G
 async fn four_deploys_of_a_relay_publish_none_of_500_rows_twice() {
     if let Some([database, redis]) = Worker::arguments() {
         // The signal arrives at the worst moment: the broker has the batch, and its rows are still in the outbox.
-        let shutdown = example::shutdown_signal().unwrap().shared();
+        let shutdown = idem::shutdown_signal().unwrap().shared();
         let publisher = Gated(RedisStreamsPublisher::new(connect(&redis).await), shutdown.clone());
         return Relay::new(PgPool::connect(&database).await.unwrap(), publisher).run(shutdown).await.unwrap();
     }
