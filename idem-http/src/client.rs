@@ -67,7 +67,9 @@ impl<'a> Client<'a> {
             Err(Unstored::Blocked(reason)) => {
                 return self.fail(ErrorKind::UnknownOutcome.into(), reason.into(), relay).map(Ok);
             }
-            Err(Unstored::Idem(error)) => return self.fail(Problem::from(&error), error.into(), relay).map(Ok),
+            Err(Unstored::Idem(error)) => {
+                return self.fail(Problem::of_layer(error.clone()), error.into(), relay).map(Ok);
+            }
         };
         let response = match recorded {
             // A sender retries a webhook until it gets a success, and ignores the body.

@@ -77,7 +77,8 @@ impl Protection {
         self.scopes().iter().any(|scope| !scope.is_empty())
     }
 
-    /// Notes that the request has passed through `inner` without a key. Its response is as secret as if it had one.
+    /// Notes that the request has passed through `inner` without a key. If `inner` discards responses, this layer must
+    /// not store the response either.
     pub(crate) fn pass_through(&self, inner: &Config) {
         self.is_secret.fetch_or(inner.discards(), Relaxed);
     }
@@ -136,7 +137,10 @@ impl Protection {
         address.operation = address.operation.clone().scope(&("nested", &scopes));
 
         let mut home = None;
-        if is_twin && self.attempt.may_repeat() && !address.call(request).has_record().await? {
+        if is_twin
+            && self.attempt.may_repeat()
+            && !address.call(request).has_record().await.map_err(Problem::of_layer)?
+        {
             home = Some(address.call(request));
             let outer = Alias::default().name(self.attempt.identity().name().to_owned());
             address.aliases.push(outer.scope(self.address.operation.scope_key()));

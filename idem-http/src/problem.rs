@@ -99,6 +99,13 @@ impl Problem {
         Self { detail, may_have_run: false, ..ErrorKind::InvalidKey.into() }
     }
 
+    /// Converts an error of the layer's own call, whose key the client has sent in a header.
+    pub(crate) fn of_layer(error: Error) -> Self {
+        let problem = Self::from(error.kind());
+        let status = StatusCode::from_u16(error.status()).unwrap_or(problem.status);
+        Self { status, retry_after: error.retry_after(), ..problem }.caused_by(error.into())
+    }
+
     pub(crate) fn no_scope() -> Self {
         Self {
             title: "The client could not be identified",
@@ -281,9 +288,22 @@ impl From<&Error> for Problem {
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        let problem = Self::from(error.kind());
-        let status = StatusCode::from_u16(error.status()).unwrap_or(problem.status);
-        Self { status, retry_after: error.retry_after(), ..problem }.caused_by(error.into())
+        // A function's key can come from any part of the request, so the text must not name a header.
+        let (kind, problem) = (error.kind(), Self::of_layer(error));
+        let (title, detail) = match kind {
+            ErrorKind::Mismatch => (
+                "An earlier request for this operation had different parameters",
+                "The earlier request may have been processed. To retry it, send it unchanged.",
+            ),
+            ErrorKind::InvalidKey => (
+                "The key that identifies the request is missing or not valid",
+                "Authenticate the request, and identify it in the same way on every retry.",
+            ),
+            ErrorKind::LeaseLost => ("A duplicate of this request has taken over", "Retry the same request later."),
+            _ if problem.is_retryable => (problem.title, "Retry the same request later."),
+            _ => (problem.title, "The request may have been processed. Do not submit it as a new one."),
+        };
+        Self { title, detail, ..problem }
     }
 }
 

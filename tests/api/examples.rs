@@ -51,7 +51,12 @@ fn the_axum_service_answers_repeats_conflicts_and_mismatches_by_status() {
     let unknown = "409 The outcome of the original request is unknown";
     let answers = |is_known: bool, one: &str, other: &str| {
         let mut lines = Vec::new();
-        for (path, status) in [("/orders", 201), ("/charges", 200)] {
+        let layer = ("The Idempotency-Key was used for another request", "The Idempotency-Key is missing or not valid");
+        let function = (
+            "An earlier request for this operation had different parameters",
+            "The key that identifies the request is missing or not valid",
+        );
+        for (path, status, (mismatch, missing)) in [("/orders", 201, layer), ("/charges", 200, function)] {
             let answer = |number: u8, cents: u32, is_replay: bool| {
                 let replayed = if is_replay { " (idempotent-replayed: true)" } else { "" };
                 format!(r#"{status}{replayed} {{"number":{number},"cents":{cents}}}"#)
@@ -60,9 +65,9 @@ fn the_axum_service_answers_repeats_conflicts_and_mismatches_by_status() {
                 format!("POST {path}"),
                 format!("  a first request: {}", answer(1, 4200, is_known)),
                 format!("  its repeat: {}", answer(1, 4200, true)),
-                "  the same key, another amount: 422 The Idempotency-Key was used for another request".to_owned(),
+                format!("  the same key, another amount: 422 {mismatch}"),
                 format!("  the same key, another tenant: {}", answer(2, 9900, is_known)),
-                "  without a key: 400 The Idempotency-Key is missing or not valid".to_owned(),
+                format!("  without a key: 400 {missing}"),
             ]);
         }
         lines.push(format!("two at once, the first: {one}"));

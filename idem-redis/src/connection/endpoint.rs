@@ -61,7 +61,7 @@ impl Endpoint {
             (_, Some(Address { host, port })) if host.contains(':') => format!("at [{}]:{port}", host.escape_debug()),
             (_, Some(Address { host, port })) => format!("at {}:{port}", host.escape_debug()),
             (Self::Direct(direct), None) => format!("at {}", direct.info.addr().to_string().escape_debug()),
-            (Self::Pool { .. }, None) => "at the pool's address".to_owned(),
+            (Self::Pool { .. }, None) => "through the application's pool".to_owned(),
         }
     }
 
