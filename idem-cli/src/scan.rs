@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use idem::Identity;
+use idem::call::Key;
 use idem::store::protocol::{Found, InspectReply, Status};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 
@@ -22,6 +23,8 @@ pub(crate) struct Filter {
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     operation: Option<String>,
     /// Only records with this scope, as the caller passed it. Repeat it for each part of a tuple
+    ///
+    /// The records of a nested HTTP layer match the scope of the outermost layer that has one.
     #[arg(long, allow_negative_numbers = true)]
     scope: Vec<String>,
     /// Only records with this key, as the caller passed it. Repeat it for each part of a tuple
@@ -61,6 +64,13 @@ pub(crate) struct Tally {
 pub(crate) const STATUSES: [&str; 7] =
     ["in_flight", "crashed", "unknown", "released", "completed", "failed", "corrupt"];
 
+/// Returns whether `scope` is that of an inner HTTP layer whose outermost scope is `outer`. Layers without a scope leave empty parts.
+fn is_nested_in(scope: &[String], outer: &[String]) -> bool {
+    let [marker, layers @ ..] = scope else { return false };
+    let outermost = layers.iter().find(|layer| !layer.is_empty());
+    marker == "nested" && Key::of(outer).is_ok_and(|outer| outermost.is_some_and(|text| text == outer.as_str()))
+}
+
 impl Filter {
     fn matches(&self, reply: &InspectReply) -> bool {
         let wants = |status| self.status.is_empty() || self.status.iter().any(|wanted| wanted == status);
@@ -87,7 +97,8 @@ impl Filter {
         };
         let is = |wanted: &[String], parts: &[String]| wanted.is_empty() || wanted == parts;
         let has_prefix = |prefix: &str| key.iter().any(|part| part.starts_with(prefix));
-        Some(is(&self.scope, &scope) && is(&self.key, &key) && self.key_prefix.as_deref().is_none_or(has_prefix))
+        let has_scope = is(&self.scope, &scope) || is_nested_in(&scope, &self.scope);
+        Some(has_scope && is(&self.key, &key) && self.key_prefix.as_deref().is_none_or(has_prefix))
     }
 
     /// Returns the operations to scan. The name may have been copied from an ID, where it is escaped.

@@ -96,3 +96,17 @@ async fn a_stale_postgres_standby_does_not_say_that_a_record_is_absent() {
     is_named_as_a_replica(&Shell::new(standby.url()));
     assert_eq!(pay(&engine, "new", 2).await, Ok(1));
 }
+
+#[tokio::test]
+async fn a_scope_finds_the_records_of_nested_layers() {
+    let (_server, engine, shell) = redis();
+    let layers = [("a", ["acme", "acme"]), ("b", ["", "acme"]), ("c", ["acme", "ann"]), ("d", ["other", "acme"])];
+    for (key, scopes) in layers {
+        let call = engine.operation("api").scope(&("nested", scopes.to_vec())).key(key);
+        call.run(async |_| Ok::<_, Error>(())).await.unwrap();
+    }
+    let mut keys: Vec<_> =
+        shell.json("idem ls --scope acme").iter().map(|record| record["key"][0].to_string()).collect();
+    keys.sort();
+    assert_eq!(keys, [r#""a""#, r#""b""#, r#""c""#]);
+}
