@@ -1,6 +1,6 @@
 //! Builds README's code as a user's project, and runs it against a real Redis.
 //!
-//! The first `toml` block has the dependencies. The `rust` blocks are the program, its metrics set-up and its test.
+//! The first `toml` block has the dependencies, and the second `rust` block is the payment. The guide has its metrics set-up and its test.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::setup;
 
 const PACKAGE: &str = "[package]\nname = \"readme\"\nedition = \"2024\"\n\n[dependencies]\n";
-const EXPORTER: &str = "metrics-exporter-prometheus";
+const EXPORTER: &str = r#"metrics-exporter-prometheus = { version = "0.19", default-features = false }"#;
 
 /// The subscriber exercises the tracing code, which is otherwise disabled.
 const SUBSCRIBER: &str = "tracing-subscriber = \"0.3\"";
@@ -44,19 +44,26 @@ impl Readme {
     fn read(source: &str) -> io::Result<Self> {
         let page = fs::read_to_string(workspace_root().join("README.md"))?;
         let manifest = blocks(&page, "toml").next().unwrap_or_default();
-        let lines = manifest.lines().filter(|line| line.contains(" = ")).chain([SUBSCRIBER]);
+        let lines = manifest.lines().filter(|line| line.contains(" = ")).chain([SUBSCRIBER, EXPORTER]);
         let (idem, others): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("idem-rs "));
-        let (&[idem], &[program, metrics, test]) = (&idem[..], &blocks(&page, "rust").collect::<Vec<_>>()[..]) else {
-            return Err(io::Error::other("expected a dependency on idem-rs, a program, a metrics set-up and a test"));
+        let (&[idem], &[_, program]) = (&idem[..], &blocks(&page, "rust").collect::<Vec<_>>()[..]) else {
+            return Err(io::Error::other("expected a dependency on idem-rs, a first example and a payment"));
         };
         Ok(Self {
             idem: idem.replace(r#"path = "../idem""#, source),
             dependencies: others.into_iter().map(str::to_owned).collect(),
             program: program.replacen("fn main(", "fn readme_main(", 1),
-            metrics: metrics.to_owned(),
-            test: test.to_owned(),
+            metrics: snippet("docs/production.md", "fn install_metrics")?,
+            test: snippet("docs/testing.md", "#[cfg(test)]")?,
         })
     }
+}
+
+/// Returns the Rust block of the page at `path` that contains `text`.
+fn snippet(path: &str, text: &str) -> io::Result<String> {
+    let page = fs::read_to_string(workspace_root().join(path))?;
+    let found = blocks(&page, "rust").find(|code| code.contains(text)).map(str::to_owned);
+    found.ok_or_else(|| io::Error::other(format!("{path} has no example with `{text}`")))
 }
 
 /// Runs the program, reads its metrics and runs its test, with the versions that `cargo add` selects today.
@@ -73,7 +80,7 @@ pub(crate) fn check_with_newest(package: &Path, source: &str) -> Result<Outcome,
 /// Writes the program alone to `package`. It leaves out the exporter, which is too recent for an old lock file.
 pub(crate) fn write_project(package: &Path, source: &str) -> io::Result<()> {
     let Readme { idem, mut dependencies, program, .. } = Readme::read(source)?;
-    dependencies.retain(|line| !line.starts_with(EXPORTER));
+    dependencies.retain(|line| line != EXPORTER);
     let manifest = format!("{PACKAGE}{idem}\n{}\n", dependencies.join("\n"));
     write_package(package, &manifest, &[program, main("readme_main()")].join("\n"))
 }
