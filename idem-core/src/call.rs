@@ -102,7 +102,7 @@ impl Operation {
         Call { operation: self, key, arguments, earlier, former: None, recovers: false, is_at_most_once: false }
     }
 
-    /// [`key`](Self::key), without what it says beyond its text.
+    /// Like [`key`](Self::key), but leaves the key's non-key fields out of the fingerprint.
     #[doc(hidden)]
     pub fn key_only<K: IdempotencyKey + ?Sized>(self, key: &K) -> Call {
         self.key(&KeyOnly(key))

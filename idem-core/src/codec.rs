@@ -1,9 +1,10 @@
-//! Encodes results for the store, and decodes them for repeats.
+//! Encodes results for the store, and decodes them for replay.
 //!
-//! A repeat gets the same value as the first call, or the value isn't kept. So encoding refuses values that would come back
-//! changed (see [`EncodeError`]), and `Codec::encode_checked` reads the payload once before it is kept.
+//! A result is stored only if a duplicate would receive the same value as the first call. Encoding therefore rejects
+//! values that do not round-trip (see [`EncodeError`]), and `Codec::encode_checked` decodes the payload once before it
+//! is stored.
 //!
-//! A codec can't see fields with `#[serde(skip)]`, which come back as their default, or which variant an untagged enum had.
+//! A codec cannot detect `#[serde(skip)]` fields, which are replayed as their default, or the variant of an untagged enum.
 
 #[cfg(feature = "compression")]
 pub(crate) mod compressed;
@@ -90,7 +91,7 @@ impl Codec {
     ///
     /// # Errors
     ///
-    /// See [`EncodeError`]; all but [`Unreadable`](EncodeError::Unreadable).
+    /// Returns any [`EncodeError`] except [`Unreadable`](EncodeError::Unreadable).
     pub fn encode<T>(self, value: &T, max: usize) -> Result<Vec<u8>, EncodeError>
     where
         T: Serialize + ?Sized,
@@ -137,7 +138,7 @@ impl Codec {
         self.decode_checked(&payload).map_err(EncodeError::Unreadable)
     }
 
-    /// Encodes a value and reads it back once, so that no unreadable payload is kept.
+    /// Encodes a value and decodes it once, so that an unreadable payload is never stored.
     ///
     /// # Errors
     ///
@@ -218,7 +219,7 @@ pub enum EncodeError {
         /// The largest payload allowed.
         max: usize,
     },
-    /// The type's own `Serialize` failed. Its message is dropped: it may quote the value.
+    /// The type's `Serialize` failed. Its message is discarded, because it may quote the value.
     #[error("the type's `Serialize` failed")]
     Serialize,
     /// The type's `Deserialize` cannot read what its `Serialize` writes.
@@ -237,7 +238,7 @@ pub struct DecodeError {
 }
 
 impl DecodeError {
-    /// Without the codec's own message, which quotes data.
+    /// Creates an error for the type `T`. It omits the codec's message, which may quote data.
     #[doc(hidden)]
     #[must_use]
     pub fn new<T>(reason: DecodeReason, place: Option<(usize, usize)>) -> Self {
@@ -252,13 +253,13 @@ impl DecodeError {
         self
     }
 
-    /// Returns a clause that names the missing field and the fix, or nothing.
+    /// Returns a clause that names the missing field and the fix, or an empty string if no field is missing.
     pub(crate) fn advice(&self) -> String {
         let advice = |field| format!("; it lacks the field `{field}`, which needs `#[serde(default)]`");
         self.missing_field.as_ref().map(advice).unwrap_or_default()
     }
 
-    /// A kept error, where the operation keeps none.
+    /// Creates the error for finding a stored error in an operation that does not use `keep`.
     pub(crate) fn error_kept<E>() -> Self {
         Self::new::<E>(DecodeReason::ErrorKept, None)
     }
@@ -269,14 +270,14 @@ impl DecodeError {
         self.type_name
     }
 
-    /// The reason.
+    /// Returns the reason why decoding failed.
     #[must_use]
     pub const fn reason(&self) -> DecodeReason {
         self.reason
     }
 }
 
-/// Why a payload can't be read.
+/// The reason why a payload cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DecodeReason {

@@ -17,10 +17,10 @@ use serde::ser::SerializeMap;
 use self::canon::{Canon, NONE};
 use self::serializer::Entries;
 
-/// Names the scheme in a record's header: the canonical form and the hash.
+/// Identifies the fingerprint scheme, which is the canonical form and the hash function, in a record's header.
 ///
-/// Digests of two schemes cannot be compared. Whatever changes a golden value in `tests/fixtures/fingerprints.txt`
-/// needs a new scheme.
+/// Digests from different schemes cannot be compared. Any change to a golden value in `tests/fixtures/fingerprints.txt`
+/// requires a new scheme.
 pub(crate) const SCHEME: u8 = b'1';
 
 /// A 128-bit digest of a call's arguments, computed from any `Serialize` type.
@@ -123,9 +123,9 @@ impl fmt::Debug for Fingerprint {
 #[must_use = "a builder does nothing until `finish`"]
 pub struct FingerprintBuilder {
     canon: Canon,
-    /// Where the last argument ends that is not `None`; 0 without one.
+    /// The end offset of the last argument that is not `None`, or 0 if there is none.
     end: usize,
-    /// How often something was to be written [apart](Self::apart).
+    /// The number of [groups](Self::apart) so far, including empty ones.
     groups: u64,
     /// Whether to compute release 0.1.0's digest, which has no groups and includes trailing `None`s.
     first_release: bool,
@@ -178,8 +178,8 @@ impl FingerprintBuilder {
         self
     }
 
-    /// Appends what `write` does as one group, with its place among the groups; nothing if `write` appends nothing. So
-    /// groups stay apart, and the empty ones cost no mismatch.
+    /// Appends the output of `write` as a group, tagged with its index so that values cannot shift between groups. An
+    /// empty group is omitted, so that it does not cause a mismatch.
     pub(crate) fn apart(mut self, write: impl FnOnce(Self) -> Self) -> Self {
         if self.first_release {
             return write(self);
@@ -205,7 +205,7 @@ impl FingerprintBuilder {
         if let Some(failed) = self.failed {
             return Err(failed);
         }
-        // No arguments are `()`, the value that has no element to open a sequence for.
+        // An empty argument list is `()`, which serializes as a unit instead of an empty sequence.
         if self.end == 0 {
             return Fingerprint::of(&());
         }
@@ -269,7 +269,7 @@ impl fmt::Debug for FieldsWriter<'_> {
     }
 }
 
-/// An argument (or a field of a derived key) that can be part of the fingerprint: anything serde can write.
+/// An argument, or a field of a derived key, that can be part of the fingerprint. It is implemented for every `Serialize` type.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be part of the fingerprint",
     label = "this type needs `serde::Serialize`",

@@ -102,7 +102,7 @@ pub struct KeyWriter {
     parts: usize,
     blank: bool,
     missing: bool,
-    /// Whether to write release 0.1.0's text, which has no marks around nested keys.
+    /// Whether to use release 0.1.0's encoding, which has no brackets around nested keys.
     first_release: bool,
 }
 
@@ -111,7 +111,7 @@ impl KeyWriter {
     pub fn part(&mut self, part: impl fmt::Display) {
         self.begin_part();
         let mut escape = Escape { text: &mut self.text, blank: &mut self.blank };
-        // Only the part's own `Display` can fail here. A key that is cut short might be the key of another call.
+        // Only the part's `Display` can fail. That invalidates the key, because a truncated key could collide with another.
         if write!(escape, "{part}").is_err() {
             self.missing = true;
         }
@@ -128,7 +128,7 @@ impl KeyWriter {
         self.begin_part();
         let (start, parts) = (self.text.len(), mem::take(&mut self.parts));
         inner.write_key(self);
-        // A part that is itself in marks gets its own: `[["a", "b"]]` is not `["a", "b"]`.
+        // A single part that is already bracketed is bracketed again, so that `[["a", "b"]]` differs from `["a", "b"]`.
         if self.parts != 1 || self.text[start..].starts_with(OPEN) {
             self.text.insert_str(start, OPEN);
             self.text.push_str(CLOSE);
@@ -180,7 +180,7 @@ impl Key {
         }
     }
 
-    /// Returns whether release 0.1.0 may have written other text: for a nested key, or a date with a signed year.
+    /// Returns whether release 0.1.0 may have encoded this key differently, as it did nested keys and dates with signed years.
     pub(crate) fn may_have_changed(&self) -> bool {
         self.0.split(SEPARATOR).any(|part| part.starts_with(OPEN) || part.starts_with(['+', '-']))
     }
@@ -205,14 +205,14 @@ pub enum InvalidKey {
     /// The key, or a part of it, is `None`.
     #[error("the key is missing")]
     Missing,
-    /// The key is empty, or white space and control characters only.
+    /// The key is empty, or contains only whitespace and control characters.
     #[error("the key is blank")]
     Blank,
 }
 
 pub(crate) const SEPARATOR: char = ':';
 
-/// The marks around a nested key. In escaped text `%` is always followed by two hexadecimal digits.
+/// The brackets around a nested key. They are unambiguous, because in escaped text two hexadecimal digits follow every `%`.
 const OPEN: &str = "%(";
 const CLOSE: &str = "%)";
 
@@ -230,12 +230,12 @@ fn is_plain(part: &str) -> bool {
     part.bytes().all(|byte| IS_PLAIN[usize::from(byte)])
 }
 
-/// Decodes one part of a key's text, dropping the marks of nested keys.
+/// Decodes one part of a key's text, dropping the brackets of nested keys.
 pub(crate) fn raw_part(escaped: &str) -> Option<String> {
     unescaped(&escaped.replace(OPEN, "").replace(CLOSE, ""))
 }
 
-/// The text from which [`escape`] made `escaped`; `None` if there is none.
+/// Reverses `escaped`. Returns `None` for text that it could not have produced.
 pub(crate) fn unescaped(escaped: &str) -> Option<String> {
     let mut pieces = escaped.split('%');
     let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
@@ -258,8 +258,8 @@ const IS_PLAIN: [bool; 256] = {
     is_plain
 };
 
-/// Percent-escapes what has a meaning in the text form (`:`), in a cluster's hash tag (`{`, `}`), in the escape itself
-/// (`%`), or would break the line of a person who reads keys (space, control characters). All else stays readable.
+/// Percent-encodes the separator (`:`), Redis Cluster's hash tag delimiters (`{` and `}`) and `%` itself. It also
+/// encodes whitespace and control characters, which would garble a listing of keys. Everything else stays readable.
 struct Escape<'a> {
     text: &'a mut String,
     blank: &'a mut bool,
@@ -267,7 +267,7 @@ struct Escape<'a> {
 
 impl fmt::Write for Escape<'_> {
     fn write_str(&mut self, part: &str) -> fmt::Result {
-        // Nearly every key: nothing in it to escape.
+        // Fast path: most keys need no escaping.
         if is_plain(part) {
             *self.blank &= part.is_empty();
             self.text.push_str(part);
@@ -337,13 +337,13 @@ impl<T: IdempotencyKey> IdempotencyKey for Option<T> {
     fn fingerprint(&self, rest: FingerprintBuilder) -> FingerprintBuilder {
         match self {
             Some(value) => value.fingerprint(rest),
-            // Refused, so never compared.
+            // A `None` key is invalid, so its fingerprint is never compared.
             None => rest,
         }
     }
 }
 
-/// A key without the rest of its value: only its text counts.
+/// Uses the wrapped key, but leaves its non-key fields out of the fingerprint.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyOnly<'a, K: ?Sized>(pub &'a K);
 

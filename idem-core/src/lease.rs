@@ -1,4 +1,4 @@
-//! How long an owner can count on its claim.
+//! Tracks how long an owner can rely on its claim.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,17 +7,17 @@ use tokio::sync::Notify;
 
 use crate::clock::{self, Instant, Moment};
 
-/// How long an owner is sure of its claim, and whether it has been told otherwise.
+/// The owner's conservative view of its lease, and of whether it has expired or been lost.
 ///
-/// The server decides when a lease is over. The owner counts on its process's monotonic clock, from before the *first* request
-/// that can have won the claim was sent (for a renewal: from before the answered one). It gives up a hundredth, since two
-/// clocks drift, and two milliseconds, since the server rounds. So it never counts on more than the server grants. While the
-/// host is suspended the lease goes on.
+/// The server decides when a lease expires. The owner measures it on the local monotonic clock, starting before it sent
+/// the *first* request that could have won the claim or, after a renewal, the request that was acknowledged. It
+/// subtracts 1% for clock drift and 2 ms for the server's rounding, so its deadline is never later than the server's.
+/// Time during which the host is suspended counts against the lease.
 #[derive(Debug)]
 pub(crate) struct Lease {
     length: Duration,
     began: Moment,
-    /// Microseconds after `began` up to which the owner is sure.
+    /// The local deadline, in microseconds after `began`.
     sure_for: AtomicU64,
     loss: AtomicU8,
     /// Whether the store lost the claim's record, which was then written again.
@@ -41,7 +41,7 @@ const EXPIRED: u8 = 1;
 const LOST: u8 = 2;
 
 impl Lease {
-    /// A lease of `millis`, whose first request was sent at `sent`.
+    /// Creates a lease of `millis` milliseconds for a claim whose first request was sent at `sent`.
     pub(crate) fn since(sent: Moment, millis: u64) -> Self {
         let length = Duration::from_millis(millis);
         let sure_for = AtomicU64::new(micros(sure_part(length)));
@@ -63,12 +63,12 @@ impl Lease {
         &self.began
     }
 
-    /// Until when the owner is sure, by what is known of suspensions.
+    /// Returns the local deadline, adjusted for the suspensions detected so far.
     pub(crate) fn sure_until(&self) -> Instant {
         self.began.after(Duration::from_micros(self.sure_for.load(Ordering::Acquire)))
     }
 
-    /// What is surely left. Zero after a loss.
+    /// Checks for a suspension, and returns the time until the local deadline. Returns zero if the claim is lost.
     pub(crate) fn remaining(&self) -> Duration {
         if self.loss() == Some(Loss::Lost) {
             return Duration::ZERO;
@@ -77,7 +77,7 @@ impl Lease {
         self.sure_until().saturating_duration_since(Instant::now())
     }
 
-    /// Whether there is enough left to begin a body.
+    /// Returns whether at least a third of the lease remains, which is enough to start the body.
     pub(crate) fn is_worth_starting(&self) -> bool {
         if clock::has_passed(self.sure_until() - self.length / 3) {
             clock::suspended();
@@ -85,7 +85,8 @@ impl Lease {
         self.sure_until().saturating_duration_since(Instant::now()) >= self.length / 3
     }
 
-    /// Whether it ended in a suspension of the host that isn't in `known` yet. Updates `known`, so each suspension counts once.
+    /// Returns whether the deadline has passed and the host has been suspended for longer than `known` in total.
+    /// Updates `known` once the deadline has passed, so that each suspension is reported once.
     pub(crate) fn was_slept_through(&self, known: &mut Duration) -> bool {
         if !clock::has_passed(self.sure_until()) {
             return false;
@@ -95,7 +96,7 @@ impl Lease {
         is_news && self.sure_until() <= Instant::now()
     }
 
-    /// Counts anew from `sent`, when the answered renewal was sent.
+    /// Extends the lease from `sent`, the time at which the acknowledged renewal was sent. This can revive an expired lease.
     pub(crate) fn extend(&self, sent: Moment) {
         let until = sent.since(&self.began) + sure_part(self.length);
         self.sure_for.fetch_max(micros(until), Ordering::AcqRel);
@@ -104,7 +105,7 @@ impl Lease {
         }
     }
 
-    /// What the owner has been told.
+    /// Returns the loss that has been recorded, if any.
     pub(crate) fn loss(&self) -> Option<Loss> {
         match self.loss.load(Ordering::Acquire) {
             SURE => None,
@@ -113,14 +114,14 @@ impl Lease {
         }
     }
 
-    /// Tells the owner that its claim is lost. Whether that was news.
+    /// Marks the claim as lost and wakes the waiters. Returns whether that changed its state.
     pub(crate) fn lose(&self) -> bool {
         let news = self.loss.swap(LOST, Ordering::AcqRel) != LOST;
         self.changed.notify_waiters();
         news
     }
 
-    /// Tells the owner that its lease is over, if its own count says so. Whether that was news.
+    /// Marks the lease as expired if its deadline has passed. Returns whether that changed its state.
     pub(crate) fn expire(&self, now: Instant) -> bool {
         let over = self.sure_until() <= now;
         let news = over && self.loss.compare_exchange(SURE, EXPIRED, Ordering::AcqRel, Ordering::Relaxed).is_ok();
@@ -130,7 +131,7 @@ impl Lease {
         news
     }
 
-    /// Waits for a loss that is at least as bad as `least`.
+    /// Waits for a loss that is at least as severe as `least`.
     pub(crate) async fn lost(&self, least: Loss) -> Loss {
         loop {
             let changed = self.changed.notified();
@@ -142,7 +143,7 @@ impl Lease {
     }
 }
 
-/// The part of a lease that its owner counts on.
+/// Returns `length` minus the margins for clock drift and rounding.
 fn sure_part(length: Duration) -> Duration {
     (length * 99 / 100).saturating_sub(Duration::from_millis(2))
 }
@@ -213,7 +214,7 @@ mod tests {
         assert!(lease.expire(Instant::now()));
     }
 
-    /// A lease that ends because nobody renewed it is no reason to hold a body back.
+    /// Only a suspension pauses the body. A lease that expires for lack of renewals does not.
     #[tokio::test(start_paused = true)]
     async fn that_a_lease_was_slept_through_is_told_once_for_each_suspension() {
         let lease = Lease::since(Moment::now(), 1000);

@@ -17,7 +17,7 @@ use crate::fingerprint::Fingerprint;
 
 pub use trace::TraceContext;
 
-/// One identity's record.
+/// The record that is stored for an identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     /// The digest of the arguments that the key is bound to. `None` after a rejection or withdrawal: the next claim binds its own.
@@ -142,8 +142,8 @@ pub enum Corrupt {
 pub type Claimed = Owner;
 
 impl Record {
-    /// Whether both are unfinished records of one claim. One token can win twice, when a late message wins again; the fence
-    /// tells the two apart.
+    /// Returns whether both are unfinished records of the same claim. The fencing tokens are also compared, because a
+    /// delayed request can win a second claim with the same owner token.
     pub(crate) fn is_of_claim(&self, other: &Self) -> bool {
         let token = |record: &Self| record.state.owner().map(|owner| owner.token);
         self.fence == other.fence && token(self).is_some() && token(self) == token(other)
@@ -160,7 +160,7 @@ impl State {
         }
     }
 
-    /// The owner of an unfinished record.
+    /// Returns the owner of an unfinished record.
     #[must_use]
     pub const fn owner(&self) -> Option<&Owner> {
         match self {
@@ -216,7 +216,7 @@ impl Fence {
         self.0
     }
 
-    /// The fence of a claim that follows this one: above it, and not below what was proposed.
+    /// Returns the fencing token for the next claim, which is greater than this one and at least `proposed`.
     pub(crate) fn followed_by(self, proposed: Self) -> Result<Self, Corrupt> {
         let next = self.0.checked_add(1).ok_or(Corrupt::FenceLimit)?;
         Ok(Self(next.max(proposed.0)))
@@ -261,7 +261,7 @@ impl fmt::Debug for Kept {
     }
 }
 
-/// More attempts than this are counted as this many.
+/// The attempt counter saturates at this value, the largest that fits in the header.
 pub(crate) const MAX_ATTEMPT: u32 = (1 << 18) - 1;
 
 /// Returns the fixed-width text form of an attempt number, which sorts in numeric order.

@@ -187,7 +187,7 @@ pub type Cause = Box<dyn std::error::Error + Send + Sync>;
 #[error("{0}")]
 pub struct Busy(pub &'static str);
 
-/// Why a request failed although the store is replying.
+/// The reason why a request failed although the store is replying.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Overloaded {
     #[error("too many calls are waiting for the store")]
@@ -278,17 +278,18 @@ impl StoreErrorKind {
 #[error(transparent)]
 pub struct NotReady(#[from] Cause);
 
-/// `main` shows an error this way.
+/// Uses the `Display` format, because an error that `main` returns is printed with `Debug`.
 impl fmt::Debug for NotReady {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-/// An answer that a store is working on.
+/// The boxed future of a store's reply.
 pub(crate) type Answer<'a, R> = Pin<Box<dyn Future<Output = Result<R, StoreError>> + Send + 'a>>;
 
-/// [`Store`] with its types erased, so that an engine has no type parameters. Beside a round trip a boxed future is nothing.
+/// Defines a type-erased [`Store`], so that an engine has no type parameters. Boxing a future costs little compared
+/// with a round trip.
 macro_rules! any_store {
     ($($verb:ident: $request:ty => $reply:ty),* $(,)?) => {
         pub(crate) trait AnyStore: fmt::Debug + Send + Sync {

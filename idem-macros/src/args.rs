@@ -1,6 +1,6 @@
-//! Reads the attribute's arguments.
+//! Parses the attribute's arguments.
 //!
-//! It checks the form of each argument. `operation.rs` checks whether they fit together, and to the function.
+//! This module checks only their syntax. `operation.rs` checks them against each other and against the function.
 
 use quote::ToTokens;
 use syn::parse::{Parse, ParseStream};
@@ -40,7 +40,7 @@ impl Parse for Args {
     fn parse(input: ParseStream<'_>) -> Result<Self> {
         let mut args = Self::default();
         while !input.is_empty() {
-            // `crate` is a keyword, so a plain `Ident` would not do.
+            // `crate` is a keyword, which `Ident::parse` rejects.
             let keyword = input.call(Ident::parse_any)?;
             match keyword.to_string().as_str() {
                 "key" => set(&mut args.key, keyword, input)?,
@@ -79,13 +79,13 @@ impl Parse for Args {
     }
 }
 
-/// An argument that was given: its keyword, for the errors that point there, and its value.
+/// A parsed argument. The keyword provides the span for diagnostics.
 pub(crate) struct Given<T> {
     pub(crate) keyword: Ident,
     pub(crate) value: T,
 }
 
-/// Fills `slot` with what follows `keyword`, unless an earlier argument did.
+/// Parses the value that follows `keyword` into `slot`. Fails if the argument is a duplicate.
 pub(crate) fn set<T: Value>(slot: &mut Option<Given<T>>, keyword: Ident, input: ParseStream<'_>) -> Result<()> {
     if slot.is_some() {
         return Err(Error::new(keyword.span(), format!("duplicate argument `{keyword}`")));
@@ -95,7 +95,7 @@ pub(crate) fn set<T: Value>(slot: &mut Option<Given<T>>, keyword: Ident, input: 
     Ok(())
 }
 
-/// Reads the tokens after a keyword.
+/// The value of an argument, parsed from the tokens after its keyword.
 pub(crate) trait Value: Sized {
     fn parse_value(input: ParseStream<'_>) -> Result<Self>;
 }
@@ -141,7 +141,7 @@ impl Value for Conversion {
 
 fn function(input: ParseStream<'_>, signature: &str, example: &str) -> Result<Expr> {
     match Expr::parse_value(input)? {
-        // A group is what a `macro_rules!` macro passes on. The compiler checks its type.
+        // `macro_rules!` wraps an expression in an invisible group. The compiler checks its type.
         expr @ (Expr::Path(_) | Expr::Closure(_) | Expr::Group(_)) => Ok(expr),
         other => Err(Error::new_spanned(
             other,
@@ -197,7 +197,7 @@ impl Value for Names {
 /// A stable name: `name = "payments.charge"`.
 pub(crate) struct Name(pub(crate) LitStr);
 
-/// The longest name, in bytes. It stands in every record's key.
+/// The maximum length of a name in bytes. It is limited because the name is part of every record's key.
 const MAX_NAME: usize = 128;
 
 impl Value for Name {
@@ -220,7 +220,7 @@ impl Value for Name {
     }
 }
 
-/// A length of time: `lease = "30s"`.
+/// A duration literal: `lease = "30s"`.
 pub(crate) struct Duration {
     pub(crate) literal: LitStr,
     pub(crate) millis: u64,
@@ -250,7 +250,7 @@ fn no_duration(written: &str) -> String {
     format!("`{written}` is not a duration: write a number and one of ms, s, m, h, d, as in \"30s\"")
 }
 
-/// The string literal that `expr` is, also where a `macro_rules!` macro passed it on (in a group without delimiters).
+/// Returns `expr` as a string literal, looking through the invisible groups that `macro_rules!` adds.
 fn text(expr: &Expr) -> Option<&LitStr> {
     match expr {
         Expr::Lit(ExprLit { lit: Lit::Str(literal), .. }) => Some(literal),

@@ -1,4 +1,4 @@
-//! What `#[async_trait]` makes of an `async fn`, which it always does before our attribute is looked at:
+//! Parses the output of `#[async_trait]`, which expands before `#[idempotent]` and turns an `async fn` into:
 //!
 //! ```text
 //! fn ship<'life0, 'async_trait>(&'life0 self, __arg1: (u8, u8), id: u64)
@@ -17,7 +17,8 @@
 //! }
 //! ```
 //!
-//! All of ours goes inside of its `async move`, where `self` is still called so and nothing runs before the first poll.
+//! The generated code goes inside the `async move` block, where `self` has not been renamed yet and nothing runs before
+//! the first poll.
 
 use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
@@ -27,24 +28,24 @@ use syn::{
     ReturnType, Signature, Token, Type, TypeParamBound, braced, parenthesized,
 };
 
-/// The `async fn` in a function that `#[async_trait]` made.
+/// The parts of an `async fn` that `#[async_trait]` has rewritten.
 pub(crate) struct Boxed {
     /// `Box::pin`.
     pub(crate) head: Path,
     /// `async move`.
     pub(crate) future: TokenStream,
-    /// What the future gives.
+    /// The future's output type.
     pub(crate) output: Type,
-    /// The receiver and the arguments that nothing can name: `let __self = self;`.
+    /// The statements that move the receiver and the `_` arguments into the future, such as `let __self = self;`.
     pub(crate) unnamed: TokenStream,
-    /// The other arguments, but for references.
+    /// The statements that rebind the other arguments. References have none.
     pub(crate) unpacked: Vec<Unpacked>,
-    /// What is behind them.
+    /// The rest of the block, after those statements.
     pub(crate) body: TokenStream,
     pub(crate) body_span: Span,
 }
 
-/// `let (a, b) = { let __arg1 = __arg1; __arg1 };`, or plainly `let id = id;`.
+/// A statement that rebinds an argument: `let (a, b) = { let __arg1 = __arg1; __arg1 };` or `let id = id;`.
 pub(crate) struct Unpacked {
     pub(crate) pat: Pat,
     pub(crate) argument: Ident,
@@ -52,13 +53,13 @@ pub(crate) struct Unpacked {
 }
 
 impl Unpacked {
-    /// Whether the argument is called as what it binds.
+    /// Returns whether the statement rebinds the argument under the same name, as in `let id = id;`.
     pub(crate) fn is_plain(&self) -> bool {
         matches!(&self.pat, Pat::Ident(pat) if pat.ident == self.argument)
     }
 }
 
-/// Whether `argument` stands for a `_`: its name is made up, and the body does not take it apart.
+/// Returns whether `#[async_trait]` generated this name to replace `_` or another pattern.
 pub(crate) fn is_unnamed(argument: &Ident) -> bool {
     argument.to_string().starts_with("__arg")
 }
@@ -70,13 +71,13 @@ impl ToTokens for Unpacked {
     }
 }
 
-/// Whether `#[async_trait]` made this signature.
+/// Returns whether `#[async_trait]` generated this signature.
 pub(crate) fn is_boxed(sig: &Signature) -> bool {
     sig.asyncness.is_none() && sig.generics.lifetimes().any(|param| param.lifetime.ident == "async_trait")
 }
 
 impl Boxed {
-    /// What stands between the braces of the function.
+    /// Parses the contents of the function's braces.
     pub(crate) fn parse(sig: &Signature, body: ParseStream<'_>) -> Result<Self> {
         let unknown = || {
             Error::new(
@@ -95,7 +96,7 @@ impl Boxed {
         parenthesized!(argument in body);
         let (asyncness, movement) = (argument.parse::<Token![async]>()?, argument.parse::<Token![move]>()?);
         let braces = braced!(block in argument);
-        // Ours says the same of the type.
+        // Drops the `if let` that fixes the return type, because the expansion has its own.
         if block.peek(Token![if]) {
             block.parse::<ExprIf>()?;
         }
@@ -144,7 +145,7 @@ impl Parse for Unpacked {
     }
 }
 
-/// The argument of `let __arg1 = __arg1; __arg1`.
+/// Parses `let __arg1 = __arg1; __arg1` and returns the argument's name.
 fn moved(input: ParseStream<'_>) -> Result<Ident> {
     input.parse::<Token![let]>()?;
     let argument = input.parse()?;
@@ -152,7 +153,7 @@ fn moved(input: ParseStream<'_>) -> Result<Ident> {
     Ok(argument)
 }
 
-/// The `R` of `Pin<Box<dyn Future<Output = R> + Send>>`.
+/// Returns the `R` of `Pin<Box<dyn Future<Output = R> + Send>>`.
 fn output(returns: &ReturnType) -> Option<&Type> {
     let ReturnType::Type(_, pinned) = returns else { return None };
     let boxed = only_type(arguments(path(pinned)?)?)?;

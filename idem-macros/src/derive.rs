@@ -1,4 +1,4 @@
-//! `#[derive(IdempotencyKey)]`: which fields are the key, which are compared, which are left out.
+//! `#[derive(IdempotencyKey)]`: sorts a type's fields into key fields, fingerprinted fields and skipped fields.
 
 mod attr;
 mod expand;
@@ -13,13 +13,13 @@ use syn::{Data, DeriveInput, Error, Fields, Generics, Ident, Index, Member, Path
 
 use self::attr::{OfField, OfType, OfVariant};
 
-/// A type whose values are keys.
+/// The validated input of the derive.
 struct Derived {
-    /// The facade: `::idem`, or what `crate = …` says.
+    /// The path to the facade crate: `::idem`, unless `crate = …` overrides it.
     krate: Path,
     ident: Ident,
     generics: Generics,
-    /// One for a struct.
+    /// One shape for a struct, or one per variant for an enum.
     shapes: Vec<Shape>,
 }
 
@@ -30,19 +30,18 @@ struct Shape {
     /// The variant's name in the key.
     name: Option<String>,
     key: Vec<Field>,
-    /// The fields that are compared; `None` where there is nothing but the key.
+    /// The fingerprinted fields, or `None` if all fields are implicitly part of the key, as in a newtype.
     rest: Option<Vec<Field>>,
 }
 
 struct Field {
     member: Member,
-    /// What the field is called in the generated code. It stands where the field's type does, so a complaint about that
-    /// type is made there.
+    /// The field's binding in the generated code. It has the span of the field's type, so type errors point there.
     local: Ident,
     ty: Type,
 }
 
-/// The implementation; or, beside the error, one that keeps every use of the type from being reported as well.
+/// Expands the derive. An error comes with a stub implementation, so that uses of the type do not cause further errors.
 pub(crate) fn derive(input: TokenStream) -> TokenStream {
     let input: DeriveInput = match syn::parse2(input) {
         Ok(input) => input,
@@ -102,7 +101,7 @@ fn of_enum(ident: &Ident, data: &syn::DataEnum) -> Result<Vec<Shape>> {
         return Err(Error::new(ident.span(), "`IdempotencyKey` cannot be derived for an enum without variants"));
     }
     let fields: Vec<_> = data.variants.iter().map(|variant| marked(&variant.fields)).collect::<Result<_>>()?;
-    // An enum that says nothing of its fields is a key as a whole.
+    // If no field of any variant is marked, every field is part of the key.
     let is_all_key = fields.iter().flatten().all(|(_, mark)| *mark == Mark::None);
     let mut names = HashSet::new();
     let mut shapes = Vec::new();
@@ -123,7 +122,7 @@ fn of_enum(ident: &Ident, data: &syn::DataEnum) -> Result<Vec<Shape>> {
     Ok(shapes)
 }
 
-/// `struct OrderId(u64)`: the same as what it holds.
+/// Returns whether there is exactly one unnamed field, as in `struct OrderId(u64)`. It is the key without being marked.
 fn is_newtype(fields: &Fields) -> bool {
     matches!(fields, Fields::Unnamed(fields) if fields.unnamed.len() == 1)
 }
@@ -148,8 +147,10 @@ fn marked(fields: &Fields) -> Result<Vec<(Field, Mark)>> {
     members.collect()
 }
 
-/// Puts the fields where they belong. Where none is marked as the key, all of them are if `is_all_key`; otherwise nobody
-/// can know, unless all are skipped.
+/// Sorts `fields` into key fields and fingerprinted fields.
+///
+/// If no field is marked and `is_all_key` is set, they all form the key. Otherwise, returns `None` if there are
+/// unmarked fields but no key field, because the key would be ambiguous.
 fn split(mut shape: Shape, fields: Vec<(Field, Mark)>, is_all_key: bool) -> Option<Shape> {
     let has_key = fields.iter().any(|(_, mark)| *mark == Mark::Key);
     let mut rest = Vec::new();
@@ -163,20 +164,20 @@ fn split(mut shape: Shape, fields: Vec<(Field, Mark)>, is_all_key: bool) -> Opti
             Mark::Skip => {}
         }
     }
-    // A type that may get more fields says "nothing else" even now, or the first one would change what it says.
+    // An empty list is still fingerprinted. Otherwise, adding the first optional field would change the fingerprint.
     shape.rest = (!is_whole).then_some(rest);
     Some(shape)
 }
 
 impl Shape {
-    /// Whether the key is that of a single field, with nothing beside it.
+    /// Returns whether this is a struct with a single key field, whose key it shares.
     fn is_its_field(&self) -> bool {
         self.name.is_none() && self.key.len() == 1
     }
 }
 
 impl Field {
-    /// What the field is called in the fingerprint.
+    /// Returns the field's name in the fingerprint.
     fn name(&self) -> String {
         match &self.member {
             Member::Named(ident) => ident.unraw().to_string(),

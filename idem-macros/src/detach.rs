@@ -244,7 +244,8 @@ fn is_a_name(trees: &[TokenTree], starts_argument: bool) -> bool {
     }
 }
 
-/// A detached body must be `Send`. The compiler can't check that for a future that contains itself, and reports a cycle.
+/// Rejects direct recursion. A detached body must be `Send`, and the compiler reports a cycle when it checks that for a
+/// future that contains itself.
 fn require_no_recursion(function: &Function) -> Result<()> {
     let Body::Plain { tokens, .. } = &function.body else { return Ok(()) };
     words::recursion(tokens.clone(), &function.sig.ident, function.is_method()).map_or(Ok(()), |call| {

@@ -1,4 +1,4 @@
-//! Validated view -> tokens.
+//! Generates the code for a validated `Operation`.
 //!
 //! ```text
 //! #[idempotent(key = order_id, skip(gateway), retention = "24h")]
@@ -7,7 +7,7 @@
 //! }
 //! ```
 //!
-//! becomes, the absolute paths shortened:
+//! expands to the following, with absolute paths shortened:
 //!
 //! ```text
 //! async fn charge(gateway: &Gateway, order_id: &str, cents: u64) -> Result<Receipt, ChargeError> {
@@ -36,16 +36,17 @@
 //! }
 //! ```
 //!
-//! An argument that is itself the key counts in the fingerprint with what `IdempotencyKey` says beyond its text, not with
-//! all that serde would write. Of any other key (`order.id`) only the text counts: `.key_only(&order.id)`.
+//! If an argument is itself the key, it is fingerprinted with `IdempotencyKey::fingerprint` instead of `Serialize`. Any
+//! other key expression, such as `order.id`, adds nothing to the fingerprint: `.key_only(&order.id)`.
 //!
 //! With `tx = tx` the body borrows the transaction, and the last line becomes three: `claim_in`, `run_unleased`, `record_in`.
 //!
 //! With `detach`, `call` is still built in the caller's task, whose task-locals the key and the scope may read. The rest runs
 //! in a task of its own; see `detach.rs`.
 //!
-//! Every path is absolute, since nothing is known of what the function's module imports or defines. Locals have mixed-site
-//! spans, so neither the body nor the user's expressions see them; items cannot have one, so they are in a block of their own.
+//! Every path is absolute, because the function's module may import or define any name. Locals have mixed-site spans,
+//! which hide them from the body and the user's expressions. That hygiene does not cover items, so they get their own
+//! block.
 
 use proc_macro2::{Delimiter, Group, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
@@ -56,7 +57,7 @@ use crate::boxed::Boxed;
 use crate::function::{Binding, Body};
 use crate::operation::{Argument, Name, Operation};
 
-/// The annotated function, run through its operation.
+/// Generates the annotated function, with its body wrapped in an idempotent call.
 pub(crate) fn expand(operation: &Operation) -> TokenStream {
     let function = &operation.function;
     let (attrs, vis, sig) = (&function.attrs, &function.vis, &function.sig);
@@ -79,7 +80,7 @@ pub(crate) fn expand(operation: &Operation) -> TokenStream {
     let warnings = [transaction_warnings(operation), recover_warning(operation)];
     let statements = quote_spanned!(here=> #(#warnings)* let site = #site; #returns #call #statements);
     let block = match &function.body {
-        // The user's own braces, or what is said of the function as a whole would be said of its body.
+        // Reuses the span of the user's braces. Otherwise, diagnostics about the whole function would point at its body.
         Body::Plain { span, .. } => braced(statements, *span),
         Body::Boxed(boxed) => {
             let Boxed { head, future, unpacked, .. } = &**boxed;
@@ -116,10 +117,10 @@ fn recover_warning(Operation { options, krate, .. }: &Operation) -> TokenStream 
     recover.map(warning).collect()
 }
 
-/// `let call = …;`: who calls, and with what key and arguments. They are read now and borrowed no longer.
+/// Generates the `let call = …;` statements, which evaluate the key, the options and the arguments without keeping a borrow.
 ///
-/// Each step is a statement of its own. So whatever an expression holds on to (the guard of a lock) is gone before the
-/// next one runs, and a `#[cfg]` can stand on an argument's.
+/// Each step is a separate statement, so that temporaries such as lock guards are dropped before the next step, and so
+/// that an argument's `#[cfg]` can apply to its step.
 fn call(operation: &Operation) -> TokenStream {
     let here = Span::mixed_site();
     let given = [
@@ -151,7 +152,7 @@ fn call(operation: &Operation) -> TokenStream {
     }
 }
 
-/// What is known of the function before any call, in a block of its own.
+/// Generates a block that defines the function's static `Site`, with its name and durations, and evaluates to a reference to it.
 fn site(operation: &Operation) -> TokenStream {
     let here = Span::mixed_site();
     let krate = &operation.krate;
@@ -173,7 +174,7 @@ fn site(operation: &Operation) -> TokenStream {
     }
 }
 
-/// `.lease(::core::time::Duration::from_millis(30_000))`.
+/// Generates a duration setter, such as `.lease(::core::time::Duration::from_millis(30_000))`.
 fn limit(method: &str, duration: &Duration) -> TokenStream {
     let here = Span::mixed_site();
     let method = Ident::new(method, here);
@@ -183,7 +184,7 @@ fn limit(method: &str, duration: &Duration) -> TokenStream {
     quote_spanned!(here=> .#method(::core::time::Duration::from_millis(#millis)))
 }
 
-/// `.key(&order_id)`, `.key_only(&order.id)`, or `.key(&(&order_id, &KeyOnly(&part.id)))`.
+/// Generates `.key(&order_id)`, `.key_only(&order.id)`, or `.key(&(&order_id, &KeyOnly(&part.id)))`.
 fn key(operation: &Operation) -> TokenStream {
     if !operation.compares_key() {
         return step("key_only", &operation.key);
@@ -200,7 +201,7 @@ fn key(operation: &Operation) -> TokenStream {
     quote_spanned!(here=> .key(#key))
 }
 
-/// `.scope(&tenant)`.
+/// Generates a method call that borrows `expr`, such as `.scope(&tenant)`.
 fn step(method: &str, expr: &Expr) -> TokenStream {
     let here = Span::mixed_site();
     let method = Ident::new(method, here);
@@ -208,12 +209,12 @@ fn step(method: &str, expr: &Expr) -> TokenStream {
     quote_spanned!(here=> .#method(#expr))
 }
 
-/// A reference to the value of `expr`, made by `element`. A tuple literal borrows each of its elements, so that the key
-/// moves no argument.
+/// Generates a reference to `expr` and passes it through `element`. Each element of a tuple literal is borrowed
+/// separately, so that the key does not move any argument.
 fn borrowed(expr: &Expr, element: &dyn Fn(&Expr, TokenStream) -> TokenStream) -> TokenStream {
     let borrow = borrow_at(expr.span());
     let borrowed = match expr {
-        // Groups without delimiters are what `macro_rules!` passes on.
+        // `macro_rules!` wraps an expression in an invisible group.
         Expr::Group(group) => return borrowed(&group.expr, element),
         Expr::Paren(paren) => return borrowed(&paren.expr, element),
         Expr::Tuple(tuple) => {
@@ -228,13 +229,13 @@ fn borrowed(expr: &Expr, element: &dyn Fn(&Expr, TokenStream) -> TokenStream) ->
     element(expr, borrowed)
 }
 
-/// An `&` that stands where `span` does: a complaint about the whole then points at the user's expression.
+/// Generates an `&` located at `span`, so that diagnostics about the reference point at the user's expression.
 fn borrow_at(span: Span) -> TokenStream {
     quote_spanned!(span.resolved_at(Span::mixed_site())=> &)
 }
 
-/// `let returns = …;`: a witness of what the return type must be. It is the only place with a bound on it, so each
-/// mistake is told once, and every token of it stands at the return type, so it is told there.
+/// Generates `let returns = …;`, which checks the return type. This is the only bound on that type, so each mistake is
+/// reported once. Its tokens are located at the return type, so the diagnostic points there.
 fn returns(operation: &Operation) -> TokenStream {
     let ty = &operation.returns;
     let there = ty.span();
@@ -252,16 +253,16 @@ fn returns(operation: &Operation) -> TokenStream {
     quote_spanned!(Span::mixed_site()=> let #mutable returns #witness; #(#errors)* let typed = returns.typed();)
 }
 
-/// `returns.errors = returns.errors.unknown(PayError::is_timeout);`. If the function or the error does not fit, that is told
-/// where it is named.
+/// Generates `returns.errors = returns.errors.unknown(PayError::is_timeout);`. If the predicate or the error type does
+/// not meet the bounds, the diagnostic points at the predicate.
 fn errors_step(method: &str, predicate: &Expr) -> TokenStream {
     let there = predicate.span().resolved_at(Span::mixed_site());
     let method = Ident::new(method, there);
     quote_spanned!(there=> returns.errors = returns.errors.#method(#predicate);)
 }
 
-/// `let call = …;`: the call, once it is known what became of the attempts before. What is asked borrows the arguments, and is
-/// done with them before the body moves them.
+/// Generates the `let call = …;` that resolves the outcome of earlier attempts. The `recover` future borrows the
+/// arguments, and is dropped before the body moves them.
 fn recover(recover: &Expr) -> TokenStream {
     let there = recover.span().resolved_at(Span::mixed_site());
     let recover = match recover {
@@ -270,7 +271,7 @@ fn recover(recover: &Expr) -> TokenStream {
         }
         _ => quote_spanned!(there=> (#recover)),
     };
-    // In a block of its own, so that a `?` leaves what is asked and not the call.
+    // The inner `async` block makes a `?` exit the `recover` expression instead of the call.
     let recovered = quote_spanned!(there=> async { returns.recovered(async { #recover.await }.await) });
     quote_spanned! {Span::mixed_site()=>
         let call = {
@@ -283,14 +284,14 @@ fn recover(recover: &Expr) -> TokenStream {
     }
 }
 
-/// The call in the transaction `tx`, which the body borrows in between.
+/// Generates the steps of a call in the transaction `tx`: claim, run and record. The body borrows `tx` while it runs.
 fn run_in(tx: &Ident, is_shared: bool, body: &TokenStream) -> TokenStream {
     // For a `&T` argument, the reference itself implements `Transaction`.
     let borrow = |span| if is_shared { quote_spanned!(span=> &mut { #tx }) } else { quote_spanned!(span=> &mut *#tx) };
     let at_name = tx.span().resolved_at(Span::mixed_site());
     let (claiming, recording) = (borrow(at_name), borrow(Span::mixed_site()));
     let lent = if is_shared { tx.to_token_stream() } else { recording.clone() };
-    // At its name, so that it is told there if idem does not know its type.
+    // Located at the argument's name, so that the diagnostic for an unsupported transaction type points there.
     let claimed = quote_spanned!(at_name=> call.claim_in(&returns, #claiming).await);
     quote_spanned! {Span::mixed_site()=>
         let mut call = match #claimed {
@@ -306,7 +307,7 @@ fn run_in(tx: &Ident, is_shared: bool, body: &TokenStream) -> TokenStream {
     }
 }
 
-/// `path` with every token at `span`, each still meaning what it did (`$crate` is known by its span).
+/// Returns `path` with every token located at `span`. Name resolution is unchanged, because `$crate` depends on it.
 fn located_at(path: &Path, span: Span) -> TokenStream {
     let tokens = path.to_token_stream().into_iter();
     tokens
@@ -317,7 +318,7 @@ fn located_at(path: &Path, span: Span) -> TokenStream {
         .collect()
 }
 
-/// `let body = …;`: the user's block as a future that nothing has polled yet.
+/// Generates `let body = …;`, which wraps the user's block in a pinned future without polling it.
 fn body(operation: &Operation) -> TokenStream {
     let here = Span::mixed_site();
     let (unnamed, tokens, span) = match &operation.function.body {
@@ -325,8 +326,9 @@ fn body(operation: &Operation) -> TokenStream {
         Body::Boxed(boxed) => (Some(&boxed.unnamed), &boxed.body, boxed.body_span),
     };
     let bindings = operation.arguments.iter().map(|argument| rebind(argument, operation.options.tx.as_ref()));
-    // Clippy takes a block that begins at a token of ours for ours, and says nothing of the macros called in it. So the
-    // user's block begins at a token of theirs; the label is there to keep `unused_braces` quiet about a short one.
+    // Clippy treats a block that starts with a generated token as generated code, and does not lint the macro calls in
+    // it. The block therefore starts with a token that has the user's span. The label silences `unused_braces` for a
+    // short body.
     let label = Lifetime::new("'_body", span);
     let block = braced(tokens.clone(), span);
     let statements = quote_spanned! {here=>
@@ -337,18 +339,18 @@ fn body(operation: &Operation) -> TokenStream {
         #(#bindings)*
         #label: #block
     };
-    // At the place of the user's braces, or a missing tail expression would be reported at the attribute.
+    // Located at the user's braces. Otherwise, a missing tail expression would be reported at the attribute.
     let there = span.resolved_at(here);
     let statements = braced(statements, there);
     let future = quote_spanned!(there=> async move #statements);
     quote_spanned!(here=> let body = ::core::pin::pin!(#future);)
 }
 
-/// `let mut order = order;`: moves an argument whole, and has it drop where it would have dropped without us.
+/// Generates `let mut order = order;`, which moves the whole argument into the body and preserves the original drop order.
 fn rebind(Argument { binding, is_used, .. }: &Argument, tx: Option<&Ident>) -> TokenStream {
     let Binding { attrs, expects, mutability, ident, .. } = binding;
     let here = Span::mixed_site();
-    // An argument that nothing used yet must go on being reported when the body does not use it either.
+    // If neither the generated code nor the body uses an argument, `unused_variables` must still fire.
     let used = is_used.then(|| quote_spanned!(here=> unused_variables,));
     let underscored = is_underscored(ident)
         .then(|| quote_spanned!(here=> clippy::used_underscore_binding, clippy::no_effect_underscore_binding,));

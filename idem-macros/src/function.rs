@@ -10,7 +10,7 @@ use syn::{
 use crate::boxed::{Boxed, is_boxed, is_unnamed};
 use crate::words;
 
-/// A function with a body, which stays as tokens.
+/// The annotated function. Its body is not parsed.
 pub(crate) struct Function {
     pub(crate) attrs: Vec<Attribute>,
     pub(crate) vis: Visibility,
@@ -19,9 +19,9 @@ pub(crate) struct Function {
 }
 
 pub(crate) enum Body {
-    /// What stands between the braces.
+    /// The tokens between the braces of an ordinary function.
     Plain { tokens: TokenStream, span: Span },
-    /// What `#[async_trait]` made of an `async fn`.
+    /// The body of an `async fn` that `#[async_trait]` has rewritten.
     Boxed(Box<Boxed>),
 }
 
@@ -41,7 +41,7 @@ impl Parse for Function {
         }
         let body;
         let braces = braced!(body in input);
-        // Inner attributes are not allowed on the block that the body becomes, only on a function's.
+        // The body becomes a nested block, where inner attributes are not allowed, so they move to the function.
         for mut attr in body.call(Attribute::parse_inner)? {
             attr.style = syn::AttrStyle::Outer;
             attrs.push(attr);
@@ -64,7 +64,8 @@ fn starts_signature(input: ParseStream<'_>) -> bool {
 }
 
 impl Function {
-    /// Whether it shows that it belongs to a type. An associated function that says `Self` nowhere does not.
+    /// Returns whether the function visibly belongs to a type. An associated function that never mentions `Self` is not
+    /// detected.
     pub(crate) fn is_method(&self) -> bool {
         self.sig.receiver().is_some()
             || words::contain(self.sig.to_token_stream(), "Self")
@@ -82,12 +83,12 @@ impl Function {
         }
     }
 
-    /// Whether it can wait.
+    /// Returns whether the function is `async`, or was before `#[async_trait]` rewrote it.
     pub(crate) fn is_async(&self) -> bool {
         self.sig.asyncness.is_some() || matches!(self.body, Body::Boxed(_))
     }
 
-    /// What a call of it gives in the end.
+    /// Returns the type that awaiting a call produces, if one is declared.
     pub(crate) fn output(&self) -> Option<&Type> {
         match (&self.body, &self.sig.output) {
             (Body::Boxed(boxed), _) => Some(&boxed.output),
@@ -96,8 +97,8 @@ impl Function {
         }
     }
 
-    /// Takes what the arguments bind, in order. A `mut` goes along: the body's own binding needs it, the signature's
-    /// no longer does.
+    /// Returns the bindings of the arguments in order. Each `mut` is moved out of the signature, because only the
+    /// rebinding in the body needs it.
     pub(crate) fn take_bindings(&mut self) -> Vec<Binding> {
         let mut bindings = Vec::new();
         for input in &mut self.sig.inputs {
@@ -123,9 +124,9 @@ impl Function {
 pub(crate) struct Binding {
     pub(crate) ident: Ident,
     pub(crate) mutability: Option<Token![mut]>,
-    /// The argument's `#[cfg]` and levels of lints, which hold for every use of the binding too.
+    /// The argument's `#[cfg]` and lint level attributes, which are repeated on every use of the binding.
     pub(crate) attrs: Vec<Attribute>,
-    /// The argument's `#[expect]`, which moves to the one use that can fulfil it.
+    /// The argument's `#[expect]` attributes. They move to the rebinding in the body, the only place that can fulfill them.
     pub(crate) expects: Vec<Attribute>,
     /// The `T` of an `&mut T` argument.
     pub(crate) exclusive: Option<Type>,
@@ -148,7 +149,7 @@ fn bind(pat: &mut Pat, bindings: &mut Vec<Binding>) {
             if !bindings.iter().any(|binding| binding.ident == pat.ident) {
                 bindings.push(Binding {
                     ident: pat.ident.clone(),
-                    // `ref mut` says what the binding is, not that it changes.
+                    // In `ref mut`, the `mut` applies to the reference, not to the binding.
                     mutability: if pat.by_ref.is_some() { None } else { pat.mutability },
                     attrs: Vec::new(),
                     expects: Vec::new(),
@@ -174,7 +175,7 @@ fn bind(pat: &mut Pat, bindings: &mut Vec<Binding>) {
     }
 }
 
-/// Under `#[async_trait]` the body takes most arguments apart.
+/// Collects an argument's bindings under `#[async_trait]`, which moves most patterns from the signature into the body.
 fn bind_boxed(pat: &mut Pat, boxed: &mut Boxed, bindings: &mut Vec<Binding>) {
     let Pat::Ident(PatIdent { ident, .. }) = pat else { return };
     match boxed.unpacked.iter_mut().find(|unpacked| unpacked.argument == *ident) {
@@ -197,7 +198,7 @@ fn is_shared(ty: &Type) -> bool {
     }
 }
 
-/// The first type that `ty` borrows by `&mut`.
+/// Returns the `T` of the first `&mut T` in `ty`, looking inside tuples.
 fn exclusive(ty: &Type) -> Option<&Type> {
     match ty {
         Type::Reference(reference) => reference.mutability.map(|_| &*reference.elem),

@@ -31,7 +31,7 @@ pub fn idempotent(args: proc_macro::TokenStream, item: proc_macro::TokenStream) 
 /// | `#[idem(skip)]` on a field | The field is ignored |
 /// | An unmarked field | The field is part of the fingerprint. It must implement `Serialize` |
 /// | `struct OrderId(Uuid)` | A newtype has the same key as its field |
-/// | An enum | The key starts with the variant name. If a variant has no marked fields, all of them are part of the key |
+/// | An enum | The key starts with the variant name. If the enum has no marked fields, all fields are part of the key |
 /// | `#[idem(rename = "…")]` on a variant | Sets the name used in the key, so that you can rename the variant |
 /// | `#[idem(crate = path)]` on the type | The path to idem, if you renamed or re-exported it |
 ///
@@ -48,8 +48,8 @@ fn expand_idempotent(args: TokenStream, item: TokenStream) -> Result<TokenStream
     Ok(expand::expand(&operation))
 }
 
-/// The expansion, or the error beside the item as it was, so that the one mistake gives one message: callers still find
-/// the function, and what only our arguments mention is not reported as unused.
+/// Returns the expansion, or the error followed by the original item, so that one mistake produces one diagnostic.
+/// Callers still find the function, and parameters that only the attribute uses are not reported as unused.
 fn tokens_or_error(expansion: Result<TokenStream>, item: TokenStream) -> TokenStream {
     expansion.unwrap_or_else(|error| {
         let mut tokens = error.to_compile_error();

@@ -1,4 +1,4 @@
-//! Checks the arguments against the function, and says what to write if they don't fit.
+//! Validates the attribute's arguments against the function, with errors that suggest a fix.
 
 use proc_macro2::Span;
 use quote::ToTokens;
@@ -17,16 +17,16 @@ use crate::words::{CLOCKS, Words};
 
 /// Everything the expansion needs to know.
 pub(crate) struct Operation {
-    /// The facade: `::idem`, or what `crate = …` says.
+    /// The path to the facade crate: `::idem`, unless `crate = …` overrides it.
     pub(crate) krate: Path,
     pub(crate) name: Name,
     pub(crate) engine: Option<Expr>,
     pub(crate) key: Expr,
     pub(crate) scope: Option<Expr>,
-    /// What is compared in place of the arguments.
+    /// The expression that is fingerprinted instead of the arguments.
     pub(crate) fingerprint: Option<Expr>,
     pub(crate) options: Options,
-    /// Whether a key that is `self` counts with all it says.
+    /// Whether the non-key fields of `self` are part of the fingerprint when `self` is used as a key.
     pub(crate) compares_self: bool,
     /// Whether `skip_all` or `fingerprint` leaves out all arguments.
     pub(crate) compares_nothing: bool,
@@ -38,18 +38,18 @@ pub(crate) struct Operation {
 pub(crate) enum Name {
     /// `name = "…"`.
     Given(LitStr),
-    /// The function's own name, to be put after its module's.
+    /// The function's name, which the expansion appends to the module path.
     OfFunction(String),
 }
 
 /// A name bound by the function's arguments, and what it is used for.
 pub(crate) struct Argument {
     pub(crate) binding: Binding,
-    /// Part of the fingerprint.
+    /// Whether the argument is part of the fingerprint.
     pub(crate) is_intent: bool,
-    /// Itself the key or an element of it, and as such part of the fingerprint: what it says beyond the key.
+    /// Whether the argument is the key or an element of it, and its non-key fields are part of the fingerprint.
     pub(crate) is_key: bool,
-    /// Used outside of the body: by the fingerprint, the key, the scope or the engine.
+    /// Whether the fingerprint or one of the attribute's expressions uses the argument.
     pub(crate) is_used: bool,
 }
 
@@ -76,7 +76,7 @@ impl Operation {
         for argument in arguments.iter_mut().filter(|argument| argument.is_intent) {
             let ident = &argument.binding.ident;
             argument.is_key = elements(&key).any(|name| name == ident);
-            // Calls in different scopes are different calls, so there is nothing to compare.
+            // Calls in different scopes never share a record, so the scope does not need to be fingerprinted.
             let is_scope = scope.as_ref().is_some_and(|scope| elements(scope).any(|name| name == ident));
             argument.is_intent = argument.is_key || !is_scope;
         }
@@ -122,7 +122,7 @@ impl Operation {
     }
 }
 
-/// The variables that are the key, or an element of it, as a whole.
+/// Returns the variables that are used whole as the key or as an element of it.
 fn elements(key: &Expr) -> Box<dyn Iterator<Item = &Ident> + '_> {
     match key {
         Expr::Tuple(tuple) => Box::new(tuple.elems.iter().flat_map(elements)),
@@ -132,7 +132,7 @@ fn elements(key: &Expr) -> Box<dyn Iterator<Item = &Ident> + '_> {
     }
 }
 
-/// The variable that `expr` is, or borrows.
+/// Returns the variable's name if `expr` is a variable or a shared reference to one.
 pub(crate) fn variable(expr: &Expr) -> Option<&Ident> {
     match expr {
         Expr::Path(path) if path.qself.is_none() => path.path.get_ident(),
@@ -144,7 +144,7 @@ pub(crate) fn variable(expr: &Expr) -> Option<&Ident> {
 }
 
 impl Operation {
-    /// Whether an element of the key counts with all it says, and not only with its text.
+    /// Returns whether the non-key fields of this element of the key are part of the fingerprint.
     pub(crate) fn is_compared(&self, element: &Expr) -> bool {
         variable(element).is_some_and(|name| match self.arguments.iter().find(|arg| arg.binding.ident == *name) {
             Some(argument) => argument.is_key,
@@ -152,7 +152,7 @@ impl Operation {
         })
     }
 
-    /// Whether any element of the key does.
+    /// Returns whether `is_compared` holds for any element of the key.
     pub(crate) fn compares_key(&self) -> bool {
         self.compares_self && elements(&self.key).any(|name| name == "self")
             || self.arguments.iter().any(|arg| arg.is_key)
@@ -206,7 +206,7 @@ fn name(given: Option<LitStr>, function: &Function) -> Result<Name> {
     }
 }
 
-/// The return type. The compiler checks whether it is a `Result` of the right types.
+/// Returns the function's return type. The compiler checks that it is a suitable `Result`.
 fn returns(function: &Function) -> Result<Type> {
     let Some(ty) = function.output() else {
         return Err(Error::new(
@@ -215,7 +215,7 @@ fn returns(function: &Function) -> Result<Type> {
              From<idem::Error>`",
         ));
     };
-    // The compiler could only say that some `Deserialize` is "not general enough", and says it at the attribute.
+    // For a borrowed result, the compiler would only report, at the attribute, that `Deserialize` is "not general enough".
     if let Some(kept) = first_type_argument(ty) {
         let mut borrows = Borrows(None);
         borrows.visit_type(kept);
@@ -231,7 +231,7 @@ fn returns(function: &Function) -> Result<Type> {
     Ok(ty)
 }
 
-/// The `T` of `Result<T, E>`, or of an alias like it.
+/// Returns the `T` of `Result<T, E>`, or of a similar alias.
 fn first_type_argument(ty: &Type) -> Option<&Type> {
     match ty {
         Type::Group(group) => first_type_argument(&group.elem),
@@ -247,7 +247,7 @@ fn first_type_argument(ty: &Type) -> Option<&Type> {
     }
 }
 
-/// Finds a reference among what a type holds.
+/// Finds the first reference in a type.
 struct Borrows<'ast>(Option<&'ast TypeReference>);
 
 impl<'ast> Visit<'ast> for Borrows<'ast> {
@@ -256,14 +256,14 @@ impl<'ast> Visit<'ast> for Borrows<'ast> {
     }
 
     fn visit_path_segment(&mut self, segment: &'ast PathSegment) {
-        // It holds nothing, so it borrows nothing.
+        // `PhantomData` stores no value, so a reference inside it is harmless.
         if segment.ident != "PhantomData" {
             visit::visit_path_segment(self, segment);
         }
     }
 }
 
-/// What to return in place of a reference to `ty`.
+/// Suggests an owned replacement for a reference to `ty`.
 fn owned(ty: &Type) -> String {
     match ty {
         Type::Path(path) if path.path.is_ident("str") => "`String`".to_owned(),
@@ -272,7 +272,7 @@ fn owned(ty: &Type) -> String {
     }
 }
 
-/// Writes `_` for each `impl Trait`, which may stand in a signature but not in a body.
+/// Replaces each `impl Trait` with `_`, because `impl Trait` is not allowed in a function body.
 fn infer_opaque(ty: &mut Type) {
     match ty {
         Type::ImplTrait(_) => *ty = parse_quote!(_),
@@ -293,7 +293,7 @@ fn infer_opaque(ty: &mut Type) {
     }
 }
 
-/// The value to compare instead of the arguments. It replaces all of them, so nothing is left to skip.
+/// Takes the `fingerprint` expression, and checks that at most one of `fingerprint`, `skip` and `skip_all` is given.
 fn fingerprint(args: &mut Args) -> Result<Option<Expr>> {
     let lists = [args.skip.as_ref().map(|skip| &skip.keyword), args.fingerprint.as_ref().map(|given| &given.keyword)];
     if let (Some(all), [Some(list), _] | [_, Some(list)]) = (&args.skip_all, lists) {
@@ -310,7 +310,7 @@ fn fingerprint(args: &mut Args) -> Result<Option<Expr>> {
     Ok(args.fingerprint.take().map(|given| given.value))
 }
 
-/// The bindings, and which of them the fingerprint is made of.
+/// Determines which bindings are part of the fingerprint, and validates `skip` and `tx`.
 fn intent(
     bindings: Vec<Binding>,
     (skip, tx): (Option<&Given<Names>>, Option<&Ident>),
@@ -319,7 +319,7 @@ fn intent(
 ) -> Result<Vec<Argument>> {
     let skipped = skip.map_or_else(Default::default, |skip| skip.value.0.as_slice());
     for name in skipped {
-        // Receivers are left out anyway, but `tracing` has taught people to write it.
+        // The receiver is skipped anyway, but `skip(self)` is accepted because users know it from `tracing`.
         let exists = has_self && name == "self" || bindings.iter().any(|binding| is_same(&binding.ident, name));
         if !exists {
             return Err(unknown_skip(name, &bindings));
@@ -344,7 +344,7 @@ fn intent(
     Ok(bindings.into_iter().map(argument).collect())
 }
 
-/// An `&mut` argument that is to be compared.
+/// Returns the error for an `&mut` argument that is not skipped.
 fn not_repeated(binding: &Binding) -> Error {
     let ident = &binding.ident;
     let sentence = if binding.mutates("Transaction") || binding.mutates("Connection") {
@@ -377,7 +377,7 @@ fn list<'a>(bindings: impl Iterator<Item = &'a Binding>) -> String {
     bindings.map(|binding| format!("`{}`", binding.ident)).collect::<Vec<_>>().join(", ")
 }
 
-/// The expressions run in the function's scope, before anything is sent. They can't `.await` or `return`, but `?` works.
+/// Rejects `.await` and `return` in an expression that the function evaluates before it contacts the store. `?` is allowed.
 fn require_plain(words: &Words, what: &str) -> Result<()> {
     if let Some(word) = words.keyword("await") {
         let article = if what == "engine" { "an" } else { "a" };
@@ -415,7 +415,7 @@ fn require_mention(words: &Words, key: &Expr, arguments: &[Argument], has_self: 
     if arguments.iter().map(|argument| &argument.binding.ident).chain(&receiver).any(|name| words.mention(name)) {
         return Ok(());
     }
-    // A skipped argument is rarely the key, a client never.
+    // Skipped arguments, such as clients, are unlikely keys, so the others are suggested first.
     let likely = list(arguments.iter().filter(|argument| argument.is_intent).map(|argument| &argument.binding));
     let any = list(arguments.iter().map(|argument| &argument.binding));
     let names = match (likely.as_str(), any.as_str()) {

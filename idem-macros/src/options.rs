@@ -1,4 +1,4 @@
-//! Checks the arguments about how the function runs: its durations, its errors, `recover`, `detach` and `tx`.
+//! Validates the arguments that control how the function runs: durations, error handling, `recover`, `detach` and `tx`.
 
 use quote::ToTokens;
 use syn::{Error, Expr, Ident, Result};
@@ -8,7 +8,7 @@ use crate::detach::Detach;
 use crate::function::Function;
 use crate::words::Words;
 
-/// The arguments about how the function runs.
+/// The arguments that control how the function runs.
 pub(crate) struct Options {
     pub(crate) policy: Option<Expr>,
     pub(crate) retention: Option<Duration>,
@@ -59,7 +59,7 @@ impl Options {
     }
 }
 
-/// The end of the transaction decides everything, so some other arguments have no meaning beside it.
+/// Rejects the arguments that have no meaning with `tx`, where the commit or rollback alone decides the outcome.
 fn check_beside_tx(args: &Args) -> Result<()> {
     let rolled_back = "a failed call is rolled back, so its outcome is never unknown";
     let beside = [
@@ -84,7 +84,7 @@ fn keyword<T>(given: Option<&Given<T>>) -> Option<&Ident> {
 /// The longest duration that a policy accepts.
 const TEN_YEARS_MILLIS: u64 = 10 * 365 * 86_400_000;
 
-/// Checks the literals. Whether one of them fits to the policy shows at the first call.
+/// Validates the duration literals. Conflicts with the policy are only detected at the first call.
 fn check_durations(args: &Args) -> Result<()> {
     let [retention, lease, wait] = [&args.retention, &args.lease, &args.wait].map(|given| Some(&given.as_ref()?.value));
     if let Some(retention) = retention

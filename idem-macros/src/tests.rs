@@ -1,4 +1,4 @@
-//! From the attribute's tokens to the expansion's, or to the sentence of the error.
+//! Tests of the attribute's expansion and error messages.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -9,17 +9,17 @@ mod mistakes;
 
 fn expand(args: TokenStream, item: TokenStream) -> String {
     let tokens = crate::expand_idempotent(args, item).expect("an expansion").to_string();
-    // As a function call, since the input of a macro is never formatted.
+    // `prettyplease` does not format macro input, so `pin!` is disguised as a function call.
     let tokens = tokens.replace("pin :: pin ! (", "pin :: pin (");
     prettyplease::unparse(&syn::parse_str(&tokens).expect("an item")).replace("pin::pin(", "pin::pin!(")
 }
 
-/// The statements around the body, on one line.
+/// Returns the expansion on one line.
 fn frame(args: TokenStream, item: TokenStream) -> String {
     expand(args, item).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// What the call is given, each in a statement of its own.
+/// Extracts the builder steps from the `let call = …;` statements.
 fn steps(expansion: &str) -> String {
     let (_, steps) = expansion.split_once("let call = site.operation(); ").expect("an operation");
     let (steps, _) = steps.split_once("; let body").expect("a body");

@@ -1,7 +1,7 @@
-//! Finds words in an expression of the attribute.
+//! Finds identifiers in the attribute's expressions.
 //!
-//! These rules read tokens and not syntax, because a macro's input has no syntax: `format!("{order_id}")` mentions
-//! `order_id`. They may accept a bad key, but never refuse a good one.
+//! The checks scan tokens instead of a syntax tree, because macro input cannot be parsed: `format!("{order_id}")`
+//! mentions `order_id`. They are heuristics, which prefer accepting a bad key to rejecting a good one.
 
 use proc_macro2::{Delimiter, Ident, Literal, Span, TokenStream, TokenTree};
 use syn::ext::IdentExt;
@@ -15,15 +15,15 @@ const VOLATILE: [&str; 12] = [
     "rand", "random", "rng", "thread_rng", "getrandom", "nanoid",
 ];
 
-/// The words of an expression, in order, those inside of macro input too.
+/// The identifiers of an expression in source order, including those in macro input.
 #[derive(Default)]
 pub(crate) struct Words {
     words: Vec<Word>,
-    /// The string literals among macro input, where `{name}` is a mention.
+    /// The literals in macro input, where `{name}` counts as a use of the variable.
     texts: Vec<Literal>,
 }
 
-/// An identifier (or keyword) and what stands around it.
+/// An identifier or keyword, and its context.
 struct Word {
     ident: Ident,
     /// `.word`: a field or a method, so not a variable.
@@ -64,7 +64,7 @@ impl Words {
         }
     }
 
-    /// Whether the variable `name` is mentioned.
+    /// Returns whether the expression uses the variable `name`.
     pub(crate) fn mention(&self, name: &Ident) -> bool {
         self.words.iter().any(|word| word.ident == *name && !word.is_member)
             || self.capture(&name.unraw().to_string()).is_some()
@@ -75,8 +75,10 @@ impl Words {
         self.texts.iter().find(|text| captures(&text.to_string(), name)).map(Literal::span)
     }
 
-    /// A word that gives another value on every call: one that is called, or else one that stands in a path
-    /// (`rand::rng().random()` complains of `rng`, `unwrap_or_else(rand::random)` of `random`).
+    /// Finds a function that returns a different value on every call.
+    ///
+    /// The first such call is preferred (`rng` in `rand::rng().random()`). Without one, this returns the last such path
+    /// segment (`random` in `unwrap_or_else(rand::random)`).
     pub(crate) fn volatile(&self) -> Option<&Ident> {
         let volatile =
             || self.words.iter().filter(|word| VOLATILE.iter().chain(&CLOCKS).any(|name| word.ident == name));
@@ -84,13 +86,13 @@ impl Words {
         word.map(|word| &word.ident)
     }
 
-    /// The first of the keywords `keyword`.
+    /// Finds the first occurrence of `keyword`.
     pub(crate) fn keyword(&self, keyword: &str) -> Option<&Ident> {
         self.words.iter().map(|word| &word.ident).find(|ident| *ident == keyword)
     }
 }
 
-/// Whether the word `name` is anywhere among `tokens`.
+/// Returns whether the identifier `name` occurs anywhere in `tokens`.
 pub(crate) fn contain(tokens: TokenStream, name: &str) -> bool {
     tokens.into_iter().any(|tree| match tree {
         TokenTree::Ident(ident) => ident == name,
@@ -99,8 +101,9 @@ pub(crate) fn contain(tokens: TokenStream, name: &str) -> bool {
     })
 }
 
-/// Where `body` calls its own function: `name(…)`, or of a method `self.name(…)` and `Self::name(…)`. `None` also where an
-/// item in the body may hide the call, or be what is called.
+/// Finds a recursive call in `body`: `name(…)` or, in a method, `self.name(…)` or `Self::name(…)`.
+///
+/// Returns `None` if the body declares items, because one of them could contain the call or shadow the function.
 pub(crate) fn recursion(body: TokenStream, name: &Ident, is_method: bool) -> Option<Ident> {
     let has_items = ["fn", "use", "macro_rules"].iter().any(|word| contain(body.clone(), word));
     if has_items { None } else { own_call(body, name, is_method) }
@@ -140,7 +143,7 @@ fn is_call(after: &[TokenTree]) -> bool {
     }
 }
 
-/// Whether the format string `text` holds `{name}`, `{name:…}` or the like.
+/// Returns whether the format string `text` captures `name`, as in `{name}` or `{name:…}`.
 fn captures(text: &str, name: &str) -> bool {
     text.split('{').skip(1).any(|rest| {
         rest.strip_prefix(name).is_some_and(|rest| !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_'))

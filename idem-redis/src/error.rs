@@ -1,4 +1,4 @@
-//! Maps the errors of Redis to their meaning for a call. No text shows a key or a value.
+//! Classifies Redis errors by their meaning for a call. No message includes a key or a value.
 
 use std::any::Any;
 use std::error::Error as _;
@@ -116,7 +116,7 @@ const WORDS: [&str; 18] = [
     "UNKILLABLE",
 ];
 
-/// What to do where a refusal is the fault of a setting.
+/// Returns a hint to append to an error code that a setting can cause, or an empty string.
 fn advice(word: &str) -> &'static str {
     match word {
         "NOAUTH" | "WRONGPASS" => "; check the user and the password",
@@ -129,14 +129,14 @@ fn advice(word: &str) -> &'static str {
     }
 }
 
-/// Without a provider, or with several, rustls panics.
+/// The message for the panic that rustls raises if it has no crypto provider, or several to choose from.
 const NO_CRYPTO_PROVIDER: &str = "rustls has no crypto provider; install one when the program starts, \
     as by rustls::crypto::ring::default_provider().install_default()";
 
-/// How servers from Redis 7.0 say `NOPERM` of a command within a script.
+/// The messages that Redis 7.0 and later use instead of `NOPERM` when a script runs a denied command.
 const DENIED_TO_A_SCRIPT: [&str; 2] = ["The user executing the script can't", "ACL failure in script"];
 
-/// The server's word in `text`. Redis 6.2 doesn't always put it first.
+/// Extracts a known error code from `text`, or returns `ERR`. Redis 6.2 does not always put the code first.
 pub(crate) fn word(text: &str) -> &'static str {
     if DENIED_TO_A_SCRIPT.into_iter().any(|denied| text.contains(denied)) {
         return "NOPERM";
@@ -146,20 +146,20 @@ pub(crate) fn word(text: &str) -> &'static str {
         .unwrap_or("ERR")
 }
 
-/// Why a request has no answer.
+/// The reason why a request failed.
 #[derive(Debug, Clone)]
 pub(crate) enum RequestError {
-    /// The server said no, with this word.
+    /// The server replied with this error code.
     Word(&'static str),
-    /// Another node of the cluster has the key. Nothing was done.
+    /// Another cluster node serves the key. The command was not executed.
     Redirected(Redirect),
-    /// The server does not know the syntax of a command.
+    /// The server does not support the command's syntax.
     Syntax,
     /// A server revealed missing permissions or one of the [`mistakes`](crate::mistakes). This is not an outage.
     Misconfigured(String),
     /// No connection could be made, so nothing was sent.
     Unconnected(RedisCause),
-    /// Something was sent; what became of it is unknown.
+    /// The request was sent, but its outcome is unknown.
     Unanswered(RedisCause),
 }
 
@@ -169,7 +169,7 @@ pub(crate) struct Redirect {
     /// Empty for the host that was queried, and `?` if the node has no known endpoint.
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// Whether the slot is still moving there. Then only this one command goes there, behind `ASKING`.
+    /// Whether this is an `ASK` redirect for a migrating slot. It applies to one command, which must follow `ASKING`.
     pub(crate) is_moving: bool,
 }
 
@@ -183,12 +183,12 @@ impl Redirect {
 }
 
 impl RequestError {
-    /// No connection was made in time.
+    /// Creates the error for a connection attempt that timed out.
     pub(crate) fn unconnected_in_time() -> Self {
         Self::Unconnected(RedisCause::Connection(io::ErrorKind::TimedOut))
     }
 
-    /// A described failure that counts as an outage, found before anything was written.
+    /// Creates an error with a description, for a problem that was found before any write. It counts as an outage.
     pub(crate) fn setup(problem: impl Into<String>) -> Self {
         Self::Unconnected(RedisCause::Setup(problem.into()))
     }
@@ -221,13 +221,13 @@ impl RequestError {
         }
     }
 
-    /// A reply that idem does not expect.
+    /// Creates the error for an unexpected reply.
     pub(crate) fn undeclared() -> Self {
         Self::Unanswered(RedisCause::UndeclaredReply)
     }
 
-    /// An error while connecting. Its text says more than its kind: the host is unknown, or its certificate isn't trusted. Nothing
-    /// of a call can be in it yet.
+    /// Classifies an error from connecting. The message of an unclassified I/O error is preserved, because it can
+    /// reveal an unknown host or an untrusted certificate, and cannot contain a call's data yet.
     pub(crate) fn connecting(error: &RedisError) -> Self {
         if error.to_string().contains("refused to switch database") {
             return match error.detail().unwrap_or_default() {
@@ -246,7 +246,7 @@ impl RequestError {
         }
     }
 
-    /// A panic while connecting. Its text isn't shown, because it may quote anything.
+    /// Converts a panic that occurred while connecting. Its message is omitted, because it may contain sensitive data.
     pub(crate) fn panicked(panic: &(dyn Any + Send)) -> Self {
         let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
         let reason = match text {
@@ -256,7 +256,7 @@ impl RequestError {
         Self::Unconnected(RedisCause::Client(reason.to_owned()))
     }
 
-    /// The same error, if nothing of a call was sent yet.
+    /// Reclassifies an error that occurred before any part of a call was sent, so that it is not treated as ambiguous.
     pub(crate) fn before_any_call(self) -> Self {
         match self {
             Self::Unanswered(RedisCause::Connection(io::ErrorKind::ConnectionReset)) => {
@@ -267,7 +267,7 @@ impl RequestError {
         }
     }
 
-    /// An error of a command that was handed to a connection.
+    /// Classifies the error of a command that was passed to a connection.
     pub(crate) fn sending(error: &RedisError) -> Self {
         if let Some(redirect) = Redirect::of(error) {
             return Self::Redirected(redirect);
@@ -285,21 +285,23 @@ impl RequestError {
         }
     }
 
-    /// The age from which this error retires a connection, because it is broken, leads to the wrong server or has an outdated
-    /// login. A replacement may get the same error reply, so the minimum age limits the rate of reconnects.
+    /// Returns the minimum age at which a connection is discarded after this error, or `None` if it remains usable.
+    ///
+    /// A connection is discarded if it is broken, leads to the wrong server or has outdated credentials. Its
+    /// replacement may get the same error reply, so the minimum age limits the rate of reconnects.
     pub(crate) fn spoils_connections_older_than(&self) -> Option<Duration> {
         match self {
             Self::Word("READONLY" | "LOADING" | "MASTERDOWN") => Some(Duration::from_millis(50)),
             // A pool's connections stop re-authenticating after one failed `AUTH`, but a new one has the current credentials.
             _ if self.denies_access() => Some(Duration::from_secs(1)),
-            // A primary that was cut off and replaced does not know it yet; or only its replicas are down.
+            // The server may be an isolated primary that has been replaced without knowing it, or its replicas may just be down.
             Self::Word("NOREPLICAS" | "MOVED") => Some(Duration::from_secs(1)),
             Self::Word(_) | Self::Syntax | Self::Redirected(_) | Self::Misconfigured(_) => None,
             Self::Unconnected(_) | Self::Unanswered(_) => Some(Duration::ZERO),
         }
     }
 
-    /// Whether another server may have taken over.
+    /// Returns whether this error may indicate that another server has become the primary.
     pub(crate) fn may_be_a_failover(&self) -> bool {
         match self {
             Self::Word(word) => {

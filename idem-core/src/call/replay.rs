@@ -28,7 +28,7 @@ pub(crate) struct Replayed {
     codec: Codec,
     kept: Kept,
     answered: Answered,
-    /// Whether most of the retention was over: later repeats will run again.
+    /// Whether the duplicate arrived in the last quarter of the retention. Later ones may find no record and run again.
     is_late: bool,
 }
 

@@ -24,7 +24,8 @@ impl<'a> Waking<'a> {
         Self { claim, engine, known: None, asking: None }
     }
 
-    /// Ready when the body may be polled. Whether the store was asked first: then its holder may have been told of a loss.
+    /// Resolves when the body may be polled. Returns whether the store was queried, in which case the caller must check
+    /// for a lost lease.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let lease = &self.claim.lease;
         if self.asking.is_none() {

@@ -1,7 +1,7 @@
-//! How long the host was suspended. A lease goes on meanwhile, and `Instant` stands still on Linux.
+//! Measures how long the host has been suspended. Leases keep running during a suspension, but on Linux `Instant` stops.
 //!
-//! Reading a clock can cost more than the rest of a call in memory. So calls use the last known value. It is updated once a
-//! second, by the renewer, and whenever somebody asks how much of a lease is left.
+//! Reading a clock can cost more than the rest of an in-memory call, so calls use a cached value. It is refreshed by
+//! the first call in each second, by the renewer, and whenever the remaining time of a lease is queried.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,12 +13,12 @@ pub(crate) use tests::suspend;
 #[cfg(test)]
 use tests::{boot_time, host};
 
-/// What is known of this host.
+/// The cached suspension state of this host.
 struct Host {
-    /// For how many milliseconds it was suspended since the process first looked. Less is not told from two clocks that
-    /// are read one after the other.
+    /// Milliseconds of suspension since the first check. Smaller amounts cannot be distinguished from the delay between
+    /// reading the two clocks.
     suspended: AtomicU64,
-    /// The second of the wall clock in which a call last looked.
+    /// Unix time, in seconds, at which a call last checked for a suspension.
     looked_in: AtomicU64,
 }
 
@@ -33,7 +33,7 @@ impl Host {
 
     fn look(&self) -> Duration {
         let (start, began) = start();
-        // In this order, a thread that is held up in between sees less than there was, and never more.
+        // The boot clock is read first, so a thread that is preempted between the reads can only underestimate the suspension.
         if let Some(now) = boot_time() {
             let awake = std::time::Instant::now().saturating_duration_since(start);
             let suspended = now.saturating_sub(began).saturating_sub(awake);
@@ -49,7 +49,7 @@ fn host<T>(ask: impl FnOnce(&Host) -> T) -> T {
     ask(&HOST)
 }
 
-/// A clock that counts suspensions, from an arbitrary moment on; `None` where the platform has none.
+/// Reads a clock that includes suspensions and has an arbitrary origin. Returns `None` if the platform has no such clock.
 #[cfg(all(not(test), any(target_os = "linux", target_os = "android")))]
 fn boot_time() -> Option<Duration> {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
@@ -61,18 +61,18 @@ fn boot_time() -> Option<Duration> {
     None
 }
 
-/// One moment on both clocks.
+/// Returns the first readings of the monotonic clock and the boot clock, which are the baseline for later ones.
 fn start() -> (std::time::Instant, Duration) {
     static START: OnceLock<(std::time::Instant, Duration)> = OnceLock::new();
     *START.get_or_init(|| (std::time::Instant::now(), boot_time().unwrap_or_default()))
 }
 
-/// How long the host was suspended since the process first looked.
+/// Refreshes and returns the total time for which the host has been suspended since the first check.
 pub(crate) fn suspended() -> Duration {
     host(Host::look)
 }
 
-/// Looks again in each new second of the wall clock, which a suspension moves on.
+/// Refreshes the cached value if the wall-clock `second` has changed. The wall clock keeps running during a suspension.
 pub(super) fn notice(second: u64) {
     host(|host| {
         if host.looked_in.load(Ordering::Relaxed) != second {
@@ -82,15 +82,15 @@ pub(super) fn notice(second: u64) {
     });
 }
 
-/// Whether `moment` may have passed in a suspension that nobody has noticed yet. Reads one clock, because every poll of a body
-/// asks this first.
+/// Returns whether `moment` may have passed, including during a suspension that has not been detected yet. It reads
+/// only one clock, because it runs before every poll of a body.
 pub(crate) fn has_passed(moment: Instant) -> bool {
     let (start, began) = start();
     let at = moment.into_std().saturating_duration_since(start);
     host(|host| boot_time().is_some_and(|now| now.saturating_sub(began) >= at + host.known()))
 }
 
-/// A moment that leases are counted from: suspensions of the host count as time.
+/// A point in time from which leases are measured. Unlike `Instant`, it accounts for suspensions of the host.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {
     pub(crate) at: Instant,
@@ -103,17 +103,17 @@ impl Moment {
         Self { at: Instant::now(), suspended }
     }
 
-    /// The moment `at`, which is now, by what is known of suspensions.
+    /// Creates a moment from the current time `at` and the cached suspension time, without reading a clock.
     pub(crate) fn known(at: Instant) -> Self {
         Self { at, suspended: host(Host::known) }
     }
 
-    /// How long ago `earlier` was at this moment.
+    /// Returns the time from `earlier` to this moment, including suspensions.
     pub(crate) fn since(&self, earlier: &Self) -> Duration {
         self.at.saturating_duration_since(earlier.at) + self.suspended.saturating_sub(earlier.suspended)
     }
 
-    /// When `time` will have passed since this moment, by what is known of suspensions.
+    /// Returns the instant that is `time` after this moment, adjusted for the suspensions detected so far.
     pub(crate) fn after(&self, time: Duration) -> Instant {
         let suspended = host(Host::known).saturating_sub(self.suspended);
         self.at + time.saturating_sub(suspended)

@@ -1,4 +1,4 @@
-//! A serializer around the codec's own one. It refuses values that the codec can write but would read back differently.
+//! A wrapper around a codec's serializer, which rejects values that the codec can encode but would decode differently.
 
 use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
@@ -11,33 +11,33 @@ use serde::ser::{
 
 use super::EncodeError;
 
-/// Of a type, a field or a variant.
+/// The name of a type, field or variant.
 type Name = &'static str;
 
-/// What the codecs differ in.
+/// The properties in which the codecs differ.
 pub(super) trait Format {
-    /// What `None` and `()` are written as.
+    /// The encoding of `None` and `()`.
     const NULL: &'static [u8];
-    /// Whether floats are written as their bits, so that any comes back; else they are written as digits.
+    /// Whether floats are encoded in binary, so that every value round-trips, instead of as decimal text.
     const FLOATS_ARE_BITS: bool;
 
-    /// The length to open a list or map with, where its type says `len`.
+    /// Returns the length to pass to the inner serializer for a list or map whose `Serialize` declared `len`.
     fn opened_with(len: Option<usize>) -> Option<usize>;
 
-    /// The bytes that open a list or map of `len` parts, as far as they depend on `len`.
+    /// Returns the header that encodes the length of a list or map. It is empty if the format does not encode lengths.
     fn head(kind: Kind, len: usize) -> Vec<u8>;
 }
 
-/// The two kinds of compounds.
+/// The kind of a compound value.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     List,
     Map,
 }
 
-/// Collects the bytes, and the reason if they must not be kept.
+/// Collects the encoded bytes and, if the value is rejected, the reason.
 ///
-/// Shared by the serializer that writes and the one that watches, on one stack: hence the cells.
+/// The inner serializer and its wrapper both hold a reference to the sink, so it needs interior mutability.
 pub(super) struct Sink<F> {
     bytes: RefCell<Vec<u8>>,
     max: usize,
@@ -51,7 +51,7 @@ impl<F: Format> Sink<F> {
         Self { bytes, max, refused: Cell::new(None), format: PhantomData }
     }
 
-    /// The payload. A refusal counts even if the value's `Serialize` ignored the error.
+    /// Returns the payload. A rejection is reported even if the value's `Serialize` ignored the error.
     pub(super) fn finish(self, written: Result<(), EncodeError>) -> Result<Vec<u8>, EncodeError> {
         match self.refused.into_inner() {
             Some(refused) => Err(refused),
@@ -90,7 +90,7 @@ impl<F: Format> Sink<F> {
         self.bytes.borrow().get(start..) == Some(F::NULL)
     }
 
-    /// Corrects the length at the head of a list or map, if its type gave none or a wrong one.
+    /// Corrects the length in the header of a list or map, if its `Serialize` declared none or a wrong one.
     fn close<E: Error>(&self, opened: Opened, parts: usize) -> Result<(), E> {
         if parts == opened.len {
             return Ok(());
@@ -112,12 +112,12 @@ impl<F: Format> Sink<F> {
     }
 }
 
-/// How a compound was opened.
+/// The header that was written for a list or map.
 #[derive(Clone, Copy)]
 struct Opened {
     kind: Kind,
     len: usize,
-    /// Where its head ends.
+    /// The offset at which the header ends.
     until: usize,
 }
 
@@ -127,7 +127,7 @@ impl<F: Format> io::Write for &Sink<F> {
         Ok(bytes.len())
     }
 
-    // Serializers write in pieces of a few bytes.
+    // Inlined, because serializers write a few bytes at a time.
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         let mut written = self.bytes.borrow_mut();
@@ -147,7 +147,7 @@ impl<F: Format> io::Write for &Sink<F> {
     }
 }
 
-/// The watching serializer: `S` writes to the sink.
+/// A serializer that checks each value and forwards it to `S`, which must write to `sink`.
 pub(super) struct Faithful<'s, S, F> {
     inner: S,
     sink: &'s Sink<F>,
@@ -159,7 +159,7 @@ impl<'s, S, F: Format> Faithful<'s, S, F> {
     }
 }
 
-/// A part of a value, to be watched too.
+/// A nested value, wrapped so that it is also serialized through `Faithful`.
 struct Watched<'a, T: ?Sized, F> {
     value: &'a T,
     sink: &'a Sink<F>,
@@ -171,7 +171,7 @@ impl<T: Serialize + ?Sized, F: Format> Serialize for Watched<'_, T, F> {
     }
 }
 
-/// Passes on types that always come back.
+/// Forwards the methods for types that always round-trip.
 macro_rules! pass {
     ($($method:ident($($argument:ident: $type:ty),*)),* $(,)?) => {$(
         fn $method(self $(, $argument: $type)*) -> Result<S::Ok, S::Error> {
@@ -180,7 +180,7 @@ macro_rules! pass {
     )*};
 }
 
-/// Passes on the beginning of a compound of `len` parts, and watches them.
+/// Forwards the methods that start a compound value of length `len`, and wraps the result to check its elements.
 macro_rules! open {
     ($($method:ident($($argument:ident: $type:ty),*) -> $parts:ident of $kind:ident),* $(,)?) => {$(
         fn $method(self $(, $argument: $type)*, len: usize) -> Result<Self::$parts, S::Error> {
@@ -219,7 +219,7 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
         let sink = self.sink;
         let start = sink.len();
         let written = self.inner.serialize_some(&sink.watch(value))?;
-        // Look at the bytes: the types inside decide what is written as null.
+        // Checks the output, because only the inner type determines whether it serializes as null.
         if sink.wrote_null(start) {
             return Err(sink.refuse(EncodeError::SomeOfNull));
         }
@@ -292,8 +292,8 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
     }
 }
 
-/// The `f64` with the fewest digits that becomes `value` again. Serde reads some floats as an `f64` first, and the fewest digits
-/// of an `f32` can then lead to its neighbour.
+/// Returns the `f64` with the shortest decimal form that converts back to `value`. Serde parses some floats as `f64`
+/// first, and rounding twice can turn the shortest form of an `f32` into its neighbor.
 fn widened(value: f32) -> f64 {
     let exact = f64::from(value);
     let short = value.to_string().parse().unwrap_or(exact);
@@ -302,7 +302,7 @@ fn widened(value: f32) -> f64 {
     if comes_back { short } else { exact }
 }
 
-/// A compound whose parts are watched, and counted.
+/// A compound serializer that checks and counts its elements.
 pub(super) struct Parts<'s, C, F> {
     inner: C,
     sink: &'s Sink<F>,
@@ -316,7 +316,7 @@ impl<'s, C, F: Format> Parts<'s, C, F> {
     }
 }
 
-/// Serde has seven traits for what are two things: items and fields.
+/// Implements serde's seven compound traits, which differ only in whether they take elements or fields.
 macro_rules! parts {
     ($($trait:ident { $($method:ident($($name:ident: $type:ty)?) adds $added:literal),* })*) => {$(
         impl<C: $trait, F: Format> $trait for Parts<'_, C, F> {

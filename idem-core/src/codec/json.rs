@@ -1,4 +1,4 @@
-//! JSON: readable in `redis-cli`.
+//! The JSON codec, whose payloads are readable in `redis-cli`.
 
 use std::sync::LazyLock;
 
@@ -16,12 +16,12 @@ impl Format for Json {
     const NULL: &'static [u8] = b"null";
     const FLOATS_ARE_BITS: bool = false;
 
-    // A list said to be empty would be closed before its first element.
+    // Given a length of zero, `serde_json` closes the list at once, even if elements follow.
     fn opened_with(_: Option<usize>) -> Option<usize> {
         None
     }
 
-    // Ends are marked, not counted.
+    // JSON uses closing delimiters instead of lengths.
     fn head(_: Kind, _: usize) -> Vec<u8> {
         Vec::new()
     }
@@ -32,7 +32,7 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T, max: usize) -> Result<Vec
     let mut writer = serde_json::Serializer::new(&sink);
     let written = value.serialize(Faithful::new(&mut writer, &sink));
     sink.finish(written.map_err(|why| match why.classify() {
-        // The one error of `serde_json` itself; all others are of the value.
+        // This is the only error that `serde_json` itself raises. The others come from the value or the sink.
         Category::Syntax => EncodeError::KeyNotText,
         Category::Io | Category::Data | Category::Eof => EncodeError::Serialize,
     }))
@@ -44,11 +44,12 @@ pub(super) fn decode<T: DeserializeOwned>(payload: &[u8], is_exact: fn(&T, &[u8]
     read.map_err(|why| DecodeError::new::<T>(reason(&why, payload), Some((why.line(), why.column()))).caused_by(&why))
 }
 
-/// Whether some crate of this build switched on `serde_json/arbitrary_precision`. Where serde buffers what it reads (tagged
-/// and untagged enums, flattened fields), a float is then a map, which reads as no number, or as another variant.
+/// Whether any crate in this build enables `serde_json/arbitrary_precision`. If so, a float becomes a map wherever
+/// serde buffers its input (tagged and untagged enums, flattened fields), and then fails to decode or selects the wrong
+/// variant.
 static FLOATS_ARE_MAPS: LazyLock<bool> = LazyLock::new(|| serde_json::from_str::<Value>("1e999").is_ok());
 
-/// Reads `payload` by way of a [`Value`], whose floats are floats, unless what was `read` directly is known to be exact.
+/// Decodes `payload` through a [`Value`], which preserves floats, unless the direct result `read` is known to be exact.
 fn reread<T: DeserializeOwned>(
     read: serde_json::Result<T>,
     payload: &[u8],
@@ -81,8 +82,8 @@ fn reason(why: &serde_json::Error, payload: &[u8]) -> DecodeReason {
     match why.classify() {
         Category::Eof => DecodeReason::Truncated,
         Category::Data => DecodeReason::OtherType,
-        // Also what a type wants and does not get may be called a syntax error (a list for an enum): it is one only if
-        // nothing can read it.
+        // `serde_json` reports some type mismatches, such as a list where an enum is expected, as syntax errors. The
+        // payload is malformed only if it also fails to parse as a `Value`.
         Category::Syntax | Category::Io => {
             if serde_json::from_slice::<Value>(payload).is_ok() {
                 DecodeReason::OtherType

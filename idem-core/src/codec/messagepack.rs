@@ -1,7 +1,7 @@
-//! MessagePack: compact, and closer to Rust's values than JSON.
+//! The MessagePack codec, which is more compact than JSON and can represent more Rust values.
 //!
-//! Structs are written with the names of their fields, so that a field with a default can be added later. Types with a
-//! readable form use it, as in JSON, because serde expects it in flattened fields and tagged enums.
+//! Structs are encoded with field names, so that a field with a default can be added later. Types with a human-readable
+//! form use it, as in JSON, because serde expects that form in flattened fields and tagged enums.
 
 use rmp::{Marker, encode};
 use rmp_serde::decode::Error;
@@ -18,26 +18,26 @@ impl Format for MessagePack {
     const NULL: &'static [u8] = &[0xc0];
     const FLOATS_ARE_BITS: bool = true;
 
-    // Without a length, the writer would buffer the value itself, past our limit.
+    // Without a length, `rmp_serde` would buffer the value itself and bypass the size limit.
     fn opened_with(len: Option<usize>) -> Option<usize> {
         Some(len.unwrap_or(0))
     }
 
     fn head(kind: Kind, len: usize) -> Vec<u8> {
-        // No payload holds more: each part takes a byte.
+        // Each element takes at least one byte, so a payload within the size limit never has more.
         let len = u32::try_from(len).unwrap_or(u32::MAX);
         let mut head = Vec::new();
         let written = match kind {
             Kind::List => encode::write_array_len(&mut head, len),
             Kind::Map => encode::write_map_len(&mut head, len),
         };
-        // A `Vec` takes all that is written.
+        // Writing to a `Vec` cannot fail.
         written.map_or_else(|_| Vec::new(), |_| head)
     }
 }
 
 pub(super) fn encode<T: Serialize + ?Sized>(value: &T, max: usize) -> Result<Vec<u8>, EncodeError> {
-    // Lengths have 32 bits, and the writer cuts longer ones.
+    // MessagePack lengths have 32 bits, and `rmp_serde` truncates larger ones.
     let sink = Sink::<MessagePack>::new(max.min(usize::try_from(u32::MAX).unwrap_or(usize::MAX)));
     let mut writer = Serializer::new(&sink).with_struct_map().with_human_readable();
     let written = value.serialize(Faithful::new(&mut writer, &sink));
@@ -57,15 +57,15 @@ fn reason(why: &Error) -> DecodeReason {
     }
 }
 
-/// As deep as JSON may be nested.
+/// The maximum nesting depth, which matches that of `serde_json`.
 const DEPTH: usize = 128;
 
-/// Checks that a payload is exactly one value, isn't nested too deep, and has only true lengths.
+/// Checks that a payload is exactly one value, is not nested too deeply, and declares no length that exceeds its data.
 ///
-/// The reader itself trusts lengths, follows enums to any depth, and ignores bytes after the value.
+/// `rmp_serde` trusts lengths, follows enums to any depth, and ignores trailing bytes.
 fn check(payload: &[u8]) -> Result<(), DecodeReason> {
     let mut rest = payload;
-    // How many values are still to come, in what is being read and in all around it.
+    // The number of values that remain in the current container (`due`) and in each enclosing one (`around`).
     let mut due = 1;
     let mut around = Vec::new();
     loop {

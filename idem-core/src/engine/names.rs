@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::site::{NameError, Site};
 
-/// The names that an engine has met.
+/// The operation names that have been used on an engine.
 pub(crate) struct Names {
     pub(super) engine: u64,
     sites: Mutex<HashMap<&'static str, &'static Site>>,

@@ -1,6 +1,6 @@
 //! The renewer: one background task for each engine and runtime, which renews the claims of running calls.
 //!
-//! A claim costs a place in a slab, not a task and not a timer: the renewer looks through the slab when something is due.
+//! Each claim needs only a slab entry, instead of its own task or timer. The renewer scans the slab when a deadline is due.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::metrics::facade::histogram;
 use crate::metrics::oldest::Running;
 use crate::protocol::{RenewReply, Written};
 
-/// The handle to one renewer. A cheap clone.
+/// A handle to a renewer. It is cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Renewer(Arc<Shared>);
 
@@ -31,13 +31,13 @@ struct Shared {
 #[derive(Default)]
 struct Claims {
     slab: Slab<Entry>,
-    /// When to look through the claims next; `None` if there is nothing to do.
+    /// The time of the next scan, or `None` if there is nothing to do.
     looks_at: Option<Instant>,
 }
 
 struct Entry {
     claim: Arc<OwnedClaim>,
-    /// After `max_run` as well, when the store is only asked: the owner must still hear that another call took over.
+    /// The time of the next renewal. After `max_run`, renewals no longer extend the lease, but continue to detect a takeover.
     renew_at: Option<Instant>,
     /// Set from the first renewal until the body ends.
     long_run: Option<Running>,
@@ -51,16 +51,16 @@ pub(crate) struct Renewal {
 
 /// Returns the runtime that runs the renewals and deferred writes of the current runtime's calls.
 ///
-/// A body that blocks a worker thread stops more than itself: a task that was last woken there stays in that worker's LIFO
-/// slot, where nobody can steal it, and nobody else need look after its timers. So the calls of all multi-thread runtimes have
-/// their renewers on a thread of its own. A current-thread runtime has its renewer itself: then a paused clock, or a recorder
-/// of metrics that is set for the thread, counts for both.
+/// A body that blocks a worker thread also stalls other tasks: the last task woken there stays in the worker's LIFO
+/// slot, where it cannot be stolen, and there may be no other worker driving the timers. Multi-thread runtimes
+/// therefore share one dedicated thread for their renewers. A current-thread runtime runs its own renewer, so that a
+/// paused clock or a thread-local metrics recorder applies to both the calls and the renewer.
 pub(crate) fn background() -> Handle {
     static THREAD: OnceLock<Option<Handle>> = OnceLock::new();
     let here = Handle::current();
     match here.runtime_flavor() {
         RuntimeFlavor::CurrentThread => here,
-        // If no thread can be started, renewing on this runtime is better than not at all.
+        // If the thread cannot be spawned, renewing on the caller's runtime is better than not renewing.
         _ => THREAD.get_or_init(start_thread).clone().unwrap_or(here),
     }
 }
@@ -82,7 +82,7 @@ impl Renewer {
         Self(Arc::new(Shared { claims: Mutex::default(), wake: Notify::new(), runtime }))
     }
 
-    /// Starts the task. It ends with the engine or with its runtime.
+    /// Spawns the renewer's task, which runs until the engine is dropped or the runtime shuts down.
     pub(crate) fn start(&self, engine: WeakEngine) {
         self.runtime().spawn(renew_all(Arc::clone(&self.0), Ended { engine, runtime: self.runtime().id() }));
     }
@@ -91,14 +91,14 @@ impl Renewer {
         &self.0.runtime
     }
 
-    /// Wakes the task, so that it sees that its engine is gone.
+    /// Wakes the task, so that it notices a new deadline or that its engine has been dropped.
     pub(crate) fn wake(&self) {
         self.0.wake.notify_one();
     }
 
     /// Renews `claim` until the renewal is dropped.
     pub(crate) fn renew(&self, claim: Arc<OwnedClaim>) -> Renewal {
-        // Claims that were made together are renewed apart.
+        // Jitter spreads out the renewals of claims that were made at the same time.
         let spread = rand::random_range(0.5..1.0);
         let renew_at = claim.lease.began().at + period(&claim).mul_f64(spread);
         let mut claims = self.0.lock();
@@ -122,12 +122,12 @@ impl Drop for Renewal {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Claims> {
-        // Nothing under this lock leaves it half changed.
+        // No critical section leaves the claims inconsistent, so poisoning can be ignored.
         self.claims.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Takes the renewer from its engine once the task has ended, also with its runtime.
+/// A guard that removes the renewer from its engine when the task ends, including when its runtime shuts down.
 struct Ended {
     engine: WeakEngine,
     runtime: runtime::Id,
@@ -144,11 +144,11 @@ impl Drop for Ended {
 async fn renew_all(shared: Arc<Shared>, of: Ended) {
     loop {
         let looks_at = {
-            // Strong only for a moment: an engine that is gone wakes the task.
+            // The strong reference is not held while sleeping, so that the engine can be dropped, which wakes this task.
             let Some(engine) = of.engine.upgrade() else { return };
             let mut claims = shared.lock();
             for (at, claim) in claims.due(Instant::now()) {
-                // A task of its own: a store that panics must not end the renewals of every other claim.
+                // Each renewal gets its own task, so that a panic in the store does not stop the renewals of other claims.
                 tokio::spawn(renew(engine.clone(), Arc::clone(&shared), at, claim));
             }
             claims.looks_at
@@ -167,7 +167,7 @@ async fn renew_all(shared: Arc<Shared>, of: Ended) {
 }
 
 impl Claims {
-    /// Looks through the claims at `moment` at the latest. Whether that is sooner than planned.
+    /// Schedules a scan for no later than `moment`. Returns whether that moved the next scan earlier.
     fn look_by(&mut self, moment: Instant) -> bool {
         let is_sooner = self.looks_at.is_none_or(|looks_at| moment < looks_at);
         if is_sooner {
@@ -176,7 +176,7 @@ impl Claims {
         is_sooner
     }
 
-    /// The claims to renew now. Tells the owners whose leases are over.
+    /// Returns the claims that are due for renewal, marks expired leases, and schedules the next scan.
     fn due(&mut self, now: Instant) -> Vec<(usize, Arc<OwnedClaim>)> {
         let mut due = Vec::new();
         if self.looks_at.is_none_or(|looks_at| now < looks_at) {
@@ -186,11 +186,11 @@ impl Claims {
         let (mut next, mut shortest, mut lag) = (None, Duration::MAX, None);
         for (at, Entry { claim, renew_at, long_run }) in &mut self.slab {
             shortest = shortest.min(claim.lease.length());
-            // Once the body has ended there is nobody to tell.
+            // Once the body has ended, an expiry no longer needs to be reported.
             let is_ending = claim.is_ending();
             if !is_ending && claim.lease.expire(now) {
                 claim.warn_of_expiry();
-                // After a suspension the next renewal would be late by as much.
+                // Renews immediately, because a suspension would otherwise delay the renewal by its own length.
                 *renew_at = renew_at.map(|renew_at| renew_at.min(now));
             }
             if let Some(late) = renew_at.and_then(|renew_at| now.checked_duration_since(renew_at)) {
@@ -203,7 +203,7 @@ impl Claims {
                     long_run.get_or_insert_with(|| claim.instruments.oldest.register(claim.lease.began().at));
                     claim.instruments.oldest.report();
                 }
-                // If nothing is heard by then, the renewal came to nothing.
+                // A fallback, in case the renewal's task never schedules the next one.
                 *renew_at = Some(now + period(claim) * 9 / 8);
             }
             let expires_at = (!is_ending && claim.lease.loss().is_none()).then(|| claim.lease.sure_until());
@@ -212,13 +212,13 @@ impl Claims {
         if let Some(lag) = lag {
             histogram(RENEWER_LAG_SECONDS, &[]).record(lag.as_secs_f64());
         }
-        // Many claims are due at many moments: those within a small part of a lease are renewed together.
+        // Scans are at least 1/64 of the shortest lease apart, so that nearby deadlines are handled in one batch.
         self.looks_at = next.map(|next| next.max(now + shortest / 64));
         due
     }
 }
 
-/// Renews one claim once, and plans its next renewal.
+/// Sends one renewal for a claim, and schedules the next one.
 async fn renew(engine: Engine, shared: Arc<Shared>, at: usize, claim: Arc<OwnedClaim>) {
     let (sent, period) = (Moment::now(), period(&claim));
     let next = match claim.renew(engine.store(), sent, period, !claim.is_ending()).await {
@@ -226,13 +226,13 @@ async fn renew(engine: Engine, shared: Arc<Shared>, at: usize, claim: Arc<OwnedC
         Some(RenewReply::Renewed | RenewReply::Restored) if !is_replicated(&engine, &claim).await => {
             Some(Instant::now() + period / 8)
         }
-        // A recovering call may take over an unknown outcome: keep asking to notice.
+        // A recovering call may take over an unknown outcome, so renewals continue in order to detect that.
         Some(RenewReply::Renewed | RenewReply::Restored | RenewReply::Unknown) => Some(sent.at + period),
-        // No clear answer: tried again, several times within what is left of the lease.
+        // The reply is missing or inconclusive. A short delay allows several retries before the lease expires.
         Some(RenewReply::Absent | RenewReply::Corrupt(_)) | None => Some(Instant::now() + period / 8),
     };
     let mut claims = shared.lock();
-    // Its place may be empty by now, or another claim's.
+    // The slab entry may have been removed, or reused for another claim.
     let Some(entry) = claims.slab.get_mut(at).filter(|entry| Arc::ptr_eq(&entry.claim, &claim)) else { return };
     entry.renew_at = next;
     if next.is_some_and(|next| claims.look_by(next)) {
@@ -251,7 +251,7 @@ async fn is_replicated(engine: &Engine, claim: &OwnedClaim) -> bool {
     engine.confirm_quietly(write, level, &claim.instruments).await.is_ok()
 }
 
-/// Three chances to renew within a lease.
+/// Returns the renewal interval: a third of the lease, so that one failed renewal does not let it expire.
 fn period(claim: &OwnedClaim) -> Duration {
     claim.lease.length() / 3
 }

@@ -182,7 +182,7 @@ impl Counted {
     }
 }
 
-/// Sets the gauges, and begins anew. An operation that was seen once is reported for good: as none, once it is gone.
+/// Sets the gauges and resets the counts. An operation that has no records left is reported as zero.
 fn report(counted: &mut HashMap<String, Counted>) {
     for (operation, counted) in counted {
         let Counted { by_status, oldest_unresolved, oldest_in_flight, most_attempts } = std::mem::take(counted);

@@ -1,24 +1,24 @@
-//! The canonical form, version 1, as bytes.
+//! Version 1 of the canonical byte encoding that is hashed into a fingerprint.
 //!
-//! A value is a tag and what the tag says follows:
+//! Each value is a one-byte tag followed by its content:
 //!
-//! | tag | follows |
+//! | tag | content |
 //! |---|---|
 //! | `-` none, `0` unit, `f`, `t` | nothing |
 //! | `?` | a none, or a `?` value: a `Some` that is not the same as its content |
-//! | `+` integer n ≥ 0, `~` integer −1 − n | a length, n in that many bytes, big end first, no leading zero |
-//! | `.` float | the eight bytes of an `f64`, big end first |
+//! | `+` integer n ≥ 0, `~` integer −1 − n | a length, n in that many bytes, big-endian, no leading zero |
+//! | `.` float | the eight bytes of an `f64`, big-endian |
 //! | `"` text, `#` bytes, `$` JSON text | a length, that many bytes |
 //! | `<` variant | a length, that many bytes of name, the content as a value |
 //! | `[` sequence | values, then `]` |
 //! | `{` map | keys and values, entries sorted by the bytes of their keys, then `]` |
-//! | `(` group: what a nested key says beyond its text | its place among the groups beside it, as an integer; values, then `]` |
+//! | `(` group: the non-key fields of a nested key | its index among its sibling groups, as an integer; values, then `]` |
 //!
-//! A length is one byte below 255, else 255 and eight bytes, little end first. So where a value ends is told by its own
-//! bytes (no form is a prefix of another), and different values have different forms. The decoder in the tests proves
-//! both.
+//! A length below 255 is one byte. A larger one is the byte 255 followed by eight little-endian bytes. The encoding is
+//! therefore prefix-free, and different values have different encodings. The tests check both properties with a
+//! decoder.
 
-/// A `Serialize` failed. Its message is dropped unread: it may hold data.
+/// The error for a failed `Serialize`. It discards the message, which may contain data.
 pub(super) use std::fmt::Error as Refused;
 use std::fmt::{self, Write as _};
 
@@ -41,21 +41,21 @@ pub(super) const MAP: u8 = b'{';
 pub(super) const GROUP: u8 = b'(';
 pub(super) const END: u8 = b']';
 
-/// Keeps our digests apart from other uses of BLAKE3 over like bytes.
+/// The BLAKE3 key, which separates these digests from other hashes of the same bytes.
 const DOMAIN: &[u8; 32] = b"idem fingerprint scheme 1       ";
 
-/// The first byte of a length that does not fit one.
+/// The marker that precedes an eight-byte length.
 const LONG: u8 = u8::MAX;
 
 /// A value being written in canonical form.
 pub(super) struct Canon {
     pub(super) bytes: Vec<u8>,
-    /// The entries of all maps being written, the innermost map's last: one allocation for a whole value, none for a
-    /// value without maps.
+    /// A stack of the entries of all open maps, innermost last. Sharing it avoids an allocation per map, and a value
+    /// without maps never allocates it.
     pub(super) entries: Vec<Entry>,
 }
 
-/// Where an entry of a map stands in the bytes.
+/// The offsets of a map entry in the output.
 pub(super) struct Entry {
     pub(super) start: usize,
     pub(super) key_end: usize,
@@ -73,7 +73,7 @@ impl Canon {
         digest
     }
 
-    /// Writes a part of a value, or nothing if its `Serialize` fails: whatever holds the part may go on without it.
+    /// Writes a nested value. If its `Serialize` fails, the output is rolled back, because the container may ignore the error.
     pub(super) fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Refused> {
         let (bytes, entries) = (self.bytes.len(), self.entries.len());
         value.serialize(&mut *self).inspect_err(|Refused| {
@@ -130,7 +130,7 @@ impl Canon {
         self.bytes.extend_from_slice(content);
     }
 
-    /// Writes a text as it is formatted, without a `String` in between.
+    /// Writes the `Display` output of `value` as text, without an intermediate `String`.
     pub(super) fn display(&mut self, value: &(impl fmt::Display + ?Sized)) -> fmt::Result {
         self.tag(TEXT);
         let at = self.bytes.len();
@@ -145,7 +145,7 @@ impl Canon {
         Ok(())
     }
 
-    /// The text at `start`, if a text and nothing else was written there.
+    /// Returns the string at `start`, which must be the last value written, or `None` if that value is not text.
     pub(super) fn text_at(&self, start: usize) -> Option<&str> {
         let text = match self.bytes.get(start..)? {
             [TEXT, LONG, long @ ..] => long.get(8..)?,
@@ -155,7 +155,7 @@ impl Canon {
         std::str::from_utf8(text).ok()
     }
 
-    /// Marks what was written at `start` as a `Some`, where its content alone would read as a `None`.
+    /// Tags the value at `start` as a `Some` if it would otherwise be ambiguous, as in `Some(None)`.
     pub(super) fn mark_some(&mut self, start: usize) {
         if let Some(&(NONE | SOME)) = self.bytes.get(start) {
             self.bytes.insert(start, SOME);
@@ -166,7 +166,7 @@ impl Canon {
         self.tag(SEQUENCE);
     }
 
-    /// No `Serialize` writes one.
+    /// Starts a group. No `Serialize` can produce this tag, so a group never collides with a value.
     pub(super) fn open_group(&mut self, place: u64) {
         self.tag(GROUP);
         self.unsigned(place.into());
@@ -176,14 +176,14 @@ impl Canon {
         self.tag(END);
     }
 
-    /// Sorts the entries from number `first` on, which end the bytes.
+    /// Sorts the entries from index `first` onward by key. They must be at the end of the output.
     pub(super) fn sort_entries(&mut self, first: usize) {
         let Self { bytes, entries } = self;
         let entries = &mut entries[first..];
         let Some(&Entry { start, .. }) = entries.first() else {
             return;
         };
-        // Equal keys (a map may write one twice) stay in their order.
+        // A map may write the same key twice. Such entries keep their order.
         entries.sort_unstable_by(|a, b| {
             let keys = bytes[a.start..a.key_end].cmp(&bytes[b.start..b.key_end]);
             keys.then(a.start.cmp(&b.start))

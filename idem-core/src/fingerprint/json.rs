@@ -1,12 +1,12 @@
-//! The values `serde_json` hands over under private names, because serde's data model has no word for them: `Number`
-//! with its feature `arbitrary_precision`, and `RawValue`. A feature that any crate of a build can switch on must not
-//! change a fingerprint.
+//! Normalizes the types that `serde_json` serializes as structs with private names, because serde's data model cannot
+//! express them: `RawValue`, and `Number` under `arbitrary_precision`. Any crate in a build can enable such a feature,
+//! so it must not change a fingerprint.
 
 use serde::Serialize as _;
 
 use super::canon::{Canon, JSON, Refused};
 
-/// What a private struct of `serde_json` holds as text.
+/// A private struct of `serde_json`, whose only field is JSON text.
 #[derive(Clone, Copy)]
 pub(super) enum Private {
     Number,
@@ -22,7 +22,7 @@ impl Private {
         }
     }
 
-    /// Replaces the text written at `start` by the value it means.
+    /// Replaces the JSON text at `start` with the value that it represents.
     pub(super) fn reread(self, canon: &mut Canon, start: usize) -> Result<(), Refused> {
         let Some(text) = canon.text_at(start).map(str::to_owned) else {
             return Ok(());
@@ -38,8 +38,8 @@ impl Private {
     }
 }
 
-/// Reads a number as `serde_json` does without the feature, except where that would lose digits of an integer: two
-/// amounts must not pass as one.
+/// Writes a number as `serde_json` would parse it without `arbitrary_precision`, unless an integer would lose digits.
+/// Two different amounts must not have the same fingerprint.
 fn number(canon: &mut Canon, text: &str) {
     if let Ok(value) = text.parse::<u64>() {
         return canon.unsigned(value.into());
@@ -49,8 +49,8 @@ fn number(canon: &mut Canon, text: &str) {
     }
     let float = text.parse().unwrap_or(f64::NAN);
     let is_integer = text.bytes().all(|byte| matches!(byte, b'-' | b'0'..=b'9'));
-    // Integers are written in full, or as JavaScript does: the digits that tell the float from its neighbours, then
-    // zeros.
+    // No digits are lost if the text is the float's exact value, or its shortest digits padded with zeros, as
+    // JavaScript prints it.
     let loses_digits = is_integer && text != format!("{float:.0}") && text != float.to_string();
     if float.is_finite() && !loses_digits {
         canon.float(float);
@@ -59,7 +59,7 @@ fn number(canon: &mut Canon, text: &str) {
     } else if let Ok(value) = text.parse::<i128>() {
         canon.signed(value);
     } else {
-        // No type of Rust holds it (1e400, eighty digits).
+        // No primitive type can represent the number, such as 1e400 or an 80-digit integer.
         canon.sized(JSON, text.as_bytes());
     }
 }
@@ -68,7 +68,7 @@ fn raw(canon: &mut Canon, text: &str) -> Result<(), Refused> {
     if let Ok(value) = serde_json::from_str::<serde_json::Value>(text) {
         return value.serialize(canon);
     }
-    // What `Value` cannot hold (too deep, 1e400) counts as it is written.
+    // JSON that `Value` cannot represent, such as very deep nesting or 1e400, is hashed verbatim.
     canon.sized(JSON, text.as_bytes());
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! From serde's data model to the canonical form.
+//! Maps serde's data model to the canonical form.
 
 use std::fmt;
 
@@ -10,11 +10,11 @@ use serde::ser::{
 use super::canon::{BYTES, Canon, Entry, FALSE, MAP, NONE, Refused, TRUE, UNIT, VARIANT};
 use super::json::Private;
 
-/// Of a type, a field or a variant.
+/// The name of a type, field or variant.
 type Name = &'static str;
 type Written = Result<(), Refused>;
 
-/// Serde has a method per width; a value has one form.
+/// Implements the numeric methods. A number has the same encoding whatever its width.
 macro_rules! integers {
     ($($method:ident $write:ident $type:ty),*) => {$(
         fn $method(self, value: $type) -> Written {
@@ -35,7 +35,7 @@ impl<'a> Serializer for &'a mut Canon {
     type SerializeStruct = Fields<'a>;
     type SerializeStructVariant = Fields<'a>;
 
-    // Types with two faces (addresses, dates, UUIDs) show the one a person reads and JSON carries.
+    // Types with two representations, such as addresses, dates and UUIDs, use the same one as in JSON.
     fn is_human_readable(&self) -> bool {
         true
     }
@@ -93,7 +93,7 @@ impl<'a> Serializer for &'a mut Canon {
         self.serialize_unit()
     }
 
-    // As text, so that a `String` argument may become an enum without a word to the callers, for whom nothing changed.
+    // Encoded as text, so that changing a `String` argument to an enum does not change the fingerprints of existing requests.
     fn serialize_unit_variant(self, _: Name, _: u32, variant: Name) -> Written {
         self.serialize_str(variant)
     }
@@ -102,7 +102,7 @@ impl<'a> Serializer for &'a mut Canon {
         value.serialize(self)
     }
 
-    // Not a map with one entry: the content may be a `None`, and the variant would vanish with it.
+    // Not encoded as a single-entry map, because the entry, including the variant name, would be dropped if its value is `None`.
     fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: Name, _: u32, variant: Name, value: &T) -> Written {
         self.sized(VARIANT, variant.as_bytes());
         value.serialize(self)
@@ -174,9 +174,9 @@ items! {
 /// A map being written.
 pub(super) struct Entries<'a> {
     canon: &'a mut Canon,
-    /// The number of its first entry in [`Canon::entries`].
+    /// The index of this map's first entry in [`Canon::entries`].
     first: usize,
-    /// Where the entry starts whose key was begun last, and where that key ends; gone once it has its value.
+    /// The start and end offsets of the key that is waiting for its value.
     open: Option<(usize, usize)>,
     sorted: bool,
 }
@@ -187,7 +187,7 @@ impl<'a> Entries<'a> {
         Self { first: canon.entries.len(), canon, open: None, sorted: true }
     }
 
-    /// Writes the value of the entry whose key stands at `start..key_end`.
+    /// Writes the value of the entry whose key is at `start..key_end`.
     fn value<T: Serialize + ?Sized>(&mut self, (start, key_end): (usize, usize), value: &T) -> Written {
         let written = self.canon.part(value);
         self.end_entry(start, key_end);
@@ -196,7 +196,7 @@ impl<'a> Entries<'a> {
 
     fn end_entry(&mut self, start: usize, key_end: usize) {
         let Canon { bytes, entries } = &mut *self.canon;
-        // A `None` is the same as no entry; after an error there is nothing.
+        // Drops the entry if its value failed to serialize, or is `None`, which is equivalent to an absent entry.
         if let [] | [NONE] = bytes[key_end..] {
             bytes.truncate(start);
             return;
@@ -230,7 +230,7 @@ impl SerializeMap for Entries<'_> {
         self.canon.part(key)?;
         match self.open.replace((start, self.canon.bytes.len())) {
             None => Ok(()),
-            // A key without a value: no map that anyone could mean.
+            // The previous key has no value, so the map is invalid.
             Some(_) => Err(Refused),
         }
     }

@@ -1,5 +1,5 @@
-//! A decoder of the canonical form, which proves it: what it reads back is the value that was written, so different
-//! values have different forms; and it ends where the value ends, so none is a prefix of another.
+//! Tests the canonical form with a decoder. Decoding returns the original value, so different values have different
+//! encodings. It also stops at the end of the value, so no encoding is a prefix of another.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::canon::{
     BYTES, Canon, END, FALSE, FLOAT, INTEGER, JSON, MAP, NEGATIVE, NONE, SEQUENCE, SOME, TEXT, TRUE, UNIT, VARIANT,
 };
 
-/// A value as the canonical form sees it.
+/// A value in the data model of the canonical form.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Seen {
     None,
@@ -31,8 +31,8 @@ enum Seen {
 }
 
 impl Seen {
-    /// The like-built value of the form: one sign per zero, one NaN, no absent entries, no `Some` that can be told
-    /// without.
+    /// Normalizes the value as the encoding does: one zero, one NaN, no `None` entries, and `Some` only where it is
+    /// needed to avoid ambiguity.
     fn canonical(self) -> Self {
         match self {
             Self::Float(bits) if f64::from_bits(bits).is_nan() => Self::Float(f64::NAN.to_bits()),
@@ -89,12 +89,12 @@ impl Serialize for Seen {
 
 const VARIANTS: [&str; 3] = ["", "A", "Ab"];
 
-/// Serde wants names that live for ever.
+/// Returns `name` as the `&'static str` that serde requires.
 fn variant(name: &str) -> &'static str {
     VARIANTS.into_iter().find(|known| *known == name).unwrap()
 }
 
-/// Reads one value; what is left belongs to others.
+/// Decodes one value, and returns it with the remaining bytes.
 fn decode(bytes: &[u8]) -> Option<(Seen, &[u8])> {
     let (&tag, rest) = bytes.split_first()?;
     Some(match tag {
@@ -159,7 +159,7 @@ fn sized(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(u64::from_le_bytes(*long).try_into().ok()?)
 }
 
-/// One form per number: a leading zero would be a second one.
+/// Decodes an integer. A leading zero is rejected, because each number must have exactly one encoding.
 fn number(digits: &[u8]) -> Option<u128> {
     (digits.first() != Some(&0)).then(|| digits.iter().fold(0, |number, &digit| number << 8 | u128::from(digit)))
 }
@@ -208,7 +208,7 @@ fn any_value() -> impl Strategy<Value = Seen> {
                 .prop_map(|(name, value)| Seen::Variant(name.to_owned(), Box::new(value))),
             prop::collection::vec(inner.clone(), 0..4).prop_map(Seen::Sequence),
             prop::collection::vec((inner.clone(), inner), 0..4).prop_map(|entries| {
-                // Two keys of one form would be one key of the map that is read back.
+                // Keys with the same encoding would merge in the decoded map.
                 let keyed = entries.into_iter().map(|(k, v)| (k.canonical(), v));
                 Seen::Map(keyed.collect())
             }),
@@ -219,7 +219,7 @@ fn any_value() -> impl Strategy<Value = Seen> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
-    /// For any two values: the same form exactly if they are the same.
+    /// Implies that two values have the same encoding only if they are equivalent.
     #[test]
     fn the_form_gives_the_value_back(value in any_value()) {
         prop_assert_eq!(seen(&value), value.canonical());
@@ -255,7 +255,7 @@ struct Formatted<'a>(&'a str);
 
 impl Serialize for Formatted<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        // In pieces, as formatting does.
+        // Writes the text in two pieces, as a `Display` implementation may.
         let mut halves = self.0.to_owned();
         let mut at = halves.len() / 2;
         while !halves.is_char_boundary(at) {
@@ -266,7 +266,7 @@ impl Serialize for Formatted<'_> {
     }
 }
 
-/// What `serde_json` hands over with features that this build may not have.
+/// Imitates a private struct of `serde_json`, because this build may lack the feature that produces it.
 struct Private(&'static str, &'static str);
 
 impl Serialize for Private {
@@ -285,11 +285,11 @@ fn a_number_kept_as_text_is_the_number() {
     assert_eq!(number("18446744073709551615"), seen(&u64::MAX));
     assert_eq!(number("-9223372036854775808"), seen(&i64::MIN));
     assert_eq!(number("-1"), seen(&-1));
-    // What `serde_json` reads as floats without the feature.
+    // Without `arbitrary_precision`, `serde_json` parses these as floats.
     assert_eq!(number("18446744073709551616"), seen(&18_446_744_073_709_551_616.0_f64));
     assert_eq!(number("100000000000000000000"), seen(&1e20));
     assert_eq!(number("123456789012345680000"), seen(&123_456_789_012_345_680_000.0_f64));
-    // What it would read wrong.
+    // These would lose digits as floats.
     assert_eq!(number("18446744073709551617"), seen(&18_446_744_073_709_551_617_u128));
     assert_eq!(number("-9223372036854775809"), seen(&-9_223_372_036_854_775_809_i128));
     let digits = "1234567890".repeat(8);
@@ -348,7 +348,7 @@ fn a_key_without_a_value_is_refused() {
     assert!(Half(false).serialize(&mut Canon::new()).is_err());
 }
 
-/// Fails, with the data in its message.
+/// Fails to serialize, with sensitive data in the error message.
 #[derive(Clone, Copy)]
 struct Failing;
 

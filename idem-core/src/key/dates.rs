@@ -1,12 +1,13 @@
-//! Dates and instants of other crates as keys. A date is written as its crate writes it, and an instant always in UTC.
+//! `IdempotencyKey` for the date and time types of other crates. Dates use their `Display` format, and instants are
+//! converted to UTC.
 
 use std::fmt;
 
 use crate::key::{IdempotencyKey, KeyWriter};
 
-/// `2026-01-31T23:59:59.5`, with as much of a fraction as there is, and `Z` for an instant.
+/// Appends a part such as `2026-01-31T23:59:59.5`, without trailing zeros in the fraction. `zone` is `Z` for an instant.
 fn write(key: &mut KeyWriter, date: impl fmt::Display, time: [u32; 3], nanos: u32, zone: &str) {
-    // Chrono counts a leap second as more nanoseconds of the second before it.
+    // chrono represents a leap second as an extra billion nanoseconds in the preceding second.
     let [hour, minute, second] = [time[0], time[1], time[2] + nanos / 1_000_000_000];
     let fraction = format!(".{:09}", nanos % 1_000_000_000);
     let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
@@ -24,7 +25,7 @@ fn dated(key: &mut KeyWriter, part: impl fmt::Display) {
     key.part(part);
 }
 
-/// Keys that are written by an expression.
+/// Implements `IdempotencyKey` for each type, with the given expression as `write_key`.
 #[cfg(any(feature = "chrono", feature = "jiff", feature = "time"))]
 macro_rules! keys {
     ($($type:ty: |$value:ident, $key:ident| $write:expr;)*) => {$(
@@ -75,7 +76,7 @@ mod of_time {
         UtcDateTime: |at, key| date_time(at.date(), at.as_hms_nano(), key, "Z");
         OffsetDateTime: |at, key| match at.checked_to_offset(UtcOffset::UTC) {
             Some(utc) => date_time(utc.date(), utc.to_hms_nano(), key, "Z"),
-            // In UTC it is beyond the calendar.
+            // The instant is out of range after conversion to UTC.
             None => key.missing(),
         };
     }

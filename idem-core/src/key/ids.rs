@@ -1,4 +1,4 @@
-//! Identifiers of other crates as keys, as the text that they are known by.
+//! `IdempotencyKey` for UUIDs and ULIDs, which use their canonical text form.
 
 use crate::key::{IdempotencyKey, KeyWriter};
 

@@ -1,4 +1,4 @@
-//! `resolve`: say what became of an attempt, as a person or a job found out. In Lua: `resolve.lua`.
+//! `resolve`: records an outcome that an operator has determined. In Lua: `resolve.lua`.
 
 use crate::identity::Identity;
 use crate::record::{Corrupt, Ending, Fence, Kept, Origin, Owner, Record, State};

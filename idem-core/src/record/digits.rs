@@ -1,7 +1,7 @@
 //! Numbers as fixed-width text that sorts as the numbers do.
 //!
-//! A Lua number is a double and loses digits above 2^53, so numbers cross the border to scripts as text. The alphabet is
-//! URL-safe base64 put into ASCII order; a script compares and raises such text byte by byte (`lua/claim.lua`).
+//! Lua numbers are doubles, which lose precision above 2^53, so numbers are passed to scripts as text. The alphabet is
+//! URL-safe base64 in ASCII order, so a script can compare and increment the text byte by byte (`lua/claim.lua`).
 
 /// The digits, in ASCII order.
 pub(crate) const ALPHABET: &[u8; 64] = b"-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz";
@@ -19,12 +19,12 @@ const VALUES: [u8; 256] = {
     values
 };
 
-/// `value` in exactly `N` digits, the most significant first.
+/// Encodes `value` as exactly `N` digits, most significant first.
 pub(crate) fn write<const N: usize>(value: u128) -> [u8; N] {
     std::array::from_fn(|at| ALPHABET[(value >> (BITS * (N - 1 - at)) & 0x3f) as usize])
 }
 
-/// The number that `text` spells, or `None` if a byte is no digit or the number is over 128 bits.
+/// Decodes a number. Returns `None` if `text` contains an invalid digit or the number exceeds 128 bits.
 pub(crate) fn read(text: &[u8]) -> Option<u128> {
     text.iter().try_fold(0_u128, |value, &byte| {
         let digit = VALUES[byte as usize];

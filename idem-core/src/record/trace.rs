@@ -1,4 +1,4 @@
-//! The trace context that may stand before a kept payload.
+//! The optional trace context that precedes a stored payload.
 
 use super::digits;
 
@@ -18,7 +18,7 @@ const SPAN_ID: usize = 11;
 const FLAGS: usize = 2;
 
 impl TraceContext {
-    /// How many bytes of text it takes.
+    /// The length of the text form in bytes.
     pub(super) const WIDTH: usize = TRACE_ID + SPAN_ID + FLAGS;
 
     pub(super) fn to_text(self) -> [u8; Self::WIDTH] {
@@ -29,7 +29,7 @@ impl TraceContext {
         text
     }
 
-    /// `None` of what is none.
+    /// Parses a trace context, or returns `None` if it is malformed.
     pub(super) fn from_text(text: &[u8]) -> Option<Self> {
         let (trace_id, rest) = text.split_at_checked(TRACE_ID)?;
         let (span_id, flags) = rest.split_at_checked(SPAN_ID)?;

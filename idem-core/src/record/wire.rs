@@ -1,4 +1,4 @@
-//! How a record is written as bytes. `docs/decisions/record-layout.md` describes it, and the tests pin it.
+//! The byte format of a record. `docs/decisions/record-layout.md` describes it, and the tests pin it.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use super::{Corrupt, Fence, Kept, Origin, Owner, Record, State, Token, TraceCont
 /// The format version that this release writes, and the only one it reads.
 const VERSION: u8 = b'1';
 
-/// Where a field stands in the header.
+/// The byte range of a header field.
 #[derive(Clone, Copy)]
 pub(super) struct Field(usize, usize);
 
@@ -32,7 +32,7 @@ impl Field {
 pub(super) const FENCE: Field = Field(4, 15);
 pub(super) const ATTEMPT: Field = Field(15, 18);
 const FINGERPRINT: Field = Field(18, FINISHED);
-/// Finished records end their header here.
+/// The header length of a finished record.
 const FINISHED: usize = 40;
 pub(super) const TOKEN: Field = Field(FINISHED, 62);
 const FLOOR: Field = Field(62, 75);
@@ -40,7 +40,7 @@ const ORIGIN: usize = 75;
 const UNFINISHED: usize = 76;
 
 const NO_CODEC: u8 = b'-';
-/// Instead of a fingerprint's scheme: the record is bound to no arguments.
+/// Replaces the fingerprint scheme in a record whose key is not bound to any arguments.
 const OPEN: u8 = b'-';
 
 impl Record {
@@ -72,7 +72,7 @@ impl Record {
             return Bytes::copy_from_slice(&header);
         }
         let trace = kept.and_then(Kept::written_trace).map(TraceContext::to_text);
-        // An exact capacity spares `Bytes` a second allocation.
+        // `concat` allocates the exact capacity, which saves `Bytes` a second allocation.
         [&header[..FINISHED], trace.as_ref().map_or(&[], |trace| &trace[..]), payload].concat().into()
     }
 
@@ -106,7 +106,7 @@ impl Record {
         let number = |field: Field| digits::read(field.of(bytes)).ok_or(Corrupt::Unreadable);
         let fingerprint = match (scheme, &state) {
             (SCHEME, _) => Some(Fingerprint::from_bytes(number(FINGERPRINT)?.to_be_bytes())),
-            // Never after an attempt that may have had its effect: that one had it with the arguments it was bound to.
+            // Only valid after a rejection. If an attempt may have had a side effect, the key stays bound to its arguments.
             (OPEN, State::Released(owner))
                 if owner.origin == Origin::AfterRejection
                     && FINGERPRINT.of(bytes).iter().all(|&digit| digit == OPEN) =>
@@ -148,7 +148,7 @@ fn translate_origin(bytes: &[u8]) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(&record))
 }
 
-/// `number` in as many decimal digits as the floor has: it is the one number that a script counts with.
+/// Encodes the floor as fixed-width decimal, because it is the only number that scripts use in arithmetic.
 fn decimal(mut number: u64) -> [u8; FLOOR.width()] {
     let mut text = [b'0'; FLOOR.width()];
     for digit in text.iter_mut().rev() {
@@ -159,7 +159,7 @@ fn decimal(mut number: u64) -> [u8; FLOOR.width()] {
 }
 
 impl Kept {
-    /// The trace context, where there is a codec whose letter can tell of it.
+    /// Returns the trace context to store. The codec letter signals its presence, so a result without a codec has none.
     fn written_trace(&self) -> Option<TraceContext> {
         self.trace.filter(|_| self.codec.is_some())
     }
@@ -185,7 +185,7 @@ impl Kept {
     }
 }
 
-/// The letter of a codec whose payload stands behind a trace context.
+/// Returns the codec letter that indicates a trace context before the payload.
 const fn traced_letter(codec: Codec) -> u8 {
     match codec {
         Codec::Json => b'k',

@@ -1,4 +1,4 @@
-//! The trait that most authors of a store implement: one method that reads, decides and writes, and one that lists.
+//! `RecordStore`, which implements `Store` on top of an atomic read-modify-write method and a listing method.
 
 use std::fmt;
 use std::future::Future;
@@ -118,7 +118,7 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
         let _ = timeout;
     }
 
-    /// [`update`](Self::update) on behalf of a call or an operator. Not public API.
+    /// Like [`update`](Self::update), with a hint about the request that caused it. Not public API.
     #[doc(hidden)]
     fn update_hinted<R: Send>(
         &self,
@@ -135,7 +135,7 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum UpdateHint<'a, R> {
-    /// A write that yields to an open transaction. `locked` makes the reply for a key that one holds.
+    /// A write that yields to an open transaction. `locked` creates the reply for when a transaction holds the key.
     Claim {
         locked: fn() -> R,
     },
@@ -190,7 +190,7 @@ impl<S: RecordStore> Store for S {
     }
 
     async fn read(&self, identity: &Identity) -> Result<Reading, StoreError> {
-        // In this order, a transaction that commits between the two requests is seen by both instead of neither.
+        // The lock is checked first, so a transaction that commits between the two requests is seen by both instead of neither.
         let is_locked = self.check_locked(identity).await?;
         let reply = self.update(identity, |stored| Step::unchanged(protocol::read(stored))).await;
         Ok(Reading { is_locked, ..or_corrupt(reply, Reading::from)? })
@@ -226,7 +226,7 @@ impl<S: RecordStore> Store for S {
     }
 }
 
-/// A record that can't be read is a reply of each verb, not a failure of the store.
+/// Converts a corrupt record into the protocol step's own reply, because it is not a failure of the store.
 fn or_corrupt<R>(answer: Result<R, StoreError>, reply: fn(Corrupt) -> R) -> Result<R, StoreError> {
     match answer {
         Err(StoreError::Corrupt(corrupt)) => Ok(reply(corrupt)),
@@ -234,7 +234,8 @@ fn or_corrupt<R>(answer: Result<R, StoreError>, reply: fn(Corrupt) -> R) -> Resu
     }
 }
 
-/// To the owner of a claim, a record of a newer release is another claim's.
+/// Like `or_corrupt`, but returns `newer` for a record in an unknown format version. The owner cannot have written that
+/// record, so it belongs to another claim.
 fn or_newer<R>(answer: Result<R, StoreError>, newer: R, reply: fn(Corrupt) -> R) -> Result<R, StoreError> {
     match answer {
         Err(StoreError::Corrupt(Corrupt::UnknownVersion)) => Ok(newer),

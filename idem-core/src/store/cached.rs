@@ -1,4 +1,4 @@
-//! A store that answers repeats from this process's memory.
+//! A store wrapper that replays duplicates from an in-process cache.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -47,22 +47,22 @@ pub struct CachedStore<S> {
     epoch: RwLock<u64>,
 }
 
-/// The identities with a claim in flight. Each receiver wakes when that claim ends. Each receiver is told when its claim has an answer, or has given up.
+/// The identities with a claim in flight. Each receiver wakes when that claim gets a reply, fails or is cancelled.
 type Asking = HashMap<Identity, watch::Receiver<()>>;
 
-/// A record as this process wrote it or was told after `since`.
+/// A record that this process wrote or received, through a request that was sent at `since`.
 #[derive(Clone)]
 struct Cached {
     record: Record,
     since: Instant,
-    /// How long it lives from then on, in milliseconds. `None` if only the store knows.
+    /// The record's TTL at `since` in milliseconds, or `None` if the store did not report it.
     life: Option<u64>,
 }
 
 #[derive(Clone)]
 struct Weight;
 
-/// About what an entry takes beside its key and its result.
+/// The approximate size of an entry, excluding its key and result.
 const ENTRY_BYTES: usize = 300;
 
 impl Weighter<Identity, Cached> for Weight {
@@ -100,14 +100,14 @@ impl<S: Store> CachedStore<S> {
         }
     }
 
-    /// The reply to `request`, if the cache has it.
+    /// Returns the reply to `request` if a fresh cache entry determines it.
     fn known(&self, request: &Claim) -> Option<ClaimReply> {
         let known = self.records.get(&request.identity)?;
         let age = known.since.elapsed();
         if age < self.max_age { known.reply(request, age) } else { None }
     }
 
-    /// The turn to ask about `identity`. `None` after another claim had it.
+    /// Registers a claim for `identity` as in flight. If another one already is, waits for it to end and returns `None`.
     async fn turn<'a>(&'a self, identity: &'a Identity) -> Option<Turn<'a>> {
         let mut other = match lock(&self.asking).entry(identity.clone()) {
             Entry::Occupied(other) => other.get().clone(),
@@ -117,13 +117,13 @@ impl<S: Store> CachedStore<S> {
                 return Some(Turn { asking: &self.asking, identity, _end: end });
             }
         };
-        // Nothing is ever sent: the sender is dropped.
+        // No value is ever sent. This returns when the sender is dropped.
         let _ = other.changed().await;
         None
     }
 }
 
-/// Lets the claims go on that wait for this one, when it is dropped.
+/// A guard for a claim in flight. Dropping it wakes the claims that are waiting for the same identity.
 struct Turn<'a> {
     asking: &'a Mutex<Asking>,
     identity: &'a Identity,
@@ -151,7 +151,7 @@ fn lock(asking: &Mutex<Asking>) -> MutexGuard<'_, Asking> {
 }
 
 impl Cached {
-    /// The record that the store has after this reply to a claim.
+    /// Derives the stored record from the reply to a claim. Returns `None` unless the claim was acquired or replayed.
     fn after(told: &ClaimReply, request: &Claim, since: Instant) -> Option<Self> {
         match told {
             ClaimReply::Acquired(grant) => {
@@ -210,14 +210,14 @@ impl<S: Store> Store for CachedStore<S> {
                     let life = before.life.map(|life| life.saturating_sub(age)).filter(|left| *left > 0);
                     self.insert(&request.identity, Cached { life, ..known }, epoch);
                 }
-                // A claim that recognised itself has no new lease.
+                // A retried claim that found its own record did not get a new lease, so the entry is unchanged.
                 Some(_) => {}
             }
         }
         Ok(reply)
     }
 
-    /// A renewal is not remembered: its answer can arrive after that of the completion.
+    /// Renewals are not cached, because a renewal's reply can arrive after that of the completion.
     async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {
         self.store.renew(request).await
     }

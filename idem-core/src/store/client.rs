@@ -21,7 +21,7 @@ impl Client {
         Self { store, timeout }
     }
 
-    /// To be asked through [`send`](Self::send).
+    /// Returns the underlying store. Wrap its requests in [`send`](Self::send) to apply the timeout and record metrics.
     pub(crate) fn store(&self) -> &dyn AnyStore {
         &*self.store
     }
@@ -30,7 +30,7 @@ impl Client {
         self.timeout
     }
 
-    /// The time limit of a request that carries up to `bytes` of a result: large results take their time on the network.
+    /// Returns the timeout for a request that transfers up to `bytes` of a result. Large results get extra time.
     pub(crate) fn timeout_for(&self, bytes: usize) -> Duration {
         self.timeout + transfer_time(bytes)
     }
@@ -53,8 +53,8 @@ impl Client {
         }
     }
 
-    /// Waits for the store's answer to a request that is `sent` now, but no longer than `limit`. The caller knows the time:
-    /// reading the clock again would be a good part of a call in memory.
+    /// Waits up to `limit` for a reply, and records its latency. The caller passes the current time as `sent`, because
+    /// reading the clock again would be a significant part of the cost of an in-memory call.
     #[expect(clippy::manual_async_fn, reason = "the future of an async function would hold its arguments twice")]
     pub(crate) fn send<R>(
         verb: &'static str,

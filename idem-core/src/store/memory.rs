@@ -1,4 +1,4 @@
-//! A store in this process: the protocol under a lock.
+//! An in-memory store, which applies the protocol under a mutex.
 
 mod entries;
 
@@ -26,7 +26,7 @@ pub struct MemoryStore {
     entries: Mutex<Entries>,
 }
 
-/// The cause of a claim that found no room.
+/// The cause of a claim's failure when the store is full.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the in-memory store is full of records that are in flight or have an unknown outcome; \
@@ -68,7 +68,7 @@ impl MemoryStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        // A step writes after all that can panic, so poisoned entries are still consistent.
+        // A step writes only after everything that can panic, so the entries are consistent even if the mutex is poisoned.
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -106,7 +106,7 @@ impl RecordStore for MemoryStore {
         if fits { Ok(reply) } else { Err(StoreError::Unavailable(Full.into())) }
     }
 
-    /// All at once: there is nobody to hold up.
+    /// Returns all matching records in one page, because there is no server that a long scan could block.
     async fn page(&self, request: &List) -> Result<Page, StoreError> {
         let now = Instant::now();
         let prefix = request.name.as_deref().map(Identity::prefix_of).unwrap_or_default();

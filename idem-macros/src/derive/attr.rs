@@ -1,4 +1,4 @@
-//! `#[idem(…)]`: on a field, on a variant, on the type.
+//! Parses `#[idem(…)]` on fields, variants and types.
 
 use proc_macro2::Span;
 use syn::ext::IdentExt;
@@ -65,7 +65,7 @@ impl OfVariant {
         }
     }
 
-    /// What the variant is called in the key, and where that is said.
+    /// Returns the variant's name in the key, and the span that defines it.
     pub(super) fn name(&self, ident: &Ident) -> (String, Span) {
         match &self.rename {
             Some(Given { value, .. }) => (value.value(), value.span()),
@@ -89,12 +89,12 @@ impl OfType {
     }
 }
 
-/// Hands each keyword in `#[idem(…)]` to `read`, and what follows it.
+/// Calls `read` with each keyword in `#[idem(…)]` and the input that follows it.
 fn each(attrs: &[Attribute], mut read: impl FnMut(Ident, ParseStream<'_>) -> Result<()>) -> Result<()> {
     for attr in attrs.iter().filter(|attr| attr.path().is_ident("idem")) {
         attr.parse_args_with(|input: ParseStream<'_>| {
             while !input.is_empty() {
-                // `crate` is a keyword, so a plain `Ident` would not do.
+                // `crate` is a keyword, which `Ident::parse` rejects.
                 read(input.call(Ident::parse_any)?, input)?;
                 if !input.is_empty() {
                     input.parse::<Token![,]>()?;

@@ -1,4 +1,4 @@
-//! The implementation that `#[derive(IdempotencyKey)]` stands for.
+//! Generates the implementation for `#[derive(IdempotencyKey)]`.
 //!
 //! ```text
 //! #[derive(IdempotencyKey)]
@@ -32,7 +32,7 @@
 //! }
 //! ```
 //!
-//! A struct with a single key field is the same key as that field: `IdempotencyKey::write_key(field_0, key)`.
+//! A struct with a single key field has the same key as that field: `IdempotencyKey::write_key(field_0, key)`.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
@@ -67,7 +67,7 @@ pub(super) fn expand(derived: &Derived) -> TokenStream {
     }
 }
 
-/// An implementation that is there and never runs.
+/// Generates a stub implementation to accompany a compile error. It never runs.
 pub(super) fn fallback(krate: &Path, ident: &Ident, generics: &Generics) -> TokenStream {
     let (impl_generics, type_generics, where_clause) = generics.split_for_impl();
     quote! {
@@ -80,7 +80,7 @@ pub(super) fn fallback(krate: &Path, ident: &Ident, generics: &Generics) -> Toke
     }
 }
 
-/// `Self::Paid { order: field_0, .. } => { … }`.
+/// Generates a match arm of `write_key`: `Self::Paid { order: field_0, .. } => { … }`.
 fn key(krate: &Path, shape: &Shape) -> TokenStream {
     let here = Span::mixed_site();
     let pattern = pattern(shape, shape.key.iter());
@@ -95,7 +95,7 @@ fn key(krate: &Path, shape: &Shape) -> TokenStream {
     quote_spanned!(here=> #pattern => { #name #(#parts)* })
 }
 
-/// `Self::Paid { order: field_0, cents: field_1, .. } => …`.
+/// Generates a match arm of `fingerprint`: `Self::Paid { order: field_0, cents: field_1, .. } => …`.
 fn rest(krate: &Path, shape: &Shape) -> TokenStream {
     let here = Span::mixed_site();
     let pattern = pattern(shape, shape.key.iter().chain(shape.rest.iter().flatten()));
@@ -122,7 +122,7 @@ fn pattern<'a>(shape: &'a Shape, fields: impl Iterator<Item = &'a Field>) -> Tok
     quote!(#path { #(#fields)* .. })
 }
 
-/// What the types of fields have to be, where that depends on the type's parameters.
+/// Returns the trait bounds for the fields whose types use a type parameter.
 fn bounds(derived: &Derived) -> Vec<WherePredicate> {
     let krate = &derived.krate;
     let is_generic = |field: &&Field| {

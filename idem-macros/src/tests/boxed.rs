@@ -1,4 +1,4 @@
-//! What `#[async_trait]` hands on.
+//! Tests of functions that `#[async_trait]` has rewritten.
 
 use quote::quote;
 

@@ -1,4 +1,4 @@
-//! `#[derive(IdempotencyKey)]`: what it stands for, and the sentence of each mistake.
+//! Tests of the expansion and error messages of `#[derive(IdempotencyKey)]`.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -8,7 +8,7 @@ fn expand(item: TokenStream) -> String {
     prettyplease::unparse(&syn::parse2(tokens).expect("items"))
 }
 
-/// The sentence, beside an implementation that never runs.
+/// Returns the error message, and asserts that a stub implementation accompanies it.
 fn error(item: TokenStream) -> String {
     let expansion = expand(item);
     assert!(expansion.contains("::core::unreachable!()"), "{expansion}");

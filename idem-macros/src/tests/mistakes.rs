@@ -1,4 +1,4 @@
-//! The sentence of each mistake. That it is told once and at the right place is shown by `tests/hygiene/tests/ui`.
+//! Tests of the error messages. `tests/hygiene/tests/ui` checks that each is reported once, and at the right span.
 
 use proc_macro2::TokenStream;
 use quote::quote;

@@ -1,4 +1,4 @@
-//! Each test has a host of its own, and says when it is suspended.
+//! A simulated host for each test thread, which the test can suspend.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
@@ -15,17 +15,17 @@ pub(super) fn host<T>(ask: impl FnOnce(&Host) -> T) -> T {
     HOST.with(ask)
 }
 
-/// Counts from the moment at which this process first asked, like the monotonic clock beside it.
+/// Returns the monotonic time since the first call, plus this thread's simulated suspensions.
 pub(super) fn boot_time() -> Option<Duration> {
     static START: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
     START.get_or_init(std::time::Instant::now).elapsed().checked_add(SUSPENDED.get())
 }
 
-/// Pretends that this test's host was suspended.
+/// Simulates a suspension of this test's host.
 pub(crate) fn suspend(time: Duration) {
-    // Both clocks are first read before any suspension.
+    // The baseline must be taken before the first suspension.
     super::start();
     SUSPENDED.set(SUSPENDED.get() + time);
-    // The wall clock went on.
+    // The wall clock advances during a real suspension, which makes the next call check again.
     host(|host| host.looked_in.store(0, Ordering::Relaxed));
 }

@@ -1,11 +1,11 @@
 use crate::key::{IdempotencyKey, Key};
 
-/// The key as a person reads it: colons stand for themselves.
+/// Returns the key's text with its colons unescaped.
 fn text(value: impl IdempotencyKey) -> String {
     Key::of(&value).expect("a valid key").as_str().replace("%3A", ":")
 }
 
-/// Instants, and what they read as.
+/// Unix seconds, nanoseconds and the expected key.
 const INSTANTS: [(i64, u32, &str); 10] = [
     (0, 0, "1970-01-01T00:00:00Z"),
     (-1, 999_999_999, "1969-12-31T23:59:59.999999999Z"),

@@ -7,7 +7,7 @@ use crate::clock::Instant;
 use crate::protocol::Stored;
 use crate::record::{Record, State};
 
-/// How many expired records each new one removes. More than one, so that the store shrinks after a burst.
+/// The number of expired records to remove for each new one. It is more than one, so that the store shrinks after a burst.
 const SWEEP: usize = 4;
 
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub(super) struct Entries {
 struct Entry {
     record: Record,
     ends: Instant,
-    /// The number of the write that stored this record.
+    /// The sequence number of the write that stored this record.
     write: u64,
 }
 
@@ -39,7 +39,7 @@ impl Entries {
         Self { capacity: Some(capacity), ..Self::default() }
     }
 
-    /// Counts expired records too, until they are removed.
+    /// Returns the number of records, including expired ones that have not been removed yet.
     pub(super) fn len(&self) -> usize {
         self.by_text.len()
     }
