@@ -123,7 +123,7 @@ impl<C: ClientContext + 'static> Run<C> {
                 return Ok(selection.report);
             }
         }
-        let counts = checks::destinations(&self.inspector, &backlogs, &mut selection, &self.runtime)?;
+        let counts = checks::destinations(&self.inspector, &self.route, &backlogs, &mut selection, &self.runtime)?;
         if selection.is_dry_run() {
             for waiting in backlogs.iter().flat_map(|backlog| backlog.waiting.values()) {
                 selection.take(waiting.letter);

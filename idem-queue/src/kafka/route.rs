@@ -111,7 +111,7 @@ impl Route {
         recipient.is_some_and(|(topic, group)| topic == &*receipt.partition.topic && group != self.group)
     }
 
-    fn return_topic(&self) -> &str {
+    pub(super) fn return_topic(&self) -> &str {
         self.redrive_topic.as_ref().unwrap_or(&self.topic)
     }
 }

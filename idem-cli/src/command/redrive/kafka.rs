@@ -34,10 +34,11 @@ pub(super) struct Args {
     dead_letter_topic: Option<String>,
     /// The topic that the consumers name in `Kafka::redrive_topic`
     ///
-    /// Deploy them with it first, because nothing else reads the copies.
+    /// Deploy them with it first, because nothing else reads the copies. A dead letter whose consumer had a redrive topic
+    /// always returns to that one, so the command stops if you name another or none.
     #[arg(long, value_name = "TOPIC")]
     redrive_topic: Option<String>,
-    /// Continue if the group seems not to exist, or if the topic cannot be checked for compaction
+    /// Continue if the group seems not to exist, a dead letter returns to another topic, or compaction cannot be checked
     ///
     /// On a compacted topic, a copy replaces the newer records of its key for every reader. A topic that is known to be
     /// compacted is always refused.
@@ -61,6 +62,8 @@ pub(super) async fn run(_: &Args, _: &Session<'_>, _: &mut Output) -> Result<(),
 
 #[cfg(feature = "kafka")]
 pub(super) async fn run(args: &Args, session: &Session<'_>, out: &mut Output) -> Result<(), Error> {
+    // This disables OpenSSL's clean-up at exit, which crashes a librdkafka thread that is still connecting.
+    openssl_sys::init();
     let last_error = client::LastError::default();
     let config = client::config(args.config.as_deref(), args.broker.as_deref(), args.group.as_deref())?;
     let mut source = idem::queue::Kafka::with_context(&config, &args.topic, last_error.clone())
@@ -78,8 +81,7 @@ pub(super) async fn run(args: &Args, session: &Session<'_>, out: &mut Output) ->
         session.print(&preview, out)?;
     }
     if !args.ignore_warnings && !preview.warnings.is_empty() {
-        return Err(session
-            .fail(&format!("{} (see --ignore-warnings and --redrive-topic in --help)", preview.warnings.join("; "))));
+        return Err(session.fail(&format!("{} (see --help)", preview.warnings.join("; "))));
     }
     for warning in &preview.warnings {
         out.remark(&format!("warning: {warning}"));

@@ -63,6 +63,17 @@ async fn wrong_names_and_a_compacted_topic_are_errors() {
 }
 
 #[tokio::test]
+async fn dead_letters_that_return_to_an_unnamed_topic_stop_the_command() {
+    let (command, shell) = (create("rollback", "delete"), Shell::new(""));
+    SERVER.create_topic("rollback.own", 1, &[]).unwrap();
+    let letter = letters(1, "crashed").remove(0).with_header("idem-dead-group", "rollback");
+    publish("rollback.dead", &[letter.with_header("idem-dead-redrive-topic", "rollback.own")]).await;
+    shell.prints(1, &format!("{command} --yes"), r#"return to the topic "rollback.own""#);
+    assert_eq!(length("rollback.own")(), 0);
+    shell.prints(0, &format!("{command} --redrive-topic rollback.own --yes"), "Moved 1");
+}
+
+#[tokio::test]
 async fn a_properties_file_logs_in_and_an_unchecked_topic_needs_consent() {
     let (_, shell) = (create("secured", "delete"), Shell::new(""));
     publish("secured.dead", &letters(2, "crashed")).await;

@@ -27,6 +27,7 @@ struct Copies {
 /// A dry run reports as warnings what would fail a real one.
 pub(super) fn destinations<C: ClientContext + 'static>(
     inspector: &Inspector<C>,
+    route: &Route,
     backlogs: &[Backlog],
     selection: &mut Selection,
     runtime: &Handle,
@@ -41,6 +42,13 @@ pub(super) fn destinations<C: ClientContext + 'static>(
     }
     let mut counts = BTreeMap::new();
     for (topic, copies) in topics {
+        // After a rollback, no consumer may be reading the redrive topic of the version that wrote the dead letters.
+        if *topic != *route.return_topic() {
+            selection.report.warnings.push(format!(
+                "some dead letters return to the topic {topic:?}, which their consumer chose; check that the group still \
+                 reads it, and name it as the redrive topic"
+            ));
+        }
         let checked =
             inspector.partitions(&topic).map_err(|error| format!("topic {topic:?}: {error}")).and_then(|count| {
                 let is_compacted = if copies.have_keys { inspector.is_compacted(&topic, runtime) } else { Some(false) };
