@@ -27,8 +27,8 @@ const TARGET_LATENCY: f32 = 0.3;
 pub(super) const MAX_WAIT: u32 = 30;
 /// New calls get no slot while more large results than this wait on their runtime.
 const MAX_BACKLOG: usize = 1024;
-/// The score at which an operation's new calls are refused. One sample adds at most a third of it.
-const MAX_SCORE: i64 = 24;
+/// The lowest score at which an operation's new calls are refused.
+const MIN_THRESHOLD: i64 = 24;
 /// The memory for deferred writes, in bytes. Beyond it, claims fail.
 const BUDGET: usize = 256 << 20;
 
@@ -57,7 +57,6 @@ pub(super) struct Admission {
 }
 
 type Shards = BTreeMap<u64, Shard>;
-type Pressures = BTreeMap<Cow<'static, str>, Pressure>;
 type Verdict<T = ()> = Result<T, StoreError>;
 type Ticket = oneshot::Receiver<Verdict<Slot>>;
 
@@ -68,7 +67,7 @@ struct Shard {
     /// The slots in use, by priority.
     in_use: [u16; 6],
     queues: HashMap<(Priority, Id), Queue>,
-    pressure: Pressures,
+    pressure: BTreeMap<Cow<'static, str>, Pressure>,
     last_reply: Option<Instant>,
     last_slow_reply: Option<Instant>,
     /// When the first request failed since the last reply.
@@ -130,7 +129,7 @@ impl Admission {
         let shard = shards.entry(id).or_default();
         let fronts = shard.queues.iter().filter_map(|(key, queue)| queue.waiters.front().filter(|_| key.1 == runtime));
         let is_long = fronts.map(|waiter| now - waiter.arrived).max() > Some(self.timeout / 10);
-        if is_long && self.refuses(&mut shard.pressure, priority, of, now) {
+        if is_long && self.refuses(shard, priority, of, now) {
             drop(slot.send(Err(Overloaded::Refused.into())));
         } else {
             let queue = shard.queues.entry((priority, runtime)).or_default();
@@ -141,16 +140,20 @@ impl Admission {
     }
 
     /// Samples an operation's callers while the queue is long, and returns whether to refuse its request.
-    fn refuses(&self, all: &mut Pressures, priority: Priority, of: &Instruments, now: Instant) -> bool {
-        let pressure = all.entry(of.operation().clone()).or_default();
+    fn refuses(&self, shard: &mut Shard, priority: Priority, of: &Instruments, now: Instant) -> bool {
+        let pressure = shard.pressure.entry(of.operation().clone()).or_default();
         if pressure.next_sample <= Some(now) {
+            // Callers that are still waiting count too, or a few that give up would get a whole batch refused.
+            let waiting: usize = shard.queues.values().map(|queue| queue.waiters.len()).sum();
+            let threshold = MIN_THRESHOLD + i64::try_from(waiting / 4).unwrap_or_default();
             pressure.next_sample = Some(now + self.timeout / 20);
-            pressure.score = (pressure.score + of.take_impatience().min(MAX_SCORE / 3)).clamp(0, MAX_SCORE);
+            pressure.score = (pressure.score + of.take_impatience().min(threshold / 3 + 1)).max(0);
+            pressure.refuses_until = pressure.refuses_until.max((pressure.score >= threshold).then_some(now));
         }
         // Refusing stops callers from giving up, so it continues until the queue has stayed short for a while.
-        let refuses = priority >= Step && (pressure.score == MAX_SCORE || pressure.refuses_until > Some(now));
+        let refuses = priority >= Step && pressure.refuses_until >= Some(now);
         if refuses {
-            (pressure.score, pressure.refuses_until) = (0, Some(now + 2 * self.timeout));
+            (pressure.score, pressure.refuses_until) = (0, Some(now + 5 * self.timeout));
         }
         refuses
     }
@@ -181,19 +184,21 @@ impl Admission {
     fn judge(&self, shard: &mut Shard, key: (Priority, Id), now: Instant, is_stalled: bool) -> Option<Verdict> {
         let ((priority, runtime), queue) = (key, shard.queues.get(&key)?);
         let (first, waited) = queue.waiters.front().map(|first| (first, now - first.arrived))?;
+        let (of, is_closed) = (Arc::clone(&first.instruments), first.slot.is_closed());
+        let has_room = shard.load(priority) < 1.0 || queue.in_use < RESERVED_SLOTS;
         let is_over_budget = priority >= Begun && self.deferred.load(Relaxed) >= BUDGET;
-        let backlog = |ahead| shard.queues.get(&(ahead, runtime)).map_or(0, |queue| queue.waiters.len());
         if is_stalled || (is_over_budget && shard.failing_since.is_some()) {
             Some(Err(StoreError::Unavailable("the store is not replying, so the request was not sent".into())))
         } else if is_over_budget {
             Some(Err(Overloaded::Budget.into()))
-        } else if waited > self.timeout / 5 && self.refuses(&mut shard.pressure, priority, &first.instruments, now) {
+        } else if waited > self.timeout / 5 && self.refuses(shard, priority, &of, now) {
             Some(Err(Overloaded::Refused.into()))
-        } else if first.slot.is_closed() || waited > self.timeout * MAX_WAIT {
+        } else if is_closed || waited > self.timeout * MAX_WAIT {
             Some(Err(Overloaded::Queue.into()))
         } else {
+            let backlog = |ahead| shard.queues.get(&(ahead, runtime)).map_or(0, |queue| queue.waiters.len());
             let is_next = || priority < Step || (backlog(Owner) + backlog(Begun) == 0 && backlog(Large) <= MAX_BACKLOG);
-            ((shard.load(priority) < 1.0 || queue.in_use < RESERVED_SLOTS) && is_next()).then_some(Ok(()))
+            (has_room && is_next()).then_some(Ok(()))
         }
     }
 

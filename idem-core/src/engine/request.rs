@@ -89,7 +89,7 @@ impl Engine {
     }
 }
 
-/// A request in the queue. Dropping this cancels it.
+/// A request in the queue. Dropping this cancels it, unless it has been sent and so still loads the store.
 struct Queued<'a, T> {
     task: JoinHandle<T>,
     /// Whether the request has left the queue, to be sent or because it was cancelled. The first to set this decides.
@@ -99,8 +99,7 @@ struct Queued<'a, T> {
 
 impl<T> Drop for Queued<'_, T> {
     fn drop(&mut self) {
-        *self.is_sent |= self.has_left.swap(true, AcqRel);
-        self.task.abort();
+        if self.has_left.swap(true, AcqRel) { *self.is_sent = true } else { self.task.abort() }
     }
 }
 

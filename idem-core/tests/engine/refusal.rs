@@ -66,7 +66,7 @@ async fn assert_callers_with_deadlines_are_served(engine: &Engine) {
 async fn sustained_overload_refuses_new_calls_until_it_ends() {
     let engine = Server::new(1, 2).engine(FAILS_OPEN);
     assert_callers_with_deadlines_are_served(&engine).await;
-    sleep(2 * SECOND).await;
+    sleep(5 * SECOND).await;
     assert_eq!(failures_of_a_batch(&engine).await, 0);
 }
 
@@ -195,4 +195,14 @@ async fn the_wait_for_admission_is_measured() {
     results(burst(&engine, 10..510, Duration::ZERO)).await;
     let longest = waits().into_iter().fold(0.0, f64::max);
     assert!((1.0..2.0).contains(&longest), "{longest}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_give_up_count_against_those_that_are_still_waiting() {
+    let engine = Server::new(1, 2).engine(Policy::new());
+    let batch = burst(&engine, 100_000..103_000, Duration::ZERO);
+    // More callers give up than the store serves, but they are few beside the batch.
+    let impatient = offer(500, 1, |key| timeout(SECOND, call(engine.clone(), key, Duration::ZERO))).await;
+    assert!(results(impatient).await.iter().all(Result::is_err));
+    assert_eq!(results(batch).await.iter().filter(|result| !ran_once(result)).count(), 0);
 }
