@@ -80,7 +80,7 @@ pub(crate) struct Plan {
     /// The process crashes at the first point beyond this position, or else when the call returns.
     pub(crate) crash_after: Option<Position>,
     /// Whether the crash unwinds the stack. Nothing else stops `join!` from polling its next branch, but unwinding
-    /// also poisons locks and can be caught, so it is used only if such a branch exists.
+    /// also poisons locks and can be caught, so it is used only if code would otherwise run after the crash.
     pub(crate) unwinds: bool,
 }
 
@@ -98,9 +98,17 @@ impl Point {
         with_tracker(|tracker| tracker.record(self));
     }
 
-    /// Records a point that every run reaches, in code that cannot suspend. A crash here takes effect at the next await.
+    /// Records a point that every run reaches, in code that cannot suspend.
     pub(crate) fn mark(self) {
-        with_tracker(|tracker| tracker.visit(self));
+        let unwinds = with_tracker(|tracker| {
+            tracker.visit(self);
+            // I/O that is ready does not suspend, so the call could commit before the crash takes effect.
+            tracker.trace.ran_after_crash |= tracker.trace.crashed();
+            tracker.trace.crashed() && tracker.plan.unwinds
+        });
+        if unwinds == Some(true) {
+            resume_unwind(Box::new(Crash));
+        }
     }
 
     /// Applies the plan, and returns whether the point fails.

@@ -29,7 +29,7 @@ type Restart<'a, S> = dyn Fn(&mut World, S, Retry) -> Result<S, Failure> + 'a;
 /// # Differences from a real crash
 ///
 /// - Destructors run, static variables survive, and `spawn_blocking` tasks finish.
-/// - If a crash has to stop the other branches of a `join!`, it unwinds like a panic.
+/// - If a crash has to stop the other branches of a `join!`, or follows the body of a `tx` call, it unwinds like a panic.
 /// - Unless you use [`with_io`](Self::with_io), a crash also ends the tasks that the setup spawned. Keep a fake's data in
 ///   the state rather than in a task.
 ///

@@ -77,7 +77,7 @@ pub(crate) struct Trace {
     pub(crate) slow: Option<usize>,
     /// Whether another branch reached a point during the slow visit.
     pub(crate) was_overtaken: bool,
-    /// Whether another branch reached a point after the crash.
+    /// Whether code kept running after the crash, such as another branch.
     pub(crate) ran_after_crash: bool,
 }
 
