@@ -8,7 +8,7 @@ mod prometheus_recipe;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use idem::metrics::{ALL, MetricKind};
+use idem::metrics::{ADMISSION_WAIT_SECONDS, ALL, MetricKind};
 use idem::{Engine, Error, ErrorKind, MemoryStore, OnConflict, Policy, RedisStore, idempotent, with_engine};
 use metrics::{Label, Recorder};
 use opentelemetry_sdk::metrics::data::{AggregatedMetrics, MetricData, ScopeMetrics};
@@ -45,6 +45,8 @@ fn exercise<T>(recorder: &dyn Recorder, observe: impl FnOnce() -> T) -> T {
     };
     let _connected = real.block_on(connect);
     emit_queue_metrics();
+    // A burst would record this, but would also change the counts that the tests compare.
+    metrics::histogram!(ADMISSION_WAIT_SECONDS, "operation" => "charge").record(0.1);
 
     let paused = Builder::new_current_thread().enable_all().start_paused(true).build().expect("the runtime starts");
     // The last of its three keys evicts the first.
