@@ -87,8 +87,8 @@ async fn the_sequences_expose_the_usual_mistakes() {
         (Form::ConsumerWithDefaultRules, Protection::AtMostOnce, Violation::DeclineRetried),
     ];
     for (form, protection, expected) in mistakes {
-        let found = explore((form, protection), 2).await.map_err(|(violation, _)| violation);
-        assert_eq!(found, Err(expected), "{form:?} with {protection:?}");
+        let (found, steps) = explore((form, protection), 2).await.expect_err("a mistake causes a violation");
+        assert_eq!(found, expected, "{form:?} with {protection:?} after {steps:?}");
     }
 }
 

@@ -166,10 +166,13 @@ impl Payments {
             return Router::new().route("/", post(handler)).with_state(self.clone());
         }
         let layer = IdempotencyLayer::shared(engine).name("payments.charge");
+        let by_amount = |layer: IdempotencyLayer| {
+            layer.compare_with(|_, body| serde_json::from_slice(body).ok().map(|order: Order| order.cents))
+        };
         let layer = match self.protection {
             Protection::AtMostOnce => for_payments(layer),
-            Protection::RefusingCrashesOnly => layer.policy(Policy::inherit().on_crash(OnCrash::Refuse)),
-            _ => layer.compare_with(|_, body| serde_json::from_slice(body).ok().map(|order: Order| order.cents)),
+            Protection::RefusingCrashesOnly => by_amount(layer).policy(Policy::inherit().on_crash(OnCrash::Refuse)),
+            _ => by_amount(layer),
         };
         let handler = async |State(payments): State<Self>, Json(order): Json<Order>| payments.send(&order.card).await;
         Router::new().route("/", post(handler).route_layer(layer)).with_state(self.clone())
