@@ -24,7 +24,7 @@ use versions::Versions;
 /// Each group is resolved separately, and the last has the integrations that raise the versions of shared dependencies.
 const APART: [&str; 5] = [
     "",
-    "http,queue,postgres-adapter",
+    "http,queue,postgres-adapter,signal",
     "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,tokio-postgres,outbox,axum,\
      tls-native-tls",
     "redis-streams,tls-rustls-webpki-roots",
