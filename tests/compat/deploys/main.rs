@@ -89,9 +89,12 @@ tests! {
     both_releases_share_http_without_a_route: upgrade(Http(Layers::Unrouted), Rename, Before);
     both_releases_share_http_with_nested_scopes: upgrade(Http(Layers::UserInTenant), Rename, Before);
     both_releases_share_http_with_an_inner_policy: upgrade(Http(Layers::CloneWithPolicy), Rename, Before);
+    an_inner_policy_shares_the_nested_records_of_3193f33:
+        upgrade_from("3193f33", Http(Layers::CloneWithPolicy), Rename, Before);
     an_inner_policy_shares_the_outer_records_of_37d4830:
         upgrade_from("37d4830", Http(Layers::CloneWithPolicy), Rename, Before);
     both_releases_share_uncompared_uploads: upgrade(Http(Layers::Uncompared), Rename, Before);
+    uncompared_uploads_share_the_records_of_3193f33: upgrade_from("3193f33", Http(Layers::Uncompared), Rename, Before);
     uncompared_uploads_share_the_records_of_37d4830: upgrade_from("37d4830", Http(Layers::Uncompared), Rename, Before);
 
     orders_run_once_in_every_phase_of_a_rename: migrate(Function, Rename);

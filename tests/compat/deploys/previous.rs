@@ -8,21 +8,35 @@ use std::{env, fs};
 /// The commit of the previous release.
 pub(crate) const PREVIOUS: &str = "0060c40";
 
-/// The releases that a test can run. Each costs a build, so an older one stays only while idem has code for its processes.
-static RELEASES: [Release; 2] = [Release::new("37d4830"), Release::new(PREVIOUS)];
-
-/// The features of their `cargo xtask test`. They let cargo reuse the dependencies of the current build.
-const FEATURES: &str = "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
-    redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic actix-web";
+/// The releases that a test can run.
+static RELEASES: [Release; 3] = [
+    Release::new(
+        "3193f33",
+        "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
+         redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic",
+    ),
+    Release::new(
+        "37d4830",
+        "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
+         redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic actix-web",
+    ),
+    Release::new(
+        "0060c40",
+        "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
+         redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic actix-web",
+    ),
+];
 
 struct Release {
     commit: &'static str,
+    /// The features of its `cargo xtask test`. They let cargo reuse the dependencies of the current build.
+    features: &'static str,
     worker: OnceLock<PathBuf>,
 }
 
 impl Release {
-    const fn new(commit: &'static str) -> Self {
-        Self { commit, worker: OnceLock::new() }
+    const fn new(commit: &'static str, features: &'static str) -> Self {
+        Self { commit, features, worker: OnceLock::new() }
     }
 }
 
@@ -38,7 +52,7 @@ pub(crate) fn worker(commit: &str) -> &'static Path {
         // Cargo names an executable after its example, and all releases share the target directory.
         let example = format!("worker_{commit}");
         install(&compat.join("worker"), commit, &tree.join("examples").join(&example));
-        build(&tree, &example, scratch.parent().expect("the target directory"))
+        build(&tree, &example, release.features, scratch.parent().expect("the target directory"))
     })
 }
 
@@ -84,10 +98,10 @@ fn export(repository: &Path, commit: &str, tree: &Path) {
     assert!(fs::rename(partial, tree).is_ok() || tree.exists());
 }
 
-fn build(tree: &Path, example: &str, target: &Path) -> PathBuf {
+fn build(tree: &Path, example: &str, features: &str, target: &Path) -> PathBuf {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["build", "--workspace", "--example", example, "--message-format=json-render-diagnostics"]);
-    cargo.args(FEATURES.split(' ').map(|feature| format!("--features=idem-rs/{feature}")));
+    cargo.args(features.split(' ').map(|feature| format!("--features=idem-rs/{feature}")));
     cargo.arg("--target-dir").arg(target).env("CARGO_INCREMENTAL", "0").current_dir(tree);
     // Some build scripts rerun when these variables change.
     for (name, _) in env::vars_os() {
