@@ -50,10 +50,12 @@ pub mod store {
 /// Types for making calls without the attribute, and for custom keys and result encodings.
 pub mod call {
     pub use idem_core::{
-        AlreadyInstalled, Argument, Call, CarriesIdem, DecodeError, DecodeReason, EncodeError, Errors, FieldsWriter,
-        Fingerprint, FingerprintBuilder, FingerprintError, InvalidKey, Judged, Keepable, Key, Mapped, Operation,
-        Recovering, Reply,
+        AlreadyInstalled, Call, DecodeError, DecodeReason, EncodeError, Errors, FieldsWriter, Fingerprint,
+        FingerprintBuilder, FingerprintError, InvalidKey, Judged, Keepable, Key, Mapped, Operation, Recovering,
     };
+    // These bounds have blanket impls, and exist for their compiler diagnostics.
+    #[doc(hidden)]
+    pub use idem_core::{Argument, CarriesIdem, Reply};
 
     #[doc(no_inline)]
     pub use crate::admin::{Amending, Listing, Resolving};

@@ -73,7 +73,7 @@ async fn run(bank: &Arc<Bank>, day: NaiveDate) -> anyhow::Result<u64> {
             Ok(number) => return Ok(number),
             Err(error) => error,
         };
-        match idem::Error::find(error.as_ref()) {
+        match idem::Error::extract(error.as_ref()) {
             Some(found) if found.kind() == ErrorKind::InFlight => {
                 sleep(found.retry_after().unwrap_or_default()).await;
             }

@@ -189,6 +189,8 @@ impl Call {
 
     /// Returns the stored result if there is one. Otherwise runs `body` and stores its result.
     ///
+    /// `body` must return a `Result<T, E>`, where `T` is [`Keepable`] and `E` implements `From<idem::Error>`.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {
     /// # let engine = idem::Engine::in_memory();

@@ -59,6 +59,7 @@ pub enum Codec {
 
 impl Codec {
     /// Returns the letter that identifies the codec in a record header.
+    #[doc(hidden)]
     #[must_use]
     pub const fn letter(self) -> u8 {
         match self {
@@ -72,6 +73,7 @@ impl Codec {
     }
 
     /// Returns the codec for a header letter, or `None` if this build does not support it.
+    #[doc(hidden)]
     #[must_use]
     pub const fn from_letter(letter: u8) -> Option<Self> {
         match letter {

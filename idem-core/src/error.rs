@@ -285,18 +285,11 @@ impl Error {
         if matches!(self.0.failure, Failure::Discarded) { 409 } else { self.kind().status() }
     }
 
-    /// Searches `error` and its chain of sources for an idem error. Use it with `anyhow::Error` or `Box<dyn Error>`.
+    /// Searches `error` and its chain of sources for an idem error.
     ///
     /// A `thiserror` variant marked `#[error(transparent)]` omits the wrapped error from the chain, so only
     /// [`extract`](Self::extract) finds it.
-    ///
-    /// ```
-    /// use idem::{Error, ErrorKind};
-    ///
-    /// fn is_conflict(error: &(dyn std::error::Error + 'static)) -> bool {
-    ///     Error::find(error).is_some_and(|error| error.kind() == ErrorKind::InFlight)
-    /// }
-    /// ```
+    #[doc(hidden)]
     #[must_use]
     pub fn find<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Self> {
         std::iter::successors(Some(error), |&error| error.source()).find_map(|error| error.downcast_ref())

@@ -255,8 +255,7 @@ impl Policy {
     /// [`Refuse`](OnCrash::Refuse) does not cover errors, so the body still runs again after a timeout. Use
     /// [`at_most_once`](Self::at_most_once) if the side effect must not repeat.
     ///
-    /// An operation with [`recover`](crate::Call::recover) always recovers, regardless of this setting. For an
-    /// operation without it, [`Recover`](OnCrash::Recover) is a [`Config`](crate::ErrorKind::Config) error.
+    /// An operation with [`recover`](crate::Call::recover) always recovers, regardless of this setting.
     #[must_use]
     pub const fn on_crash(mut self, then: OnCrash) -> Self {
         self.on_crash = then;

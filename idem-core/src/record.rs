@@ -223,6 +223,7 @@ impl Fence {
     }
 
     /// Returns the fixed-width text form, which sorts in numeric order.
+    #[doc(hidden)]
     #[must_use]
     pub fn to_text(self) -> [u8; wire::FENCE.width()] {
         digits::write(self.0.into())
@@ -243,6 +244,7 @@ impl Token {
     }
 
     /// Returns the fixed-width text form that records store.
+    #[doc(hidden)]
     #[must_use]
     pub fn to_text(self) -> [u8; wire::TOKEN.width()] {
         digits::write(self.0)
@@ -265,6 +267,7 @@ impl fmt::Debug for Kept {
 pub(crate) const MAX_ATTEMPT: u32 = (1 << 18) - 1;
 
 /// Returns the fixed-width text form of an attempt number, which sorts in numeric order.
+#[doc(hidden)]
 #[must_use]
 pub fn attempt_text(attempt: u32) -> [u8; wire::ATTEMPT.width()] {
     digits::write(attempt.min(MAX_ATTEMPT).into())

@@ -1,4 +1,4 @@
-//! `cargo xtask picture`: a screenshot of the page that `cargo xtask demo --serve` shows.
+//! `cargo xtask picture`: a screenshot of the page that `cargo xtask demo --serve -- --healthy` shows.
 
 use std::io::{self, BufRead, BufReader};
 use std::process::{Child, ExitCode, Stdio};
@@ -29,7 +29,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
         return Ok(ExitCode::FAILURE);
     }
     let mut demo = cargo(&["run", "--quiet"]);
-    demo.args(PACKAGE).args(["--", "serve", "--dashboard", "--while-stdin"]);
+    demo.args(PACKAGE).args(["--", "serve", "--dashboard", "--healthy", "--while-stdin"]);
     demo.env("IDEM_REDIS_SERVER", redis).env("IDEM_PROMETHEUS", prometheus);
     let failed = |source| Error::Run { program: "the demo and its screenshot".into(), source };
     let mut demo = demo.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(failed)?;

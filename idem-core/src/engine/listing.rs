@@ -41,6 +41,7 @@ impl Engine {
     /// # Errors
     ///
     /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
+    #[doc(hidden)]
     pub async fn is_replica(&self) -> Result<bool, Error> {
         for engine in self.stores() {
             let (store, times) = (engine.store(), engine.instrumentation().store());

@@ -13,8 +13,17 @@ tokio::task_local! {
 }
 
 impl Error {
-    /// Returns the first idem error in `error` or its chain of sources. Unlike [`find`](Self::find), it also sees through
-    /// `#[error(transparent)]`.
+    /// Returns the first idem error in `error` or its chain of sources. Use it with `anyhow::Error` or `Box<dyn Error>`.
+    ///
+    /// Unlike `downcast_ref`, this also finds an error in a `thiserror` variant that is marked `#[error(transparent)]`.
+    ///
+    /// ```
+    /// use idem::{Error, ErrorKind};
+    ///
+    /// fn is_conflict(error: &(dyn std::error::Error + 'static)) -> bool {
+    ///     Error::extract(error).is_some_and(|error| error.kind() == ErrorKind::InFlight)
+    /// }
+    /// ```
     #[must_use]
     pub fn extract(error: &(dyn StdError + 'static)) -> Option<Self> {
         VISITED.sync_scope(RefCell::default(), || {

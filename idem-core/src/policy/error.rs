@@ -16,7 +16,7 @@ pub enum ConfigError {
     MaxRun,
     /// The limit of [`OnConflict::Wait`] is above [`Policy::MAX_DURATION`].
     Wait,
-    /// The policy is [`OnCrash::Recover`], but the operation has no `recover`.
+    /// The policy is `OnCrash::Recover`, but the operation has no [`recover`](crate::Call::recover).
     NoRecover,
     /// A call in a [transaction](crate::Call::run_in) can't count [attempts](Policy::max_attempts).
     Transaction,

@@ -22,7 +22,7 @@ pub struct Claim {
     pub proposed: Fence,
     /// The lease in milliseconds.
     pub lease: u64,
-    /// How long an unfinished claim is remembered, in milliseconds; at least twice the lease. With [`OnCrash::Recover`] it must
+    /// How long an unfinished claim is remembered, in milliseconds; at least twice the lease. With `OnCrash::Recover` it must
     /// be at least [`UNKNOWN_TTL`], which distinguishes a recovering claim from a retry written by release 0.1.0.
     pub ttl: u64,
     /// What to do if this call finds a crashed attempt.
@@ -39,7 +39,9 @@ pub enum OnCrash {
     Rerun,
     /// Record the outcome as unknown, which blocks the key until it is resolved or the record expires.
     Refuse,
-    /// Run `recover` to determine the outcome, then return the recovered result or run the body.
+    /// Run `recover` to determine the outcome, then return the recovered result or run the body. The engine sets this for
+    /// an operation with `recover`. In the policy of any other operation, it is a `Config` error.
+    #[doc(hidden)]
     Recover,
 }
 
