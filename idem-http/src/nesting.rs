@@ -2,23 +2,20 @@
 //!
 //! The outer layer claims first, because it can't know that there is an inner one. An inner layer with its own settings has its own
 //! record, under the scopes of both, and the outer layer then stores nothing. Any other inner layer only forwards the request.
-//!
-//! Release 0.1.3 ran an inner *twin*, which has the name, scope and key of the outer layer, in the outer record. It looks for the
-//! twin's own record under the outer claim, and again if the outer attempt number changes. So that both releases can run together,
-//! a twin leaves the outer claim in place, and each of its attempts counts in the outer record too.
 
+mod compat;
 mod options;
 
-use std::pin::pin;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
-use http::Response;
 use http::request::Parts;
-use idem_core::macros::{Alias, Withdrawal, returns};
-use idem_core::{Attempt, Call, Codec, Error, ErrorKind, Keepable as _, Key, OnCrash};
+use idem_core::macros::{Alias, Withdrawal};
+use idem_core::{Attempt, ErrorKind, Key};
 use tokio::task;
 
+use self::compat::Twin;
 use crate::config::Config;
 use crate::prepare::Prepared;
 use crate::problem::Problem;
@@ -36,7 +33,7 @@ pub(crate) struct Protection {
     task: Option<task::Id>,
     /// Whether another record has taken over. This one must not store the response, because a replay would bypass middleware.
     is_handed_over: AtomicBool,
-    /// Whether a claim that was handed over ends as a rejected attempt, instead of being withdrawn.
+    /// Whether a claim that was handed over ends as a rejected attempt, instead of being withdrawn. Only [`compat`] sets it.
     counts: AtomicBool,
     /// Whether the request has passed through a layer that discards responses.
     is_secret: AtomicBool,
@@ -46,10 +43,8 @@ pub(crate) struct Protection {
 pub(crate) struct Inner {
     /// The scopes of the enclosing records, and then its own. That of a shared layer is empty.
     scopes: Vec<String>,
-    /// The enclosing layer, if this one is its twin.
-    twin: Option<Arc<Protection>>,
-    /// The call for its own record, if it may have to continue an unfinished request of 0.1.3 in the outer one.
-    home: Mutex<Option<Call>>,
+    /// Set if the layer has the name, scope and key of the enclosing one.
+    twin: Option<Twin>,
 }
 
 impl Protection {
@@ -96,12 +91,6 @@ impl Protection {
         self.is_handed_over.store(true, Relaxed);
     }
 
-    /// Counts this attempt, unless duplicates would then find the attempts exhausted.
-    fn count(&self) {
-        let limit = self.config.policy.get_max_attempts();
-        self.counts.store(limit.is_none_or(|limit| self.attempt.number() < limit.get()), Relaxed);
-    }
-
     /// Gives the inner layer `own` its record. Returns `None` if it needs none, because this layer does all that it would.
     pub(crate) async fn enclose(
         self: &Arc<Self>,
@@ -136,57 +125,30 @@ impl Protection {
         scopes.push(scope);
         address.operation = address.operation.clone().scope(&("nested", &scopes));
 
-        let mut home = None;
-        if is_twin
-            && self.attempt.may_repeat()
-            && !address.call(request).has_record().await.map_err(Problem::of_layer)?
-        {
-            home = Some(address.call(request));
-            let outer = Alias::default().name(self.attempt.identity().name().to_owned());
-            address.aliases.push(outer.scope(self.address.operation.scope_key()));
-            address.outer_digest = Some(self.address.digest.into());
-        }
-        if !is_twin || home.is_some() {
+        let twin = if is_twin {
+            Some(Twin::new(self, address, request).await?)
+        } else {
             self.withdrawal.complete().await;
-        }
+            None
+        };
         prepared.task = self.task;
-        Ok(Some(Inner { scopes, twin: is_twin.then(|| Arc::clone(self)), home: home.into() }.into()))
+        Ok(Some(Inner { scopes, twin }.into()))
     }
 
-    /// Returns the layer's surroundings if it runs in the record of its twin.
-    fn continuing(&self) -> Option<&Inner> {
-        let is_outer = |outer: &Arc<Self>| outer.attempt.identity() == self.attempt.identity();
-        self.inner.as_deref().filter(|inner| inner.twin.as_ref().is_some_and(is_outer))
-    }
-
-    /// Starts an attempt. Fails if the outer layer may have taken over a crash that this one refuses, for a request that then
-    /// never got here. An operator who frees the key resets the attempt number.
-    pub(crate) fn enter<E>(&self) -> Result<(), Unstored<E>> {
-        let Some(outer) = self.inner.as_ref().and_then(|inner| inner.twin.as_ref()) else { return Ok(()) };
-        outer.count();
-        let refuses = |layer: &Self| layer.config.policy.get_on_crash() == OnCrash::Refuse;
-        let follows_crash = self.attempt.is_takeover() && self.attempt.number() > 1;
-        if self.continuing().is_some() && follows_crash && refuses(self) && !refuses(outer) {
-            return Err(Unstored::Blocked("an earlier attempt crashed"));
-        }
-        Ok(())
-    }
-
-    /// Moves a response that would be stored in the twin's record to the layer's own.
-    pub(crate) fn move_home(&self, recorded: &Recorded) -> Option<impl Future<Output = ()> + use<'_>> {
-        let home = self.continuing()?.home.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let home = home.filter(|_| self.stores_response())?;
-        let copy = Recorded::Fresh { unsent: Ok(Response::default()), kept: recorded.encode(Codec::Bytes, usize::MAX) };
-        Some(Box::pin(async move {
-            if home.run_pinned(&returns(), pin!(async { Ok::<_, Error>(copy) })).await.is_ok() {
-                self.hand_over();
-                self.count();
-            }
-        }))
+    /// Runs `handling` as this layer's attempt.
+    pub(crate) async fn run<E>(
+        &self,
+        handling: Pin<&mut impl Future<Output = Result<Recorded, Unstored<E>>>>,
+    ) -> Result<Recorded, Unstored<E>> {
+        let ended = match self.inner.as_ref().and_then(|inner| inner.twin.as_ref()) {
+            Some(twin) => Box::pin(twin.run(self, handling)).await,
+            None => handling.await,
+        };
+        self.leave(ended)
     }
 
     /// Ends an attempt. If its request was handed over, the claim is rejected or withdrawn.
-    pub(crate) fn leave<E>(&self, ended: Result<Recorded, Unstored<E>>) -> Result<Recorded, Unstored<E>> {
+    fn leave<E>(&self, ended: Result<Recorded, Unstored<E>>) -> Result<Recorded, Unstored<E>> {
         if !self.is_handed_over.load(Relaxed) {
             return ended;
         }

@@ -71,15 +71,11 @@ fn execute<E: Send + 'static>(
         let (parts, body) = request.into_parts();
         let client = Client::outliving(config, &parts);
         let ended = {
-            let attempt = pin!(async {
-                protection.enter()?;
+            let handling = pin!(async {
                 let reply = handle(config, handler, Request::from_parts(parts, body)).await;
-                let ended = judge(&protection, upload, reply, &mut relay).await;
-                if let Some(moving) = ended.as_ref().ok().and_then(|recorded| protection.move_home(recorded)) {
-                    moving.await;
-                }
-                protection.leave(ended)
+                judge(&protection, upload, reply, &mut relay).await
             });
+            let attempt = pin!(protection.run(handling));
             claimed.run(&endings(), pin!(guarded(attempt, task)), &protection.withdrawal).await
         };
         client.deliver(config, ended, relay)

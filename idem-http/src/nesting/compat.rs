@@ -1,0 +1,94 @@
+//! Continues the nested requests of release 0.1.3. A request gets here only if its inner layer is a [`Twin`].
+//!
+//! That release ran a twin in the outer record. It looks for the twin's own record under the outer claim, and again if the outer
+//! attempt number changes. So that both releases can run together, a twin leaves the outer claim in place, and each of its attempts
+//! counts in the outer record too.
+
+use std::pin::{Pin, pin};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use http::Response;
+use idem_core::macros::{Alias, returns};
+use idem_core::{Call, Codec, Error, Keepable as _, OnCrash};
+
+use super::Protection;
+use crate::problem::Problem;
+use crate::recording::{Recorded, Unstored};
+use crate::target::{Address, Received};
+
+/// An inner layer with its own record, but with the name, scope and key of the outer layer.
+pub(super) struct Twin {
+    outer: Arc<Protection>,
+    /// The call for its own record, if it may have to continue an unfinished request of 0.1.3 in the outer one.
+    home: Mutex<Option<Call>>,
+}
+
+impl Twin {
+    /// If only the outer record has an earlier attempt, this adds that record to `address` and withdraws the outer claim, so
+    /// that the twin can claim it.
+    pub(super) async fn new(
+        outer: &Arc<Protection>,
+        address: &mut Address,
+        request: &Arc<Received>,
+    ) -> Result<Self, Problem> {
+        let mut home = None;
+        if outer.attempt.may_repeat() && !address.call(request).has_record().await.map_err(Problem::of_layer)? {
+            home = Some(address.call(request));
+            let alias = Alias::default().name(outer.attempt.identity().name().to_owned());
+            address.aliases.push(alias.scope(outer.address.operation.scope_key()));
+            address.outer_digest = Some(outer.address.digest.into());
+            outer.withdrawal.complete().await;
+        }
+        Ok(Self { outer: Arc::clone(outer), home: home.into() })
+    }
+
+    /// Runs `handling` as the attempt of `own`, which is the twin's hold on either record.
+    pub(super) async fn run<E>(
+        &self,
+        own: &Protection,
+        handling: Pin<&mut impl Future<Output = Result<Recorded, Unstored<E>>>>,
+    ) -> Result<Recorded, Unstored<E>> {
+        count_attempt(&self.outer);
+        let is_in_outer_record = own.attempt.identity() == self.outer.attempt.identity();
+        if !is_in_outer_record {
+            return handling.await;
+        }
+        if self.may_follow_refused_crash(own) {
+            return Err(Unstored::Blocked("an earlier attempt crashed"));
+        }
+        let recorded = handling.await?;
+        self.move_home(own, &recorded).await;
+        Ok(recorded)
+    }
+
+    /// Whether the outer layer may have taken over a crash that `own` refuses, for a request that then never reached the twin.
+    /// An operator who frees the key resets the attempt number.
+    fn may_follow_refused_crash(&self, own: &Protection) -> bool {
+        let refuses = |layer: &Protection| layer.config.policy.get_on_crash() == OnCrash::Refuse;
+        own.attempt.is_takeover() && own.attempt.number() > 1 && refuses(own) && !refuses(&self.outer)
+    }
+
+    /// Moves a response that would be stored in the outer record to the twin's own.
+    // `Recorded` is not `Sync`, so the future must not borrow it.
+    fn move_home<'a>(&self, own: &'a Protection, recorded: &Recorded) -> impl Future<Output = ()> + use<'a> {
+        let home = self.home.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let moving = home.filter(|_| own.stores_response()).map(|home| {
+            let kept = recorded.encode(Codec::Bytes, usize::MAX);
+            (home, Recorded::Fresh { unsent: Ok(Response::default()), kept })
+        });
+        async move {
+            let Some((home, copy)) = moving else { return };
+            if home.run_pinned(&returns(), pin!(async { Ok::<_, Error>(copy) })).await.is_ok() {
+                own.hand_over();
+                count_attempt(own);
+            }
+        }
+    }
+}
+
+/// Counts the attempt of a layer that has handed its request over, unless duplicates would then find the attempts exhausted.
+fn count_attempt(layer: &Protection) {
+    let limit = layer.config.policy.get_max_attempts();
+    layer.counts.store(limit.is_none_or(|limit| layer.attempt.number() < limit.get()), Relaxed);
+}
