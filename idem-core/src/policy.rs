@@ -297,6 +297,8 @@ impl Policy {
     ///
     /// A duplicate does not run. It fails with [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and
     /// [status](crate::Error::status) 409, and metrics count it as a replay. This is a [`max_result`](Self::max_result) of 0.
+    ///
+    /// A queue consumer dead-letters such a duplicate, so return `()` from its handler instead.
     #[must_use]
     pub const fn discard_result(self) -> Self {
         self.max_result(0)

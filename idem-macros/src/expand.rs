@@ -133,8 +133,8 @@ fn call(operation: &Operation) -> TokenStream {
     ];
     let given = given.into_iter().flatten();
 
-    let intent = operation.arguments.iter().filter(|argument| argument.is_intent && !argument.is_key);
-    let compared = intent.map(|Argument { binding: Binding { attrs, ident, .. }, .. }| {
+    let fingerprinted = operation.arguments.iter().filter(|argument| argument.is_fingerprinted && !argument.is_key);
+    let compared = fingerprinted.map(|Argument { binding: Binding { attrs, ident, .. }, .. }| {
         let borrow = borrow_at(ident.span());
         (attrs, quote_spanned!(here=> .arg(#borrow #ident)))
     });

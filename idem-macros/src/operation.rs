@@ -46,7 +46,7 @@ pub(crate) enum Name {
 pub(crate) struct Argument {
     pub(crate) binding: Binding,
     /// Whether the argument is part of the fingerprint.
-    pub(crate) is_intent: bool,
+    pub(crate) is_fingerprinted: bool,
     /// Whether the argument is the key or an element of it, and its non-key fields are part of the fingerprint.
     pub(crate) is_key: bool,
     /// Whether the fingerprint or one of the attribute's expressions uses the argument.
@@ -68,17 +68,17 @@ impl Operation {
             require_visible_arguments(&function)?;
         }
         let left_out = (args.skip.as_ref(), options.tx.as_ref());
-        let mut arguments = intent(function.take_bindings(), left_out, compares_nothing, has_self)?;
+        let mut arguments = select_fingerprinted(function.take_bindings(), left_out, compares_nothing, has_self)?;
 
         let mut compares_self = has_self && !compares_nothing;
         compares_self &= !args.skip.as_ref().is_some_and(|skip| skip.value.0.iter().any(|name| name == "self"));
         let scope = args.scope.map(|scope| scope.value);
-        for argument in arguments.iter_mut().filter(|argument| argument.is_intent) {
+        for argument in arguments.iter_mut().filter(|argument| argument.is_fingerprinted) {
             let ident = &argument.binding.ident;
             argument.is_key = elements(&key).any(|name| name == ident);
             // Calls in different scopes never share a record, so the scope does not need to be fingerprinted.
             let is_scope = scope.as_ref().is_some_and(|scope| elements(scope).any(|name| name == ident));
-            argument.is_intent = argument.is_key || !is_scope;
+            argument.is_fingerprinted = argument.is_key || !is_scope;
         }
 
         let engine = args.engine.map(|engine| engine.value);
@@ -311,7 +311,7 @@ fn fingerprint(args: &mut Args) -> Result<Option<Expr>> {
 }
 
 /// Determines which bindings are part of the fingerprint, and validates `skip` and `tx`.
-fn intent(
+fn select_fingerprinted(
     bindings: Vec<Binding>,
     (skip, tx): (Option<&Given<Names>>, Option<&Ident>),
     compares_nothing: bool,
@@ -333,13 +333,13 @@ fn intent(
         return Err(Tx::refuse(tx));
     }
     let is_left_out = |binding: &Binding| skipped.iter().chain(tx).any(|name| is_same(&binding.ident, name));
-    let is_intent = |binding: &Binding| !compares_nothing && !is_left_out(binding);
-    if let Some(changed) = bindings.iter().find(|binding| binding.exclusive.is_some() && is_intent(binding)) {
+    let is_fingerprinted = |binding: &Binding| !compares_nothing && !is_left_out(binding);
+    if let Some(changed) = bindings.iter().find(|binding| binding.exclusive.is_some() && is_fingerprinted(binding)) {
         return Err(not_repeated(changed));
     }
     let argument = |binding| {
-        let is_intent = is_intent(&binding);
-        Argument { binding, is_intent, is_key: false, is_used: is_intent }
+        let is_fingerprinted = is_fingerprinted(&binding);
+        Argument { binding, is_fingerprinted, is_key: false, is_used: is_fingerprinted }
     };
     Ok(bindings.into_iter().map(argument).collect())
 }
@@ -416,7 +416,7 @@ fn require_mention(words: &Words, key: &Expr, arguments: &[Argument], has_self: 
         return Ok(());
     }
     // Skipped arguments, such as clients, are unlikely keys, so the others are suggested first.
-    let likely = list(arguments.iter().filter(|argument| argument.is_intent).map(|argument| &argument.binding));
+    let likely = list(arguments.iter().filter(|argument| argument.is_fingerprinted).map(|argument| &argument.binding));
     let any = list(arguments.iter().map(|argument| &argument.binding));
     let names = match (likely.as_str(), any.as_str()) {
         ("", "") if has_self => "a field of `self`",
