@@ -1,12 +1,15 @@
-//! How an operation runs: how long claims hold and results stay, and what to do when something is in the way.
+//! [`Policy`] and its setters.
 
+mod check;
 mod error;
+mod reactions;
 
 use std::num::NonZeroU32;
 use std::time::Duration;
 
 pub use self::error::ConfigError;
 use self::inherit::{Named, Setting};
+pub use self::reactions::{OnConflict, OnOutage, OnUnrecorded};
 use crate::durability::Durability;
 use crate::lease::Loss;
 use crate::protocol::{OnCrash, UNKNOWN_TTL};
@@ -52,50 +55,6 @@ pub struct Policy {
     pub(crate) claim_durability: Durability,
     pub(crate) result_durability: Durability,
     pub(crate) named: Named,
-}
-
-/// What a call does when another call with the same key is in flight.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum OnConflict {
-    /// Fail immediately with [`InFlight`](crate::ErrorKind::InFlight).
-    Refuse,
-    /// Poll the store with backoff until the other call ends, then return its stored result, or run if there is none.
-    /// Fail with [`InFlight`](crate::ErrorKind::InFlight) after this timeout.
-    ///
-    /// A waiting call averages fewer than 20 store requests per second, and notices the result within about 250 ms.
-    /// Waiting calls are not served in order, and any error other than `InFlight` ends the wait. The timeout can be at most
-    /// ten years.
-    ///
-    /// A call in a [transaction](crate::Call::run_in) keeps that transaction open while it waits, so it waits only if its
-    /// operation's own policy says so.
-    Wait(Duration),
-}
-
-/// What a call does when the store is unavailable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum OnOutage {
-    /// Fail closed: return [`Store`](crate::ErrorKind::Store) without running the body.
-    Refuse,
-    /// Fail open: run the body without deduplication. Duplicates can run concurrently, the result is not stored, and
-    /// earlier crashes and attempt limits are ignored. Each such call is counted and logged.
-    ///
-    /// The call still fails if the store denies access or is misconfigured, if the engine is overloaded, or if a
-    /// [bounded](crate::MemoryStore::bounded) in-memory store is full, because none of these is an outage.
-    RunUnprotected,
-}
-
-/// What a call does when the body succeeded but its result could not be written to the store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum OnUnrecorded {
-    /// Return the result. [`Outcome::is_recorded`](crate::Outcome::is_recorded) is `false`, and the failure is counted
-    /// and logged.
-    Return,
-    /// Fail with [`Unrecorded`](crate::ErrorKind::Unrecorded). The result is available from
-    /// [`Error::value`](crate::Error::value).
-    Fail,
 }
 
 /// # Creating a policy
@@ -433,45 +392,6 @@ impl Policy {
         !matches!((self.claim_durability, self.result_durability), (Durability::Acknowledged, Durability::Acknowledged))
     }
 
-    /// Checks the values, and that the store `supports` both durability levels.
-    pub(crate) fn check_for(&self, supports: impl Fn(Durability) -> bool) -> Result<(), ConfigError> {
-        self.check()?;
-        let is_supported = |level| level == Durability::Acknowledged || supports(level);
-        if is_supported(self.claim_durability) && is_supported(self.result_durability) {
-            Ok(())
-        } else {
-            Err(ConfigError::UnsupportedDurability)
-        }
-    }
-
-    pub(crate) const fn check(&self) -> Result<(), ConfigError> {
-        let wait = match self.on_conflict {
-            OnConflict::Wait(limit) => limit,
-            OnConflict::Refuse => Duration::ZERO,
-        };
-        let max_run = if let Some(max_run) = self.max_run { max_run } else { Duration::ZERO };
-        // An inherited lease is checked against the durability timeouts once it is known.
-        let lease = if self.named.inherits(Setting::Lease) { Self::MAX_DURATION } else { self.lease };
-        if less(self.lease, Self::MIN_LEASE) || less(Self::MAX_DURATION, self.lease) {
-            Err(ConfigError::Lease)
-        } else if self.retention.is_zero()
-            || less(Self::MAX_DURATION, self.retention)
-            || matches!(self.release_retention, Some(retention) if less(Self::MAX_DURATION, retention))
-        {
-            Err(ConfigError::Retention)
-        } else if less(Self::MAX_DURATION, max_run) {
-            Err(ConfigError::MaxRun)
-        } else if less(Self::MAX_DURATION, wait) {
-            Err(ConfigError::Wait)
-        } else if !self.claim_durability.is_valid_for(lease) || !self.result_durability.is_valid_for(lease) {
-            Err(ConfigError::Durability)
-        } else if self.is_at_most_once && (self.asks_to_rerun() || !matches!(self.on_outage, OnOutage::Refuse)) {
-            Err(ConfigError::AtMostOnce)
-        } else {
-            Ok(())
-        }
-    }
-
     /// How long an unfinished record is remembered, in milliseconds: long enough to see a crash, and where its outcome may be
     /// recorded as unknown, long enough for a person to see it.
     pub(crate) fn unfinished_ttl(&self, may_be_unknown: bool) -> u64 {
@@ -490,11 +410,6 @@ impl Default for Policy {
     }
 }
 
-/// `a < b`: the operator is not a `const fn` yet.
-const fn less(a: Duration, b: Duration) -> bool {
-    a.as_nanos() < b.as_nanos()
-}
-
 /// Whole milliseconds, rounded up, so that no positive duration becomes zero.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
@@ -503,23 +418,6 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn impossible_durations_are_refused_when_the_policy_is_checked() {
-        let lease = |lease| Policy::new().lease(lease).check();
-        let retention = |retention| Policy::new().retention(retention).check();
-        assert_eq!(lease(Duration::ZERO), Err(ConfigError::Lease));
-        assert_eq!(lease(Duration::from_millis(99)), Err(ConfigError::Lease));
-        assert_eq!(retention(Duration::ZERO), Err(ConfigError::Retention));
-        for endless in [Duration::MAX, Duration::from_secs(u64::MAX), Policy::MAX_DURATION + Duration::from_nanos(1)] {
-            assert_eq!(lease(endless), Err(ConfigError::Lease));
-            assert_eq!(retention(endless), Err(ConfigError::Retention));
-            assert_eq!(Policy::new().max_run(endless).check(), Err(ConfigError::MaxRun));
-            assert_eq!(Policy::new().on_conflict(OnConflict::Wait(endless)).check(), Err(ConfigError::Wait));
-        }
-        assert_eq!(lease(Policy::MAX_DURATION), Ok(()));
-        assert_eq!(retention(Policy::MAX_DURATION), Ok(()));
-    }
 
     #[test]
     fn durations_below_a_millisecond_are_rounded_up() {

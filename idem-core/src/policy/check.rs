@@ -1,0 +1,75 @@
+//! Validates a policy.
+
+use std::time::Duration;
+
+use super::inherit::Setting;
+use super::{ConfigError, OnConflict, OnOutage, Policy};
+use crate::durability::Durability;
+
+impl Policy {
+    /// Checks the values, and that the store `supports` both durability levels.
+    pub(crate) fn check_for(&self, supports: impl Fn(Durability) -> bool) -> Result<(), ConfigError> {
+        self.check()?;
+        let is_supported = |level| level == Durability::Acknowledged || supports(level);
+        if is_supported(self.claim_durability) && is_supported(self.result_durability) {
+            Ok(())
+        } else {
+            Err(ConfigError::UnsupportedDurability)
+        }
+    }
+
+    pub(crate) const fn check(&self) -> Result<(), ConfigError> {
+        let wait = match self.on_conflict {
+            OnConflict::Wait(limit) => limit,
+            OnConflict::Refuse => Duration::ZERO,
+        };
+        let max_run = if let Some(max_run) = self.max_run { max_run } else { Duration::ZERO };
+        // An inherited lease is checked against the durability timeouts once it is known.
+        let lease = if self.named.inherits(Setting::Lease) { Self::MAX_DURATION } else { self.lease };
+        if less(self.lease, Self::MIN_LEASE) || less(Self::MAX_DURATION, self.lease) {
+            Err(ConfigError::Lease)
+        } else if self.retention.is_zero()
+            || less(Self::MAX_DURATION, self.retention)
+            || matches!(self.release_retention, Some(retention) if less(Self::MAX_DURATION, retention))
+        {
+            Err(ConfigError::Retention)
+        } else if less(Self::MAX_DURATION, max_run) {
+            Err(ConfigError::MaxRun)
+        } else if less(Self::MAX_DURATION, wait) {
+            Err(ConfigError::Wait)
+        } else if !self.claim_durability.is_valid_for(lease) || !self.result_durability.is_valid_for(lease) {
+            Err(ConfigError::Durability)
+        } else if self.is_at_most_once && (self.asks_to_rerun() || !matches!(self.on_outage, OnOutage::Refuse)) {
+            Err(ConfigError::AtMostOnce)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// `a < b`: the operator is not a `const fn` yet.
+const fn less(a: Duration, b: Duration) -> bool {
+    a.as_nanos() < b.as_nanos()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn impossible_durations_are_refused_when_the_policy_is_checked() {
+        let lease = |lease| Policy::new().lease(lease).check();
+        let retention = |retention| Policy::new().retention(retention).check();
+        assert_eq!(lease(Duration::ZERO), Err(ConfigError::Lease));
+        assert_eq!(lease(Duration::from_millis(99)), Err(ConfigError::Lease));
+        assert_eq!(retention(Duration::ZERO), Err(ConfigError::Retention));
+        for endless in [Duration::MAX, Duration::from_secs(u64::MAX), Policy::MAX_DURATION + Duration::from_nanos(1)] {
+            assert_eq!(lease(endless), Err(ConfigError::Lease));
+            assert_eq!(retention(endless), Err(ConfigError::Retention));
+            assert_eq!(Policy::new().max_run(endless).check(), Err(ConfigError::MaxRun));
+            assert_eq!(Policy::new().on_conflict(OnConflict::Wait(endless)).check(), Err(ConfigError::Wait));
+        }
+        assert_eq!(lease(Policy::MAX_DURATION), Ok(()));
+        assert_eq!(retention(Policy::MAX_DURATION), Ok(()));
+    }
+}
