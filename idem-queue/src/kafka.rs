@@ -68,7 +68,11 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 ///
 /// Create the dead-letter topic `<topic>.dead`, and leave room for the [added headers](Reason#headers) in its
 /// `max.message.bytes`. Don't enable compaction for it, which keeps only one dead letter per key and rejects those
-/// without a key, and give it a `retention.ms` that outlasts an incident. Enable TLS and compression codecs on your own `rdkafka` dependency.
+/// without a key, and give it a `retention.ms` that outlasts an incident.
+///
+/// Enable TLS and compression codecs on your own `rdkafka` dependency. With its `ssl` feature, call `openssl::init()` before
+/// you create a client. That disables OpenSSL's exit handler, which can crash the process if a client is still closing, as it
+/// is after you drop a running consumer or stop one while the cluster is unreachable.
 ///
 /// The client reconnects by itself. Wrong credentials, and a consumed topic or group that is missing or forbidden, stop the
 /// consumer at startup, and are retried afterwards. There are two exceptions. OAuth failures are always retried, because an
@@ -243,7 +247,9 @@ impl<C: ClientContext + 'static> Source for Kafka<C> {
             self.route.redrive_topic.clone().filter(|_| !settings::starts_at_beginning(&self.config));
         let client: StreamConsumer<_> = self.config.create_with_context(context).map_err(QueueError::client)?;
         client.subscribe(&self.route.subscription()).map_err(QueueError::client)?;
-        let check = inspector::check_dead_topic(self.config.clone(), Arc::clone(&self.context), self.route.clone());
+        let check = |open| {
+            inspector::check_dead_topic(self.config.clone(), Arc::clone(&self.context), self.route.clone(), open)
+        };
         self.poller = Some(Poller::spawn(client, self.route.clone(), &self.config, check));
         Ok(())
     }

@@ -8,7 +8,8 @@ use crate::suite::with_servers;
 use crate::{conda, kafka, setup};
 
 /// One build for both packages, so that librdkafka is compiled once.
-const PACKAGES: [&str; 5] = ["--package", "idem-queue", "--package", "idem-cli", "--all-features"];
+const PACKAGES: [&str; 4] =
+    ["--package=idem-queue", "--package=idem-cli", "--all-features", "--features=test-support/openssl"];
 pub(crate) const SQS: [&str; 2] = ["--manifest-path", "examples/sqs/Cargo.toml"];
 /// Replaces librdkafka's `-g -O2`. Only make reads this, whereas `CFLAGS` would also rebuild blake3, and with it every
 /// crate of idem.

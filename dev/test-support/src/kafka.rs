@@ -88,6 +88,7 @@ impl KafkaServer {
 
     /// Starts a cluster with additional broker settings, such as `min.insync.replicas=2`.
     pub fn start_with(nodes: usize, settings: &[&str]) -> Result<Self, Error> {
+        keep_openssl_at_exit();
         let nodes = (0..nodes).map(|_| Node::new()).collect::<Result<_, _>>()?;
         let mut server = Self { nodes, settings: settings.iter().map(ToString::to_string).collect() };
         server.set_sasl_password("secret");
@@ -218,4 +219,12 @@ impl Node {
         let has_started = || fs::read_to_string(&log).is_ok_and(|log| log.contains("Kafka Server started"));
         self.process.as_mut().ok_or(Error::NotRunning)?.await_ready(&log, LIMIT, has_started)
     }
+}
+
+/// Disables OpenSSL's exit handler, which crashes the Kafka clients that a test has dropped and that are still closing.
+///
+/// Call this before the process creates its first client. It has no effect without the `openssl` feature.
+pub fn keep_openssl_at_exit() {
+    #[cfg(feature = "openssl")]
+    openssl_sys::init();
 }

@@ -45,7 +45,7 @@ pub use cluster::Cluster;
 pub use disk::Disk;
 pub use error::Error;
 pub use example::{Example, stop};
-pub use kafka::{KafkaServer, Permission};
+pub use kafka::{KafkaServer, Permission, keep_openssl_at_exit};
 pub use monitor::{Command, Monitor};
 pub use out::Out;
 pub use postgres::Postgres;

@@ -8,18 +8,21 @@ use std::thread;
 
 use rdkafka::ClientContext;
 use rdkafka::consumer::StreamConsumer;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::context::Context;
 
+/// Changes when the source closes, which then waits until each of its clients has dropped its copy.
+///
+/// librdkafka's threads use OpenSSL even without TLS, and can crash if the process exits under them.
+pub(super) type Open = watch::Receiver<()>;
+
 /// A consumer that commits the stored offsets and leaves the group in the background when it is dropped.
-pub(super) struct Client<C: ClientContext + 'static>(Option<(StreamConsumer<Context<C>>, oneshot::Sender<()>)>);
+pub(super) struct Client<C: ClientContext + 'static>(Option<(StreamConsumer<Context<C>>, Open)>);
 
 impl<C: ClientContext + 'static> Client<C> {
-    /// The receiver completes once the consumer has closed.
-    pub(super) fn new(consumer: StreamConsumer<Context<C>>) -> (Self, oneshot::Receiver<()>) {
-        let (sender, closed) = oneshot::channel();
-        (Self(Some((consumer, sender))), closed)
+    pub(super) fn new(consumer: StreamConsumer<Context<C>>, open: Open) -> Self {
+        Self(Some((consumer, open)))
     }
 }
 

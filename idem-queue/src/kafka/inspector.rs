@@ -12,7 +12,7 @@ use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use super::client::detach;
+use super::client::{Open, detach};
 use super::context::Context;
 use super::errors::{is_access_error, is_fatal};
 use super::route::Route;
@@ -22,12 +22,15 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Also the shortest attempt. A refusal often arrives only as an event, which is handled between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A source cannot close during a check of its dead-letter topic.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Inspector<C: ClientContext + 'static> {
     pub(super) client: BaseConsumer<Context<C>>,
     config: ClientConfig,
     context: Arc<C>,
+    timeout: Duration,
 }
 
 impl<C: ClientContext + 'static> Inspector<C> {
@@ -46,7 +49,7 @@ impl<C: ClientContext + 'static> Inspector<C> {
             config.set("group.id", group);
         }
         let client: BaseConsumer<_> = config.create_with_context(Context::new(context))?;
-        let inspector = Self { client, config, context: Arc::clone(context) };
+        let inspector = Self { client, config, context: Arc::clone(context), timeout: REQUEST_TIMEOUT };
         // Serve the OAuth callback, without which the client cannot connect.
         inspector.serve_events()?;
         Ok(inspector)
@@ -82,10 +85,10 @@ impl<C: ClientContext + 'static> Inspector<C> {
     }
 
     /// Returns `None` if the broker does not say, usually because the user lacks the `DescribeConfigs` permission.
-    pub(super) fn is_compacted(&self, topic: &str, runtime: &Handle) -> Option<bool> {
+    pub(super) async fn is_compacted(&self, topic: &str) -> Option<bool> {
         let admin: AdminClient<_> = self.config.create_with_context(Context::new(&self.context)).ok()?;
         let options = AdminOptions::new().request_timeout(Some(DESCRIBE_TIMEOUT));
-        let described = runtime.block_on(admin.describe_configs(&[ResourceSpecifier::Topic(topic)], &options));
+        let described = admin.describe_configs(&[ResourceSpecifier::Topic(topic)], &options).await;
         // rdkafka reports a refusal as a topic without settings.
         Some(described.ok()?.pop()?.ok()?.get("cleanup.policy")?.value.as_ref()?.contains("compact"))
     }
@@ -94,9 +97,9 @@ impl<C: ClientContext + 'static> Inspector<C> {
     fn request<T>(&self, request: impl Fn(Duration) -> KafkaResult<T>) -> KafkaResult<T> {
         let start = Instant::now();
         loop {
-            let (attempted_at, left) = (Instant::now(), REQUEST_TIMEOUT.saturating_sub(start.elapsed()));
+            let (attempted_at, left) = (Instant::now(), self.timeout.saturating_sub(start.elapsed()));
             let result = request(start.elapsed().min(left).max(RETRY_INTERVAL));
-            if result.as_ref().err().is_none_or(is_refusal) || start.elapsed() >= REQUEST_TIMEOUT {
+            if result.as_ref().err().is_none_or(is_refusal) || start.elapsed() >= self.timeout {
                 return result;
             }
             thread::sleep(RETRY_INTERVAL.saturating_sub(attempted_at.elapsed()));
@@ -133,13 +136,28 @@ fn is_refusal(error: &KafkaError) -> bool {
 }
 
 /// Warns about a dead-letter topic that is missing, forbidden or compacted, as soon as the cluster replies.
-pub(super) async fn check_dead_topic<C: ClientContext + 'static>(config: ClientConfig, context: Arc<C>, route: Route) {
+pub(super) async fn check_dead_topic<C: ClientContext + 'static>(
+    config: ClientConfig,
+    context: Arc<C>,
+    route: Route,
+    open: Open,
+) {
     let Route { topic: queue, dead_topic: topic, .. } = &route;
     loop {
         let (config, context, name, runtime) = (config.clone(), Arc::clone(&context), topic.clone(), Handle::current());
+        let open = open.clone();
         let check = detach(move || {
-            let inspector = Inspector::new(&config, &context, None)?;
-            inspector.partitions(&name).map(|_| inspector.is_compacted(&name, &runtime))
+            // Declared first, so that it is dropped after the clients.
+            let mut open = open;
+            let inspector = Inspector { timeout: CHECK_TIMEOUT, ..Inspector::new(&config, &context, None)? };
+            inspector.partitions(&name)?;
+            Ok(runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = open.changed() => None,
+                    is_compacted = inspector.is_compacted(&name) => is_compacted,
+                }
+            }))
         });
         match check.await {
             Ok(Ok(Some(true))) => {

@@ -11,11 +11,11 @@ use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::metadata::MetadataTopic;
 use rdkafka::{ClientConfig, ClientContext, Message, Offset};
-use tokio::sync::oneshot;
+use tokio::sync::watch;
 use tokio::task::{JoinHandle, coop};
 use tokio::time::{Instant, interval, sleep};
 
-use super::client::{Client, detach};
+use super::client::{Client, Open, detach};
 use super::context::Context;
 use super::errors::{is_access_error, is_fatal};
 use super::partitions::PartitionId;
@@ -37,27 +37,25 @@ const TOPIC_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Owns the client. Dropping the poller closes the client in the background.
 pub(super) struct Poller<C: ClientContext + 'static> {
     pub(super) client: Weak<Client<C>>,
-    stop: oneshot::Sender<()>,
+    stop: watch::Sender<()>,
     task: JoinHandle<()>,
-    closed: oneshot::Receiver<()>,
 }
 
 impl<C: ClientContext + 'static> Poller<C> {
     /// `check` runs concurrently with the first polls.
-    pub(super) fn spawn(
+    pub(super) fn spawn<F: Future<Output = ()> + Send + 'static>(
         consumer: StreamConsumer<Context<C>>,
         route: Route,
         config: &ClientConfig,
-        check: impl Future<Output = ()> + Send + 'static,
+        check: impl FnOnce(Open) -> F,
     ) -> Self {
         let (uses_oauth, checks_topics) = (settings::uses_oauth(config), settings::uses_consumer_protocol(config));
-        let (client, closed) = Client::new(consumer);
-        let client = Arc::new(client);
+        let (stop, mut open) = watch::channel(());
+        let (check, client) = (check(open.clone()), Arc::new(Client::new(consumer, open.clone())));
         let weak = Arc::downgrade(&client);
-        let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(async move {
             tokio::select! {
-                request = stopped => if request.is_err() {
+                request = open.changed() => if request.is_err() {
                     client.context().shared.lock().abandon();
                 },
                 result = poll(&client, &route.topic, uses_oauth) => client.context().shared.lock().fatal = result.err(),
@@ -65,7 +63,7 @@ impl<C: ClientContext + 'static> Poller<C> {
                 never = check_topics(&client, &route), if checks_topics => match never {},
             }
         });
-        Self { client: weak, stop, task, closed }
+        Self { client: weak, stop, task }
     }
 
     pub(super) fn has_stopped(&self) -> bool {
@@ -74,7 +72,7 @@ impl<C: ClientContext + 'static> Poller<C> {
 
     pub(super) async fn close(self) -> Result<(), QueueError> {
         let _ = self.stop.send(());
-        let _ = self.closed.await;
+        self.stop.closed().await;
         self.task.await.map_err(QueueError::client)
     }
 }

@@ -47,6 +47,7 @@ impl Broker for Mock {
     const COMPETITORS: usize = 1;
 
     async fn start() -> Self {
+        test_support::keep_openssl_at_exit();
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic("q", PARTITIONS, 1).unwrap();
         cluster.create_topic("q.dead", PARTITIONS, 1).unwrap();

@@ -51,7 +51,8 @@ pub(super) fn destinations<C: ClientContext + 'static>(
         }
         let checked =
             inspector.partitions(&topic).map_err(|error| format!("topic {topic:?}: {error}")).and_then(|count| {
-                let is_compacted = if copies.have_keys { inspector.is_compacted(&topic, runtime) } else { Some(false) };
+                let is_compacted =
+                    if copies.have_keys { runtime.block_on(inspector.is_compacted(&topic)) } else { Some(false) };
                 selection.report.warnings.extend(compaction(&topic, is_compacted, &copies)?);
                 Ok(count)
             });

@@ -1,8 +1,10 @@
 //! Broker errors and crashes.
 
+use std::sync::Arc;
 use std::{env, process, thread};
 
 use idem_queue::{History, Kafka, KafkaPublisher, Publisher, Source, json};
+use rdkafka::ClientContext;
 use rdkafka::types::{RDKafkaApiKey as Api, RDKafkaRespErr as Code};
 
 use super::{Mock, next, ordered, started, take};
@@ -116,6 +118,19 @@ async fn an_unreachable_cluster_does_not_keep_the_runtime_from_shutting_down() {
     });
     until(async || application.is_finished()).await;
     application.join().unwrap();
+}
+
+#[tokio::test]
+async fn a_consumer_that_stops_at_once_leaves_no_client_running() {
+    struct Shared(#[expect(dead_code, reason = "the test counts its owners")] Arc<()>);
+    impl ClientContext for Shared {}
+
+    let (broker, ledger, owners) = (Mock::start().await, Ledger::new(), Arc::new(()));
+    // The check of the dead-letter topic is then still waiting when the consumer stops.
+    broker.cluster.broker_round_trip_time(1, ms(200)).unwrap();
+    let source = Kafka::with_context(&broker.config, "q", Shared(Arc::clone(&owners))).unwrap();
+    consumer(source).run(json(|n| ledger.book(n)), tokio::time::sleep(ms(100))).await.unwrap();
+    assert_eq!(Arc::strong_count(&owners), 1);
 }
 
 #[tokio::test]
