@@ -36,7 +36,7 @@ pub(crate) fn semver() -> Result<Outcome, Error> {
     check(command.args(LIBRARIES.iter().flat_map(|name| ["--package", name])).current_dir(workspace_root()))
 }
 
-/// Builds the API documentation as docs.rs does.
+/// Builds the API documentation with all features.
 pub(crate) fn docs() -> Result<Outcome, Error> {
     let mut command = cargo(&["doc", "--no-deps", "--all-features", "--target-dir", "target/all-features"]);
     command.args(LIBRARIES.iter().chain(&["idem-macros"]).flat_map(|name| ["--package", name]));
