@@ -21,7 +21,7 @@ impl Caller {
 impl Drop for Caller {
     fn drop(&mut self) {
         if let Some((instruments, _)) = self.0.take().filter(|(_, has_waited)| *has_waited <= Instant::now()) {
-            instruments.gave_up();
+            instruments.impatience.on_give_up(false);
         }
     }
 }

@@ -152,7 +152,7 @@ impl Claiming {
     #[expect(clippy::result_large_err, reason = "it is moved once, and the large variant is the usual one")]
     fn own(mut self: Box<Self>, at: usize, won: Result<Won, Failure>) -> Result<Box<Run>, Answer> {
         self.report_hit(at);
-        self.span.instruments().claim_ended();
+        self.span.claim_ended();
         let (engine, continues) = match self.locations.take().filter(|_| at > 0).map(|mut old| old.all.swap_remove(at))
         {
             None => (None, None),

@@ -27,6 +27,8 @@ pub(crate) struct CallSpan {
     instruments: Arc<Instruments>,
     span: Span,
     has_ended: AtomicBool,
+    /// Whether the call is past its claim, with any result.
+    has_claimed: bool,
     listener: Option<Listener>,
 }
 
@@ -52,6 +54,7 @@ impl CallSpan {
             instruments: engine.instrumentation().of(operation),
             span,
             has_ended: AtomicBool::new(false),
+            has_claimed: false,
             listener: nesting.listener.clone(),
         }
     }
@@ -83,6 +86,12 @@ impl CallSpan {
     /// Polls `future` inside the call's span. Pinned where it was made: an async function would hold it twice.
     pub(crate) fn inside<'a, F: Future>(&'a self, mut future: Pin<&'a mut F>) -> impl Future<Output = F::Output> + 'a {
         poll_fn(move |cx| self.span.in_scope(|| future.as_mut().poll(cx)))
+    }
+
+    /// Notes that the call's claim has ended, with any result.
+    pub(crate) fn claim_ended(&mut self) {
+        self.has_claimed = true;
+        self.instruments.impatience.on_claim();
     }
 
     /// Notes the claim that it won.
@@ -176,7 +185,7 @@ impl Drop for CallSpan {
         if std::thread::panicking() {
             self.end("panicked");
         } else if !*self.has_ended.get_mut() {
-            self.instruments.gave_up();
+            self.instruments.impatience.on_give_up(self.has_claimed);
             self.end("dropped");
         }
     }

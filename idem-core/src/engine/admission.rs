@@ -12,23 +12,23 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot;
 
 use self::Priority::{Begun, Large, Owner, Retry, Step};
+use super::pressure::Pressure;
 use crate::clock::Instant;
 use crate::metrics::ADMISSION_WAIT_SECONDS;
-use crate::store::{Overloaded, StoreError};
+use crate::store::{Overloaded, StoreError, StoreErrorKind};
 use crate::telemetry::instruments::Instruments;
 
 const MIN_SLOTS: f32 = 64.0;
 const MAX_SLOTS: f32 = 2048.0;
 /// Each queue always gets this many slots, because a blocked runtime or an unpolled caller may hold all the others.
 const RESERVED_SLOTS: u16 = 8;
-/// The latency to aim for, as a fraction of the store timeout. A first try times out after half of it.
-const TARGET_LATENCY: f32 = 0.3;
+/// The delay that the slots may add, and the highest latency to aim for, in store timeouts. A first try takes up to 0.5.
+const TARGET_DELAY: f32 = 0.1;
+const MAX_LATENCY: f32 = 0.3;
 /// A request waits at most this many store timeouts for a slot.
 pub(super) const MAX_WAIT: u32 = 30;
 /// New calls get no slot while more large results than this wait on their runtime.
 const MAX_BACKLOG: usize = 1024;
-/// The lowest score at which an operation's new calls are refused.
-const MIN_THRESHOLD: i64 = 24;
 /// The memory for deferred writes, in bytes. Beyond it, claims fail.
 const BUDGET: usize = 256 << 20;
 
@@ -64,6 +64,8 @@ type Ticket = oneshot::Receiver<Verdict<Slot>>;
 struct Shard {
     /// The number of slots above the minimum.
     growth: f32,
+    /// The lowest latency since the slots were last at their minimum, in store timeouts.
+    base_latency: f32,
     /// The slots in use, by priority.
     in_use: [u16; 6],
     queues: HashMap<(Priority, Id), Queue>,
@@ -84,14 +86,6 @@ struct Waiter {
     arrived: Instant,
     instruments: Arc<Instruments>,
     slot: oneshot::Sender<Verdict<Slot>>,
-}
-
-/// How consistently one operation's callers have given up while the queue was long.
-#[derive(Default)]
-struct Pressure {
-    score: i64,
-    next_sample: Option<Instant>,
-    refuses_until: Option<Instant>,
 }
 
 /// The right to have one request in flight.
@@ -128,7 +122,7 @@ impl Admission {
         let mut shards = self.lock();
         let shard = shards.entry(id).or_default();
         let fronts = shard.queues.iter().filter_map(|(key, queue)| queue.waiters.front().filter(|_| key.1 == runtime));
-        let is_long = fronts.map(|waiter| now - waiter.arrived).max() > Some(self.timeout / 10);
+        let is_long = fronts.map(|waiter| now - waiter.arrived).max() > Some(self.timeout / 5);
         if is_long && self.refuses(shard, priority, of, now) {
             drop(slot.send(Err(Overloaded::Refused.into())));
         } else {
@@ -141,21 +135,10 @@ impl Admission {
 
     /// Samples an operation's callers while the queue is long, and returns whether to refuse its request.
     fn refuses(&self, shard: &mut Shard, priority: Priority, of: &Instruments, now: Instant) -> bool {
+        let waiting = shard.queues.values().map(|queue| queue.waiters.len()).sum();
         let pressure = shard.pressure.entry(of.operation().clone()).or_default();
-        if pressure.next_sample <= Some(now) {
-            // Callers that are still waiting count too, or a few that give up would get a whole batch refused.
-            let waiting: usize = shard.queues.values().map(|queue| queue.waiters.len()).sum();
-            let threshold = MIN_THRESHOLD + i64::try_from(waiting / 4).unwrap_or_default();
-            pressure.next_sample = Some(now + self.timeout / 20);
-            pressure.score = (pressure.score + of.take_impatience().min(threshold / 3 + 1)).max(0);
-            pressure.refuses_until = pressure.refuses_until.max((pressure.score >= threshold).then_some(now));
-        }
-        // Refusing stops callers from giving up, so it continues until the queue has stayed short for a while.
-        let refuses = priority >= Step && pressure.refuses_until >= Some(now);
-        if refuses {
-            (pressure.score, pressure.refuses_until) = (0, Some(now + 5 * self.timeout));
-        }
-        refuses
+        pressure.sample(&of.impatience, waiting, now, self.timeout);
+        priority >= Step && pressure.refuses(now, self.timeout)
     }
 
     /// Starts or fails the first requests of each queue. Every request that ends calls this, so waiters need no timers.
@@ -191,7 +174,7 @@ impl Admission {
             Some(Err(StoreError::Unavailable("the store is not replying, so the request was not sent".into())))
         } else if is_over_budget {
             Some(Err(Overloaded::Budget.into()))
-        } else if waited > self.timeout / 5 && self.refuses(shard, priority, &of, now) {
+        } else if waited > self.timeout / 3 && self.refuses(shard, priority, &of, now) {
             Some(Err(Overloaded::Refused.into()))
         } else if is_closed || waited > self.timeout * MAX_WAIT {
             Some(Err(Overloaded::Queue.into()))
@@ -221,9 +204,11 @@ impl Slot {
     pub(super) fn on_reply(&self, sent: Instant) {
         let (now, mut shards) = (Instant::now(), self.admission.lock());
         let shard = shards.entry(self.shard).or_default();
-        let headroom = 1.0 - (now - sent).div_duration_f32(self.admission.timeout) / TARGET_LATENCY;
+        let latency = (now - sent).div_duration_f32(self.admission.timeout);
+        shard.base_latency = if shard.growth == 0.0 { latency } else { shard.base_latency.min(latency) };
+        let headroom = 1.0 - latency / (shard.base_latency + TARGET_DELAY).min(MAX_LATENCY);
         (shard.last_reply, shard.failing_since) = (Some(now), None);
-        shard.last_slow_reply = if headroom < 0.5 { Some(now) } else { shard.last_slow_reply };
+        shard.last_slow_reply = if latency > MAX_LATENCY / 2.0 { Some(now) } else { shard.last_slow_reply };
         // A store may serve outcomes first and large results last, so only the slowest kind shows that it has room.
         let is_mostly_large = f32::from(2 * shard.in_use[Large as usize]) > MIN_SLOTS + shard.growth;
         let is_slowest = if is_mostly_large { self.priority == Large } else { self.priority >= Begun };
@@ -238,14 +223,22 @@ impl Slot {
         let shard = shards.entry(self.shard).or_default();
         let since = *shard.failing_since.get_or_insert(now);
         shard.growth = (shard.growth - f32::from(error.is_busy())).max(0.0);
-        let is_overloaded = if error.is_busy() { shard.last_reply } else { shard.last_slow_reply } > Some(sent);
-        // A busy runtime makes all requests in flight time out together, so only a later one proves a stall.
-        if sent >= since && now - since >= self.admission.timeout / 3 {
+        let mut is_overloaded = if error.is_busy() { shard.last_reply } else { shard.last_slow_reply } > Some(sent);
+        if error.kind() == StoreErrorKind::Ambiguous && is_runtime_backlogged() {
+            (shard.failing_since, is_overloaded) = (None, true);
+        } else if sent >= since && now - since >= self.admission.timeout / 3 {
+            // A blocked runtime makes all requests in flight time out together, so only a later one proves a stall.
             (shard.growth, shard.pressure) = Default::default();
             self.admission.dispatch(shards, self.shard, true);
         }
         if is_overloaded && self.priority >= Begun { error.into_overload() } else { error }
     }
+}
+
+/// Returns whether a missing reply may be the runtime's fault. A worker with more than 256 ready tasks moves some to the
+/// back of the global queue, where those of the store's client can wait for seconds behind a burst.
+pub(super) fn is_runtime_backlogged() -> bool {
+    Handle::current().metrics().global_queue_depth() > 1024
 }
 
 impl Drop for Slot {

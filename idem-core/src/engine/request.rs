@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tracing::Instrument as _;
 
 use super::Engine;
-use super::admission::{MAX_WAIT, Priority, Slot};
+use super::admission::{MAX_WAIT, Priority, Slot, is_runtime_backlogged};
 use crate::clock::{Instant, Moment};
 use crate::identity::Identity;
 use crate::protocol::{Claim, ClaimReply, InspectReply, Replay};
@@ -114,21 +114,21 @@ impl Request for Claim {
         let (mut until, mut pause, mut missing, mut has_timed_out) = (sent + limit, FIRST_PAUSE, None, false);
         loop {
             // Leave time for one retry after a timeout. Further, shorter tries would only add load to a slow link.
-            let limit = until.saturating_duration_since(sent) / if has_timed_out { 1 } else { 2 };
-            let error = match via.reply("claim", sent, limit, via.client.store().claim(self)).await {
+            let wait = until.saturating_duration_since(sent) / if has_timed_out { 1 } else { 2 };
+            let error = match via.reply("claim", sent, wait, via.client.store().claim(self)).await {
                 Ok(reply) => return Ok((began, reply)),
                 // Nothing was sent, and the store is making progress, so the claim waits for its turn there.
                 Err(error) if missing.is_none() && error.is_busy() && !error.is_outage() && sent < gives_up => {
                     sent = Instant::now();
-                    (began, until) = (Moment::known(sent), sent + 2 * limit);
+                    (began, until) = (Moment::known(sent), sent + 2 * wait);
                     continue;
                 }
                 Err(error) if missing.is_none() && error.kind() == StoreErrorKind::Unavailable => return Err(error),
                 Err(error) => error,
             };
-            if !has_timed_out && sent.elapsed() >= limit {
-                // A busy runtime may have noticed the timeout late, which must not cost the retry its time.
-                (has_timed_out, until) = (true, Instant::now() + limit);
+            if (!has_timed_out && sent.elapsed() >= wait) || (is_runtime_backlogged() && sent < gives_up) {
+                // A busy runtime may have noticed the timeout late, or caused it, which must not cost the retry its time.
+                (has_timed_out, until) = (true, Instant::now() + if has_timed_out { limit / 2 } else { wait });
             }
             // Once a reply is missing, only another reply can show what happened to that request.
             let first = match missing.take() {

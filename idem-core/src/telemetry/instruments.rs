@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use super::throttle::Throttle;
 use crate::clock;
+use crate::engine::pressure::Impatience;
 use crate::metrics::facade::{Counter, Gauge, Histogram, RecorderId, Recorders, counter, gauge, histogram};
 use crate::metrics::oldest::Oldest;
 use crate::metrics::{
@@ -43,8 +43,7 @@ pub(crate) struct Instruments {
     store: Arc<StoreTimes>,
     pub(crate) store_warning: Throttle,
     pub(crate) drop_warning: Throttle,
-    /// See [`take_impatience`](Self::take_impatience).
-    impatience: AtomicI64,
+    pub(crate) impatience: Impatience,
     /// Guards the warning about a policy that weakens the engine's.
     pub(crate) weak_policy: Once,
 }
@@ -141,7 +140,7 @@ impl Instruments {
             store,
             store_warning: Throttle::default(),
             drop_warning: Throttle::default(),
-            impatience: AtomicI64::new(0),
+            impatience: Impatience::default(),
             weak_policy: Once::new(),
             operation,
         }
@@ -187,21 +186,6 @@ impl Instruments {
         if let Some(counter) = self.not_durable.get(op) {
             counter.increment(1);
         }
-    }
-
-    /// Counts a call whose claim has ended, with any result.
-    pub(crate) fn claim_ended(&self) {
-        self.impatience.fetch_sub(1, Ordering::Relaxed);
-    }
-
-    /// Counts a caller that has stopped waiting for its call.
-    pub(crate) fn gave_up(&self) {
-        self.impatience.fetch_add(2, Ordering::Relaxed);
-    }
-
-    /// Returns a number that is positive if, since the last call, more than one caller has given up for every two claims.
-    pub(crate) fn take_impatience(&self) -> i64 {
-        self.impatience.swap(0, Ordering::Relaxed)
     }
 
     /// Counts a body as running until the guard is dropped, however the body ends.

@@ -140,6 +140,23 @@ async fn a_burst_fails_in_about_one_timeout_if_the_store_is_silent() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn replies_that_wait_behind_a_backlog_of_tasks_fail_no_call() {
+    let server = Server::new(100, 1);
+    server.0.is_silent.store(true, SeqCst);
+    let calls = burst(&server.engine(FAILS_OPEN), 0..200, Duration::ZERO);
+    sleep(SECOND / 10).await;
+    // Tasks from another thread join the global queue, of which each `advance` runs only a few.
+    let runtime = tokio::runtime::Handle::current();
+    std::thread::scope(|scope| drop(scope.spawn(|| (0..50_000).for_each(|_| drop(runtime.spawn(async {}))))));
+    for _ in 0..300 {
+        tokio::time::advance(SECOND / 100).await;
+    }
+    assert!(runtime.metrics().global_queue_depth() > 10_000);
+    server.0.is_silent.store(false, SeqCst);
+    assert!(results(calls).await.iter().all(ran_once));
+}
+
+#[tokio::test(start_paused = true)]
 async fn beyond_the_wait_limit_a_call_fails_and_does_not_run_unprotected() {
     let (server, began) = (Server::new(1, 4), Instant::now());
     let results = results(burst(&server.engine(FAILS_OPEN), 0..5000, Duration::ZERO)).await;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use idem_core::metrics::{ADMISSION_WAIT_SECONDS, STORE_ERRORS};
+use idem_core::store::StoreErrorKind::Unavailable;
 use idem_core::{Engine, Error, ErrorKind, Fallback, MemoryStore, Outcome, Policy};
 use metrics_util::debugging::DebuggingRecorder;
 use tokio::task::JoinHandle;
@@ -58,8 +59,8 @@ async fn assert_callers_with_deadlines_are_served(engine: &Engine) {
         }
     }
     assert!(served > 900 && refused_at_once > 150, "{served} and {refused_at_once}");
-    // The first callers have to give up before the engine can notice.
-    assert!(unfinished.load(SeqCst) < 250, "{unfinished:?} bodies were cancelled");
+    // The first callers give up a second after their claims, and the store can take 500 claims in that time.
+    assert!(unfinished.load(SeqCst) < 500, "{unfinished:?} bodies were cancelled");
 }
 
 #[tokio::test(start_paused = true)]
@@ -68,6 +69,20 @@ async fn sustained_overload_refuses_new_calls_until_it_ends() {
     assert_callers_with_deadlines_are_served(&engine).await;
     sleep(5 * SECOND).await;
     assert_eq!(failures_of_a_batch(&engine).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn overload_causes_no_timeouts_when_results_cost_more_than_claims() {
+    let server = Server::new(1, 1);
+    server.0.result_millis.store(2, SeqCst);
+    let engine = server.engine(FAILS_OPEN);
+    let calls = offer(375, 20, |key| timeout(3 * SECOND, call(engine.clone(), key, SECOND)));
+    let ends = results(calls.await).await;
+    for end in ends.iter().flatten().filter(|end| !ran_once(end)) {
+        assert!(end.as_ref().is_err_and(|error| error.kind() == ErrorKind::Store(Unavailable)), "{end:?}");
+    }
+    let served = ends[4500..].iter().flatten().filter(|end| ran_once(end)).count();
+    assert!(served > 1500, "{served} calls in the last eight seconds, when the capacity is 2,000");
 }
 
 #[tokio::test(start_paused = true)]
@@ -89,9 +104,11 @@ async fn a_call_with_a_fallback_store_waits_its_turn_only_once() {
 
 #[tokio::test(start_paused = true)]
 async fn overload_repeats_no_finished_call() {
-    let engine = Server::new(1, 4).engine(FAILS_OPEN);
+    let server = Server::new(1, 1);
+    server.0.result_millis.store(2, SeqCst);
+    let engine = server.engine(FAILS_OPEN);
     assert!(results(burst(&engine, 100_000..100_400, Duration::ZERO)).await.iter().all(ran_once));
-    let load = offer(250, 20, |key| timeout(3 * SECOND, call(engine.clone(), key, SECOND)));
+    let load = offer(375, 20, |key| timeout(3 * SECOND, call(engine.clone(), key, SECOND)));
     let duplicates = offer(20, 20, |key| call(engine.clone(), 100_000 + key, Duration::ZERO));
     let (_, duplicates) = tokio::join!(load, duplicates);
     let answers: Vec<_> = results(duplicates).await.into_iter().flatten().collect();

@@ -1,7 +1,8 @@
 //! A simulated server with a limited capacity, and the calls that load it.
 
-use std::sync::Arc;
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -23,7 +24,10 @@ pub(crate) struct Server(pub(crate) Arc<Inner>);
 pub(crate) struct Inner {
     memory: MemoryStore,
     workers: Arc<Semaphore>,
+    seen: Mutex<HashSet<Identity>>,
     pub(crate) millis: AtomicU64,
+    /// The additional time for each request for a key after its first. On a slow link, a result takes longer than a claim.
+    pub(crate) result_millis: AtomicU64,
     /// Whether a request gives up after waiting a third of a second for a worker, as on Postgres.
     pub(crate) sheds: AtomicBool,
     pub(crate) is_down: AtomicBool,
@@ -37,6 +41,8 @@ impl Server {
             memory: MemoryStore::new(),
             workers: Semaphore::new(workers).into(),
             millis: millis.into(),
+            result_millis: 0.into(),
+            seen: Mutex::default(),
             sheds: false.into(),
             is_down: false.into(),
             is_silent: false.into(),
@@ -71,7 +77,9 @@ impl RecordStore for Server {
         if self.0.is_silent.load(SeqCst) {
             std::future::pending::<()>().await;
         }
-        let (workers, latency) = (Arc::clone(&self.0.workers), Duration::from_millis(self.0.millis.load(SeqCst)));
+        let is_later = !self.0.seen.lock().expect("no request panics").insert(identity.clone());
+        let millis = self.0.millis.load(SeqCst) + u64::from(is_later) * self.0.result_millis.load(SeqCst);
+        let (workers, latency) = (Arc::clone(&self.0.workers), Duration::from_millis(millis));
         let patience = if self.0.sheds.load(SeqCst) { SECOND / 3 } else { 3600 * SECOND };
         let served = tokio::spawn(async move {
             let _worker = timeout(patience, workers.acquire()).await.ok()?;
