@@ -1,12 +1,14 @@
 //! `cargo xtask chaos`: runs fault injection on private servers.
 
+use std::env;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
-use crate::cargo::cargo;
+use crate::cargo::{Outcome, cargo, check};
 use crate::error::Error;
 use crate::servers::Server;
 use crate::setup;
+use crate::suite::tests;
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -40,7 +42,7 @@ pub(crate) struct Args {
 
 /// The run of `cargo xtask ci`. Starting the servers and checking the keys bring it to about two minutes.
 /// Its seed draws every option, and the short lease for most setups. It includes bursts and long outages.
-pub(crate) const CI: Args = Args {
+const CI: Args = Args {
     seconds: Some(75),
     seed: Some(10),
     setup: Vec::new(),
@@ -53,12 +55,19 @@ pub(crate) const CI: Args = Args {
 
 /// Replaces this process with the chaos run, so it returns only on failure.
 pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
-    Err(Error::Run { source: command(args)?.exec(), program: "the chaos run".into() })
+    let chaos = cargo(&["run", "--package", "chaos", "--"]);
+    Err(Error::Run { source: configure(chaos, args)?.exec(), program: "the chaos run".into() })
 }
 
-pub(crate) fn command(args: &Args) -> Result<Command, Error> {
-    let mut chaos = cargo(&["run"]);
-    chaos.args(["--package", "chaos", "--"]).args(args.json.then_some("--json"));
+/// Runs the program that the tests have built, because a build of its package alone would compile its dependencies again.
+pub(crate) fn check_in_ci() -> Result<Outcome, Error> {
+    let xtask = env::current_exe().map_err(|source| Error::Run { source, program: "the chaos run".into() })?;
+    let mut chaos = configure(Command::new(xtask.with_file_name("chaos")), &CI)?;
+    check(&mut tests(&["--no-run", "--test", "json"])?)?.and(&mut chaos)
+}
+
+fn configure(mut chaos: Command, args: &Args) -> Result<Command, Error> {
+    chaos.args(args.json.then_some("--json"));
     for (flag, value) in
         [("seconds", args.seconds), ("seed", args.seed), ("rate", args.rate), ("body-ms", args.body_ms)]
     {

@@ -145,7 +145,7 @@ impl Step {
                 let _ = setup::chromium().inspect_err(|missing| eprintln!("xtask: {missing}"));
                 check(&mut tests(&["--test", "dashboards", "--", ALERTS, BROWSER])?)
             }
-            Self::Chaos => check(&mut chaos::command(&chaos::CI)?),
+            Self::Chaos => chaos::check_in_ci(),
             Self::Brokers => brokers::rabbitmq_and_kafka(),
             Self::Sqs => brokers::sqs(),
             Self::Kafka => brokers::slow_kafka(),
