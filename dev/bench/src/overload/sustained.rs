@@ -153,6 +153,8 @@ pub(crate) fn measure(runtime: &Runtime) -> Result<Sustained, Failure> {
 /// Returns the throughput of a closed loop with empty bodies.
 async fn capacity(caller: Caller, url: &str) -> Result<f64, Failure> {
     let service = Service::start(caller, url, Duration::ZERO).await?;
+    // Otherwise, every caller sends the script to a new server, which takes a fifth of the measured time on this link.
+    service.clone().call(effect::key(2, 0, 0)).await?;
     let call = move |caller, number| {
         let call = service.clone().call(effect::key(0, caller, number));
         async { if call.await? == End::Answered { Ok(()) } else { Err("a call failed without overload".into()) } }
