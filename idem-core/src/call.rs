@@ -62,12 +62,12 @@ impl Operation {
         Self { name, site: None, engine: None, scope: None, first_scope: None, policy: None }
     }
 
-    /// The operation of an annotated function.
+    /// Creates the operation for an annotated function.
     pub(crate) fn of_site(site: &'static Site) -> Self {
         Self { site: Some(site), ..Self::new(site.name.into()) }
     }
 
-    /// Runs on `engine`.
+    /// Runs the call on `engine`.
     pub fn engine(mut self, engine: &Engine) -> Self {
         self.engine = Some(engine.clone());
         self
@@ -117,19 +117,19 @@ pub struct Call {
     arguments: Arguments,
     earlier: Option<Box<Earlier>>,
     former: Option<Arc<dyn Former>>,
-    /// Whether it can find out what became of a crashed attempt.
+    /// Whether the call has a `recover` lookup.
     recovers: bool,
     is_at_most_once: bool,
 }
 
 enum Arguments {
-    /// One by one, in order.
+    /// Arguments that were added one at a time, in order.
     Listed(FingerprintBuilder),
-    /// As a whole.
+    /// A fingerprint that was computed from a single value.
     Given(Result<Fingerprint, FingerprintError>),
 }
 
-/// What [`Call::begin`] is working on. Boxed: an annotated function's future has a pointer to all of it.
+/// The future returned by [`Call::begin`]. It is boxed, so that it adds only a pointer to an annotated function's future.
 pub(crate) type Beginning = Pin<Box<dyn Future<Output = Result<Box<Run>, Answer>> + Send>>;
 
 impl Call {
@@ -233,20 +233,20 @@ impl Call {
             Ok(run) => run,
             Err(answer) => return answer.reply(returns),
         };
-        // A closure can act before it returns its future, so the body begins here.
+        // A closure can have side effects before it returns its future, so the body counts as started from here.
         let body = pin!(body(run.begin()));
         run.run(returns, body).await
     }
 
-    /// Lets the call find out what became of a crashed attempt.
+    /// Marks the call as having a `recover` lookup, so that it can claim a key whose outcome is unknown.
     pub(crate) fn recovering(mut self) -> Self {
         self.recovers = true;
         self
     }
 
-    /// Checks the call, then claims its key.
+    /// Validates the call, then claims its key.
     pub(crate) fn begin<R, E>(self, returns: &Returns<R, E>) -> Beginning {
-        // Outside of the future, which need not hold the call as well as what was made of it.
+        // Validating outside the future saves it from storing both the `Call` and the `Claiming` that is built from it.
         match self.check(returns.may_be_unknown(), false) {
             Ok(claiming) => Box::pin(claiming.claim()),
             Err(error) => Box::pin(ready(Err(Answer::Refused(error)))),

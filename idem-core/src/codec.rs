@@ -261,7 +261,7 @@ impl DecodeError {
         self.missing_field.as_ref().map(advice).unwrap_or_default()
     }
 
-    /// Creates the error for finding a stored error in an operation that does not use `keep`.
+    /// Creates the error that is returned when a record holds a stored error, but the operation does not use `keep`.
     pub(crate) fn error_kept<E>() -> Self {
         Self::new::<E>(DecodeReason::ErrorKept, None)
     }

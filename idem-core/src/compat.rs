@@ -1,4 +1,4 @@
-//! Names of earlier releases, kept so that their programs still compile. Nothing else in the crate depends on them.
+//! Deprecated names from earlier releases, kept so that existing programs still compile. Nothing else in the crate uses them.
 
 #![allow(
     deprecated,

@@ -40,7 +40,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(25);
 /// | An unknown outcome | The body's error is returned |
 /// | An operator's result | `resolve` or `amend` fails with `NotDurable`, and should be repeated |
 ///
-/// Each case counts toward [`NOT_DURABLE`](crate::metrics::NOT_DURABLE). While the lease lasts, idem repeats an unconfirmed
+/// Each case counts toward [`NOT_DURABLE`](crate::metrics::NOT_DURABLE). While the lease lasts, idem resends an unconfirmed
 /// outcome in the background, so that it reaches a new primary. [`Engine::shutdown`](crate::Engine::shutdown) waits for these
 /// writes.
 ///
@@ -101,7 +101,8 @@ impl Durability {
         }
     }
 
-    /// A confirmation can take two timeouts, which must leave enough of the lease to start the body.
+    /// Returns whether the level suits `lease`. A confirmation can take two timeouts, and must leave enough of the lease to
+    /// start the body.
     pub(crate) const fn is_valid_for(self, lease: Duration) -> bool {
         let timeout = self.timeout().as_nanos();
         match self {

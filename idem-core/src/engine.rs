@@ -1,4 +1,4 @@
-//! The engine: what all calls of one application share.
+//! The engine, which holds the state that an application's calls share.
 
 pub(crate) mod admission;
 pub(crate) mod builder;
@@ -37,7 +37,7 @@ use crate::store::client::Client;
 use crate::store::none::NoStore;
 use crate::telemetry::instruments::Instrumentation;
 
-/// A store is not ready if it takes longer to say that it is.
+/// The timeout of the readiness check.
 const READY_LIMIT: Duration = Duration::from_secs(10);
 
 /// Runs idempotent operations against a store.
@@ -71,7 +71,7 @@ struct Inner {
     required: Required,
     fallbacks: Vec<Source>,
     names: Names,
-    /// One for each [background runtime](renewer::background).
+    /// One renewer for each [background runtime](renewer::background).
     renewers: Mutex<Vec<Renewer>>,
     /// The running calls and deferred writes.
     running: TaskTracker,
@@ -156,9 +156,9 @@ impl Engine {
     /// A running call can still make nested calls, including `detach`ed ones. A call from a task that its body spawns counts as
     /// new.
     ///
-    /// Remaining calls are not cancelled. If the process exits before they finish, they are treated as crashed once
-    /// their leases expire. That includes calls that have returned, but whose outcome the store has not accepted yet. A
-    /// warning gives the number.
+    /// Remaining calls are not cancelled. If the process exits before they finish, they are treated as crashed once their
+    /// leases expire. That includes calls that have returned, but whose outcome the store has not accepted yet. idem logs a
+    /// warning with the number of remaining calls.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -171,7 +171,7 @@ impl Engine {
     /// ```
     pub async fn shutdown(&self, limit: Duration) -> usize {
         self.0.running.close();
-        // What is left then is counted below.
+        // A timeout is not an error here. Whatever is still running is counted below.
         let _ = tokio::time::timeout(limit, self.0.running.wait()).await;
         let remaining = self.0.running.len();
         if remaining > 0 {
@@ -183,19 +183,19 @@ impl Engine {
         remaining
     }
 
-    /// Counts a call as running until the token is dropped; `None` if the engine no longer admits it.
+    /// Counts a call as running until the token is dropped. Returns `None` if the engine is shutting down and refuses the call.
     pub(crate) fn enter(&self, is_step: bool) -> Option<TaskTrackerToken> {
         let token = self.0.running.token();
         self.admits(is_step).then_some(token)
     }
 
-    /// Whether a call that is already counted as running may claim. A closed engine admits only the steps of running calls.
+    /// Returns whether a call that is already counted as running may claim. During a shutdown, only nested calls (steps) may.
     pub(crate) fn admits(&self, is_step: bool) -> bool {
-        // A detached step can outlive its caller. If it is the only call left, `shutdown` may have returned already.
+        // A detached nested call can outlive its caller. If it is the only call left, `shutdown` may have returned already.
         !self.is_closed() || (is_step && self.0.running.len() > 1)
     }
 
-    /// A number that only this engine and its clones have. Not public API.
+    /// Returns an ID that is unique to this engine and its clones. Not public API.
     #[doc(hidden)]
     #[must_use]
     pub fn id(&self) -> u64 {
@@ -231,7 +231,7 @@ impl Engine {
     /// Returns the engines of all stores that hold records, starting with the current one.
     pub(crate) fn stores(&self) -> Vec<&Self> {
         let mut all = self.old_engines();
-        // Without any store, requests still go to the placeholder, whose error explains the problem.
+        // Without any store, requests go to the `NoStore` placeholder, whose error explains the problem.
         if all.is_empty() || self.store().store().type_of() != TypeId::of::<NoStore>() {
             all.insert(0, self);
         }
@@ -259,7 +259,7 @@ impl Engine {
         }
         let renewer = Renewer::new(runtime.clone());
         renewers.push(renewer.clone());
-        // Started outside of the lock: on a runtime that is shutting down the task ends at once.
+        // Release the lock first. On a runtime that is shutting down, the task ends at once and takes the lock to remove itself.
         drop(renewers);
         renewer.start(self.downgrade());
         renewer
@@ -299,7 +299,7 @@ impl Drop for Inner {
     }
 }
 
-/// An engine that may be gone.
+/// A weak reference to an engine, which does not keep it alive.
 pub(crate) struct WeakEngine(Weak<Inner>);
 
 impl WeakEngine {

@@ -1,4 +1,4 @@
-//! [`Error`], which a caller gets if there is no result, and its kinds.
+//! [`Error`], which a call returns when idem cannot provide a result, and its kinds.
 
 mod extract;
 
@@ -41,11 +41,11 @@ struct Inner {
     operation: Cow<'static, str>,
     identity: Option<Identity>,
     failure: Failure,
-    /// The store that failed.
+    /// A description of the store that failed.
     location: Option<String>,
 }
 
-/// The cause as it is known inside; [`ErrorKind`] is its public face.
+/// The internal cause of an error. [`ErrorKind`] is its public classification.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     #[error("another call with this key is in flight")]
@@ -143,7 +143,7 @@ pub enum ErrorKind {
     Config,
     /// The claim, or a replayed result under [`OnUnrecorded::Fail`](crate::OnUnrecorded::Fail), did not reach the policy's
     /// [`Durability`](crate::Durability) level. This call did not run the body.
-    /// [`Engine::resolve`](crate::Engine::resolve) returns this if the result that it stored did not.
+    /// [`Engine::resolve`](crate::Engine::resolve) returns this if the result that it stored did not reach the level.
     NotDurable,
 }
 
@@ -297,7 +297,7 @@ impl Error {
 }
 
 impl ErrorKind {
-    /// Every kind: its word, its HTTP status, whether the same call may succeed later, and whether the operation may have run.
+    /// Returns the kind's label, its HTTP status, whether a retry may succeed, and whether the operation may have run.
     const fn facts(self) -> (&'static str, u16, bool, bool) {
         match self {
             Self::InFlight => ("conflict", 409, true, false),
@@ -436,7 +436,7 @@ mod tests {
         assert_eq!(conflict.to_string(), "payments.charge: another call with this key is in flight");
     }
 
-    /// After any other status a client would try a new key, and have a second effect.
+    /// Any other status would encourage a client to retry with a new key, which would repeat the side effect.
     #[test]
     fn what_may_have_run_is_a_conflict_or_a_fault_of_the_server() {
         let kinds = [

@@ -64,7 +64,7 @@ pub(crate) const SCHEME: u8 = b'1';
 pub struct Fingerprint([u8; 16]);
 
 impl Fingerprint {
-    /// Matches every call. A record has it if an operator wrote it without knowing the arguments.
+    /// A wildcard that matches every call. A record has this fingerprint if an operator wrote it without knowing the arguments.
     ///
     /// It is stored as `-any-arguments--------`.
     pub const ANY: Self = Self(0x26cf_e026_dece_b2ab_3e78_0000_0000_0000_u128.to_be_bytes());

@@ -1,4 +1,4 @@
-//! The identity of a call: the operation's name, its scope and its key, as one text.
+//! The identity of a call, which combines its operation name, scope and key into one string.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -23,7 +23,7 @@ use crate::record::digits::ALPHABET;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Identity {
     name: Cow<'static, str>,
-    /// Shared: each request of a call names its operation.
+    /// Reference-counted, because every store request of a call clones the identity.
     text: Arc<str>,
 }
 
@@ -126,13 +126,13 @@ impl Identity {
     pub fn downstream_key(&self, downstream: &str) -> String {
         let mut digest = blake3::Hasher::new_derive_key("idem 2026-11-30 downstream key");
         digest.update(self.text.as_bytes());
-        // In an identity's text there is no control character, so this is where it ends.
+        // An identity's text contains no control characters, so a NUL byte is an unambiguous separator.
         digest.update(b"\0");
         digest.update(downstream.as_bytes());
         digest.finalize().to_hex()[..32].to_owned()
     }
 
-    /// The name, for metrics. A literal isn't copied.
+    /// Returns the operation name for metrics. A string literal is not copied.
     pub(crate) fn shared_name(&self) -> Cow<'static, str> {
         self.name.clone()
     }
@@ -144,17 +144,16 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// Keeps the parts of a scope apart from each other and from the key's: in escaped text `%` is always followed by two
-/// hexadecimal digits.
+/// Separates the parts of a scope. It is unambiguous, because in escaped text `%` is always followed by two hexadecimal digits.
 const SCOPE_SEPARATOR: &str = "%,";
 
-/// In escaped text `%` is always followed by two hexadecimal digits, so this can begin nothing but a digest.
+/// The prefix of a digest. It is unambiguous, because in escaped text `%` is always followed by two hexadecimal digits.
 const DIGEST_MARK: &str = "%~";
 
 /// Joins an escaped name and the `rest` of an identity. A digest replaces the rest if the text would be too long.
 fn bounded(name: &str, rest: &[&str]) -> Arc<str> {
     let parts = || [name, ":"].into_iter().chain(rest.iter().copied());
-    // The buffer saves every call an allocation.
+    // The stack buffer saves an allocation on every call.
     let (mut buffer, mut length) = ([0; Identity::MAX_TEXT], 0);
     for part in parts() {
         let Some(room) = buffer.get_mut(length..length + part.len()) else {
@@ -239,8 +238,8 @@ mod tests {
         assert_eq!(format!("{operation:?}"), r#"Identity { name: "n", .. }"#);
     }
 
-    /// Case O-25: a name, a scope and a key of several parts each, of the letters that could be taken for something else.
-    /// Short, so that equal ones are drawn as well; each draw is held against all before it.
+    /// Generates random names, scopes and keys from characters that could be mistaken for separators or escapes.
+    /// The parts are short, so that equal identities occur, and each identity is compared with all earlier ones.
     #[test]
     fn equal_identities_mean_equal_parts() {
         const LETTERS: [char; 9] = ['a', ':', ',', '{', '}', '%', '\\', '\0', 'é'];
@@ -252,7 +251,7 @@ mod tests {
             let (name, scope, key) = &drawn;
             let (Some(key), scope) = (key_of(key), key_of(scope)) else { continue };
             let text = Identity::new(name.clone(), scope.as_ref(), &key).text().to_owned();
-            // A scope that is none, or is refused, is no scope.
+            // An empty or invalid scope is equivalent to no scope.
             let drawn = (drawn.0, scope.map(|_| drawn.1), drawn.2);
             match seen.entry(text) {
                 Entry::Occupied(first) => {

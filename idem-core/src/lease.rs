@@ -131,7 +131,7 @@ impl Lease {
         news
     }
 
-    /// Waits for a loss that is at least as severe as `least`.
+    /// Waits for a loss that is at least as severe as `least`. `Lost` is more severe than `Expired`.
     pub(crate) async fn lost(&self, least: Loss) -> Loss {
         loop {
             let changed = self.changed.notified();

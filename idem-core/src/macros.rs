@@ -23,13 +23,13 @@ pub use crate::site::Site;
 pub use crate::telemetry::throttle::Throttle;
 
 impl Site {
-    /// The operation of this function.
+    /// Returns the operation for this annotated function.
     pub fn operation(&'static self) -> Operation {
         Operation::of_site(self)
     }
 }
 
-/// A call whose body is to run.
+/// A call that is ready to run its body.
 #[must_use]
 pub struct Ready(Box<Run>);
 
@@ -40,17 +40,17 @@ impl fmt::Debug for Ready {
 }
 
 impl Call {
-    /// Runs `body`, a future that nothing has polled yet, unless its result is known.
+    /// Claims the key and runs `body`, unless the call is replayed or refused. `body` must not have been polled yet.
     #[doc(hidden)]
     pub fn run_pinned<R, E, F: Future<Output = R>>(
         self,
         returns: &Returns<R, E>,
         body: Pin<&mut F>,
     ) -> impl Future<Output = R> {
-        // Outside of the future, which would otherwise hold the call as well as what became of it.
+        // Starting outside the future saves it from storing both the `Call` and the state that is built from it.
         let beginning = self.begin(returns);
         async move {
-            // Two steps, so that the future does not hold an answer while the body runs.
+            // Claiming and running are separate statements, so that the future does not hold an `Answer` while the body runs.
             let run = match beginning.await {
                 Ok(run) => run,
                 Err(answer) => return answer.reply(returns),
@@ -59,7 +59,7 @@ impl Call {
         }
     }
 
-    /// Claims, and finds out what became of a crashed attempt. `Err` is the call's answer: nothing more is to run.
+    /// Claims the key, and runs `recover` if an earlier outcome is unknown. `Err` holds the value to return without running the body.
     #[doc(hidden)]
     pub fn recover_pinned<R, E, A: Future<Output = Option<R>>>(
         self,
@@ -73,7 +73,7 @@ impl Call {
         }
     }
 
-    /// Claims in the transaction `tx`. `Err` is the call's answer: nothing more is to run.
+    /// Claims the key in the transaction `tx`. `Err` holds the value to return without running the body.
     #[doc(hidden)]
     pub async fn claim_in<Via, X, R, E>(self, returns: &Returns<R, E>, tx: &mut X) -> Result<Ready, R>
     where
@@ -89,7 +89,7 @@ impl Ready {
         self.0.run(returns, body).await
     }
 
-    /// Runs `body`, which has the caller's transaction.
+    /// Runs `body` in the caller's transaction, without a lease.
     pub async fn run_unleased<F: Future>(&mut self, body: Pin<&mut F>) -> F::Output {
         self.0.run_unleased(body).await
     }
@@ -103,7 +103,8 @@ impl Ready {
     }
 }
 
-/// Warns at compile time about an argument that `skip_all` or `fingerprint` hides from the attribute's check.
+/// Warns at compile time about a transaction argument without `tx`, which `skip_all` or `fingerprint` hides from the
+/// attribute's check.
 #[deprecated(
     since = "0.1.4",
     note = "idem stores the result even if this transaction is rolled back; write `tx = …` to commit them together, or \
@@ -111,7 +112,7 @@ impl Ready {
 )]
 pub const fn transaction_without_tx() {}
 
-/// Warns at compile time about a `recover` that no error leads to.
+/// Warns at compile time about a `recover` that would run only after a crash, and never after an error.
 #[deprecated(
     since = "0.1.5",
     note = "this `recover` runs only after a crash, so a retry after a timeout repeats the side effect without a lookup; \

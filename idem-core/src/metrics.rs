@@ -37,7 +37,7 @@ pub enum MetricKind {
     Histogram,
 }
 
-/// One constant per metric, documented by its own help text, and the list of all.
+/// Defines a constant for each metric, documented with its help text, and the `ALL` list.
 macro_rules! metrics {
     ($($constant:ident: $kind:ident = $name:literal [$($label:literal),*] $unit:ident, $help:literal;)*) => {
         $(#[doc = $help] pub const $constant: &str = $name;)*
@@ -138,22 +138,23 @@ metrics! {
         "Age of the oldest unpublished outbox row, or 0 if there is none.";
 }
 
-/// Times within a process and on the way to a store, in seconds.
+/// Buckets for in-process durations and store latencies, in seconds.
 const TIMES: &[f64] = &[
     0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 1_800.0,
 ];
-/// Ages in seconds: from the repeat of an impatient sender to a retention of a month. The default one, a day, has a boundary
-/// at three quarters of it as well, from where on repeats are late.
+/// Buckets for the age of duplicates in seconds, from an immediate retry to a retention of a month. There is also a
+/// boundary at 18 hours, three quarters of the default retention, after which duplicates count as late.
 const AGES: &[f64] = &[
     0.01, 0.1, 0.5, 1.0, 5.0, 30.0, 60.0, 600.0, 3_600.0, 21_600.0, 43_200.0, 64_800.0, 86_400.0, 172_800.0, 604_800.0,
     1.209_6e6, 2.592e6,
 ];
-/// Lease times in seconds. Most calls finish just below the length of their lease.
+/// Buckets for the remaining lease in seconds. Most calls finish with almost all of it left, so boundaries cluster below
+/// common leases.
 const LEASES: &[f64] = &[
     0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 4.5, 5.0, 9.0, 10.0, 15.0, 20.0, 25.0,
     29.0, 30.0, 45.0, 58.0, 60.0, 115.0, 120.0, 290.0, 300.0, 1_800.0,
 ];
-/// Up to the default of `max_result`.
+/// Buckets for result sizes in bytes, up to the default `max_result`.
 const SIZES: &[f64] = &[64.0, 256.0, 1_024.0, 4_096.0, 16_384.0, 65_536.0, 262_144.0, 524_288.0, 1_048_576.0];
 
 #[doc(hidden)]

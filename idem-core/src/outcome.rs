@@ -1,4 +1,4 @@
-//! A result that can be kept, and how a call came to it: [`Outcome`].
+//! The trait for storable results, and [`Outcome`], which tells how a call obtained its result.
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -18,13 +18,13 @@ use crate::record::{Fence, Kept};
     note = "errors selected by `keep` are stored too: add `#[serde(skip)]` to the variant that wraps `idem::Error`"
 )]
 pub trait Keepable: Sized {
-    /// What is kept of the result: by `codec`, unless the type has a form of its own.
+    /// Encodes the result with `codec`, unless the type has its own encoding.
     #[doc(hidden)]
     fn encode(&self, codec: Codec, max: usize) -> Result<Kept, EncodeError>;
-    /// The result that `payload` stands for.
+    /// Decodes a stored result from `payload`.
     #[doc(hidden)]
     fn decode(codec: Codec, payload: &[u8]) -> Result<Self, DecodeError>;
-    /// The result, with what its call knows of it.
+    /// Attaches the call's metadata to the result. The default implementation ignores the metadata.
     #[doc(hidden)]
     #[must_use]
     fn answered(self, _: Answered) -> Self {
@@ -106,7 +106,7 @@ pub struct Outcome<T> {
     pub(crate) answered: Answered,
 }
 
-/// How a call was answered.
+/// Metadata about how a call obtained its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each flag backs a public accessor")]
 pub struct Answered {
@@ -194,7 +194,7 @@ mod tests {
     use crate::protocol::ResolveReply;
     use crate::returns::Errors;
 
-    /// Writes itself. If it is empty, there is nothing to keep.
+    /// A result type with its own encoding. An empty page is not stored.
     #[derive(Debug, PartialEq)]
     struct Page(&'static str);
 

@@ -38,7 +38,7 @@ pub struct Policy {
     #[cfg(feature = "compression")]
     pub(crate) compress_above: usize,
     pub(crate) max_run: Option<Duration>,
-    /// The least loss that cancels a body.
+    /// The least severe loss of the lease that cancels a body, or `None` if it is never cancelled.
     pub(crate) cancel_on: Option<Loss>,
     /// Remembers the deprecated `on_lost(RunOn)` while `on_doubt(Cancel)` overrides it.
     pub(crate) runs_on_lost: bool,
@@ -231,8 +231,8 @@ impl Policy {
     /// Limits how often the body runs for one key. Further calls fail with [`Exhausted`](crate::ErrorKind::Exhausted).
     /// Raising the limit unblocks existing keys immediately. Default: unlimited.
     ///
-    /// A [`recover`](crate::Call::recover) lookup runs even at the limit. It does not count, unless its process crashes.
-    /// A claim that is withdrawn before the body starts does not count either.
+    /// A [`recover`](crate::Call::recover) lookup runs even at the limit. It does not count as an attempt, unless its
+    /// process crashes. A claim that is withdrawn before the body starts does not count either.
     #[must_use]
     pub const fn max_attempts(mut self, attempts: NonZeroU32) -> Self {
         self.max_attempts = Some(attempts);
@@ -381,7 +381,7 @@ impl Policy {
         self.max_result == 0
     }
 
-    /// [`max_result`](Self::max_result), as it was set.
+    /// Returns the [`max_result`](Self::max_result) setting.
     #[doc(hidden)]
     #[must_use]
     pub const fn largest_result(&self) -> usize {
@@ -392,8 +392,8 @@ impl Policy {
         !matches!((self.claim_durability, self.result_durability), (Durability::Acknowledged, Durability::Acknowledged))
     }
 
-    /// How long an unfinished record is remembered, in milliseconds: long enough to see a crash, and where its outcome may be
-    /// recorded as unknown, long enough for a person to see it.
+    /// Returns the TTL of an unfinished record in milliseconds. It outlasts the lease, so that a crash can be detected. If
+    /// the outcome may become unknown, it also gives an operator time to resolve it.
     pub(crate) fn unfinished_ttl(&self, may_be_unknown: bool) -> u64 {
         let ttl = millis(self.retention).max(2 * millis(self.lease));
         if may_be_unknown { ttl.max(UNKNOWN_TTL) } else { ttl }
@@ -410,7 +410,7 @@ impl Default for Policy {
     }
 }
 
-/// Whole milliseconds, rounded up, so that no positive duration becomes zero.
+/// Converts to whole milliseconds, rounding up so that a positive duration never becomes zero.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -34,11 +34,11 @@ pub const UNKNOWN_TTL: u64 = 7 * 86_400_000;
 /// The TTL that an operator's write gives a record without an expiry: ten years, the longest retention.
 const LONGEST_TTL: u64 = 3650 * 86_400_000;
 
-/// The floor of a withdrawn takeover. It exceeds every TTL, so the lease has expired, and it marks the attempt as already
-/// subtracted from the count.
+/// The `Owner::floor` of a withdrawn takeover. It exceeds every TTL, so the lease reads as expired. It also marks the
+/// attempt as already subtracted from the attempt count.
 const WITHDRAWN_FLOOR: u64 = 9_999_999_999_999;
 
-/// The floor of a tombstone: a released record that stands in for a deleted result, so that no late write restores it.
+/// The `Owner::floor` of a tombstone: a released record that replaces a deleted result, so that no late write restores the result.
 const TOMBSTONE_FLOOR: u64 = 9_999_999_999_998;
 
 /// A stored record and its remaining TTL.
@@ -96,8 +96,8 @@ impl Stored<'_> {
         matches!(self.record.state, State::Released(Owner { floor: TOMBSTONE_FLOOR, .. }))
     }
 
-    /// Returns the write that makes this record `record` on behalf of an operator. It never shortens the TTL unless `ttl`
-    /// `is_exact`, in which case the TTL is set even if nothing else changes.
+    /// Returns the write that replaces the stored record with `record` for an operator. The TTL never shrinks unless
+    /// `is_exact` is set, in which case it becomes `ttl` even if nothing else changes.
     fn rewrite(&self, record: Record, ttl: u64, is_exact: bool) -> Write {
         match (record == *self.record, is_exact) {
             (true, true) => Write::Extend { life: ttl },
@@ -107,17 +107,17 @@ impl Stored<'_> {
         }
     }
 
-    /// What is left of the lease of a record in flight, in milliseconds. Zero: it is over.
+    /// Returns the remaining lease of an in-flight record in milliseconds, or zero if the lease has expired.
     fn lease_left(&self, owner: &Owner) -> Result<u64, Corrupt> {
         let left = self.left.ok_or(Corrupt::NoExpiry)?;
         Ok(left.saturating_sub(owner.floor))
     }
 
-    /// Whether the server has gone back in time, to before the record `later`, and nobody has claimed since: after a failover
-    /// to a replica that had not received that one. For the owner of `later` the record is then as good as absent.
+    /// Returns whether the stored record predates `later` and is neither running nor finished. This happens after a
+    /// failover to a replica that had not received `later`, whose owner can then treat the stored record as absent.
     ///
-    /// A count of zero usually means that an operator freed the record, so the counts cannot be compared. The exception is a
-    /// record under which nothing had a side effect, such as a withdrawn first claim.
+    /// An attempt count of zero usually means that an operator freed the record, so the attempt counts cannot be compared.
+    /// The exception is a record under which nothing had a side effect, such as a withdrawn first claim.
     fn is_behind(&self, later: &Record) -> bool {
         let idle = match &self.record.state {
             State::InFlight(owner) => self.lease_left(owner) == Ok(0),

@@ -20,7 +20,7 @@ pub use trace::TraceContext;
 /// The record that is stored for an identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The digest of the arguments that the key is bound to. `None` after a rejection or withdrawal: the next claim binds its own.
+    /// The digest of the arguments that the key is bound to. `None` after a rejection or withdrawal, so the next claim can use any.
     pub fingerprint: Option<Fingerprint>,
     /// The fencing token of the latest claim.
     pub fence: Fence,
@@ -49,9 +49,9 @@ pub enum State {
 /// How an operation finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// With a value.
+    /// The operation returned a value.
     Completed,
-    /// With an error that is final.
+    /// The operation returned a final error.
     Failed,
 }
 
@@ -85,8 +85,8 @@ pub enum Origin {
 /// A stored result.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Kept {
-    /// The payload's codec. `None` means that no value could be stored if the payload is empty, and that this build
-    /// does not support the codec otherwise.
+    /// The payload's codec. If this is `None`, an empty payload means that no value could be stored, and any other payload
+    /// means that this build does not support the codec.
     pub codec: Option<Codec>,
     /// The encoded value.
     pub payload: Bytes,

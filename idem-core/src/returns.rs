@@ -1,6 +1,6 @@
 //! The result type of an operation, and the meaning of its errors.
 //!
-//! All that is generic over a user's result is here and thin; the engine is not generic at all.
+//! The code that is generic over a user's result type is confined to this thin layer, so that the engine itself is not generic.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -19,10 +19,10 @@ use crate::record::{Ending, Kept};
     note = "idem reports conflicts, mismatches and store failures through the function's error type"
 )]
 pub trait Reply: Sized {
-    /// What is kept and replayed.
+    /// The success type, which is stored and replayed.
     #[doc(hidden)]
     type Value: Keepable;
-    /// The function's own error.
+    /// The function's own error type.
     #[doc(hidden)]
     type Error: CarriesIdem;
     #[doc(hidden)]
@@ -58,7 +58,7 @@ impl<T: Keepable, E: CarriesIdem> Reply for Result<T, E> {
     note = "for an error type from another crate, convert idem's error with `map_err`, as in `map_err = std::io::Error::other`"
 )]
 pub trait CarriesIdem {
-    /// The error that holds `error`.
+    /// Converts idem's `error` to this type.
     #[doc(hidden)]
     fn carry(error: Error) -> Self;
 }
@@ -110,7 +110,7 @@ pub struct Errors<E> {
 
 pub(crate) type Encoded = Result<Kept, EncodeError>;
 
-/// Which errors are kept, and how.
+/// The `keep` predicate, with the functions that encode and decode the errors that it selects.
 struct Keep<E> {
     which: fn(&E) -> bool,
     encode: fn(&E, Codec, usize) -> Encoded,
@@ -171,7 +171,7 @@ impl<E> Errors<E> {
         }
         if let Some(keep) = self.keep.as_ref().filter(|keep| (keep.which)(error)) {
             match (keep.encode)(error, codec, max) {
-                // The variant of idem's own error is skipped, and fails so: it is not one to keep.
+                // A `#[serde(skip)]` variant, such as one that wraps idem's own error, fails to serialize and is not stored.
                 Err(EncodeError::Serialize) => {}
                 encoded => return Verdict::Finished(Ending::Failed, encoded),
             }
@@ -183,27 +183,27 @@ impl<E> Errors<E> {
 
 /// How an attempt ends.
 pub(crate) enum Verdict {
-    /// With a result to keep.
+    /// The attempt has a value or a final error to store.
     Finished(Ending, Encoded),
-    /// Without one.
+    /// The attempt has no result to store.
     GivenUp(GivenUp),
 }
 
-/// What an operation that returns `R` needs to know of it, as functions: see [`returns`].
+/// Function pointers that encode, decode and construct an operation's return type `R`. Created by [`returns`].
 pub struct Returns<R, E> {
     map_err: fn(Error) -> E,
     pub(crate) answered: fn(R, Answered) -> R,
     encode: fn(&R, Codec, usize) -> Result<Encoded, &E>,
     decode: fn(Codec, &[u8]) -> Result<R, DecodeError>,
     of_error: fn(E) -> R,
-    /// What its errors say.
+    /// The classification of the operation's errors.
     pub errors: Errors<E>,
     /// Whether the caller applies `at_most_once` in its own classification, so that an unselected error releases the key.
     pub is_exhaustive: bool,
 }
 
-/// Witnesses that an operation may return `R`. The bound is here and nowhere else on a call's way, so that a type that does
-/// not meet it is reported once.
+/// Creates the `Returns` for `R`. This is the only place on a call's path with the `Reply` bound, so that the compiler
+/// reports an unsuitable type only once.
 #[must_use]
 pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
     Returns {
@@ -237,18 +237,18 @@ impl<R, E> Returns<R, E> {
         (self.of_error)((self.map_err)(error))
     }
 
-    /// The type alone.
+    /// Returns a marker for the type `R`, for use in type inference.
     #[must_use]
     pub const fn typed(&self) -> Typed<R> {
         Typed(PhantomData)
     }
 
-    /// Whether an error may leave the outcome unknown.
+    /// Returns whether the operation has an `unknown` predicate, so that an error may leave the outcome unknown.
     pub(crate) const fn may_be_unknown(&self) -> bool {
         self.errors.unknown.is_some()
     }
 
-    /// How the attempt that returned `reply` ends.
+    /// Decides how the attempt that returned `reply` ends, and encodes any result to store.
     pub(crate) fn verdict(&self, reply: &R, codec: Codec, max: usize) -> Verdict {
         match (self.encode)(reply, codec, max) {
             Ok(encoded) => Verdict::Finished(Ending::Completed, encoded),
@@ -256,7 +256,7 @@ impl<R, E> Returns<R, E> {
         }
     }
 
-    /// The reply that a kept result stands for. An operation that keeps no errors can't read one.
+    /// Decodes a stored result as the function's return value. A stored error fails to decode unless the operation uses `keep`.
     pub(crate) fn read(&self, ending: Ending, codec: Codec, payload: &[u8]) -> Result<R, DecodeError> {
         match (ending, &self.errors.keep) {
             (Ending::Completed, _) => (self.decode)(codec, payload),
@@ -267,19 +267,20 @@ impl<R, E> Returns<R, E> {
 }
 
 impl<T, E> Returns<Result<T, E>, E> {
-    /// What `recover` found out, as a reply of the function; `None` if the body is to run.
+    /// Converts the result of `recover` to the function's return value, or to `None` if the body must run.
     ///
-    /// Without a bound on a future: a wrong one would be reported several times.
+    /// This takes the result instead of the future, because a bound on the future would report a wrong type several times.
     pub fn recovered(&self, answer: Result<Option<T>, E>) -> Option<Result<T, E>> {
         answer.transpose()
     }
 }
 
-/// What a function returns, as a type.
+/// A marker for a function's return type.
 pub struct Typed<R>(PhantomData<fn() -> R>);
 
 impl<R> Typed<R> {
-    /// Nothing. An early `return` of it types the body's block as the function's own, with all coercions.
+    /// Always returns `None`. An unreachable early `return` of its content gives the body's block the function's return
+    /// type, so that the usual coercions apply.
     #[must_use]
     pub const fn never(self) -> Option<R> {
         let Self(PhantomData) = self;

@@ -1,4 +1,4 @@
-//! An annotated function.
+//! The static description of a function that has the `#[idempotent]` attribute.
 
 use std::any::type_name;
 use std::panic::Location;
@@ -16,14 +16,14 @@ pub struct Site {
     retention: Option<Duration>,
     lease: Option<Duration>,
     wait: Option<Duration>,
-    /// Where the attribute stands.
+    /// The source location of the attribute.
     pub(crate) location: &'static Location<'static>,
-    /// The engine that last found the name to be this function's own.
+    /// The ID of the engine that last verified that no other function uses this name.
     pub(crate) known_to: AtomicU64,
 }
 
 impl Site {
-    /// The function that is the operation `name`.
+    /// Creates the site of a function whose operation is called `name`.
     #[must_use]
     #[track_caller]
     pub const fn new(name: &'static str) -> Self {
@@ -39,21 +39,21 @@ impl Site {
         self
     }
 
-    /// The attribute's `retention`.
+    /// Sets the attribute's `retention` option.
     #[must_use]
     pub const fn retention(mut self, retention: Duration) -> Self {
         self.retention = Some(retention);
         self
     }
 
-    /// The attribute's `lease`.
+    /// Sets the attribute's `lease` option.
     #[must_use]
     pub const fn lease(mut self, lease: Duration) -> Self {
         self.lease = Some(lease);
         self
     }
 
-    /// The attribute's `wait`.
+    /// Sets the attribute's `wait` option.
     #[must_use]
     pub const fn wait(mut self, limit: Duration) -> Self {
         self.wait = Some(limit);
@@ -81,7 +81,7 @@ impl Site {
     }
 }
 
-/// Two functions have one name: they would answer each other's repeats.
+/// Two functions have the same operation name, so each would replay the other's results.
 #[derive(Debug, thiserror::Error)]
 #[error("two functions have this name: {first} and {second}; give one of them another `name`")]
 pub(crate) struct NameError {

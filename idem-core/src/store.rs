@@ -70,8 +70,8 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
 
     /// Returns a number that identifies the server which holds the record of `identity`, without any I/O. The default is 0.
     ///
-    /// The engine limits requests and detects outages for each number separately, so that a silent server does not hold up
-    /// the others. The number of a record may change, but there should be only about as many numbers as servers.
+    /// The engine limits requests and detects outages separately for each shard, so that an unresponsive server does not
+    /// delay the others. A record's shard may change, but there should be only about as many shards as servers.
     fn shard(&self, identity: &Identity) -> u64 {
         let _ = identity;
         0
@@ -128,7 +128,7 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         async { Ok(ConfirmReply::NotYet) }
     }
 
-    /// Returns whether a claim would be replayed without a request. Not public API.
+    /// Returns whether a claim would be replayed from a cache, without a store request. Not public API.
     #[doc(hidden)]
     fn has_cached_result(&self, _request: &Claim) -> bool {
         false
@@ -141,7 +141,7 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Tells the test kit that a body in a transaction has finished, which no request reveals. Not public API.
+    /// Notifies the test kit that a body in a transaction has finished, which it cannot infer from store requests. Not public API.
     #[doc(hidden)]
     fn on_transaction_body(&self) {}
 

@@ -1,4 +1,4 @@
-//! How calls are counted and traced. [`metrics`](crate::metrics) has the names.
+//! Records the metrics and traces of calls. [`metrics`](crate::metrics) defines the metric names.
 
 pub(crate) mod instruments;
 pub(crate) mod shown;

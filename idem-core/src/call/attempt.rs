@@ -1,4 +1,4 @@
-//! What a body can see of its own attempt.
+//! `Attempt`, which gives a body information about its own attempt.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ tokio::task_local! {
     static CURRENT: Context;
 }
 
-/// What encloses the running code.
+/// The task-local context of the running code.
 struct Context {
     attempt: Option<Attempt>,
-    /// Replaces the attempt's nesting.
+    /// If set, this overrides the nesting of `attempt`.
     nesting: Option<Box<Nesting>>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn enclosing() -> Nesting {
     CURRENT.try_with(nesting).ok().flatten().unwrap_or_default()
 }
 
-/// Runs `future` as part of `attempt`, with its calls in `nesting`.
+/// Runs `future` with `attempt` as the current attempt. Calls that it makes inherit `nesting`.
 pub(crate) fn enclosed<F: Future>(
     attempt: Option<Attempt>,
     nesting: Nesting,
@@ -161,7 +161,7 @@ impl Attempt {
             return lease.lost(Loss::Expired).await;
         }
         loop {
-            // Once its call has ended nobody renews the lease, and nobody tells this attempt.
+            // After the call has ended, the renewer no longer reports an expiry, so this wait needs its own timeout.
             let told = tokio::time::timeout_at(lease.sure_until(), lease.lost(Loss::Expired)).await;
             if let Some(loss) = told.ok().or_else(|| self.loss()) {
                 return loss;

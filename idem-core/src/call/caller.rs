@@ -7,7 +7,7 @@ use super::{Call, Operation};
 use crate::clock::Instant;
 use crate::telemetry::instruments::Instruments;
 
-/// Waits for a detached call. Dropping this before the call has [ended](Self::on_end) counts as giving up.
+/// A guard held by the caller of a detached call. Dropping it before the call has [ended](Self::on_end) counts as giving up.
 #[derive(Default)]
 pub struct Caller(Option<(Arc<Instruments>, Instant)>);
 
@@ -38,7 +38,7 @@ impl Operation {
     #[must_use]
     pub fn caller(&self) -> Caller {
         Caller(self.engine.as_ref().and_then(|engine| {
-            // A caller that leaves sooner never meant to wait, and relies on the call to run.
+            // A caller that leaves before this time is treated as fire-and-forget, so it does not count as giving up.
             let has_waited = Instant::now() + engine.store().timeout() / 10;
             Some((engine.instrumentation().existing(&self.name)?, has_waited))
         }))

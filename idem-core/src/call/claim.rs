@@ -40,7 +40,7 @@ use crate::store::{Overloaded, StoreError};
 pub(super) struct Prepared {
     pub(super) policy: Policy,
     pub(super) claim: Claim,
-    /// `None` without fallbacks and earlier forms.
+    /// `None` if the call has no fallbacks, aliases or earlier encodings.
     pub(super) locations: Option<Box<Locations>>,
     pub(super) former: Option<Arc<dyn Former>>,
     pub(super) has_key: bool,
@@ -67,7 +67,7 @@ pub(crate) struct Claiming {
 struct Target<'a> {
     engine: &'a Engine,
     identity: &'a Identity,
-    /// The record's fencing token, if the claim increments it instead of taking one from the clock.
+    /// The record's current fencing token, if the claim must increment it instead of deriving a token from the clock.
     follows: Option<Fence>,
 }
 
@@ -82,7 +82,7 @@ enum Won {
     Unprotected,
 }
 
-/// One try's claim, which is withdrawn if this is dropped. Boxed, to keep the call's future small.
+/// A claim request with the guard that withdraws it on drop. Boxed, to keep the call's future small.
 struct Guarded {
     claim: Claim,
     pending: Pending,
@@ -148,7 +148,7 @@ impl Claiming {
         self.locations.as_deref().filter(|locations| locations.all.len() > 1)
     }
 
-    /// Hands the call to the next stage, which uses the location `at`.
+    /// Converts the claim's result into a `Run`, or into a replay or an error. `at` is the index of the deciding location.
     #[expect(clippy::result_large_err, reason = "it is moved once, and the large variant is the usual one")]
     fn own(mut self: Box<Self>, at: usize, won: Result<Won, Failure>) -> Result<Box<Run>, Answer> {
         self.report_hit(at);
@@ -180,7 +180,7 @@ impl Claiming {
                 (self.guard(&self.engine, self.claim.clone()), grant, Lease::since(Moment::now(), 0))
             }
             Err(failure) => {
-                // During a migration, any of the stores may have failed.
+                // During a migration, any of the stores may have failed, so the error does not name one.
                 let is_located = at == 0 && matches!(failure, Failure::Store(_)) && self.engine.fallbacks().is_empty();
                 let location = is_located.then(|| self.engine.store().store().location()).flatten();
                 return Err(Answer::Refused(self.span.refuse_at(failure, location)));
@@ -280,7 +280,7 @@ impl Claiming {
                 _ => {}
             }
             match won {
-                // The next claim would otherwise find this one in flight.
+                // Withdraw the late claim, because the next try would otherwise find it in flight.
                 Ok(Won::Claim(mut late, _, lease)) if !lease.is_worth_starting() => {
                     Box::pin(late.pending.withdraw(None)).await.map_err(Failure::Store)?;
                 }
@@ -301,7 +301,7 @@ impl Claiming {
 
     async fn send(&self, mut guarded: Box<Guarded>) -> Result<Won, Failure> {
         let Guarded { claim, pending } = &mut *guarded;
-        // With several locations, the call has already waited its turn for its lookups.
+        // With several locations, the call has already passed admission control for its lookups.
         let priority = if self.several_locations().is_some() { Priority::Begun } else { self.nesting.priority() };
         let reply = pending.claim(claim, priority, self.policy.max_result).await;
         let (sent, reply) = reply.map_err(|error| self.failure("claim", error))?;
@@ -333,7 +333,7 @@ impl Claiming {
         Err(Failure::Mismatch)
     }
 
-    /// Repeats an exhausted claim without its limit if there is an outcome for `recover` to look up.
+    /// Repeats a claim that failed with `Exhausted`, without `max_attempts`, if there is an unknown outcome for `recover` to look up.
     async fn send_for_lookup(&self, target: Target<'_>) -> Result<Won, Failure> {
         match self.inspect(target.engine, target.identity, Priority::Begun).await? {
             InspectReply::Known(record) if record.is_unresolved() => {
@@ -349,7 +349,7 @@ impl Claiming {
         reply.map_err(|error| self.failure("inspect", error))
     }
 
-    /// Counts and converts the error of a request that needed admission.
+    /// Converts the error of a request that went through admission control, and counts it unless a shutdown caused it.
     fn failure(&self, verb: &'static str, error: StoreError) -> Failure {
         if matches!(error.overload(), Some(Overloaded::ShutDown)) {
             return Failure::ShutDown;
@@ -371,8 +371,8 @@ impl Claiming {
     }
 }
 
-/// Returns the conflict with an owner that has `left` of its lease. Owners renew after each third, so one that has most of
-/// it left is alive.
+/// Returns the `InFlight` failure for a claim whose lease expires in `left`. Owners renew after each third of the lease, so
+/// an owner with most of its lease remaining is assumed to be alive.
 fn in_flight(left: Duration, lease: u64) -> Failure {
     let is_renewed = left >= Duration::from_millis(lease) * 3 / 5;
     Failure::InFlight { retry_after: if is_renewed { left.min(Duration::from_secs(1)) } else { left } }

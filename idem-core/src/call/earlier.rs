@@ -9,7 +9,7 @@ use crate::key::{IdempotencyKey, Key};
 
 /// Computes the fingerprints that earlier releases gave a call. Not public API.
 pub trait Former: Send + Sync {
-    /// Returns them in the order in which they are tried.
+    /// Returns the fingerprints in the order in which they are tried.
     fn fingerprints(&self) -> Vec<Fingerprint>;
 }
 
@@ -41,7 +41,7 @@ impl Alias {
         Self { scope: Some(scope.cloned()), ..self }
     }
 
-    /// Claims new keys here, like [`Fallback::overlap`](crate::Fallback::overlap).
+    /// Claims new keys under this alias, like [`Fallback::overlap`](crate::Fallback::overlap).
     pub fn overlap(self) -> Self {
         Self { overlaps: true, ..self }
     }
@@ -52,13 +52,14 @@ impl Alias {
     }
 }
 
-/// What a call knows about its earlier forms. Most calls have none.
+/// The aliases and earlier encodings under which a call's record may be stored. Most calls have none.
 #[derive(Default)]
 pub(super) struct Earlier {
     pub(super) aliases: Vec<Alias>,
     /// The key as release 0.1.0 wrote it, if that may differ.
     pub(super) first_key: Option<Key>,
-    /// Release 0.1.0's fingerprint so far. `None` if it was given as one value, whose encoding has not changed.
+    /// The fingerprint as release 0.1.0 would build it. `None` if the arguments were given as one value, whose encoding has
+    /// not changed.
     pub(super) first_arguments: Option<FingerprintBuilder>,
 }
 

@@ -1,4 +1,4 @@
-//! Lists where a call's record may be, from its earlier forms and the engine's fallbacks.
+//! Lists where a call's record may be, based on its aliases, its earlier encodings and the engine's fallbacks.
 
 use std::iter;
 
@@ -24,9 +24,9 @@ pub(super) struct Location {
 pub(super) struct Locations {
     /// The current location comes first.
     pub(super) all: Vec<Location>,
-    /// The index of the location that takes new keys.
+    /// The index of the location in which new keys are claimed.
     pub(super) home: usize,
-    /// Release 0.1.0's fingerprint, if a location has its records.
+    /// The call's fingerprint in release 0.1.0's encoding, if any location may hold records from that release.
     pub(super) first_fingerprint: Option<Fingerprint>,
 }
 

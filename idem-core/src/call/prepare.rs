@@ -30,7 +30,7 @@ impl Call {
         }
         let policy = self.effective_policy(engine, in_tx).map_err(Failure::Policy)?;
         let has_key = !(policy.runs_without_key && self.key == Err(InvalidKey::Missing));
-        // A random key keeps calls without one from sharing a downstream key.
+        // A keyless call gets a random key, so that such calls do not share a downstream key.
         let key = if has_key { self.key } else { Key::of(&rand::random::<u128>()) }.map_err(Failure::InvalidKey)?;
         let scope = self.operation.scope.transpose().map_err(Failure::InvalidKey)?;
         let fingerprint = match self.arguments {
@@ -60,7 +60,7 @@ impl Call {
         let mut own = self.operation.policy;
         if self.is_at_most_once {
             let policy = own.unwrap_or(Policy::inherit());
-            // A policy that other operations share must not exempt calls by accident.
+            // The policy may be shared with other operations, so its `run_without_key` must not silently weaken this call.
             if policy.runs_without_key && !policy.is_at_most_once {
                 return Err(ConfigError::AtMostOnce);
             }

@@ -1,8 +1,8 @@
-//! An idempotency key for a provider that changes after a decline.
+//! Derives an idempotency key for a payment provider. The key changes after a decline.
 //!
-//! The keys of one payment are numbered, and a companion record holds the current number. It advances only on evidence from the
-//! provider, never because of what the call's own record says. If the companion is lost, the same keys are used again in order, and
-//! the provider repeats its replies to them.
+//! The keys of one payment are numbered, and a companion record holds the current number. The number advances only on
+//! evidence from the provider, never because of the state of the call's own record. If the companion record is lost, the
+//! same keys are used again in order, and the provider replays its responses to them.
 
 use std::sync::atomic::Ordering;
 
@@ -20,7 +20,7 @@ use crate::store::StoreError;
 
 /// The operation name of companion records.
 const NAME: &str = "idem.provider_key";
-/// A write only conflicts with a superseded attempt, or with a concurrent request under the same label.
+/// A few tries suffice, because a write conflicts only with a superseded attempt or a concurrent request under the same label.
 const MAX_TRIES: usize = 3;
 
 /// The value of a companion record. This format is stored, and therefore frozen.
@@ -79,16 +79,16 @@ impl Attempt {
     ///
     /// # Storage
     ///
-    /// This method reads the store once. From the first change on, it also writes a record of the operation `idem.provider_key`, which
-    /// holds only a counter and outlives the call's own. If the store loses it, the key goes back to an earlier one, whose reply the
-    /// provider repeats. [`forget`](crate::Call::forget) does not change the key, and an [unprotected](Self::is_protected) attempt always
-    /// gets the first one.
+    /// This method reads the store once. After the key first changes, it also writes a record of the operation
+    /// `idem.provider_key`, which holds only a counter and outlives the call's own record. If the store loses the counter,
+    /// the key reverts to an earlier one, whose reply the provider repeats. [`forget`](crate::Call::forget) does not change
+    /// the key, and an [unprotected](Self::is_protected) attempt always gets the first key.
     ///
     /// # Errors
     ///
-    /// Returns the error of `request`, or a [`Store`](crate::ErrorKind::Store) error if the key cannot be read or changed. That also
-    /// replaces a decline, so that the client repeats its request instead of sending another card under the old key. A custom store
-    /// must implement `read` and `amend`.
+    /// Returns the error of `request`, or a [`Store`](crate::ErrorKind::Store) error if the key cannot be read or changed. If the
+    /// key cannot be changed after a decline, the `Store` error is returned instead of the decline, so that the client retries
+    /// its request instead of sending another card under the old key. A custom store must implement `read` and `amend`.
     pub async fn with_provider_key<T, E, F>(
         &self,
         label: &str,
@@ -103,7 +103,7 @@ impl Attempt {
         if !self.is_protected() {
             return request(first).await;
         }
-        // The fencing token keeps a body that retries its request from advancing twice for one lookup.
+        // Comparing fencing tokens ensures that one empty lookup advances the key only once, even if the body retries its request.
         let found_nothing = self.0.found_nothing.load(Ordering::Relaxed);
         let used = self.advance(&first, &|current| found_nothing && current.fence < self.fence().get()).await?;
         let error = match request(if used == 0 { first.clone() } else { format!("{first}-{used}") }).await {
@@ -127,7 +127,7 @@ impl Attempt {
                         (generation.number.saturating_add(1), generation.fence.max(self.fence().get()));
                     generation = Generation { number, fence };
                 }
-                // Writing an unchanged number extends its TTL.
+                // The number is written even if it is unchanged, to extend the companion record's TTL.
                 if generation.number == 0 || self.write_generation(&companion, expected, generation).await? {
                     return Ok(generation.number);
                 }
@@ -153,7 +153,7 @@ impl Attempt {
         Ok((Expected::of(&known), generation.unwrap_or_default()))
     }
 
-    /// Returns `false` if the record is no longer as `expected`.
+    /// Writes the companion record. Returns `false` if it is no longer in the `expected` state.
     async fn write_generation(
         &self,
         companion: &Identity,
@@ -163,7 +163,7 @@ impl Attempt {
         let (claim, store) = (&self.0, self.0.engine.store());
         let payload = Codec::Json.encode(&generation, usize::MAX).expect("two integers are serializable");
         let amendment = Amendment::Finished(Ending::Completed, Kept::new(Codec::Json, payload));
-        // The call's record gets its TTL anew when the attempt ends, and must not outlive this one.
+        // The TTL of the call's record restarts when the attempt ends, and the companion record must still outlive it.
         let ttl = claim.claim.ttl + UNKNOWN_TTL;
         let request = Amend::new(companion.clone(), expected, amendment, clock::proposed_fence(), ttl);
         let reply = store.ask("resolve", 2, store.timeout(), &claim.instruments, |store| store.amend(&request)).await;

@@ -26,7 +26,7 @@ type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stored {
     No,
-    /// It has not reached its durability level.
+    /// The result is stored, but has not reached the required durability level.
     Unconfirmed,
     Durably,
 }
@@ -65,7 +65,7 @@ impl Run {
         let verdict = returns.verdict(&reply, self.claim.engine.settings().codec, self.claim.policy.max_result);
         let Verdict::Finished(Ending::Completed, encoded) = verdict else {
             if self.claim.policy.max_attempts.is_some() {
-                // The body did not run, so the claim must not count toward the limit.
+                // The body did not run, so the claim must not count toward `max_attempts`.
                 Box::pin(self.withdraw(None)).await;
             }
             self.release(GivenUp::Unknown).await;
@@ -150,7 +150,7 @@ impl Run {
     fn release(&mut self, given_up: GivenUp) -> Boxed<'_, ()> {
         Box::pin(async move {
             let reply = self.send(Write::Release { claim: Arc::clone(&self.claim), given_up }).await;
-            // An error has no `Outcome`, so only the deprecated `observe` sees this.
+            // An error has no `Outcome` to carry this metadata, so only the deprecated `observe` receives it.
             self.answered(false, Stored::No);
             match given_up {
                 GivenUp::Released => return self.span.end("failed"),

@@ -1,4 +1,4 @@
-//! The answer of a call whose body does not run: a kept result, or an error.
+//! Ends a call whose body does not run, with a stored result or an error.
 
 use crate::clock;
 use crate::codec::{Codec, DecodeReason};
@@ -13,14 +13,14 @@ use crate::telemetry::trace;
 
 use super::span::CallSpan;
 
-/// The answer of a call whose body does not run.
+/// The result of a call whose body does not run.
 #[expect(clippy::large_enum_variant, reason = "it is moved once, and the large variant is the usual one")]
 pub(crate) enum Answer {
     Replayed(Replayed),
     Refused(Error),
 }
 
-/// A kept result.
+/// A stored result that has not been decoded yet.
 pub(crate) struct Replayed {
     engine: Engine,
     span: CallSpan,
@@ -33,7 +33,7 @@ pub(crate) struct Replayed {
 }
 
 impl Answer {
-    /// The result of an earlier call, for one that runs under `policy`.
+    /// Prepares to replay an earlier call's result to a duplicate that runs under `policy`.
     pub(crate) fn replay(engine: Engine, span: CallSpan, replay: Replay, durable: bool, policy: &Policy) -> Self {
         let Replay { fence, attempt, ending, kept } = replay;
         if let Some(made_in) = kept.trace {
@@ -52,14 +52,14 @@ impl Answer {
             if !policy.discards_result() {
                 return Self::Refused(span.refuse(Failure::ResultNotKept));
             }
-            // This is the intended outcome, so it must not raise an alert.
+            // The policy discards results on purpose, so this counts as a replay and does not raise an alert.
             span.replayed(&answered, is_late);
             return Self::Refused(span.refuse(Failure::Discarded));
         };
         Self::Replayed(Replayed { engine, span, ending, codec, kept, answered, is_late })
     }
 
-    /// The answer, as the function returns it. Not inlined: it is compiled once for all functions that return `R`.
+    /// Converts the answer to the function's return type. Not inlined, so it is compiled once for all functions that return `R`.
     #[inline(never)]
     pub(crate) fn reply<R, E>(self, returns: &Returns<R, E>) -> R {
         let replayed = match self {

@@ -26,10 +26,10 @@ pub(crate) struct Run {
     pub(super) claim: Arc<OwnedClaim>,
     pub(super) span: CallSpan,
     pub(super) pending: Pending,
-    /// Whether a call without a key has a guard in its transaction.
+    /// Whether this is a keyless call that must be finished or undone in its transaction.
     pub(super) is_guarded: bool,
     pub(super) began: Option<Instant>,
-    /// Dropped last, so that a shutdown sees either the call or its deferred write.
+    /// Dropped last, so that a shutdown always finds either the call or its deferred write still running.
     _running: TaskTrackerToken,
 }
 
@@ -90,7 +90,8 @@ impl Run {
         if self.claim.grant.origin == Origin::Recovering {
             match self.until_lost(recover).await {
                 Ok(Some(answer)) => return Err(self.record_recovered(returns, answer).await),
-                // Another call may have taken over and run meanwhile. If this one is dropped, the outcome stays unknown.
+                // Too little of the lease remains, so another call may have taken over and run during the lookup. Dropping
+                // this call leaves the outcome unknown.
                 Ok(None) if !self.claim.lease.is_worth_starting() => {
                     let failure = Failure::UnknownOutcome { fence: self.claim.grant.fence };
                     return Err(returns.refuse(self.span.refuse(failure)));
@@ -99,7 +100,7 @@ impl Run {
                 Err(loss) => return Err(returns.refuse(self.lost(loss))),
             }
         }
-        // A claim for a lookup may exceed the limit, but the body must not run under it.
+        // A claim for `recover` may exceed `max_attempts`, but the body must not run under such a claim.
         if self.claim.policy.max_attempts.is_some_and(|limit| self.claim.grant.attempt > limit.get()) {
             Box::pin(self.withdraw(None)).await;
             return Err(returns.refuse(self.span.refuse(Failure::Exhausted)));
@@ -146,7 +147,7 @@ impl Run {
         if is_done { Poll::Pending } else { loss.poll(cx) }
     }
 
-    /// Waits for a loss that cancels a body.
+    /// Waits until the lease is expired or lost, whichever the policy's `cancel_on` selects.
     async fn loss(&self) -> Loss {
         match self.claim.policy.cancel_on {
             Some(least) => self.claim.lease.lost(least).await,
@@ -157,7 +158,8 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        // A panic has its own message, and neither a transaction nor an unprotected call leaves a claim behind.
+        // Warn only if a body was cancelled under a lease. A panic prints its own message, and neither a transaction nor an
+        // unprotected call leaves a claim behind.
         let is_running = !self.span.has_ended() && !self.claim.is_ending() && self.began.is_some();
         if is_running && self.pending.is_renewed() && !panicking() && self.claim.instruments.drop_warning.is_due() {
             tracing::warn!(

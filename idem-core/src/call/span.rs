@@ -27,13 +27,13 @@ pub(crate) struct CallSpan {
     instruments: Arc<Instruments>,
     span: Span,
     has_ended: AtomicBool,
-    /// Whether the call is past its claim, with any result.
+    /// Whether the claim stage has finished, successfully or not.
     has_claimed: bool,
     listener: Option<Listener>,
 }
 
 impl CallSpan {
-    /// A call that begins, with its identity if it has a valid one.
+    /// Opens the span of a new call. `identity` is `None` if the call has no valid key.
     pub(crate) fn begin(
         engine: &Engine,
         operation: Cow<'static, str>,
@@ -65,7 +65,7 @@ impl CallSpan {
         }
     }
 
-    /// Makes errors name `identity`, under which the fallback lookup found the call's record.
+    /// Makes errors report `identity`, under which the fallback lookup found the call's record.
     pub(crate) fn relocate(&mut self, identity: Identity) {
         self.identity = Some(identity);
     }
@@ -83,23 +83,24 @@ impl CallSpan {
         &self.span
     }
 
-    /// Polls `future` inside the call's span. Pinned where it was made: an async function would hold it twice.
+    /// Polls `future` inside the call's span. The caller pins it, because an async function that took it by value would
+    /// store it twice.
     pub(crate) fn inside<'a, F: Future>(&'a self, mut future: Pin<&'a mut F>) -> impl Future<Output = F::Output> + 'a {
         poll_fn(move |cx| self.span.in_scope(|| future.as_mut().poll(cx)))
     }
 
-    /// Notes that the call's claim has ended, with any result.
+    /// Notes that the claim stage has finished, successfully or not.
     pub(crate) fn claim_ended(&mut self) {
         self.has_claimed = true;
         self.instruments.impatience.on_claim();
     }
 
-    /// Notes the claim that it won.
+    /// Records the attempt number and fencing token of a granted claim in the span.
     pub(crate) fn claimed(&self, grant: &Grant) {
         self.span.record("attempt", grant.attempt).record("fence", grant.fence.get());
     }
 
-    /// The end of a call that has a result of its own.
+    /// Ends the call with `outcome`, unless it has already ended.
     pub(crate) fn end(&self, outcome: &'static str) {
         if self.count_end(outcome) {
             self.span.record("outcome", display(outcome));
@@ -110,12 +111,12 @@ impl CallSpan {
         self.has_ended.load(Ordering::Relaxed)
     }
 
-    /// Ends a lookup, which does not count as a call.
+    /// Ends the span of a lookup without counting it as a call.
     pub(crate) fn end_uncounted(&self) {
         self.has_ended.store(true, Ordering::Relaxed);
     }
 
-    /// Counts the end, unless it was counted before.
+    /// Counts the call under `outcome`. Returns `false` without counting if the call has already ended.
     fn count_end(&self, outcome: &'static str) -> bool {
         let is_first = !self.has_ended.swap(true, Ordering::Relaxed);
         if is_first {
@@ -124,7 +125,7 @@ impl CallSpan {
         is_first
     }
 
-    /// The end of a call that gets a kept result.
+    /// Ends a call that replays a stored result.
     pub(crate) fn replayed(&self, answered: &Answered, is_late: bool) {
         self.notify(Some(*answered));
         let age = answered.age.as_secs_f64();
@@ -141,12 +142,12 @@ impl CallSpan {
         tracing::debug!(parent: &self.span, operation = self.operation(), age, "replayed the stored result");
     }
 
-    /// The end of a call that has no result.
+    /// Ends a call that fails with `failure`, and returns its error.
     pub(crate) fn refuse(&self, failure: Failure) -> Error {
         self.refuse_at(failure, None)
     }
 
-    /// Like [`refuse`](Self::refuse), and names the `location` of a store that failed.
+    /// Like [`refuse`](Self::refuse), but the error also names the `location` of the store that failed.
     pub(crate) fn refuse_at(&self, failure: Failure, location: Option<String>) -> Error {
         self.notify(None);
         let error = Error::located(self.instruments.operation().clone(), self.identity.clone(), failure, location);
@@ -191,10 +192,11 @@ impl Drop for CallSpan {
     }
 }
 
-/// The end of a call that found no engine.
+/// Logs, counts and returns the error of a call that found no engine.
 pub(crate) fn no_engine(operation: Cow<'static, str>) -> Error {
     let error = Error::new(operation.clone(), None, Failure::NoEngine);
-    // Often this is all there is to see: in an old test of a newly annotated function, the error is inside the function's own.
+    // This log is often the only clue. In an existing test of a newly annotated function, the function's own error type
+    // hides the cause.
     tracing::error!(
         %operation,
         "idem has no engine, so this function did not run: call `idem::install` when the program starts; in a test, write \

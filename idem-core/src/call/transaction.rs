@@ -61,7 +61,7 @@ impl Call {
         run.record_in(returns, tx, reply).await
     }
 
-    /// Checks the call, then claims its key in `tx`. `Err` is the call's answer.
+    /// Validates the call, then claims its key in `tx`. `Err` holds the value to return without running the body.
     pub(crate) async fn begin_in<Via, X, R, E>(self, returns: &Returns<R, E>, tx: &mut X) -> Result<Box<Run>, R>
     where
         X: Transaction<Via> + ?Sized,
@@ -111,7 +111,7 @@ impl Run {
                 let stored = if request.kept.codec.is_some() { Stored::Durably } else { Stored::No };
                 return (returns.answered)(reply, self.answered(false, stored));
             }
-            // Another call has committed since this one claimed. The next repeat gets its result.
+            // Another call has committed since this one claimed. A retry replays that call's result.
             Ok(_) => Failure::InFlight { retry_after: Duration::ZERO },
             Err(error) => Failure::CannotRecord(error),
         };
@@ -131,8 +131,8 @@ impl Run {
     }
 }
 
-/// Resets the engine-wide defaults that apply only to calls on the store. An operation's own policy can opt to wait, which
-/// holds the transaction's connection and locks. There, the other settings are errors.
+/// Resets the engine-wide settings that do not apply to calls in a transaction. An operation's own policy can still opt to
+/// wait, which holds the transaction's connection and locks. Enabling any of the other settings in that policy is an error.
 pub(super) fn inherited(policy: Policy) -> Policy {
     let on_crash = if policy.on_crash == OnCrash::Recover { OnCrash::Refuse } else { policy.on_crash };
     Policy { on_conflict: OnConflict::Refuse, max_attempts: None, on_crash, is_at_most_once: false, ..policy }

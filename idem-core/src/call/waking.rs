@@ -1,4 +1,4 @@
-//! A body on a host that was suspended: the store is asked before it goes on, since another call may have taken over.
+//! Checks with the store before a body resumes after a host suspension, because another call may have taken over.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use crate::engine::owned::OwnedClaim;
 pub(crate) struct Waking<'a> {
     claim: &'a Arc<OwnedClaim>,
     engine: &'a Engine,
-    /// How long the host has been suspended, as far as the store was asked about it. `None` until the first poll: that one
-    /// comes right after the claim.
+    /// The host's total suspension time as of the last check. `None` until the first poll, which needs no check because it
+    /// directly follows the claim.
     known: Option<Duration>,
     asking: Option<Pin<Box<dyn Future<Output = ()> + Send + 'a>>>,
 }
@@ -44,8 +44,7 @@ impl<'a> Waking<'a> {
     }
 }
 
-/// Asks the store whether the claim still holds, several times within the store's time-out. Without an answer, the lease has
-/// expired.
+/// Tries to renew the claim, up to four times within about one store timeout. If no renewal succeeds, the lease is marked as expired.
 async fn ask(claim: &OwnedClaim, engine: &Engine) {
     let store = engine.store();
     let limit = store.timeout() / 4;
@@ -103,7 +102,7 @@ mod tests {
         });
         let others = async {
             sleep(Duration::from_millis(5)).await;
-            // To the store in this process no time passes. On another host the lease runs out.
+            // The in-memory store does not see the simulated suspension, so free the key in place of the lease expiring.
             engine
                 .amend(&identity, crate::protocol::Expected::InFlight(fence(&engine, &identity).await))
                 .forget()
@@ -131,7 +130,7 @@ mod tests {
         assert!(remaining > NIGHT / 3 && !is_lost, "{remaining:?}");
     }
 
-    /// The host is suspended after the store has granted the first claim, and before the answer arrives.
+    /// A store that suspends the host after it has granted the first claim, but before the reply arrives.
     #[derive(Debug, Default)]
     struct Sleepy {
         store: MemoryStore,

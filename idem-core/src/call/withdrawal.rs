@@ -49,7 +49,7 @@ impl Withdrawal {
     }
 }
 
-/// Ends the wait for a withdrawal, even if the call is dropped.
+/// A guard that wakes the tasks waiting for a withdrawal, even if the call is dropped.
 struct Settle<'a>(&'a Withdrawal);
 
 impl Drop for Settle<'_> {
@@ -87,7 +87,7 @@ impl Claimed {
             None => None,
         };
         run.span.end("rejected");
-        // Nothing can become unknown under this claim, so its record expires like a released one.
+        // The outcome of this claim can no longer become unknown, so its record gets the TTL of a released one.
         let ttl = run.claim.release(GivenUp::Rejected).ttl;
         Box::pin(run.withdraw(Some(ttl))).await;
         drop(settle);

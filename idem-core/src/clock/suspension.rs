@@ -15,8 +15,8 @@ use tests::{boot_time, host};
 
 /// The cached suspension state of this host.
 struct Host {
-    /// Milliseconds of suspension since the first check. Smaller amounts cannot be distinguished from the delay between
-    /// reading the two clocks.
+    /// Milliseconds of suspension since the first check. A shorter suspension cannot be distinguished from the delay
+    /// between reading the two clocks.
     suspended: AtomicU64,
     /// Unix time, in seconds, at which a call last checked for a suspension.
     looked_in: AtomicU64,

@@ -10,10 +10,10 @@ use zstd::zstd_safe::get_frame_content_size;
 /// policy, so that lowering `max_result` leaves stored results readable.
 pub(super) const LIMIT: usize = 64 << 20;
 
-/// Compression runs on the caller's task, so speed matters more than the last few percent.
+/// The zstd level. Compression runs on the caller's task, so speed matters more than the last few percent of size.
 const LEVEL: i32 = 1;
 
-// Creating a context costs more than compressing a typical result.
+// The zstd contexts are reused, because creating one costs more than compressing a typical result.
 thread_local! {
     static COMPRESSOR: RefCell<io::Result<Compressor<'static>>> = RefCell::new(compressor());
     static DECOMPRESSOR: RefCell<io::Result<Decompressor<'static>>> = RefCell::new(Decompressor::new());

@@ -134,7 +134,7 @@ impl<F: Format> io::Write for &Sink<F> {
         if bytes.len() > self.max - written.len() {
             return self.full();
         }
-        // The slack keeps the few bytes that follow a large string from doubling and copying the buffer.
+        // Reserve extra space, so that the few bytes after a large string do not double and copy the buffer.
         if bytes.len() > written.capacity() - written.len() {
             written.reserve(bytes.len() + 128);
         }

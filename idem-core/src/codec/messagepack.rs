@@ -24,7 +24,7 @@ impl Format for MessagePack {
     }
 
     fn head(kind: Kind, len: usize) -> Vec<u8> {
-        // Each element takes at least one byte, so a payload within the size limit never has more.
+        // Each element takes at least one byte, so a payload within the size limit never has more than `u32::MAX` elements.
         let len = u32::try_from(len).unwrap_or(u32::MAX);
         let mut head = Vec::new();
         let written = match kind {

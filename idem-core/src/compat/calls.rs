@@ -1,4 +1,4 @@
-//! Release 0.1.0's ways to run and observe a call.
+//! The methods that release 0.1.0 provided for running and observing a call.
 
 use std::future::Future;
 use std::pin::pin;

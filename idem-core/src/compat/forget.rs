@@ -1,4 +1,4 @@
-//! Release 0.1.1's ways to free a key.
+//! The methods that release 0.1.1 provided for freeing a key.
 
 use crate::engine::Engine;
 use crate::error::Error;

@@ -35,7 +35,7 @@ async fn amend(store: &impl Store, intent: &Intent, expected: Expected, amendmen
     answered(store.amend(&intent.amend(expected, amendment)).await)
 }
 
-/// Amends twice, as after a lost reply, and returns the new fencing token.
+/// Sends an amendment twice, as a retry after a lost reply would, and returns the new fencing token.
 async fn amended(store: &impl Store, intent: &Intent, expected: Expected, amendment: Amendment) -> Fence {
     let reply = amend(store, intent, expected, amendment.clone()).await;
     let AmendReply::Amended(fence) = reply else { panic!("{expected:?} must be amended, not {reply:?}") };

@@ -225,7 +225,7 @@ async fn attempts_end_at_the_limit_and_go_on_at_a_greater_one(store: &impl Store
     assert_eq!(granted(store.claim(&at_most(2)).await).attempt, 2);
 }
 
-/// Nothing is written, so that the late completion of the last owner counts.
+/// A claim that fails with `Exhausted` must write nothing, so that the last owner's late completion is still accepted.
 async fn a_crash_at_the_limit_is_told_from_a_release(store: &impl Store) {
     let at_most = |claim, most| Claim { max_attempts: Some(most), ..claim };
     let (crashed, unknown) = (Intent::new(), Intent::new());

@@ -18,7 +18,7 @@ use super::intent::{Intent, answered, granted, replayed};
 ///
 /// # Panics
 ///
-/// Panics if the store confirms a write that it does not hold, disowns one that it holds, or modifies a record.
+/// Panics if the store confirms a write that it does not hold, reports one that it holds as changed, or modifies a record.
 pub async fn all(store: &impl Store) {
     let timeout = Duration::from_millis(10);
     let levels = [Durability::Replicated { replicas: 1, timeout }, Durability::Fsynced { timeout }];
@@ -51,7 +51,7 @@ impl<S: Store> Suite<'_, S> {
     /// Asserts that of all writes, only `held` is confirmed, and only for the attempt with `fence`.
     async fn confirms_only(&self, claim: &Claim, fence: Fence, held: Option<Written>) {
         let writes = [Written::Claim(claim.token), Written::Claim(Token::random()), Written::Result, Written::Unknown];
-        // Stores that predate this variant still pass `all`.
+        // Only `reaches` checks `Written::Released`, so that stores that predate this variant still pass `all`.
         let writes = writes.into_iter().chain(self.must_reach.then_some(Written::Released));
         let others = [fence.get() - 1, fence.get() + 1].map(|other| Some((Fence::new(other), held?)));
         let cases = writes.map(|written| (fence, written)).chain(others.into_iter().flatten());

@@ -78,7 +78,7 @@ async fn a_look_changes_nothing(store: &impl Store) {
     assert_eq!(answered(store.renew(&intent.renew(&claim, grant, false)).await), RenewReply::Renewed);
 }
 
-/// The names hold what some stores take for patterns.
+/// The operation names contain characters that some stores treat as wildcards.
 async fn a_list_has_every_record_of_an_operation_and_no_other(store: &impl Store) {
     let own = rand::random::<u64>();
     let names = ["", "*", "?", "[a-z]", "\\", "\\*", ".*", "%"].map(|awkward| format!("conformance.{own}{awkward}"));
@@ -111,7 +111,7 @@ fn of(name: &str, key: &str) -> Intent {
     Intent { identity: Identity::new(name.to_owned(), None, &key), ..Intent::new() }
 }
 
-/// The texts of all records that the list has. If they are ours, the outcome of each is unknown.
+/// Returns the identity text of every listed record. If `name` is given, asserts that each record has an unknown outcome.
 async fn listed(store: &impl Store, name: Option<String>) -> BTreeSet<String> {
     let mut met = BTreeSet::new();
     let mut from = None;

@@ -1,4 +1,4 @@
-//! One intent of a scenario, and the requests for it.
+//! The fixture and assertion helpers that the conformance scenarios share.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use crate::store::Store;
 /// A test fixture that builds the store requests for one logical request.
 #[derive(Debug, Clone)]
 pub struct Intent {
-    /// The identity.
+    /// The identity of the request's record.
     pub identity: Identity,
-    /// The digest of its arguments.
+    /// The digest of the request's arguments.
     pub fingerprint: Fingerprint,
 }
 
@@ -130,14 +130,14 @@ impl Intent {
         Amend::new(self.identity.clone(), expected, amendment, clock::proposed_fence(), TTL)
     }
 
-    /// Claims, and must win.
+    /// Claims the key, and panics unless the claim is granted.
     pub(super) async fn won(&self, store: &impl Store) -> (Claim, Grant) {
         let claim = self.claim();
         let grant = granted(store.claim(&claim).await);
         (claim, grant)
     }
 
-    /// Claims, must win, and crashes; then the outcome is recorded as unknown.
+    /// Simulates a crash: claims the key, lets the lease expire, and sends a duplicate that records the outcome as unknown.
     pub(super) async fn recorded_as_unknown(&self, store: &impl Store) -> (Claim, Grant) {
         let (claim, grant) = self.won(store).await;
         self.lease_ends().await;
@@ -146,7 +146,7 @@ impl Intent {
         (claim, grant)
     }
 
-    /// Claims, must win, and gives up with an unknown outcome.
+    /// Claims the key, and then releases it with an unknown outcome.
     pub(super) async fn unknown(&self, store: &impl Store) -> (Claim, Grant) {
         let (claim, grant) = self.won(store).await;
         let release = Release { given_up: GivenUp::Unknown, ..self.release(&claim, Some(grant)) };
@@ -154,7 +154,7 @@ impl Intent {
         (claim, grant)
     }
 
-    /// Waits for the end of a lease that begins now.
+    /// Sleeps until a lease that starts now has expired.
     pub(super) async fn lease_ends(&self) {
         tokio::time::sleep(Self::LEASE + Duration::from_millis(20)).await;
     }
@@ -163,8 +163,8 @@ impl Intent {
 const LEASE: u64 = 300;
 const TTL: u64 = 60_000;
 
-/// A second attempt of an identity of its own. Asked for under the name of another, it is a claim that the store has not
-/// seen: as after a failover to a replica that had not.
+/// Returns the claim and grant of a second attempt on a new identity. Using them with another identity simulates a failover
+/// to a replica that never received the claim.
 pub(super) async fn won_twice(store: &impl Store) -> (Claim, Grant) {
     let intent = Intent::new();
     let (claim, grant) = intent.won(store).await;
@@ -172,7 +172,7 @@ pub(super) async fn won_twice(store: &impl Store) -> (Claim, Grant) {
     intent.won(store).await
 }
 
-/// The grant of a claim that must have won.
+/// Returns the grant, and panics unless the claim was acquired.
 #[track_caller]
 pub(super) fn granted<E: std::fmt::Debug>(reply: Result<ClaimReply, E>) -> Grant {
     match reply {
@@ -181,7 +181,7 @@ pub(super) fn granted<E: std::fmt::Debug>(reply: Result<ClaimReply, E>) -> Grant
     }
 }
 
-/// The result of a claim that must be answered from one.
+/// Returns the stored result, and panics unless the reply is a replay.
 #[track_caller]
 pub(super) fn replayed<E: std::fmt::Debug>(reply: Result<ClaimReply, E>) -> Replay {
     match reply {
@@ -190,7 +190,7 @@ pub(super) fn replayed<E: std::fmt::Debug>(reply: Result<ClaimReply, E>) -> Repl
     }
 }
 
-/// The reply of a step that must be answered.
+/// Returns the reply, and panics if the request failed.
 #[track_caller]
 pub(super) fn answered<R, E: std::fmt::Debug>(reply: Result<R, E>) -> R {
     reply.unwrap_or_else(|error| panic!("the step must be answered, not {error:?}"))

@@ -108,7 +108,7 @@ async fn after_a_rejection_other_arguments_may_follow(store: &impl Store) {
     assert_eq!(answered(store.claim(&intent.claim()).await), ClaimReply::Mismatch, "by a mere release as well");
 }
 
-/// What was taken over may have had its effect, with these arguments.
+/// The crashed attempt may have had its side effect, so the key must stay bound to its arguments.
 async fn a_rejection_after_a_takeover_opens_nothing(store: &impl Store) {
     let intent = Intent::new();
     intent.won(store).await;

@@ -61,7 +61,8 @@ async fn a_claim_that_was_followed_is_lost(store: &impl Store) {
     assert_eq!(granted(store.claim(&intent.claim()).await).origin, Origin::Takeover);
 }
 
-/// A late message of the first claim wins again under the same token; what the first win still sends is refused.
+/// A delayed copy of the first claim is granted again with the same owner token. Requests that carry the earlier fencing
+/// token must then be refused.
 async fn a_token_that_won_twice_owns_by_its_latest_fence_only(store: &impl Store) {
     let intent = Intent::new();
     let (claim, first) = intent.won(store).await;
@@ -89,7 +90,7 @@ async fn a_released_or_finished_claim_is_lost(store: &impl Store) {
 async fn an_absent_record_is_written_again_only_if_asked(store: &impl Store) {
     let (known, lost) = (Intent::new(), Intent::new());
     let (claim, grant) = known.won(store).await;
-    // The claim of one intent, renewed under the name of another: to the store its record is absent.
+    // Renewing the claim under another identity simulates a store that has lost its record.
     let mut renew = lost.renew(&claim, grant, false);
     renew.identity = lost.identity.clone();
     assert_eq!(answered(store.renew(&renew).await), RenewReply::Absent);
@@ -127,7 +128,8 @@ async fn a_record_from_before_the_claim_is_as_good_as_absent(store: &impl Store)
     assert!(matches!(reply, ClaimReply::InFlight { .. }), "{reply:?}");
 }
 
-/// The server goes back to before the claim, to where the outcome of an attempt was recorded as unknown.
+/// Simulates a failover that loses the current claim and leaves an older record with an unknown outcome. A renewal must
+/// restore the claim only if it is a recovering one.
 async fn over_an_unknown_outcome_only_a_recovering_claim_is_written_again(store: &impl Store) {
     let past = Intent::new();
     past.recorded_as_unknown(store).await;

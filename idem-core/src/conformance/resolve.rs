@@ -104,7 +104,7 @@ async fn a_running_attempt_is_freed_only_if_that_is_asked_for(store: &impl Store
     follows(&intent, store, grant.fence).await;
 }
 
-/// Claims after the attempt with `fence`, which may have had its effect.
+/// Asserts that the next claim is attempt 1, has a fencing token above `fence`, and reports a possible earlier side effect.
 async fn follows(intent: &Intent, store: &impl Store, fence: Fence) {
     let next = granted(store.claim(&intent.claim_from(Fence::new(0))).await);
     assert_eq!((next.attempt, next.origin), (1, Origin::AfterTakeover), "attempts are counted anew");
@@ -144,7 +144,7 @@ async fn a_finished_record_changes_only_if_it_is_forgotten(store: &impl Store) {
     assert_eq!((next.attempt, next.origin), (1, Origin::Fresh), "with any arguments");
 }
 
-/// A dead letter whose cause was repaired.
+/// Simulates an operator who frees an exhausted key, for example to retry a dead letter after fixing its cause.
 async fn after_exhausted_attempts_the_next_one_is_the_first(store: &impl Store) {
     for resolution in [Resolution::RunAgain, Resolution::Forget] {
         let intent = Intent::new();

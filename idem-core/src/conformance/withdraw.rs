@@ -47,7 +47,7 @@ async fn a_first_claim_leaves_only_its_fencing_token(store: &impl Store) {
 async fn earlier_attempts_keep_their_count_and_binding(store: &impl Store) {
     for given_up in [GivenUp::Released, GivenUp::Rejected] {
         let intent = Intent::new();
-        // The count crosses a digit boundary at 64.
+        // The stored attempt count is in base 64, so it carries into a second digit at 64.
         for attempt in 1..=64 {
             let (claim, grant) = intent.won(store).await;
             answered(store.release(&Release { given_up, ..intent.release(&claim, Some(grant)) }).await);

@@ -57,7 +57,7 @@ impl Engine {
         Ok((unmatched, self))
     }
 
-    /// Writes where a new claim would go. Like a claim, it checks the other locations before and afterwards.
+    /// Creates a record in the location that takes new keys. Like a claim, this checks the other locations before and after writing.
     async fn amend_absent(&self, request: &mut Amend) -> Result<(AmendReply, &Self), Error> {
         let name = request.identity.shared_name();
         let mut others = self.records_of(&request.identity);
@@ -78,7 +78,7 @@ impl Engine {
         if let (AmendReply::Amended(fence), Amendment::Finished(ending, _)) = (reply, &request.amendment)
             && has_record(&others).await?
         {
-            // The result would hide that of the call that has just started.
+            // A call has just started in another location. Undo the write, which would otherwise hide that call's result.
             let written = if *ending == Ending::Completed { Expected::Completed } else { Expected::Failed };
             let undo = Amend::new(request.identity.clone(), written(fence), Amendment::Forget, fence, request.ttl);
             holder.send_amend(&undo).await?;
@@ -106,7 +106,7 @@ fn rejected(identity: &Identity, why: &'static str) -> Error {
 /// # Errors
 ///
 /// Each method that writes fails with [`Store`](crate::ErrorKind::Store) if a request fails, with
-/// [`NotDurable`](crate::ErrorKind::NotDurable) if the write does not reach its level, and with
+/// [`NotDurable`](crate::ErrorKind::NotDurable) if the write does not reach the required durability level, and with
 /// [`Config`](crate::ErrorKind::Config) if a custom store does not implement [`Store::amend`](crate::Store::amend).
 #[must_use = "call `completed`, `failed`, `erase`, `unknown` or `forget` to change the record"]
 #[derive(Debug)]
@@ -126,7 +126,7 @@ impl Amending<'_> {
         self
     }
 
-    /// Sets the level that the write waits for. Default: the engine's
+    /// Sets the durability level that the write waits for. Default: the engine's
     /// [`result_durability`](crate::Policy::result_durability).
     pub fn durability(mut self, level: Durability) -> Self {
         self.options.durability = Some(level);
@@ -153,7 +153,7 @@ impl Amending<'_> {
         self.write(Amendment::Finished(ending, Kept::nothing()), Written::Result).await
     }
 
-    /// Records the outcome as unknown, which blocks the key. This takes back a resolution.
+    /// Records the outcome as unknown, which blocks the key. Use this to undo a resolution.
     pub async fn unknown(self) -> Result<AmendReply, Error> {
         self.write(Amendment::Unknown, Written::Unknown).await
     }
@@ -165,8 +165,8 @@ impl Amending<'_> {
     /// until the record would have expired, so that a late write cannot undo the change. An attempt that is still running
     /// loses its lease, but may run concurrently with the next call until its worker notices.
     ///
-    /// During a migration, the key's records in the other locations are forgotten too. The expected record goes last, so
-    /// calls see no change if this fails.
+    /// During a migration, the key's records in the other locations are forgotten too. The expected record is forgotten
+    /// last, so calls see no change if this fails partway.
     ///
     /// # Errors
     ///

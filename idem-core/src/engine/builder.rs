@@ -1,4 +1,4 @@
-//! How an engine is configured.
+//! `EngineBuilder` and the settings that it produces.
 
 use std::fmt;
 use std::sync::Arc;
@@ -132,9 +132,10 @@ impl EngineBuilder {
         Ok(self.build_valid())
     }
 
-    /// The engine, if the values are known to be valid.
+    /// Builds the engine without validating its settings.
     pub(crate) fn build_valid(self) -> Engine {
-        // The engines of old stores share the tracker, so that a shutdown covers the calls that continue there.
+        // The engines of fallback stores share the tracker, so that a shutdown also waits for calls whose records are in
+        // those stores.
         let running = TaskTracker::new();
         let build = |store, required, fallbacks| {
             Engine::built(

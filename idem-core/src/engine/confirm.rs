@@ -26,13 +26,13 @@ pub(super) enum Unconfirmed {
 
 /// Which durability level a store has to provide.
 pub(super) enum Required {
-    /// The policy's.
+    /// The level that the call's policy sets.
     Policy,
-    /// This one, where the policy asks for any.
+    /// This level, for calls whose policy sets any level above `Acknowledged`.
     Level(Durability),
-    /// This one for every call. No policy can ask for it, because the current store does not support it.
+    /// This level, for every call. No policy can set it, because the current store does not support it.
     Always(Durability),
-    /// The policy's, once the store has shown that it can. An old store may never have had replicas or an AOF.
+    /// The policy's level, but only after the store has reached it once. An old store may never have had replicas or an AOF.
     OnceProven { proven: Mutex<HashSet<Durability>>, warning: Once },
 }
 
@@ -47,7 +47,7 @@ impl Required {
 }
 
 impl Engine {
-    /// Returns the level that this store is asked for when a policy asks for `level`.
+    /// Returns the durability level to request from this store when a policy sets `level`.
     pub(super) fn level_for(&self, level: Durability) -> Durability {
         match self.0.required {
             Required::Level(own) if level != Durability::Acknowledged => own,
@@ -61,7 +61,7 @@ impl Engine {
         if let Required::Always(level) = self.0.required { policy.durability(level) } else { policy }
     }
 
-    /// Returns whether a write to this store may stay below its level.
+    /// Returns whether a write to this store is allowed to miss the durability `level`, and warns the first time that one is.
     fn excuses(&self, level: Durability) -> bool {
         let Required::OnceProven { proven, warning } = &self.0.required else { return false };
         if proven.lock().unwrap_or_else(PoisonError::into_inner).contains(&level) {
@@ -131,14 +131,14 @@ impl Engine {
                 .then_some(false)
                 .ok_or(Failure::Policy(ConfigError::UnsupportedDurability));
         }
-        // A store may have to finish the wait of earlier requests before it starts this one.
+        // The deadline allows two waits, because a store may have to finish waiting for earlier requests before it starts this one.
         let deadline = Instant::now() + 2 * request.level.timeout() + client.timeout();
         let send = || {
             let now = Instant::now();
             Client::send("confirm", now, deadline - now, instruments.store(), client.store().confirm(&request))
         };
         let mut reply = send().await;
-        // The server may have closed an idle connection.
+        // Retry once, because the server may have closed an idle connection.
         if reply.is_err() && Instant::now() < deadline {
             reply = send().await;
         }

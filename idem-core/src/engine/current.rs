@@ -1,4 +1,4 @@
-//! Where a call finds its engine when none is named: the task's own, else the installed one.
+//! Finds the engine for a call that does not name one: the task's engine, then the test's, then the installed one.
 
 use std::future::Future;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -9,7 +9,8 @@ use super::Engine;
 
 static INSTALLED: OnceLock<Engine> = OnceLock::new();
 
-/// What [`test_engine!`](crate::test_engine) made, by runtime. Never filled outside of tests, so calls elsewhere take no lock.
+/// The engines that [`test_engine!`](crate::test_engine) created, by runtime. Only tests initialize this, so other calls
+/// take no lock.
 static OF_TESTS: OnceLock<Mutex<Vec<(Id, Engine)>>> = OnceLock::new();
 
 tokio::task_local! {
@@ -75,7 +76,7 @@ macro_rules! test_engine {
     }};
 }
 
-/// What [`test_engine!`](crate::test_engine) calls, which checks that this is a test.
+/// Implements [`test_engine!`](crate::test_engine). The macro itself checks that it is used in a test.
 pub fn test_engine() {
     let runtime = Handle::current().id();
     let mut engines = test_engines();
@@ -118,7 +119,7 @@ fn of_this_test() -> Option<Engine> {
 #[error("an engine is already installed")]
 pub struct AlreadyInstalled;
 
-/// `future` with the engine of this task, for another task.
+/// Wraps `future` so that it keeps the current task's engine when it is spawned as another task.
 pub fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {
     let engine = OF_THIS_TASK.try_with(Clone::clone).ok();
     async move {
@@ -129,7 +130,7 @@ pub fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {
     }
 }
 
-/// Like [`with_engine`], for one poll of something that is not a future.
+/// Like [`with_engine`], but for a synchronous closure, such as a `poll` method.
 pub fn enter_engine<T>(engine: &Engine, poll: impl FnOnce() -> T) -> T {
     OF_THIS_TASK.sync_scope(engine.clone(), poll)
 }

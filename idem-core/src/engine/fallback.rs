@@ -130,11 +130,12 @@ impl Fallback {
         self
     }
 
-    /// Sets the level that the old [`store`](Self::store) provides. It replaces any level that a policy asks for. If the
-    /// engine's store does not support `level`, as in a move from Redis to Postgres, it applies to every call in the old store.
+    /// Sets the durability level that the old [`store`](Self::store) provides. It replaces any level that a policy asks for. If
+    /// the engine's store does not support `level`, as in a move from Redis to Postgres, it applies to every call in the old
+    /// store.
     ///
-    /// By default, calls wait there for the policy's level. Until the store has reached it once, they continue after
-    /// the timeout, and [`Outcome::is_durable`](crate::Outcome::is_durable) is `false`.
+    /// By default, calls in the old store wait for the policy's level. Until that store has reached the level once, they
+    /// continue after the timeout, and [`Outcome::is_durable`](crate::Outcome::is_durable) is `false`.
     pub fn durability(mut self, level: Durability) -> Self {
         self.durability = Some(level);
         self

@@ -8,12 +8,12 @@ use crate::protocol::locate::Finding;
 use crate::protocol::{Amend, AmendReply, Amendment, Expected, InspectReply, Inspection};
 use crate::record::{Corrupt, Fence};
 
-/// The records of one key. The last one decides its calls.
+/// The records of one key in all of its locations, from least to most restrictive. The last one decides what a call does.
 #[derive(Default)]
 pub(crate) struct Records<'a>(Vec<(&'a Engine, Identity, Inspection)>);
 
 impl<'a> Records<'a> {
-    /// Adds the record in the store of `engine`, unless it is absent or has a fencing token from `cutoff` on.
+    /// Adds the record from the store of `engine`, unless it is absent or its fencing token is at least `cutoff`.
     pub(crate) async fn add(
         &mut self,
         engine: &'a Engine,
@@ -32,18 +32,18 @@ impl<'a> Records<'a> {
         Ok(Ok(()))
     }
 
-    /// Iterates from the deciding record to those that it hides.
+    /// Iterates over the records, starting with the most restrictive one.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Inspection> {
         self.0.iter().rev().map(|(.., known)| known)
     }
 
-    /// Forgets the records, provided that they have not changed. The deciding one goes last, so that a failure leaves the
-    /// key as calls knew it.
+    /// Forgets the records, provided that they have not changed. The most restrictive one is forgotten last, so that calls
+    /// see no change if this fails partway.
     pub(crate) async fn forget(self) -> Result<AmendReply, Error> {
         let mut reply = AmendReply::Absent;
         for (engine, identity, known) in self.0 {
             reply = engine.send_amend(&request(identity, Expected::of(&known))).await?;
-            // A retry after a lost reply finds a result deleted.
+            // `Absent` counts as success, because a retry after a lost reply finds the result already deleted.
             if !matches!(reply, AmendReply::Amended(_) | AmendReply::Absent) {
                 break;
             }
@@ -58,12 +58,12 @@ fn request(identity: Identity, expected: Expected) -> Amend {
 }
 
 impl Engine {
-    /// Forgets the record that is as `expected`, and those that it hides in the key's other locations.
+    /// Forgets the record that matches `expected`, and any less restrictive records in the key's other locations.
     pub(super) async fn forget_expected(&self, identity: &Identity, expected: Expected) -> Result<AmendReply, Error> {
         let (name, mut records) = (identity.shared_name(), Records::default());
         let places = self.places(&name, name.clone(), false);
         for (engine, identity) in self.records_of(identity).into_iter().filter(|_| !self.fallbacks().is_empty()) {
-            // Where calls do not look, the same name may belong to another operation.
+            // Skip locations that this operation's calls never check, because the name may belong to another operation there.
             let is_used = places
                 .iter()
                 .any(|place| place.engine.map(Self::id) == Some(engine.id()) && place.name == identity.name());
@@ -76,7 +76,7 @@ impl Engine {
         match position {
             Some(0) if records.iter().skip(1).any(is_running) => Ok(AmendReply::Running),
             Some(0) => records.forget().await,
-            // Another record would still decide the next call.
+            // The expected record is not the most restrictive one, so forgetting it would not free the key.
             Some(_) => Ok(AmendReply::Changed),
             None => Ok(self.amend_existing(&mut request(identity.clone(), expected)).await?.0),
         }

@@ -10,7 +10,7 @@ use crate::protocol::{Found, InspectReply, List, Page};
 use crate::store::StoreError;
 use crate::store::client::Client;
 
-/// Stands for the operation in errors that concern the whole store.
+/// Replaces the operation name in errors that concern the whole store.
 const ALL: &str = "all operations";
 
 /// # Administration: listing records

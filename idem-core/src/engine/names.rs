@@ -1,7 +1,7 @@
-//! Which function has which name.
+//! Detects two annotated functions that use the same operation name.
 //!
-//! Known per engine, since a test may have an engine and functions of its own. Calls without the attribute
-//! (`engine.operation(…)`) are not checked: whoever writes a name at each call may share it.
+//! Names are tracked per engine, because a test may have its own engine and functions. Calls without the attribute
+//! (`engine.operation(…)`) are not checked, because several call sites may share a name on purpose.
 
 use std::collections::HashMap;
 use std::ptr;
@@ -22,7 +22,7 @@ impl Names {
         Self { engine: ENGINES.fetch_add(1, Relaxed), sites: Mutex::default() }
     }
 
-    /// Whether `site` may run under its name on this engine. After its first call that costs one load.
+    /// Fails if another function on this engine uses the name of `site`. After the first call, this costs one atomic load.
     pub(crate) fn check(&self, site: &'static Site) -> Result<(), NameError> {
         if site.known_to.load(Relaxed) == self.engine {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Tracks the calls that enclose a call, so that neither a shutdown nor overload refuses the steps of a running one.
+//! Tracks the calls that enclose a call, so that neither a shutdown nor overload refuses the nested calls of a running body.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use super::Engine;
 use super::admission::Priority;
 use crate::outcome::Answered;
 
-/// Receives how each call ended.
+/// A callback that is notified when a call ends.
 pub(crate) type Listener = Arc<dyn Fn(Option<Answered>) + Send + Sync>;
 
 /// What a call inherits from the calls that enclose it.

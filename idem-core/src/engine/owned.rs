@@ -1,4 +1,4 @@
-//! A claim that this process owns, as its body, its renewer and its end see it.
+//! The state of an owned claim, shared by the body, the renewer and the write that records the outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,15 +23,15 @@ pub(crate) struct OwnedClaim {
     /// The engine whose store holds the claim.
     pub(crate) engine: Engine,
     pub(crate) claim: Claim,
-    /// The identity of the key's earlier attempts, if the claim has another one.
+    /// The identity of the key's earlier attempts, if they are in an old location. It may differ from the claim's identity.
     pub(crate) continues: Option<Box<Identity>>,
     pub(crate) grant: Grant,
     pub(crate) policy: Policy,
     pub(crate) lease: Lease,
     pub(crate) instruments: Arc<Instruments>,
-    /// Its call's span, for what the renewer logs. By its id, so that an attempt that is kept does not keep the span open.
+    /// The call's span, for the renewer's logs. Only the ID is held, so that a long-lived `Attempt` does not keep the span open.
     pub(crate) span: Option<Id>,
-    /// Whether its body has ended, so that a renewal may find its outcome instead of the claim.
+    /// Whether the body has ended, in which case a renewal may find the recorded outcome instead of the claim.
     pub(crate) is_ending: AtomicBool,
     /// Whether `recover` has found that the earlier attempts had no side effect.
     pub(crate) found_nothing: AtomicBool,
@@ -39,7 +39,7 @@ pub(crate) struct OwnedClaim {
 }
 
 impl OwnedClaim {
-    /// Whether there is a claim at all. Without a store a body may run as attempt 0.
+    /// Returns whether the call holds a real claim. An unprotected body runs as attempt 0.
     pub(crate) fn is_protected(&self) -> bool {
         self.grant.attempt > 0
     }
@@ -48,8 +48,8 @@ impl OwnedClaim {
         self.is_ending.load(Ordering::Acquire)
     }
 
-    /// Asks the store once, at `sent`, which is now, whether the claim still holds, and for another lease unless `max_run` is
-    /// over. `None` without a clear answer within `limit`.
+    /// Sends one renewal, which only checks ownership once `max_run` has elapsed. `sent` must be the current time. Returns
+    /// `None` if the request fails or takes longer than `limit`.
     pub(crate) async fn renew(
         &self,
         store: &Client,
@@ -73,7 +73,8 @@ impl OwnedClaim {
                 self.lease.extend(sent);
                 self.note_lost_record();
             }
-            // The renewal may have found this call's own outcome, so the reply to that write decides.
+            // After the body has ended, `Lost` may only mean that this call's own outcome is recorded. The reply to that
+            // write then decides whether the claim was lost.
             RenewReply::Lost if !self.is_ending() => self.lose(),
             _ => {}
         }
@@ -84,7 +85,7 @@ impl OwnedClaim {
         self.policy.max_run.is_none_or(|max_run| now < self.lease.began().at + max_run)
     }
 
-    /// The release of this claim after an error of its body.
+    /// Returns the request that releases this claim after the body has failed.
     pub(crate) fn release(&self, given_up: GivenUp) -> Release {
         let ttl = millis(self.policy.release_retention.unwrap_or(self.policy.retention)).max(2 * self.claim.lease);
         // An earlier crash is remembered for longer than an ordinary failure.
@@ -92,7 +93,7 @@ impl OwnedClaim {
         Release { fence: Some(self.grant.fence), given_up, ttl, ..Release::unused(&self.claim) }
     }
 
-    /// The request that finishes this claim with `kept`.
+    /// Returns the request that completes this claim with the result `kept`.
     pub(crate) fn complete(&self, ending: Ending, kept: Kept) -> Complete {
         Complete {
             identity: self.claim.identity.clone(),
@@ -112,7 +113,7 @@ impl OwnedClaim {
         }
     }
 
-    /// Tells that the lease could not be renewed in time.
+    /// Logs a warning that the lease has expired while the body is running.
     pub(crate) fn warn_of_expiry(&self) {
         self.warn(if self.is_renewed(Instant::now()) {
             "the lease of a running body could not be renewed in time: another call may take over"

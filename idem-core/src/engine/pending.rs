@@ -1,7 +1,7 @@
-//! The write that a call owes the store for its claim.
+//! Ensures that each claim is eventually withdrawn, released or completed in the store.
 //!
-//! One [`Pending`] guard accompanies each claim. It holds the claim's withdrawal until the body starts, nothing while the
-//! body runs, and then the outcome. If the guard is dropped before its write is finished, a background task continues.
+//! Each claim has one [`Pending`] guard. Its pending write is a withdrawal until the body starts, nothing while the body
+//! runs, and then the outcome. If the guard is dropped before that write has finished, a background task continues it.
 
 mod state;
 mod write;
@@ -28,9 +28,9 @@ use crate::telemetry::instruments::Instruments;
 
 /// However long its lease is, a caller waits at most this long for its result to be stored.
 const MAX_PATIENCE: Duration = Duration::from_secs(30);
-/// A caller waits for this many tries even after its lease, because the first ones may use a stale connection.
+/// A caller waits for this many tries even if its lease has expired, because the first ones may use a stale connection.
 const MIN_TRIES: u8 = 3;
-/// The memory of a deferred write's tasks and claim, apart from its result.
+/// The estimated memory use of a deferred write in bytes, including its tasks and claim but not its result.
 const OVERHEAD: usize = 4096;
 
 pub(crate) struct Pending {
@@ -70,7 +70,7 @@ impl Pending {
         }
     }
 
-    /// Sends the guard's claim, whose reply may carry a result of `max_result` bytes. Also returns when it was first sent.
+    /// Sends the claim, whose reply may carry a result of up to `max_result` bytes. Also returns the time at which it was first sent.
     pub(crate) async fn claim(
         &mut self,
         claim: &Claim,
@@ -84,7 +84,7 @@ impl Pending {
         let reply = reply.await;
         self.is_due &= match &reply {
             Ok((_, ClaimReply::Acquired(_))) => true,
-            // A duplicate may have taken this very claim for a crash while its reply was missing.
+            // If the first reply was lost, a duplicate may have mistaken this claim for a crash, so it still needs withdrawing.
             Ok((_, ClaimReply::Unknown { fence })) => *fence >= claim.proposed,
             Ok(_) => false,
             Err(error) => error.kind() == StoreErrorKind::Ambiguous,
@@ -92,7 +92,7 @@ impl Pending {
         reply
     }
 
-    /// Renews the lease from now on.
+    /// Starts renewing the lease in the background.
     pub(crate) fn renew(&mut self, claim: &Arc<OwnedClaim>) {
         self.renewal = Some(self.engine.renewer(&self.background).renew(Arc::clone(claim)));
     }
@@ -101,7 +101,7 @@ impl Pending {
         self.renewal.is_some()
     }
 
-    /// Cancels the withdrawal, because the body starts. Dropping the guard now looks like a crash.
+    /// Cancels the pending withdrawal when the body starts. From then on, dropping the guard looks like a crash.
     pub(crate) fn on_start(&mut self) {
         self.is_due = false;
     }
@@ -118,13 +118,13 @@ impl Pending {
         sent.map(drop)
     }
 
-    /// Makes `outcome` the write that is due. This is apart from [`send`](Self::send), whose future would otherwise be too
+    /// Makes `outcome` the pending write. This is separate from [`send`](Self::send), whose future would otherwise be too
     /// large for the allocator's cache.
     pub(crate) fn set_outcome(&mut self, outcome: Write) {
         (self.write, self.state, self.is_due) = (outcome, None, true);
     }
 
-    /// Sends the outcome. The caller waits for a result while the lease lasts, and for one try otherwise.
+    /// Sends the outcome. A result is retried while the lease lasts. For any other write, the caller waits for only one try.
     pub(crate) fn send(&mut self) -> impl Future<Output = Result<Reply, StoreError>> {
         let is_result = matches!(self.write, Write::Complete { .. });
         let state = self.state.insert(self.write.first_state());
@@ -147,7 +147,7 @@ impl Pending {
         }
     }
 
-    /// Takes steps until the write is finished or `goes_on` returns `false`, and returns the last reply.
+    /// Sends and confirms the write until it is finished or `goes_on` returns `false`, and returns the last reply.
     async fn drive(&mut self, goes_on: impl Fn(&State, Reply) -> bool) -> Result<Reply, StoreError> {
         loop {
             let State { pause, step, tries, timeouts, .. } = *self.state();
@@ -205,7 +205,7 @@ impl Pending {
         let (mut deferred, running) = (Deferred(pending, None), self.engine.0.running.token());
         self.background.spawn(async move {
             let mut running = Some(running);
-            // A shutdown does not wait for the repeats of a withdrawal that the store has replied to.
+            // Once the store has replied to a withdrawal, a shutdown does not wait for it to be resent.
             let is_awaited = |state: &State| !state.is_repeated_withdrawal();
             while deferred.0.is_due {
                 running = running.filter(|_| deferred.0.state.as_ref().is_none_or(is_awaited));
@@ -215,7 +215,7 @@ impl Pending {
     }
 }
 
-/// Makes a caller wait for one try. A connection that was closed while idle fails at once, and deserves a second.
+/// Stops `drive` after one try, or after two if the first was disconnected. A connection that closed while idle fails at once.
 fn once(state: &State, reply: Reply) -> bool {
     state.tries == 1 && reply == Reply::Disconnected
 }
@@ -226,7 +226,7 @@ impl Drop for Pending {
     }
 }
 
-/// A write in the background, with its last reply. However its task ends, this reports what was not recorded.
+/// A background write and its last reply. Dropping it reports an unrecorded outcome, however its task ends.
 struct Deferred(Pending, Option<Reply>);
 
 impl Drop for Deferred {

@@ -13,12 +13,12 @@ type Name = Cow<'static, str>;
 /// A store and an operation name.
 #[derive(Clone)]
 pub(crate) struct Place<'a> {
-    /// The engine on that store, or `None` for the call's transaction.
+    /// The engine for the store, or `None` for the call's transaction.
     pub(crate) engine: Option<&'a Engine>,
     pub(crate) name: Name,
-    /// If set, the place holds release 0.1.0's encodings, in records with a lower fencing token.
+    /// If set, this place uses release 0.1.0's encodings, and only records with a lower fencing token count.
     pub(crate) cutoff: Option<Fence>,
-    /// Whether new keys go here.
+    /// Whether new keys are claimed here.
     pub(crate) is_home: bool,
 }
 
@@ -45,18 +45,19 @@ impl Engine {
         let mut places: Vec<_> = names.iter().map(|name| place(own, name)).collect();
         for Source { rule, engine } in sources() {
             if let Some(store) = engine.as_ref().or(rule.before_tx.then_some(self)) {
-                // A name that this migration frees may belong to another operation now.
+                // If this migration renames an operation away from the current name, the old store's records under it are
+                // not this call's.
                 let is_freed = engine.is_some() && rule.frees(&names[0]);
                 let there = rule.renamed_to(&names[0]).chain(&in_old_stores[usize::from(is_freed)..]);
                 places.extend(there.map(|name| place(Some(store), name)));
             }
         }
         for Source { rule, engine } in sources().filter(|source| source.rule.first_release.is_some()) {
-            // Release 0.1.0 had no transactions.
+            // Release 0.1.0 had no transactions, so only places in a store can hold its records.
             let is_there = |store: &Self| engine.as_ref().is_none_or(|old| old.id() == store.id());
             let same = places.iter().filter(|place| place.cutoff.is_none() && place.engine.is_some_and(is_there));
             let first = same.flat_map(|place| {
-                // It removed `r#` from default names, but not from explicit ones.
+                // That release removed `r#` from default names, but not from explicit ones.
                 [place.name.clone(), place.name.replace("::r#", "::").into()].map(|name| Place {
                     engine: place.engine,
                     name,
@@ -88,7 +89,7 @@ impl Engine {
         holders.filter_map(|(engine, name)| Some((engine, identity.renamed(name)?))).collect()
     }
 
-    /// Returns `name`, followed by the names that it has had in the current store, or `anywhere`.
+    /// Returns `name`, followed by its earlier names in the current store. With `anywhere`, names in old stores are included.
     fn names(&self, name: Name, anywhere: bool) -> Vec<Name> {
         let (mut names, mut next) = (vec![name], 0);
         while let Some(name) = names.get(next).cloned() {
@@ -122,7 +123,7 @@ impl Rule {
         self.renames.iter().any(|(from, _)| from == name) && !self.operations.iter().any(|operation| operation == name)
     }
 
-    /// Whether `name` passes from one operation to another.
+    /// Returns whether this migration renames one operation from `name` and another one to it.
     fn reuses(&self, name: &str) -> bool {
         self.frees(name) && self.renamed_to(name).next().is_some()
     }

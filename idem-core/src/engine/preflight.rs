@@ -75,12 +75,12 @@ impl Engine {
         Ok(report)
     }
 
-    /// Fails if no claim can be confirmed until the setup changes. Success is remembered, to keep health checks cheap.
+    /// Fails if the store's setup rules out the durability level for claims. Success is cached, to keep health checks cheap.
     pub(super) async fn check_claim_level(&self) -> Result<(), Cause> {
         let level = match self.policy().claim_durability {
             _ if self.0.supports_claim_level.load(Ordering::Relaxed) => return Ok(()),
             Durability::Acknowledged => return Ok(()),
-            // Whether the replicas answer makes no difference here.
+            // This check passes even if the replicas are down, so there is no need to wait for them.
             Durability::Replicated { replicas, .. } => {
                 Durability::Replicated { replicas, timeout: Duration::from_millis(1) }
             }
@@ -88,14 +88,14 @@ impl Engine {
         };
         match self.grade(level).await {
             Err(cause) if rules_out_level(&cause) => return Err(cause),
-            // A server that rejects the trial write for now still replays results.
+            // Other errors do not fail the check, because a server that temporarily rejects writes can still replay results.
             Err(_) => {}
             Ok(_) => self.0.supports_claim_level.store(true, Ordering::Relaxed),
         }
         Ok(())
     }
 
-    /// An old store that cannot provide the level is graded without it.
+    /// Grades a fallback store. If it cannot provide the policy's durability level, it is graded at `Acknowledged` with a warning.
     async fn grade_old_store(&self, policy: Policy) -> Result<Preflight, Cause> {
         match self.grade_policy(policy).await {
             Err(cause) if rules_out_level(&cause) => {

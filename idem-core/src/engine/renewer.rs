@@ -39,7 +39,7 @@ struct Entry {
     claim: Arc<OwnedClaim>,
     /// The time of the next renewal. After `max_run`, renewals no longer extend the lease, but continue to detect a takeover.
     renew_at: Option<Instant>,
-    /// Set from the first renewal until the body ends.
+    /// Counts the body in the gauge of the oldest running body, from its first renewal until it ends.
     long_run: Option<Running>,
 }
 
@@ -241,7 +241,8 @@ async fn renew(engine: Engine, shared: Arc<Shared>, at: usize, claim: Arc<OwnedC
     }
 }
 
-/// Returns `false` if a renewal may have gone to a primary that has been replaced. The wait lets the store notice that.
+/// Waits for the claim to replicate, if the policy requires replicas. Returns `false` if the renewal may have gone to a
+/// primary that has been replaced. The wait also lets the store notice the failover.
 async fn is_replicated(engine: &Engine, claim: &OwnedClaim) -> bool {
     let levels = [claim.policy.claim_durability, claim.policy.result_durability];
     let Some(level) = levels.into_iter().find(|level| matches!(level, Durability::Replicated { .. })) else {

@@ -142,7 +142,7 @@ impl Engine {
         Box::pin(pages.try_flatten())
     }
 
-    /// Sends a request about `identity`, and once more if its answer is missing: the second one finds what the first one did.
+    /// Sends a request about `identity`, and retries once if the reply is lost. The retry recognizes any write of the first request.
     pub(super) async fn ask<'a, R>(
         &'a self,
         verb: &'static str,
@@ -155,7 +155,7 @@ impl Engine {
         reply.map_err(|error| failed(identity, Failure::NoAnswer(error)))
     }
 
-    /// Like [`ask`](Self::ask), for a step that a custom store may lack. That is a configuration error.
+    /// Like [`ask`](Self::ask), for a request that a custom store may not implement. That is reported as a configuration error.
     pub(super) async fn ask_optional<'a, R>(
         &'a self,
         verb: &'static str,
@@ -190,7 +190,7 @@ impl Engine {
     }
 }
 
-/// Returns whether `reply` comes from a location that decides a call before the one that gave `other`.
+/// Returns whether `reply` takes precedence over `other` when two locations are inspected for the same key.
 fn outranks(reply: &InspectReply, other: &InspectReply) -> bool {
     *other == InspectReply::Absent || Finding::of(reply) > Finding::of(other)
 }
@@ -199,10 +199,10 @@ pub(super) fn failed(identity: &Identity, failure: Failure) -> Error {
     Error::new(identity.shared_name(), Some(identity.clone()), failure)
 }
 
-/// What the caller has set for an operator's write.
+/// The options of an operator's write.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Options {
-    /// In milliseconds.
+    /// The TTL in milliseconds.
     pub(super) ttl: Option<u64>,
     pub(super) durability: Option<Durability>,
 }
@@ -212,10 +212,10 @@ impl Options {
         self.ttl = Some(millis(retention.clamp(Duration::from_millis(1), Policy::MAX_DURATION)));
     }
 
-    /// Returns the level to wait for, provided that the engine's store supports it.
+    /// Returns the durability level to wait for, or an error if it is invalid or the engine's store does not support it.
     pub(super) fn level(self, engine: &Engine) -> Result<Durability, Failure> {
         let level = self.durability.unwrap_or(engine.settings().policy.result_durability);
-        // No lease limits this wait.
+        // An operator's write has no lease to limit the timeout, so validate the level against the longest one.
         let policy = Policy::new().lease(Policy::MAX_DURATION).durability(level);
         policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy)?;
         Ok(level)
@@ -241,8 +241,8 @@ impl Resolving<'_> {
         self
     }
 
-    /// Sets the level that [`completed`](Self::completed) and [`failed`](Self::failed) wait for. If the result does not
-    /// reach it, they fail with [`NotDurable`](crate::ErrorKind::NotDurable) and can be repeated. Default: the
+    /// Sets the durability level that [`completed`](Self::completed) and [`failed`](Self::failed) wait for. If the result
+    /// does not reach it, they fail with [`NotDurable`](crate::ErrorKind::NotDurable) and can be retried. Default: the
     /// [`result_durability`](Policy::result_durability) of the engine's policy.
     pub fn durability(mut self, level: Durability) -> Self {
         self.options.durability = Some(level);
@@ -304,7 +304,7 @@ impl Resolving<'_> {
         let (ttl, is_ttl_exact) = (options.ttl.unwrap_or(least), options.ttl.is_some());
         let mut request = Resolve { identity: identity.clone(), fence, resolution, ttl, is_ttl_exact };
         let (limit, mut unmatched) = (engine.store().timeout_for(bytes), ResolveReply::Absent);
-        // During a migration, the fencing token tells which record is meant.
+        // During a migration, the key may have several records. The fencing token identifies the one to resolve.
         for (holder, stored) in engine.records_of(identity) {
             request.identity = stored;
             match holder.ask("resolve", identity, limit, |store| store.resolve(&request)).await? {

@@ -1,4 +1,4 @@
-//! The sampler counts the records in the store, because no call meets an abandoned one.
+//! Periodically counts the records in the store. This reveals abandoned records, which no call would report.
 
 use std::collections::HashMap;
 use std::error::Error as StdError;
@@ -57,7 +57,7 @@ impl Drop for Sampler {
 
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
 const SHORTEST_REST: Duration = Duration::from_millis(10);
-/// Between two tries for a part that the store did not give: a server that is started again is there by the third.
+/// The delay before retrying a page that failed. A restarting server is usually back by the third retry.
 const REST_AFTER_FAILURE: Duration = Duration::from_secs(1);
 const TRIES_MORE: u32 = 3;
 
@@ -121,7 +121,8 @@ async fn scan(engine: &WeakEngine, counted: &mut HashMap<String, Counted>, is_fa
     }
 }
 
-/// Loud once: a user without the rights for it is refused each time, and what is unresolved goes unseen.
+/// Logs a failed sample, as a warning unless the failure `is_known`. Missing permissions make every sample fail, which
+/// would flood the log, but one warning is needed because unresolved records then go unreported.
 fn tell(error: &StoreError, is_known: bool) {
     let cause = error as &dyn StdError;
     if is_known {
@@ -131,7 +132,7 @@ fn tell(error: &StoreError, is_known: bool) {
     }
 }
 
-/// A part of the store; `None` once the engine is gone, which its sampler does not keep alive.
+/// Fetches one page of records. Returns `None` if the engine has been dropped, because the sampler does not keep it alive.
 async fn page(engine: &WeakEngine, from: Option<Cursor>, asked: Instant) -> Option<Result<Page, StoreError>> {
     let engine = engine.upgrade()?;
     let (times, store) = (engine.instrumentation().store(), engine.store());
@@ -139,7 +140,7 @@ async fn page(engine: &WeakEngine, from: Option<Cursor>, asked: Instant) -> Opti
     Some(Client::send("list", asked, store.timeout(), &times, store.store().list(&request)).await)
 }
 
-/// The records of one operation.
+/// The statistics of one operation's records.
 #[derive(Default)]
 struct Counted {
     by_status: [u32; STATUSES.len()],
@@ -167,7 +168,7 @@ fn add(counted: &mut HashMap<String, Counted>, found: &Found) {
 }
 
 impl Counted {
-    /// Whether a record is the oldest of its kind, or the one that was tried most.
+    /// Updates the oldest ages and the highest attempt count with an unfinished record.
     fn compare(&mut self, known: &Inspection) {
         let oldest = match known.status {
             Status::Completed | Status::Failed => return,

@@ -1,7 +1,7 @@
 //! Finds an error inside a wrapper that forwards `source` to it.
 //!
-//! Such a wrapper leaves the error out of the chain, and the standard library has no stable way to ask for it. The forwarded
-//! call does reach the error, however, which can then report itself.
+//! Such a wrapper leaves the error out of the chain, and the standard library has no stable way to request it. The
+//! forwarded `source` call does reach the error, however, which can then report itself through a thread-local.
 
 use std::cell::RefCell;
 use std::error::Error as StdError;

@@ -23,7 +23,7 @@ pub struct Oldest {
 pub struct Running(Arc<Oldest>, Instant);
 
 impl Oldest {
-    /// Creates a reporter. Those that update the same series must share `starts`.
+    /// Creates a reporter. Reporters that update the same series must share `starts`.
     #[must_use]
     pub fn new(starts: Arc<Starts>, gauge: Gauge) -> Arc<Self> {
         Arc::new(Self { starts, gauge })

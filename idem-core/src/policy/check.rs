@@ -47,7 +47,7 @@ impl Policy {
     }
 }
 
-/// `a < b`: the operator is not a `const fn` yet.
+/// Returns `a < b`. The operator cannot be used on `Duration` in a `const fn` yet.
 const fn less(a: Duration, b: Duration) -> bool {
     a.as_nanos() < b.as_nanos()
 }

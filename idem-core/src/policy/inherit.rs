@@ -46,7 +46,7 @@ impl Named {
     }
 }
 
-/// Policies that inherit nothing are equal if their values are.
+/// Two policies that inherit nothing are equal if their values are, regardless of which setters were called.
 impl PartialEq for Named {
     fn eq(&self, other: &Self) -> bool {
         self.inherits_others.then_some(self.settings) == other.inherits_others.then_some(other.settings)
@@ -83,7 +83,7 @@ impl Policy {
         self
     }
 
-    /// Sets the retention unless this policy names one. Not public API.
+    /// Sets the retention, unless it was set explicitly on this policy. Not public API.
     #[doc(hidden)]
     #[must_use]
     pub const fn or_retention(self, retention: Duration) -> Self {
@@ -100,7 +100,7 @@ impl Policy {
         self.named.has(Setting::OnCrash) && matches!(self.on_crash, OnCrash::Rerun)
     }
 
-    /// Returns the settings that this policy never named, and whose defaults protect less than `base` does.
+    /// Returns the settings that were not set explicitly on this policy, and whose defaults protect less than `base` does.
     pub(crate) fn weakens(&self, base: &Self) -> impl Iterator<Item = &'static str> {
         let waits = |level| level != Durability::Acknowledged;
         let settings = [

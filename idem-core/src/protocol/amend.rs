@@ -1,4 +1,4 @@
-//! `amend`: change a record that is in the state that an operator names. In Lua: `amend.lua`.
+//! `amend`: change a record, provided that it is in the state that an operator expects. In Lua: `amend.lua`.
 
 use crate::fingerprint::Fingerprint;
 use crate::identity::Identity;
@@ -19,7 +19,7 @@ pub struct Amend {
     pub amendment: Amendment,
     /// The fencing token of the amended record, which follows the expected one.
     pub fence: Fence,
-    /// The owner token of an unknown outcome. No worker has it, so no late release can unblock the key.
+    /// The owner token to write with an unknown outcome. No worker holds it, so no late release can unblock the key.
     pub token: Token,
     /// The minimum TTL of the amended record in milliseconds. A longer remaining TTL is kept.
     pub ttl: u64,
@@ -121,14 +121,14 @@ impl Amend {
         Some(Record { fingerprint: Some(Fingerprint::ANY), fence: self.fence, attempt: 1, state })
     }
 
-    /// Returns the record of a key that is as good as new. Its fencing token makes every earlier write fail.
+    /// Returns a record that makes the key behave as if it were new. Its fencing token makes every earlier write fail.
     fn reset(&self, state: &State) -> Record {
         let tombstone = Owner { token: self.token, floor: TOMBSTONE_FLOOR, origin: Origin::AfterRejection };
         let owner = state.owner().map_or(tombstone, |owner| Owner { origin: Origin::AfterRejection, ..*owner });
         Record { fingerprint: None, fence: self.fence, attempt: 0, state: State::Released(owner) }
     }
 
-    /// Returns whether `record` is what this request, or the same command run earlier, leaves behind.
+    /// Returns whether `record` already reflects this amendment, from this request or an earlier run of the same command.
     fn is_applied(&self, record: &Record) -> bool {
         let follows = match self.expected {
             Expected::Absent => record.fingerprint == Some(Fingerprint::ANY),

@@ -1,4 +1,4 @@
-//! `claim`: win the right to run, or learn why not. In Lua: `claim.lua`.
+//! `claim`: acquire the right to run the body, or report why the call must not run. In Lua: `claim.lua`.
 
 use std::time::Duration;
 
@@ -106,9 +106,9 @@ impl Claim {
         self.record(Grant { fence: self.proposed, attempt: 1, origin: Origin::Fresh })
     }
 
-    /// The record of this claim as it was won.
+    /// Returns the in-flight record that this claim writes when it is granted.
     pub(crate) fn record(&self, Grant { fence, attempt, origin }: Grant) -> Record {
-        // A server rounds to milliseconds: two more make sure that a lease is never shorter than its owner believes.
+        // The server rounds to milliseconds. The extra 2 ms ensure that the lease is never shorter than its owner assumes.
         let floor = self.ttl.saturating_sub(self.lease + 2);
         let owner = Owner { token: self.token, floor, origin };
         Record { fingerprint: Some(self.fingerprint), fence, attempt, state: State::InFlight(owner) }
@@ -129,7 +129,7 @@ impl ClaimReply {
     #[must_use]
     pub fn of_finished(record: &Record) -> Option<Self> {
         let (ending, kept) = record.state.kept()?;
-        // There is a result, in a codec of a newer release or of a build with more features.
+        // A result exists, but its codec comes from a newer release or from a build with more features.
         if kept.codec.is_none() && !kept.payload.is_empty() {
             return Some(Self::Corrupt(Corrupt::UnknownCodec));
         }
@@ -171,15 +171,15 @@ pub fn recognise(record: &Record, request: &Claim) -> Option<ClaimReply> {
     }
 }
 
-/// Claims after another claim, if that one is over.
+/// Decides a claim on an existing unfinished record. It can be granted only if the previous attempt has ended or crashed.
 fn follow(stored: Stored<'_>, request: &Claim) -> Result<Step<ClaimReply>, Corrupt> {
     let record = stored.record;
     let origin = match &record.state {
         State::InFlight(owner) => {
             let left = stored.lease_left(owner)?;
             if left > 0 {
-                // The owner's lease may be longer than ours, or the server's clock may have stepped. Nobody is told to wait
-                // for longer than a lease of their own.
+                // The owner's lease may be longer than the caller's, or the server's clock may have jumped. The reported
+                // wait is therefore capped at the caller's own lease.
                 let left = Duration::from_millis(left.min(request.lease));
                 return Ok(Step::unchanged(ClaimReply::InFlight { left }));
             }
@@ -192,7 +192,7 @@ fn follow(stored: Stored<'_>, request: &Claim) -> Result<Step<ClaimReply>, Corru
         State::Unknown(_) => Origin::Recovering,
         State::Completed(_) | State::Failed(_) => return Err(Corrupt::Unreadable),
     };
-    // Counting stops at the greatest number, which a greater limit would never reach.
+    // The attempt count saturates at `MAX_ATTEMPT`, so a higher limit would never be reached.
     if request.max_attempts.is_some_and(|most| record.attempt >= most.min(MAX_ATTEMPT)) {
         return Ok(Step::unchanged(ClaimReply::Exhausted));
     }
@@ -201,9 +201,9 @@ fn follow(stored: Stored<'_>, request: &Claim) -> Result<Step<ClaimReply>, Corru
     Ok(grant(request, fence, attempt, origin))
 }
 
-/// What the next claim knows of a crashed one; `None` if nothing may run after it.
+/// Returns the origin of a claim that follows a crashed attempt, or `None` if the outcome must be recorded as unknown.
 ///
-/// A recovering claim that crashed leaves the outcome unknown: only a call that can recover may follow.
+/// A recovering claim that crashed leaves the outcome unknown, so only a call with `recover` may follow it.
 const fn after_crash(owner: &Owner, on_crash: OnCrash) -> Option<Origin> {
     match (on_crash, owner.origin) {
         (OnCrash::Recover, _) => Some(Origin::Recovering),

@@ -1,4 +1,4 @@
-//! `complete`: finish one's own claim with its result. In Lua: `complete.lua`.
+//! `complete`: finish the caller's claim and store its result. In Lua: `complete.lua`.
 
 use crate::identity::Identity;
 use crate::record::{Corrupt, Ending, Kept, Record, State};
@@ -66,7 +66,8 @@ pub fn complete(stored: Option<Stored<'_>>, request: &Complete) -> Step<Complete
         State::InFlight(_) | State::Unknown(_) if stored.record.is_of_claim(&request.record) => {
             finish(CompleteReply::Completed)
         }
-        // Compared to the byte: a fence is unique only while its record exists, and this one may have been lost and made anew.
+        // The whole record is compared, because a fencing token is unique only while its record exists, and this record may
+        // have been lost and recreated.
         State::Completed(_) | State::Failed(_) if *stored.record == request.finished() => {
             Step::unchanged(CompleteReply::Already)
         }

@@ -1,4 +1,4 @@
-//! `inspect` and `list`: what is known of one identity, and of many. In Lua: `inspect.lua`, which only reads.
+//! `inspect` and `list`: report the status of one record or of many. In Lua: `inspect.lua`, which only reads.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -44,20 +44,20 @@ pub enum InspectReply {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Status {
-    /// It is running.
+    /// The attempt is running.
     InFlight {
         /// The remaining lease.
         left: Duration,
     },
-    /// Its lease has expired and no call has arrived since, so its outcome is unknown.
+    /// The attempt's lease has expired and no call has arrived since, so its outcome is unknown.
     Crashed,
-    /// It released the key without a result. The next call runs.
+    /// The attempt released the key without a result. The next call runs.
     Released,
-    /// Its outcome is recorded as unknown, and nothing runs until that is resolved.
+    /// The attempt's outcome is recorded as unknown, and nothing runs until it is resolved.
     Unknown,
-    /// It finished with a stored value.
+    /// The attempt finished with a stored value.
     Completed,
-    /// It finished with a stored error.
+    /// The attempt finished with a stored error.
     Failed,
 }
 

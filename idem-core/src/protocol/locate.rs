@@ -1,8 +1,8 @@
 //! `locate`: choose which of a key's locations decides its claim. Not public API.
 //!
-//! A call with several locations applies [`locate`] twice. It first picks a target from its lookups. If it wins the
-//! claim there, it looks the other locations up again, and runs only if the target is still the choice. Of two calls that
-//! claim in different locations, the later one therefore sees the earlier one and withdraws.
+//! A call with several locations applies [`locate`] twice. It first picks a target from its lookups. If it wins the claim
+//! there, it looks up the other locations again, and runs only if `locate` still picks that target. If two calls claim in
+//! different locations, the later one therefore sees the earlier one and withdraws.
 
 use super::{ClaimReply, Grant, InspectReply, Status};
 use crate::record::Origin;
@@ -45,13 +45,13 @@ impl Finding {
         }
     }
 
-    /// Updates a lookup with what the location held just before it granted a claim.
+    /// Returns what the location held just before it issued `grant`, which may be newer than this finding.
     #[must_use]
     pub fn before(self, grant: Grant) -> Self {
         match grant.origin {
             Origin::Recovering => Self::Blocked,
             Origin::Takeover => Self::Crashed,
-            // An operator who frees a key resets its attempt count.
+            // An operator who frees a key resets its attempt count, so attempt 1 does not prove that the record was absent.
             Origin::Fresh if self == Self::Released => Self::Released,
             Origin::Fresh | Origin::AfterRejection if grant.attempt == 1 => Self::Absent,
             Origin::Fresh | Origin::AfterRejection | Origin::AfterTakeover => Self::Released,

@@ -1,4 +1,4 @@
-//! `read`: a whole record, including its result.
+//! `read`: return a whole record, including its result.
 
 use crate::record::{Corrupt, Record};
 

@@ -1,4 +1,4 @@
-//! `release`: give up one's own claim, unfinished. In Lua: `release.lua`.
+//! `release`: give up the caller's claim without storing a result. In Lua: `release.lua`.
 
 use crate::identity::Identity;
 use crate::record::{Corrupt, Fence, Origin, Owner, Record, State, Token};
@@ -90,7 +90,7 @@ pub fn release(stored: Option<Stored<'_>>, request: &Release) -> Step<ReleaseRep
     Step::put(ReleaseReply::Released, released(record, *owner, request.given_up == GivenUp::Rejected), request.ttl)
 }
 
-/// Undoes a claim under which nothing ran, except for its tokens.
+/// Undoes a claim whose body never ran. The record keeps the claim's owner token and fencing token.
 fn withdraw(record: &Record, owner: Owner, ttl: u64) -> Step<ReleaseReply> {
     let attempt = record.attempt.saturating_sub(1);
     if !matches!(owner.origin, Origin::Takeover | Origin::Recovering) {

@@ -1,4 +1,4 @@
-//! `renew`: keep one's own claim for another lease. In Lua: `renew.lua`.
+//! `renew`: extend the lease of the caller's claim. In Lua: `renew.lua`.
 
 use crate::identity::Identity;
 use crate::record::{Corrupt, Origin, Owner, Record, State};
@@ -77,8 +77,8 @@ pub fn renew(stored: Option<Stored<'_>>, request: &Renew) -> Step<RenewReply> {
     }
 }
 
-/// The record of a claim that is written over an earlier one, whose outcome the server does not know: that one may be of a
-/// call that claimed after the server went back in time, and has crashed since.
+/// Returns the record that restores a lost claim over the `earlier` one. If the outcome of `earlier` is unknown, the claim is
+/// marked as following a takeover, because `earlier` may belong to a call that claimed after the failover and then crashed.
 fn over(earlier: &Record, record: &Record) -> Record {
     let is_answered = matches!(&earlier.state, State::Released(earlier) if !earlier.origin.follows_takeover());
     match &record.state {

@@ -1,4 +1,4 @@
-//! Numbers as fixed-width text that sorts as the numbers do.
+//! Encodes numbers as fixed-width text that sorts in numeric order.
 //!
 //! Lua numbers are doubles, which lose precision above 2^53, so numbers are passed to scripts as text. The alphabet is
 //! URL-safe base64 in ASCII order, so a script can compare and increment the text byte by byte (`lua/claim.lua`).

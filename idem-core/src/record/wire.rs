@@ -106,7 +106,7 @@ impl Record {
         let number = |field: Field| digits::read(field.of(bytes)).ok_or(Corrupt::Unreadable);
         let fingerprint = match (scheme, &state) {
             (SCHEME, _) => Some(Fingerprint::from_bytes(number(FINGERPRINT)?.to_be_bytes())),
-            // Only valid after a rejection. If an attempt may have had a side effect, the key stays bound to its arguments.
+            // An unbound key is valid only after a rejection. If an attempt may have had a side effect, the key stays bound.
             (OPEN, State::Released(owner))
                 if owner.origin == Origin::AfterRejection
                     && FINGERPRINT.of(bytes).iter().all(|&digit| digit == OPEN) =>
@@ -337,7 +337,7 @@ mod tests {
             let bytes = [b"1C", &[codec][..], b"1--5GBwCWhO---1-kBI7nC2JqCnVtNL8YO5Ka{}"].concat();
             Record::from_bytes(&bytes.into()).map(|record| record.state)
         };
-        // `k`, `c` and `n` announce a trace context, for which this payload is too short.
+        // `k`, `c` and `n` indicate a trace context, for which this payload is too short.
         for letter in b'a'..=b'z' {
             let codec = Codec::from_letter(letter);
             let kept = Kept { codec, payload: Bytes::from_static(b"{}"), trace: None };

@@ -43,7 +43,7 @@ pub struct CachedStore<S> {
     records: Cache<Identity, Cached, Weight>,
     max_age: Duration,
     asking: Mutex<Asking>,
-    /// Counts resolutions. A reply that was in flight during one may be outdated, so it is not cached.
+    /// The number of resolutions so far. A reply that was in flight during a resolution may be outdated, so it is not cached.
     epoch: RwLock<u64>,
 }
 

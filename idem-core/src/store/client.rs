@@ -35,7 +35,7 @@ impl Client {
         self.timeout + transfer_time(bytes)
     }
 
-    /// Sends a request without admission control, up to `tries` times while its reply is missing.
+    /// Sends a request without admission control, and tries up to `tries` times if the reply is lost.
     pub(crate) async fn ask<'a, R>(
         &'a self,
         verb: &'static str,

@@ -89,7 +89,8 @@ impl RecordStore for MemoryStore {
             Write::Put { record, life } => {
                 if !entries.contains(text) {
                     evicted = entries.make_room(now);
-                    // A result is never refused. It can be evicted, so the next claim restores the bound.
+                    // Only claims are refused when the store is full. A result may exceed the capacity, because the next
+                    // claim can evict it.
                     fits = !entries.is_full() || !matches!(record.state, State::InFlight(_));
                 }
                 if fits {

@@ -1,4 +1,4 @@
-//! Metrics are registered at an operation's first call. After that, a call only counts.
+//! Caches metric handles. They are registered on an operation's first call, so later calls only update them.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::metrics::{
     STORE_SECONDS, describe_metrics,
 };
 
-/// The instruments of an engine's operations, for the recorder in use.
+/// The metric handles of an engine's operations, registered with the current recorder.
 #[derive(Default)]
 pub(crate) struct Instrumentation(RwLock<Registered>);
 
@@ -27,8 +27,8 @@ struct Registered {
     by_operation: BTreeMap<Cow<'static, str>, Arc<Instruments>>,
 }
 
-/// Since when this process counts an operation. Its engines share the series of a name: one that comes later does not make
-/// new what was counted before.
+/// The time at which this process started counting each operation. Engines share an operation's time series, so an engine
+/// that is created later must not reset this time.
 static COUNTED_SINCE: Mutex<BTreeMap<(RecorderId, Cow<'static, str>), Duration>> = Mutex::new(BTreeMap::new());
 
 /// The metrics of one operation.
@@ -48,19 +48,19 @@ pub(crate) struct Instruments {
     pub(crate) weak_policy: Once,
 }
 
-/// How long the verbs of a store take.
+/// The latency histogram of each kind of store request.
 #[derive(Default)]
 pub(crate) struct StoreTimes(Table<Histogram>);
 
-/// A few values by name. With so few, a linear search is the fastest.
+/// A small map from names to values. At this size, a linear search is fastest.
 struct Table<T>(Box<[(&'static str, T)]>);
 
-/// The store requests of calls. People and jobs have more.
+/// The kinds of store request whose error counters are registered in advance. The others are mostly administrative.
 const VERBS_OF_CALLS: [&str; 4] = ["claim", "renew", "complete", "release"];
 const VERBS: [&str; 8] = ["claim", "renew", "complete", "release", "resolve", "inspect", "list", "confirm"];
-/// The writes that wait for a durability level.
+/// The `op` labels of the writes that wait for a durability level.
 const CONFIRMED: [&str; 5] = ["claim", "complete", "replay", "release", "resolve"];
-/// Every outcome, with the most common first. All count from 0, because Prometheus ignores a counter's first value.
+/// Every outcome, most common first. All are registered at 0, because Prometheus's `rate` ignores a counter's first value.
 #[rustfmt::skip]
 const OUTCOMES: [&str; 24] = [
     "executed", "replayed", "conflict", "failed", "rejected", "unknown", "recovered", "unprotected", "without_key",
@@ -69,7 +69,7 @@ const OUTCOMES: [&str; 24] = [
 ];
 
 impl Instrumentation {
-    /// The instruments of the operation `name`; its first call registers them, so that they count from 0.
+    /// Returns the metric handles of the operation `name`. The first call registers them, so that counters start at 0.
     pub(crate) fn of(&self, name: Cow<'static, str>) -> Arc<Instruments> {
         let recorder = Recorders::current();
         if let Some(instruments) = self.find(recorder, &name) {
@@ -86,7 +86,7 @@ impl Instrumentation {
         }
     }
 
-    /// The instruments of the operation `name`, unless it has not been called yet.
+    /// Returns the metric handles of the operation `name`, or `None` if it has not been called yet.
     pub(crate) fn existing(&self, name: &str) -> Option<Arc<Instruments>> {
         self.find(Recorders::current(), name)
     }
@@ -100,7 +100,7 @@ impl Instrumentation {
         registered.by_operation.get(name).filter(|_| registered.recorder == Some(recorder)).cloned()
     }
 
-    /// The metrics registered with `recorder`. A new recorder starts without any.
+    /// Locks the registered handles, and first discards them if they belong to a recorder other than `recorder`.
     fn registered(&self, recorder: Recorders) -> RwLockWriteGuard<'_, Registered> {
         let mut registered = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if registered.recorder != Some(recorder) {
@@ -125,7 +125,7 @@ impl Instruments {
         let counters = of_operation(MetricKind::Counter);
         let histograms = of_operation(MetricKind::Histogram);
         for verb in VERBS_OF_CALLS {
-            // Registered, so that they count from 0.
+            // Register the error counters now, so that they start at 0.
             drop(["unavailable", "ambiguous"].map(|kind| store_errors(operation.clone(), verb, kind)));
         }
         Self {
@@ -168,7 +168,7 @@ impl Instruments {
         }
     }
 
-    /// Counts the end of a call.
+    /// Counts a call that ended with `outcome`.
     pub(crate) fn call(&self, outcome: &'static str) {
         match self.outcomes.get(outcome) {
             Some(counter) => counter.increment(1),
@@ -176,7 +176,7 @@ impl Instruments {
         }
     }
 
-    /// Counts a request that got no clear answer.
+    /// Counts a store request that failed or whose reply was lost.
     pub(crate) fn store_error(&self, verb: &'static str, kind: &'static str) {
         store_errors(self.operation.clone(), verb, kind).increment(1);
     }
@@ -200,7 +200,7 @@ fn counted_since(recorder: RecorderId, operation: Cow<'static, str>) -> Duration
     *since.entry((recorder, operation)).or_insert_with(clock::since_1970)
 }
 
-/// Counts the end of a call that found no engine.
+/// Counts a call that failed because it found no engine.
 pub(crate) fn call_without_engine(operation: Cow<'static, str>, outcome: &'static str) {
     calls(operation, outcome).increment(1);
 }

@@ -1,23 +1,23 @@
-//! How traces show a call's key: as a short digest, unless the application wants it readable.
+//! Formats a call's key for traces: as a short digest by default, or as plain text if the application opts in.
 
 use std::fmt;
 use std::sync::LazyLock;
 
 use crate::identity::Identity;
 
-/// How keys are shown.
+/// How keys appear in traces.
 #[derive(Clone, Copy, Default)]
 pub(crate) enum ShownKeys {
-    /// As a digest under a secret that this process made up: nobody can try keys out against it.
+    /// As a digest keyed with a random per-process secret, so that it cannot be used to test guessed keys.
     #[default]
     Digested,
-    /// As a digest under the application's secret.
+    /// As a digest keyed with the application's secret.
     Keyed([u8; 32]),
-    /// As they are.
+    /// As plain text.
     Readable,
 }
 
-/// An identity as traces show it. The digest is made only if a subscriber writes it.
+/// Displays an identity in traces. The digest is computed only if a subscriber formats it.
 pub(crate) struct ShownKey<'a>(pub(crate) ShownKeys, pub(crate) &'a Identity);
 
 impl fmt::Display for ShownKey<'_> {
@@ -29,7 +29,7 @@ impl fmt::Display for ShownKey<'_> {
             ShownKeys::Digested => &*SECRET,
             ShownKeys::Keyed(secret) => secret,
         };
-        // Enough to tell a day's keys apart, and short enough for a line.
+        // 64 bits are enough to distinguish a day's keys, and short enough for a log line.
         f.write_str(&blake3::keyed_hash(secret, identity.text().as_bytes()).to_hex()[..16])
     }
 }

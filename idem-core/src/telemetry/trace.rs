@@ -1,4 +1,4 @@
-//! OpenTelemetry: what a result was made in is kept with it, and its repeats link there. Without the feature, neither.
+//! Stores the OpenTelemetry context of a call with its result, so that replays can link to it. Requires the `opentelemetry` feature.
 
 use tracing::Span;
 
@@ -10,7 +10,7 @@ use {
     tracing_opentelemetry::OpenTelemetrySpanExt as _,
 };
 
-/// Where `span` stands, if it is traced.
+/// Returns the OpenTelemetry context of `span`, or `None` if it is not part of a trace.
 #[cfg(feature = "opentelemetry")]
 pub(crate) fn context_of(span: &Span) -> Option<TraceContext> {
     let context = span.context();
@@ -23,7 +23,7 @@ pub(crate) fn context_of(span: &Span) -> Option<TraceContext> {
     })
 }
 
-/// Makes `span` point to where its answer came from.
+/// Links `span` to the span of the call that produced the replayed result.
 #[cfg(feature = "opentelemetry")]
 pub(crate) fn link(span: &Span, to: TraceContext) {
     let TraceContext { trace_id, span_id, flags } = to;

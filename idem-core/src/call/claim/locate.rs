@@ -1,4 +1,4 @@
-//! Finds the target of a call that has several locations, and claims there. `protocol/locate.rs` has the rule.
+//! Chooses where to claim when a call's record may be in several locations. `protocol/locate.rs` defines the rule.
 
 use futures_util::future::{join, join_all};
 
@@ -56,7 +56,7 @@ impl Claiming {
                 lookups[0] = Lookup::Found(Finding::Finished, None);
                 self.note(Finding::Finished);
             } else {
-                // If no other location has a record, the claim itself is the lookup at home.
+                // `home` is not looked up yet. If no other location has a record, the claim itself reveals what `home` holds.
                 let others = self.refresh(locations, &mut lookups, |at| at != home, None);
                 if let (Some(peeked), ()) = join(self.peek(&locations.all[home]), others).await {
                     return (home, peeked.map(|replay| Won::Replay { replay, is_confirmed: true }));
@@ -83,12 +83,12 @@ impl Claiming {
                         lookups[at] = Lookup::Failed(Failure::Store(error));
                     }
                     withdrawals += 1;
-                    // The other call may have withdrawn too. Jitter lets one of the two go first.
+                    // The competing call may have withdrawn its claim too. Jitter lets one of the two retry first.
                     let pause = began.elapsed().clamp(FIRST_PAUSE / 5, FIRST_PAUSE * 4) * withdrawals;
                     tokio::time::sleep(pause.mul_f64(rand::random())).await;
                 }
                 Err(Failure::Mismatch) if locations.all[at].is_shared => lookups[at] = Lookup::Unrelated,
-                // This record allows a run, so a claim in another location protects it as well.
+                // This location holds nothing that prevents a run, so the call can claim in another location instead.
                 Err(failure) if self.tolerates(&failure) && found <= Finding::Released => {
                     lookups[at] = Lookup::Failed(failure);
                 }
@@ -127,13 +127,13 @@ impl Claiming {
         Target {
             engine: location.engine.as_ref().unwrap_or(&self.engine),
             identity: &location.identity,
-            // A token from the clock would move the record past the cutoff, where no call looks.
+            // A fencing token from the clock would exceed the cutoff, and later calls would then ignore the record.
             follows: location.cutoff.and(lookup.record()).map(|record| record.fence),
         }
     }
 
-    /// Returns the stored result at `home`, which no other location can outrank. This saves a replay its second round trip.
-    /// Admission decides about the call here. After any other failure, the claim decides as usual.
+    /// Reads the stored result at `home`, which no other location can outrank. This saves a replay its second round trip. If
+    /// admission control refuses the request, the call fails. Any other error returns `None`, and the call claims as usual.
     async fn peek(&self, home: &Location) -> Option<Result<Replay, Failure>> {
         let Target { engine, identity, .. } = self.target(home, &Lookup::ABSENT);
         let request = Peek(Claim { identity: identity.clone(), ..self.claim });
@@ -162,7 +162,7 @@ impl Claiming {
         join_all(pending).await;
     }
 
-    /// Reads a location in a store. The call's own `held` claim does not count.
+    /// Looks up the record at a location in a store. If it is the call's own `held` claim, it is reported as absent.
     pub(super) async fn look_up(&self, location: &Location, held: Option<(&Claim, Grant)>) -> Result<Lookup, Failure> {
         let engine = location.engine.as_ref().unwrap_or(&self.engine);
         let priority = if held.is_some() { Priority::Owner } else { self.nesting.priority() };
@@ -171,7 +171,8 @@ impl Claiming {
         if record.zip(location.cutoff).is_some_and(|(record, cutoff)| record.fence >= cutoff) {
             return Ok(Lookup::ABSENT);
         }
-        // Two stores may share their records. Only the owner token can tell, because two hosts' clocks can agree.
+        // Two stores may share their records, so this may be the call's own claim. Two hosts can generate the same fencing
+        // token, so the owner token is checked too.
         if let Some((record, (claim, grant))) = record.zip(held)
             && (record.fence, &location.identity) == (grant.fence, &claim.identity)
         {
@@ -193,7 +194,7 @@ impl Claiming {
         }
     }
 
-    /// Counts a call that the location `at` decided, if that is an old one.
+    /// Counts a fallback hit if the deciding location, `at`, is not the current one.
     pub(super) fn report_hit(&self, at: usize) {
         let Some(locations) = self.locations.as_ref().filter(|_| at > 0) else { return };
         self.span.instruments().add_one(metrics::FALLBACK_HITS);

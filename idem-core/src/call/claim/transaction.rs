@@ -20,12 +20,12 @@ use crate::store::Transaction;
 use crate::store::transaction::depth;
 
 impl Claiming {
-    /// Claims in `tx`. The claim holds until that ends, so there is no lease to renew.
+    /// Claims the key in `tx`. The claim is held until the transaction ends, so there is no lease to renew.
     pub(crate) async fn claim_in<Via, X: Transaction<Via> + ?Sized>(
         self: Box<Self>,
         tx: &mut X,
     ) -> Result<Box<Run>, Answer> {
-        // A transaction that is rolled back leaves no attempt to count.
+        // `max_attempts` cannot work here, because a rollback also undoes the attempt count.
         let (at, won) = if self.policy.max_attempts.is_some() {
             (0, Err(Failure::Policy(ConfigError::Transaction)))
         } else if self.policy.confirms_writes() {
@@ -42,7 +42,8 @@ impl Claiming {
         self.own(at, won)
     }
 
-    /// Claims, and polls if the policy waits. No statement or guard is open during a pause, so cancelling it is harmless.
+    /// Claims the key, and polls if the policy is to wait. No statement or guard is open between polls, so the call can
+    /// safely be cancelled there.
     async fn win_in<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X) -> (usize, Result<Won, Failure>) {
         let mut waiting = Waiting::since(Instant::now());
         let (at, won) = loop {
@@ -61,7 +62,8 @@ impl Claiming {
         };
         waiting.report(self.span.instruments());
         match won {
-            // A snapshot hides the renewals of a store call, which then looks crashed. Only a new transaction can tell.
+            // The transaction's snapshot hides the lease renewals of a call outside a transaction, which then looks
+            // crashed. Only a new transaction can see its true state.
             Err(Failure::UnknownOutcome { .. }) if waiting.has_paused() => {
                 (at, Err(Failure::InFlight { retry_after: Duration::ZERO }))
             }
@@ -91,7 +93,7 @@ impl Claiming {
         }
     }
 
-    /// Lets the record at `chosen` decide. If that is in a store and allows a retry, the retry is recorded in `tx`.
+    /// Decides the call from the record at `chosen`. If that record is in a store and allows a retry, the retry is recorded in `tx`.
     async fn enter_at<Via, X: Transaction<Via> + ?Sized>(
         &self,
         tx: &mut X,
@@ -101,18 +103,18 @@ impl Claiming {
     ) -> Result<Won, Failure> {
         let mut follows_crash = false;
         if chosen.engine.is_some() {
-            // A claim applies the fingerprint check and the crash policy, and fences off a late owner.
+            // Claiming in the store applies the fingerprint check and the crash policy, and fences off a slow previous owner.
             let (mut guarded, grant) = match self.claim_at(self.target(chosen, lookup)).await? {
                 Won::Claim(guarded, grant, _) => (guarded, grant),
                 replay => return Ok(replay),
             };
-            // The transaction may roll back, so the old record must keep its meaning and its TTL.
+            // The transaction may roll back, so withdraw the claim and leave the old record with its status and TTL.
             let ttl = lookup.record().and_then(|record| record.expires_in).map(|ttl| millis(ttl).max(1));
             guarded.pending.withdraw(ttl).await.map_err(Failure::Store)?;
             follows_crash = grant.origin.follows_takeover();
         }
-        // Other calls cannot look up an uncommitted claim, so each call locks all of its names, in the same order. A
-        // record that ends the call goes first, so that replays do not conflict with each other.
+        // Other calls cannot see an uncommitted claim, so each call locks its key under every operation name, in the same
+        // order. A record that prevents a run is checked first, so that replays do not conflict with each other.
         let mut locks: Vec<_> = locations.all.iter().rev().filter(|location| location.engine.is_none()).collect();
         if locks.len() == 1 {
             locks.clear();
@@ -151,7 +153,7 @@ impl Claiming {
         if follows_crash && !grant.origin.follows_takeover() {
             grant.origin = Origin::Takeover;
         }
-        // The guard stays idle, because the transaction holds the claim.
+        // The transaction holds the claim, so the guard never has a write to send.
         let lease = Lease::since(Moment::now(), millis(Policy::MAX_DURATION));
         Ok(Won::Claim(self.guard(&self.engine, claim), grant, lease))
     }

@@ -28,7 +28,7 @@ impl Waiting {
             return None;
         };
         let left = limit.checked_sub(self.began.elapsed()).filter(|left| !left.is_zero())?;
-        // Jitter spreads out the waiters of one call. They all retry soon after its lease expires.
+        // Jitter spreads out the calls that wait for one key. Each still retries soon after the owner's lease expires.
         let jitter = rand::random_range(0.5..1.0);
         let pause = self.pause.mul_f64(jitter).min(*retry_after + FIRST_PAUSE.mul_f64(jitter)).min(left);
         self.pause = (self.pause * 2).min(LONGEST_PAUSE);

@@ -30,7 +30,7 @@ pub(super) enum Step {
     Done,
 }
 
-/// What happened to one step.
+/// The result of sending or confirming a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reply {
     /// The store holds the write.
@@ -39,13 +39,13 @@ pub(crate) enum Reply {
     Refused,
     /// Another call or an operator has replaced the claim.
     Superseded,
-    /// The write has reached its level.
+    /// The write has reached the required durability level.
     Durable,
-    /// The write is in a fallback store that does not have to provide the level.
+    /// The write is in a fallback store that is exempt from the required durability level.
     Excused,
-    /// The store cannot provide the level.
+    /// The store cannot provide the required durability level.
     Unsupported,
-    /// The write has not reached its level yet.
+    /// The write has not reached the required durability level yet.
     NotYet,
     /// The record no longer holds the write.
     Changed,
@@ -58,24 +58,24 @@ pub(crate) enum Reply {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct State {
     kind: Kind,
-    /// Whether the write has a durability level. For a withdrawal, this is the level of its claim.
+    /// Whether the write must reach a durability level. For a withdrawal, whether its claim had to.
     pub(super) needs_confirmation: bool,
     pub(super) began: Instant,
-    /// Until then, a write that is not durable is repeated in case a failover loses it.
+    /// When the lease expires. Until then, a write that is not durable is resent in case a failover loses it.
     pub(super) lease_ends: Instant,
-    /// The time after `began` at which the record has expired, so that no store could accept the write.
+    /// How long after `began` the record expires. From then on, no store can accept the write.
     ttl: Duration,
     pub(super) step: Step,
     /// How long to wait before `step`.
     pub(super) pause: Duration,
-    /// The number of pauses so far, which restarts at the store's first reply.
+    /// The number of backoff pauses so far. It is reset at the store's first reply.
     pub(super) tries: u8,
     pub(super) timeouts: u8,
     /// Whether the store has replied to the write.
     pub(super) has_reply: bool,
     /// Whether the store holds the write, as far as is known.
     pub(super) is_recorded: bool,
-    /// Since when confirmations have found another record.
+    /// When confirmations started to report that the record no longer holds the write.
     changed_since: Option<Instant>,
 }
 
@@ -117,7 +117,7 @@ pub(super) fn next(before: State, reply: Reply, now: Instant) -> State {
     let mut state = State { step: step_after(&before, reply, now), ..before };
     match reply {
         Reply::Accepted => (state.has_reply, state.is_recorded) = (true, true),
-        // An unknown outcome that was recorded and is gone has been resolved, whereas a result has been lost.
+        // If a recorded unknown outcome is gone, it has been resolved and still counts as recorded. A missing result is lost.
         Reply::Refused | Reply::Superseded => {
             (state.has_reply, state.is_recorded) = (true, state.is_recorded && state.kind == Kind::Unknown);
         }
@@ -138,10 +138,10 @@ pub(super) fn next(before: State, reply: Reply, now: Instant) -> State {
 fn step_after(state: &State, reply: Reply, now: Instant) -> Step {
     let is_settling = state.changed_since.is_none_or(|since| now - since < SETTLING);
     match (reply, state.kind) {
-        // A claim that the store does not hold may still arrive.
+        // A refused withdrawal is resent too, because its claim may still be in transit to the store.
         (Reply::TimedOut | Reply::Disconnected | Reply::Failed | Reply::Changed, _)
         | (Reply::Refused, Kind::Withdrawal) => Step::Send,
-        // The claim may be on a replica that a failover promotes without the withdrawal.
+        // Resend the withdrawal, because a failover may promote a replica that has only the claim.
         (Reply::Accepted, Kind::Withdrawal) if state.needs_confirmation => Step::Send,
         (Reply::Accepted | Reply::NotYet, _) if state.needs_confirmation => Step::Confirm,
         // The store also refuses a release that it already holds, which only a confirmation can show.
@@ -150,7 +150,7 @@ fn step_after(state: &State, reply: Reply, now: Instant) -> Step {
     }
 }
 
-/// Returns the pause before the next step, or `None` if nothing is gained by another.
+/// Returns the pause before the next step, or `None` if another step would be pointless.
 fn pause_after(before: &State, reply: Reply, state: &State, now: Instant) -> Option<Duration> {
     let lease_left = state.lease_ends.saturating_duration_since(now);
     let backoff = |first: Duration| first.saturating_mul(1 << state.tries.min(16));
@@ -161,7 +161,7 @@ fn pause_after(before: &State, reply: Reply, state: &State, now: Instant) -> Opt
     } else if (before.step, state.step) == (Step::Send, Step::Confirm) {
         (!before.has_reply || !lease_left.is_zero()).then_some(Duration::ZERO)
     } else {
-        // A lost record can be restored only during the lease, so a pause must not skip its end.
+        // A lost record can be restored only during the lease, so pauses get shorter as the lease nears its expiry.
         let first = if state.has_reply { FIRST_PAUSE_AFTER_REPLY } else { FIRST_PAUSE };
         let longest = if lease_left.is_zero() { LONGEST_PAUSE } else { (lease_left / 4).clamp(first, LONGEST_PAUSE) };
         let pause = backoff(first).min(longest);

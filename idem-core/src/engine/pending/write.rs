@@ -18,9 +18,9 @@ use crate::record::{Ending, Kept};
 use crate::store::StoreError;
 use crate::store::client::Client;
 
-/// The timeout of a result doubles whenever it expires, up to this many times, so that it gets through a slow link.
+/// How many times the timeout for storing a result may double. It doubles after each timeout, to allow for a slow link.
 const MAX_DOUBLINGS: u8 = 4;
-/// A result below this size doubles its timeout only once. Longer tries would delay the recovery from an outage.
+/// For a result below this size, the timeout doubles only once. Longer timeouts would delay recovery from an outage.
 const SMALL_RESULT: usize = 16 << 10;
 /// A store may let other requests overtake a result of this size. Redis does so from 1 KiB, including the key and header.
 const LARGE_RESULT: usize = 512;
@@ -41,7 +41,7 @@ impl Write {
         Self::Withdraw { request: Release::unused(claim), lease: claim.lease, is_claim_confirmed }
     }
 
-    /// Returns the claim whose outcome this is.
+    /// Returns the claim whose outcome this write records, or `None` for a withdrawal.
     pub(super) fn owner(&self) -> Option<&OwnedClaim> {
         match self {
             Self::Withdraw { .. } => None,
@@ -59,7 +59,7 @@ impl Write {
     pub(super) fn priority(&self, tries: u8) -> Priority {
         match (self.bytes(), tries) {
             (LARGE_RESULT.., _) => Priority::Large,
-            // A withdrawal usually follows a claim that got no reply.
+            // A withdrawal has retry priority from the start, because it usually follows a claim that got no reply.
             (_, 0) if self.owner().is_some() => Priority::Owner,
             _ => Priority::Retry,
         }
@@ -78,7 +78,7 @@ impl Write {
         matches!(self.kind(), Kind::Result | Kind::Unknown)
     }
 
-    /// Returns the `op` label of its metrics.
+    /// Returns the `op` label for this write's metrics.
     pub(super) fn verb(&self) -> &'static str {
         if self.kind() == Kind::Result { "complete" } else { "release" }
     }
@@ -103,7 +103,7 @@ impl Write {
     /// Updates `state` with the renewals that have succeeded since the last try.
     pub(super) fn refresh(&self, mut state: State) -> State {
         if let (Some(claim), false) = (self.owner(), state.has_reply) {
-            // A result must not be repeated after its retention either.
+            // The deadline is capped, because a result must not be resent after its retention has elapsed.
             state.lease_ends = claim.lease.sure_until().min(state.began + claim.policy.retention);
         }
         state
@@ -118,7 +118,8 @@ impl Write {
     /// Returns the timeout of the next try.
     pub(super) fn limit(&self, client: &Client, timeouts: u8) -> Duration {
         let Self::Complete { claim, kept, .. } = self else { return client.timeout() };
-        // As long as the first try of a claim. With a shorter timer among them, tokio would wake a thread for each claim.
+        // This is no shorter than a claim's first timeout. If it were, tokio would wake a thread for each claim to register
+        // the earlier timer.
         let first = client.timeout_for(kept.payload.len()).saturating_sub(client.timeout() / 2);
         if timeouts == 0 {
             return first;
@@ -166,7 +167,8 @@ impl Request for Write {
             Self::Complete { claim, ending, kept, is_retry } => {
                 let sent = Instant::now();
                 let left = claim.lease.sure_until().saturating_duration_since(sent);
-                // A lost record may be restored only during the lease, so such a request must not arrive after it.
+                // A lost record may be restored only during the lease, so a request with `restore` must not arrive after
+                // the lease expires.
                 let (restore, limit) = if left.is_zero() { (false, limit) } else { (true, limit.min(left)) };
                 let request = Complete { restore, is_retry: *is_retry, ..claim.complete(*ending, kept.clone()) };
                 Ok(match via.reply("complete", sent, limit, via.client.store().complete(&request)).await? {
@@ -203,7 +205,7 @@ async fn give_up(
         return Ok(reply);
     }
     match claim.renew(via.client, Moment::now(), limit, true).await {
-        // After `Renewed`, the renewer has restored the record.
+        // `Renewed` means that the background renewer has already restored the record.
         Some(RenewReply::Restored | RenewReply::Renewed) => release(&via, &request, limit).await,
         Some(_) => Ok(reply),
         None => Err(StoreError::Unavailable("the record is missing, and the request to restore it failed".into())),

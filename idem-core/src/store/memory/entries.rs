@@ -14,7 +14,7 @@ const SWEEP: usize = 4;
 pub(super) struct Entries {
     by_text: HashMap<Arc<str>, Entry>,
     by_expiry: BTreeMap<(Instant, u64), Arc<str>>,
-    /// The finished and released records in the order of their writes. Empty without a capacity.
+    /// The finished and released records in write order. This stays empty if the store is unbounded.
     evictable: BTreeMap<u64, Arc<str>>,
     capacity: Option<usize>,
     writes: u64,
@@ -48,7 +48,7 @@ impl Entries {
         self.capacity.is_some_and(|capacity| self.len() >= capacity)
     }
 
-    /// Returns whether `text` takes up room, even if its record has expired.
+    /// Returns whether the identity `text` has an entry, even one whose record has expired.
     pub(super) fn contains(&self, text: &str) -> bool {
         self.by_text.contains_key(text)
     }
@@ -77,7 +77,7 @@ impl Entries {
         self.take(text);
     }
 
-    /// Makes room for one record if possible, and returns how many unexpired ones were evicted.
+    /// Makes room for one record if possible, and returns how many unexpired records were evicted.
     pub(super) fn make_room(&mut self, now: Instant) -> u64 {
         let (mut swept, mut evicted) = (0, 0);
         while (swept < SWEEP || self.is_full())

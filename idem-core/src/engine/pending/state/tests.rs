@@ -41,7 +41,7 @@ fn play(mut state: State, events: &[Event], mut check: impl FnMut(State, Reply, 
     (state, now)
 }
 
-/// Replies with `reply` until the write is done, and returns when that was and how many steps it took.
+/// Feeds `reply` to the state machine until the write is done, and returns the end time and the number of steps.
 fn finish((mut state, mut now): (State, Instant), reply: impl Fn(Step) -> Reply) -> (Instant, u32) {
     let mut steps = 0;
     while state.step != Step::Done {
