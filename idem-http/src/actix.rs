@@ -120,7 +120,7 @@ pub struct ActixMiddleware {
 impl ActixMiddleware {
     /// Adds the value that `find` returns to the extensions that the scope function and the layer's other functions see.
     ///
-    /// They can't see actix-web's own extensions, so use this to pass them the authenticated user.
+    /// Those functions can't see actix-web's own extensions, so use this to pass them the authenticated user.
     #[must_use]
     pub fn extension<T: Clone + Send + Sync + 'static>(
         mut self,
@@ -164,7 +164,7 @@ pub struct ActixService<S> {
     middleware: ActixMiddleware,
 }
 
-/// What stays behind while the layer works on its copy of a request or response.
+/// The actix-web request or response, which is set aside while the layer works on a copy.
 #[derive(Default)]
 enum Original {
     Request(ServiceRequest),
@@ -172,7 +172,7 @@ enum Original {
     #[default]
     Taken,
     Response(ServiceResponse<BodySize>),
-    /// An error of inner middleware, and the head of its response if it cannot produce that again.
+    /// An error from inner middleware, with the head of its response if the error cannot produce that response a second time.
     Error(Error, Option<HttpResponse<BodySize>>),
 }
 
@@ -245,7 +245,7 @@ where
         }
         Err(error) if has_key => {
             let (copy, head) = convert::from_response(error.error_response());
-            // `InternalError::from_response` gives its response away, and produces a bare 500 from then on.
+            // `InternalError::from_response` yields its response only once, and produces a bare 500 from then on.
             let is_spent = error.as_response_error().status_code() == StatusCode::INTERNAL_SERVER_ERROR
                 && error.error_response().headers().is_empty();
             (copy, Original::Error(error, is_spent.then_some(head)))
@@ -271,7 +271,7 @@ fn respond(copy: Response<Body>, original: &Cell<Original>) -> Result<ServiceRes
         }
         Original::Request(request) => Ok(request.into_response(convert::to_response(copy))),
         Original::Response(replaced) => Ok(replaced.into_response(convert::to_response(copy))),
-        // The request was dropped with its handler, and only an error can be returned without it.
+        // The request was dropped with its handler. A `ServiceResponse` needs the request, so return the response as an error.
         Original::Taken | Original::Error(..) => {
             Err(InternalError::from_response("the handler returned no response", convert::to_response(copy)).into())
         }

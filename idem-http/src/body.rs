@@ -22,7 +22,7 @@ pub struct Body {
     /// Data that the layer has already read. It is yielded first.
     buffered: Bytes,
     rest: Option<UnsyncBoxBody<Bytes, BoxError>>,
-    /// The current engine while `rest` is polled.
+    /// The engine to make current while `rest` is polled.
     pub(crate) engine: Option<Engine>,
 }
 
@@ -50,7 +50,8 @@ impl Body {
     }
 }
 
-/// Removes axum's wrappers. Each change of body type adds one, and axum recognizes a length limit under at most two.
+/// Removes axum's wrappers. Each change of body type adds one, and axum recognizes a length limit error only under at
+/// most two wrappers.
 fn unwrapped(error: BoxError) -> BoxError {
     error.downcast::<::axum::Error>().map_or_else(|error| error, |wrapper| unwrapped(wrapper.into_inner()))
 }
@@ -97,7 +98,7 @@ impl fmt::Debug for Body {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Whole {
     pub(crate) data: Bytes,
-    /// Boxed because they are rare.
+    /// Boxed because trailers are rare.
     pub(crate) trailers: Option<Box<HeaderMap>>,
 }
 

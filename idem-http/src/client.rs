@@ -1,4 +1,4 @@
-//! Turns the end of a call into the response that its client gets.
+//! Turns the outcome of a call into the response that its client gets.
 
 use std::borrow::Cow;
 
@@ -20,7 +20,7 @@ use crate::replay::replay;
 pub(crate) struct Client<'a> {
     grpc: Option<Protocol>,
     render: Option<&'a Render>,
-    /// `None` once the handler has consumed it, unless `render` needs it.
+    /// The request head. `None` once the handler has consumed the request, unless `render` needs a copy.
     request: Option<Cow<'a, Parts>>,
 }
 
@@ -30,7 +30,7 @@ impl<'a> Client<'a> {
         Self { grpc: Protocol::of(&parts.headers), render: config.render.as_deref(), request }
     }
 
-    /// Like `new`, for a request that goes to the handler.
+    /// Like `new`, but does not borrow `parts`, so that the request can be passed to the handler.
     pub(crate) fn outliving(config: &'a Config, parts: &Parts) -> Self {
         let render = config.render.as_deref();
         Self { grpc: Protocol::of(&parts.headers), render, request: render.map(|_| Cow::Owned(parts.clone())) }
@@ -53,7 +53,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Returns the reply, or sends what is left of it through `relay` if the head has gone that way.
+    /// Returns the reply. If the response head was already sent through `relay`, sends the rest there too and returns `None`.
     pub(crate) fn deliver<E>(
         &self,
         config: &Config,

@@ -31,7 +31,7 @@ static IDEMPOTENCY_KEY: [HeaderName; 1] = [HeaderName::from_static("idempotency-
 /// Applies a request's scope to an operation.
 pub(crate) enum Scope {
     Sync(Box<ApplyScope<Operation>>),
-    /// It can also reject the request.
+    /// An async scope function, which can also reject the request.
     Async(Box<ApplyScope<BoxFuture<'static, Scoped>>>),
 }
 
@@ -46,8 +46,8 @@ pub(crate) struct Warnings {
 #[expect(clippy::struct_excessive_bools, reason = "they are independent options")]
 pub(crate) struct Config {
     pub(crate) engine: Engine,
-    /// `None` if all clients share their keys. A function that captures nothing comes with its type, because all of its
-    /// instances are the same function.
+    /// `None` if all clients share their keys. A scope function that captures nothing is stored with its `TypeId`, which lets
+    /// nested layers recognize that they use the same function.
     pub(crate) scope: Option<Arc<(Scope, Option<TypeId>)>>,
     pub(crate) name: Option<Cow<'static, str>>,
     pub(crate) header: Option<HeaderName>,
@@ -88,7 +88,7 @@ impl Config {
         self.policy = own.map_or(base, |own| own.inherit_from(base));
     }
 
-    /// Returns the engine for annotated functions that the handler calls, unless they keep the current one.
+    /// Returns the engine for annotated functions that the handler calls, or `None` under `keep_current_engine`.
     pub(crate) fn handler_engine(&self) -> Option<&Engine> {
         (!self.keeps_engine).then_some(&self.engine)
     }
@@ -138,7 +138,7 @@ impl Config {
         self.is_required || (self.policy.get_at_most_once() && !self.policy.get_run_without_key())
     }
 
-    /// A timeout inside the layer may have cancelled the handler, so the crash policy applies.
+    /// Whether a timeout inside the layer blocks the key. It may have cancelled the handler, so the crash policy decides.
     pub(crate) fn blocks_timeouts(&self) -> bool {
         self.policy.get_on_crash() != OnCrash::Rerun
     }

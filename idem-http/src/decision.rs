@@ -16,7 +16,7 @@ const SHORTEST_SHARED_KEY: usize = 16;
 
 /// The path that a request takes through the layer.
 pub(crate) enum Path {
-    /// Its method is not protected, or an enclosing layer has it.
+    /// The request's method is not protected, or an enclosing layer already protects the request.
     Untouched,
     Admitted(Admitted),
 }
@@ -54,7 +54,7 @@ fn read_key(config: &Config, parts: &Parts, outer: Option<&Arc<Protection>>) -> 
     let mut headers = config.headers().iter().filter_map(|name| parse_key(parts.headers.get_all(name)).transpose());
     let (key, other) = (headers.next().transpose()?, headers.next().transpose()?);
     let detail = match key {
-        // A signature covers only one of them.
+        // Reject conflicting ID headers, because a webhook's signature covers only one of them.
         _ if other.is_some() && other != key => "The request must have only one message ID.",
         None if config.is_webhook => "This endpoint requires a header with the ID of the webhook message.",
         None if config.requires_key() => {

@@ -90,7 +90,7 @@ impl From<Problem> for tonic::Status {
     }
 }
 
-/// Finds the status of a reply as it passes, without retaining its messages.
+/// Finds the status of a reply as its body streams through, without retaining its messages.
 pub(crate) struct StatusReader {
     protocol: Protocol,
     code: Option<u16>,
@@ -164,7 +164,7 @@ impl StatusReader {
             let Some((&byte, rest)) = data[skipped..].split_first() else { return };
             data = rest;
             self.frame.push(byte);
-            // The highest flag marks the trailers.
+            // The highest bit of the flags byte marks a trailers frame.
             if let Ok([0..=0x7f, length @ ..]) = <[u8; FRAME_HEADER]>::try_from(&self.frame[..]) {
                 (self.has_message, self.skip) = (true, u32::from_be_bytes(length) as usize);
                 self.frame.clear();
@@ -172,7 +172,8 @@ impl StatusReader {
         }
     }
 
-    /// Applies `classify` to the HTTP equivalent of the status. A reply without a readable status is no reason to run again.
+    /// Applies `classify` to the HTTP equivalent of the status. A reply without a readable status does not cause the
+    /// handler to run again.
     pub(crate) fn verdict(mut self, config: &Config, classify: impl FnOnce(StatusCode) -> Verdict) -> Verdict {
         let frame = std::mem::take(&mut self.frame);
         let trailers = String::from_utf8_lossy(frame.get(FRAME_HEADER..).unwrap_or_default());

@@ -299,9 +299,10 @@ impl IdempotencyLayer {
 
     /// Decides for every request whether it is protected under a key, passes through, or is refused.
     ///
-    /// `decide` also receives what the layer would do by itself, according to [`methods`](Self::methods), [`header`](Self::header),
-    /// [`required`](Self::required) and [`validate_key`](Self::validate_key). Return that to keep it. If you call this method again,
-    /// the next function receives the decision of this one. The scope is only evaluated for a request that gets a key.
+    /// `decide` also receives what the layer would do by itself, according to [`methods`](Self::methods),
+    /// [`header`](Self::header), [`required`](Self::required) and [`validate_key`](Self::validate_key). Return that value to
+    /// accept the default. If you call this method again, the next function receives the decision of this one. The scope is only
+    /// evaluated for a request that gets a key.
     ///
     /// ```
     /// use idem::Engine;
@@ -432,8 +433,9 @@ impl IdempotencyLayer {
     /// The route is a pattern such as `/orders/{id}` or `/orders/:id`. Never return the path, because the engine retains every
     /// operation name. The URI includes any prefix that a nested router has stripped.
     ///
-    /// With this option, the layer also accepts a record of the path without that prefix, which it may have stored before you set the
-    /// option. Don't use one [`name`](Self::name) for both `/a` and a nested `/b/a`, or a request for `/b/a` can get the response to `/a`.
+    /// With this option, the layer also accepts a record that was fingerprinted without that prefix, as the layer may have stored
+    /// one before you set the option. Don't use one [`name`](Self::name) for both `/a` and a nested `/b/a`, or a request for
+    /// `/b/a` can get the response to `/a`.
     ///
     /// # axum 0.7
     ///
@@ -457,10 +459,12 @@ impl IdempotencyLayer {
         self.with(|config| config.route = Some(Arc::new(find)))
     }
 
-    /// Stores new keys as a layer that sees no route does, while still finding the records of one that sees it.
+    /// Stores new keys as if the layer could not see the matched route, but still finds the records that were stored
+    /// under the route.
     ///
-    /// An instance that sees no route cannot find the records that are stored under one, so some changes need a transition. While this
-    /// option is set, the default name is `http`, and new fingerprints ignore the URI from [`route`](Self::route).
+    /// An instance that sees no route cannot find the records that are stored under a route's name, so some changes
+    /// need a transition. While this option is set, the default name is `http`, and new fingerprints ignore the URI
+    /// from [`route`](Self::route).
     ///
     /// # Adding a route
     ///

@@ -66,8 +66,9 @@
 //! missing task-local may be the cause, and a retry could repeat the side effect. The outcome is therefore recorded as unknown, which
 //! blocks the key under any crash policy.
 //!
-//! **Give every handler a deadline of its own**, such as a timeout on each request that it sends. Nothing outside the layer ends it, so a
-//! hung handler holds its key and its resources indefinitely. The layer logs a warning if one still runs two minutes after its client left.
+//! **Give every handler a deadline of its own**, such as a timeout on each request that it sends. No middleware outside the layer
+//! can cancel the handler, so a hung handler holds its key and its resources indefinitely. The layer logs a warning if one still
+//! runs two minutes after its client left.
 //!
 //! A timeout inside the layer cancels the handler, possibly after its side effect. By default, a retry then runs again. Under
 //! [`at_most_once`](idem_core::Policy::at_most_once) or [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), the key is blocked instead. The
@@ -129,9 +130,10 @@
 //!
 //! # Streaming responses
 //!
-//! A streaming body reaches the client as it is produced, and is stored when it ends. Until then, duplicates get 409. So that a slow
-//! client cannot delay this, the layer reads up to [`max_result`](idem_core::Policy::max_result) bytes ahead of it. After a disconnect,
-//! the layer continues to read for up to five minutes. If the lease is lost after the response head was sent, the body ends with an error.
+//! A streaming body reaches the client as it is produced, and is stored when it ends. Until then, duplicates get 409. The layer
+//! reads up to [`max_result`](idem_core::Policy::max_result) bytes ahead of the client, so that a slow client cannot delay
+//! storing the response. After a disconnect, the layer continues to read for up to five minutes. If the lease is lost after the
+//! response head was sent, the body ends with an error.
 //!
 //! Some responses cannot be stored. Their duplicates do not run, and get the 500 problem [`result_not_kept`](Problem#result_not_kept):
 //!
@@ -192,8 +194,9 @@
 //! The outer layer claims the key first. If the inner layer has `OnConflict::Wait` or `OnOutage::RunUnprotected`, the outer one
 //! therefore needs it too. The inner layer logs a warning for each option that the outer one overrides.
 //!
-//! Set the `compare_*` options, `render_errors`, `cancel_on_disconnect` and `keep_current_engine` on the outer layer. They cannot take
-//! effect on the inner one, so if it has one that it does not share with the outer layer, requests with a key fail with 500.
+//! Set the `compare_*` options, `render_errors`, `cancel_on_disconnect` and `keep_current_engine` on the outer layer.
+//! These options cannot take effect on an inner layer. If an inner layer sets one that it does not share with the outer
+//! layer, requests with a key fail with 500.
 //!
 //! ## Limitations
 //!

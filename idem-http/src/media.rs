@@ -1,4 +1,4 @@
-//! Media types, without the spelling that RFC 9110 ignores.
+//! Parses media types, and normalizes the differences in spelling that RFC 9110 treats as insignificant.
 //!
 //! Stored fingerprints depend on exactly which values parse, so the grammar is frozen here, where no dependency update can change it.
 

@@ -1,4 +1,4 @@
-//! Layers inside layers.
+//! Coordinates idempotency layers that are nested inside each other.
 //!
 //! The outer layer claims first, because it can't know that there is an inner one. An inner layer with its own settings has its own
 //! record, under the scopes of both, and the outer layer then stores nothing. Any other inner layer only forwards the request.
@@ -23,7 +23,7 @@ use crate::recording::{Recorded, Unstored};
 use crate::target::Address;
 use crate::verdict::Verdict;
 
-/// A layer's hold on a record. The layers inside it find this in the request's extensions.
+/// A layer's claim on a record. Inner layers find this in the request's extensions.
 pub(crate) struct Protection {
     pub(crate) config: Arc<Config>,
     pub(crate) withdrawal: Withdrawal,
@@ -31,7 +31,8 @@ pub(crate) struct Protection {
     address: Address,
     inner: Option<Box<Inner>>,
     task: Option<task::Id>,
-    /// Whether another record has taken over. This one must not store the response, because a replay would bypass middleware.
+    /// Whether the request was handed over to another record. This record must then not store the response, because replaying it
+    /// would bypass the middleware between the layers.
     is_handed_over: AtomicBool,
     /// Whether a claim that was handed over ends as a rejected attempt, instead of being withdrawn. Only [`compat`] sets it.
     counts: AtomicBool,
@@ -41,7 +42,8 @@ pub(crate) struct Protection {
 
 /// What a layer with its own record knows about the layers around it.
 pub(crate) struct Inner {
-    /// The scopes of the enclosing records, and then its own. That of a shared layer is empty.
+    /// The scopes of the enclosing layers' records, followed by this layer's own. A layer created with `shared` has an
+    /// empty scope.
     scopes: Vec<String>,
     /// Set if the layer has the name, scope and key of the enclosing one.
     twin: Option<Twin>,
@@ -59,7 +61,7 @@ impl Protection {
         Arc::new(Self { config, withdrawal, attempt, address, inner, task, is_handed_over, counts, is_secret })
     }
 
-    /// Returns what the enclosing layer has left in a request.
+    /// Returns the enclosing layer's `Protection` from a request's extensions.
     pub(crate) fn of(parts: &Parts) -> Option<&Arc<Self>> {
         parts.extensions.get()
     }
@@ -91,7 +93,8 @@ impl Protection {
         self.is_handed_over.store(true, Relaxed);
     }
 
-    /// Gives the inner layer `own` its record. Returns `None` if it needs none, because this layer does all that it would.
+    /// Gives the inner layer `own` a record of its own. Returns `None` if it needs none, because it would store the
+    /// same as this layer.
     pub(crate) async fn enclose(
         self: &Arc<Self>,
         own: &Config,
@@ -110,7 +113,8 @@ impl Protection {
         }
         self.hand_over();
 
-        // The layer may have run alone before. Those records are its own if the outer layer neither narrows nor uses that scope.
+        // The inner layer may have been deployed without the outer one before, so also look under its unnested scope. That is
+        // safe only if the outer layer neither narrows that scope nor stores its own records in the same place.
         let is_renamed = own.name.as_deref().is_some_and(|name| name != self.attempt.identity().name());
         let was_alone = match &scopes[..] {
             [outer] if *outer == scope => is_renamed && own.scopes_like(&self.config),
@@ -121,7 +125,7 @@ impl Protection {
             let names = [Alias::default()].into_iter().chain(address.aliases.clone());
             address.aliases.extend(names.map(|alias| alias.scope(address.operation.scope_key())));
         }
-        // A user ID may be unique only within its tenant, so every enclosing scope counts.
+        // A user ID may be unique only within its tenant, so the record's scope includes every enclosing scope.
         scopes.push(scope);
         address.operation = address.operation.clone().scope(&("nested", &scopes));
 

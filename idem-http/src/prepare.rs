@@ -44,7 +44,8 @@ pub(crate) async fn prepare(
         Ok(received) => received,
         Err(refusal) => {
             if matches!(&refusal, Refusal::Problem(problem) if problem.code() == ErrorKind::InvalidKey.as_str()) {
-                // The engine fails a blank key under every policy, which counts the request as `invalid_key`.
+                // Make a call with a blank key, only so that the engine counts the request as `invalid_key`. It fails
+                // under every policy.
                 let _ = Box::pin(operation(&config, &parts).key("").run(async |_| Ok::<_, Error>(()))).await;
             }
             return Err((refusal, parts.into()));

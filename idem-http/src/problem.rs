@@ -94,7 +94,7 @@ const RETRY: &str = "An earlier attempt may have been processed. Retry with the 
 const NO_NEW_KEY: &str = "The request may have been processed. Do not retry it with a new idempotency key.";
 
 impl Problem {
-    /// No attempt can have run under a key that the layer doesn't accept.
+    /// Creates the problem for a key that the layer rejects. No attempt can have run under such a key.
     pub(crate) fn invalid_key(detail: &'static str) -> Self {
         Self { detail, may_have_run: false, ..ErrorKind::InvalidKey.into() }
     }
@@ -124,7 +124,7 @@ impl Problem {
         }
     }
 
-    /// What a duplicate gets under `Policy::discard_result`.
+    /// Creates the problem that a duplicate gets under `Policy::discard_result`.
     pub(crate) fn discarded() -> Self {
         Self { status: StatusCode::CONFLICT, ..ErrorKind::ResultNotKept.into() }
     }
@@ -226,17 +226,17 @@ impl Problem {
         self.annotate(response)
     }
 
-    /// Adds what every rendering of this problem needs.
+    /// Adds the verdict and the headers that every response for this problem needs, including a custom one.
     pub(crate) fn annotate<B>(&self, mut response: Response<B>) -> Response<B> {
         response.extensions_mut().insert(Verdict::from(self.status));
-        // A conflict asks the client to retry, which a blocked key would contradict.
+        // A conflict asks the client to retry, so it must not block the key.
         if self.code != ErrorKind::InFlight.as_str() {
             response.extensions_mut().insert(FromProblem);
         }
         let headers = response.headers_mut();
         headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
         if let Some(after) = self.retry_after {
-            // HTTP has whole seconds only.
+            // Round up, because `Retry-After` is in whole seconds.
             headers.entry(RETRY_AFTER).or_insert((after.as_secs() + u64::from(after.subsec_nanos() > 0)).into());
         }
         response

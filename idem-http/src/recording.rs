@@ -50,7 +50,7 @@ impl Keepable for Recorded {
     }
 }
 
-/// The end of a call that stores nothing.
+/// The outcome of a call that stores no response.
 pub(crate) enum Unstored<E> {
     Response(Verdict, Box<Recorded>),
     /// An error of the inner service, which may have had its side effect.
@@ -175,7 +175,8 @@ impl Reader {
 
     async fn stream(&mut self, relay: &Relay) -> End {
         loop {
-            // A client that has the whole response must find it stored, so the last frame of a known length is held back.
+            // If the length is known, hold back the last frame until the response is stored, so that a client that has received
+            // all of it can rely on a replay.
             if self.length != Some(self.read) || self.is_too_large() {
                 relay.send(Bytes::copy_from_slice(&self.data[self.sent..]));
                 self.sent = self.data.len();

@@ -24,7 +24,8 @@ tokio::task_local! {
     static HEAD: Cell<Option<Box<Response<Body>>>>;
 }
 
-/// Polls a request for a client that is still waiting. Also returns the response if its relay opens meanwhile.
+/// Calls `poll` on behalf of a client that is still waiting. If a relay opens during that poll, also returns its
+/// streaming response.
 pub(crate) fn catch_head<T>(poll: impl FnOnce() -> T) -> (T, Option<Box<Response<Body>>>) {
     HEAD.sync_scope(Cell::new(None), || (poll(), HEAD.with(Cell::take)))
 }

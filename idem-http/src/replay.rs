@@ -43,7 +43,7 @@ fn decoder(request: &Parts, headers: &HeaderMap, data: &Bytes) -> Option<Box<dyn
 pub(crate) fn replay(stored: KeptResponse, request: Option<&Parts>, config: &Config) -> Response<Body> {
     let (mut parts, mut body) = stored.0.into_parts();
     let omits = |name: &HeaderName| config.omits(name);
-    // The record may predate the current rules.
+    // Filter the headers again, because the record may have been stored before one of them was omitted.
     for fields in [&mut parts.headers].into_iter().chain(body.trailers.as_deref_mut()) {
         let omitted: Vec<_> = fields.keys().filter(|name| !response::is_stored(name, omits)).cloned().collect();
         for name in omitted {

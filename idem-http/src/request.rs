@@ -41,18 +41,20 @@ impl<'a> Routing<'a> {
     }
 
     fn uses_route(&self) -> bool {
-        // Released versions look under one name only, and the feature selects it.
+        // Earlier releases look under one name only, which depends on the `axum` feature, so new keys must use the same name.
         let knows_router = cfg!(feature = "axum") || self.config.route.is_some() || self.config.is_actix;
         knows_router && !self.config.overlaps && self.config.name.is_none() && self.route.is_some()
     }
 
-    /// Returns the other names that another build or mounting gives this request. Other routes may use the shared ones.
+    /// Returns the other names under which this request may have been stored, by a build with other features or a layer that was
+    /// mounted differently. A name that other routes may also use is marked as shared.
     pub(crate) fn aliases(&self) -> Vec<Alias> {
         let (None, Some(route)) = (&self.config.name, self.route) else { return Vec::new() };
         let shared = || Alias::default().shared();
         let mut aliases =
             vec![if self.uses_route() { shared().name(UNROUTED) } else { Alias::default().name(self.name_of(route)) }];
-        // The root of a nested router is `/prefix` with `nest`, but `/prefix/` with `nest_service`. Any route may have been one.
+        // The root of a nested router is `/prefix` with `nest`, but `/prefix/` with `nest_service`. Any route may once
+        // have been such a root.
         if route != "/" && (self.parts.uri.path() == "/" || !route.ends_with('/')) {
             let other = route.strip_suffix('/').map_or_else(|| self.name_of(route) + "/", |route| self.name_of(route));
             aliases.push(shared().name(other));

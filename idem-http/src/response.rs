@@ -54,8 +54,8 @@ impl<B: Into<Bytes>> From<Response<B>> for KeptResponse {
 const DISCARDED: HeaderName = HeaderName::from_static("idempotent-discarded");
 
 impl KeptResponse {
-    /// Returns what is stored in place of a discarded response. A layer without that policy, such as an enclosing one, can tell
-    /// from it that nothing went wrong, and earlier releases replay it as it is.
+    /// Returns what is stored in place of a discarded response. It tells a layer without `discard_result`, such as an enclosing
+    /// one, that the response was discarded on purpose. Earlier releases replay it unchanged.
     pub(crate) fn discarded() -> Self {
         let mut response = Problem::discarded().response();
         response.headers_mut().insert(DISCARDED, HeaderValue::from_static("true"));
@@ -93,7 +93,7 @@ const CREDENTIALS: &[&str] = &[
     "set-cookie2",
     "www-authenticate",
 ];
-/// Clients can't read the body without these.
+/// The headers that are always stored, because clients can't read the body without them.
 const ESSENTIAL: &[&str] = &["content-encoding", "content-type", "grpc-encoding", "grpc-status"];
 
 pub(crate) fn is_stored(name: &HeaderName, omits: impl Fn(&HeaderName) -> bool) -> bool {
@@ -152,7 +152,7 @@ fn read(payload: &[u8]) -> Option<KeptResponse> {
     Some(KeptResponse(response))
 }
 
-/// The headers up to an empty line or the end, and what follows.
+/// Parses header lines up to an empty line or the end of `payload`, and also returns the remaining bytes.
 fn read_lines(mut payload: &[u8]) -> Option<(HeaderMap, &[u8])> {
     let mut headers = HeaderMap::new();
     while let Some((header, rest)) = line(payload) {

@@ -24,7 +24,7 @@ use crate::upload::Failure;
 use crate::verdict::Verdict;
 
 pub(crate) type Reply<E> = Result<Response<Body>, E>;
-/// The inner service, boxed so that a request's path is compiled once per error type.
+/// The inner service, boxed so that the code that serves a request is compiled once per error type.
 pub(crate) type Handler<E> = Box<dyn FnOnce(Request<Body>) -> BoxFuture<'static, Reply<E>> + Send>;
 
 fn endings<E>() -> Returns<Result<Recorded, Unstored<E>>, Unstored<E>> {
@@ -44,7 +44,7 @@ pub(crate) fn run<E: Send + 'static>(
     handler: Handler<E>,
 ) -> impl Future<Output = Option<Reply<E>>> {
     async move {
-        // Only a first request allocates the larger future.
+        // Box the larger future, so that only a request that runs the handler allocates it.
         let executing = match prepared.address.call(&prepared.request).claim(&endings()).await {
             Ok(claimed) => Box::pin(execute(claimed, prepared, inner, handler)),
             Err(ended) => {
@@ -82,8 +82,8 @@ fn execute<E: Send + 'static>(
     }
 }
 
-/// Catches the panic of a request that has moved away from `task`. The layer may have caused it by leaving a task-local behind, so
-/// it must not count as a crash, after which a retry would repeat the side effect.
+/// Catches a panic if the request has moved from `task` to a background task. The move may have caused the panic by losing a
+/// task-local, so the panic must not count as a crash, after which a retry would repeat the side effect.
 fn guarded<T, E>(
     attempt: Pin<&mut impl Future<Output = Result<T, Unstored<E>>>>,
     task: Option<task::Id>,
@@ -127,7 +127,7 @@ async fn judge<E: 'static>(
     if !protection.stores_response() {
         return Ok(Recorded::unread(response));
     }
-    // An error that follows a broken upload says nothing about the request, so it must not be what the retry gets.
+    // An error response that follows a broken upload says nothing about the request, so it must not be replayed to the retry.
     let is_retried = |status: StatusCode| {
         upload.as_ref().is_some_and(Failure::has_happened) && (status.is_client_error() || status.is_server_error())
     };

@@ -139,7 +139,8 @@ async fn inside<E: Send + 'static>(
     }
 }
 
-/// Runs the request until there is a reply or the head of one. Whatever remains then continues in the background.
+/// Runs the request until its response, or the head of a streaming one, is ready. Whatever remains then continues in
+/// the background.
 fn protect<E: Send + 'static>(
     prepared: Prepared,
     inner: Option<Box<Inner>>,
@@ -149,7 +150,7 @@ fn protect<E: Send + 'static>(
     if config.name.is_none() {
         config.warnings.unnamed.call_once(|| Routing::of(&config, &prepared.request.parts).advise_naming());
     }
-    // A request that is cancelled with its client counts itself.
+    // With `cancel_on_disconnect`, a disconnect cancels the call itself, which already reports that in its metrics.
     let mut caller = if config.cancels { Caller::default() } else { prepared.address.operation.caller() };
     let running = run(prepared, inner, handler);
     let running = if config.keeps_engine { carried(running).boxed() } else { running.boxed() };

@@ -39,12 +39,13 @@ fn fingerprint(digest: blake3::Hash) -> Option<Fingerprint> {
     Fingerprint::of(digest.to_hex().as_str()).ok()
 }
 
-/// A request that waits for its claim. The engine shares it meanwhile, to compute other fingerprints after a mismatch.
+/// A request that is waiting for its claim. It is shared with the engine, which computes alternative fingerprints from
+/// it after a mismatch.
 #[derive(Clone)]
 pub(crate) struct Received {
     pub(crate) config: Arc<Config>,
     pub(crate) parts: Parts,
-    /// `None` if it is streamed.
+    /// `None` if the body is streamed.
     pub(crate) body: Option<Whole>,
 }
 
@@ -64,7 +65,8 @@ impl Received {
 impl Former for Received {
     fn fingerprints(&self) -> Vec<Fingerprint> {
         let routing = Routing::of(&self.config, &self.parts);
-        // A digest is text and the fingerprint of 0.1.1 is a map, so a new record never matches that one.
+        // The current fingerprint hashes text and that of release 0.1.1 hashes a map, so a new record never matches the
+        // old fingerprint.
         let former = |uri| former::of(&self.parts, uri, &self.body.as_ref()?.data);
         let others = routing.other_uris().into_iter();
         let others = others.flat_map(|uri| [former(uri), self.digest(uri).ok().and_then(fingerprint)]);

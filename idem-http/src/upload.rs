@@ -65,7 +65,8 @@ pub(crate) async fn receive(
     if config.max_request.is_some() || config.comparison().covers_body() {
         return Err(Problem::too_large());
     }
-    // actix-web lingers by itself, HTTP/2 can stop a single stream, and a client that sends `Expect` waits until its body is read.
+    // Draining an unread body is unnecessary in three cases: actix-web drains it by itself, HTTP/2 can reset a single stream, and
+    // a client that sends `Expect` does not start its upload until the body is read.
     let is_waiting = excess.is_empty() && parts.headers.contains_key(header::EXPECT);
     upload.lingers = !config.is_actix && parts.version < Version::HTTP_2 && !is_waiting;
     let failure = Failure::default();
@@ -103,8 +104,8 @@ impl HttpBody for Upload {
             Some(Ok(frame)) => {
                 self.missing = self.missing.saturating_sub(frame.data_ref().map_or(0, Bytes::len) as u64);
             }
-            // Older versions of hyper end the body of a cancelled HTTP/2 request without an error. The body must agree that data
-            // is missing, because one that decodes may have announced its encoded length.
+            // Older versions of hyper end the body of a cancelled HTTP/2 request without an error. Also check the size hint,
+            // because the `Content-Length` of a decompressed body may be its compressed length.
             None if mem::take(&mut self.missing) > 0 && self.body.size_hint().lower() > 0 => {
                 return failure(io::ErrorKind::UnexpectedEof, "the request body is incomplete");
             }

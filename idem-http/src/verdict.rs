@@ -50,7 +50,8 @@ pub(crate) struct FromProblem;
 impl From<StatusCode> for Verdict {
     fn from(status: StatusCode) -> Self {
         match status {
-            // A time limit may have cut off the handler. A conflict may be with what an earlier attempt has done.
+            // After a 408, a timeout may have cancelled the handler midway. A 409 may be caused by what an earlier
+            // attempt has done.
             StatusCode::REQUEST_TIMEOUT | StatusCode::CONFLICT => Self::Release,
             // These ask the client to send the same request, with its key, to another URI.
             StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => Self::Reject,

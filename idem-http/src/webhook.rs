@@ -6,7 +6,7 @@ use http::uri::PathAndQuery;
 use http::{HeaderName, Uri};
 use idem_core::{Engine, Policy};
 
-/// Standard Webhooks defines the first, and Svix sends the second.
+/// The headers that carry the message ID. Standard Webhooks defines the first, and Svix sends the second.
 pub(crate) static HEADERS: [HeaderName; 2] =
     [HeaderName::from_static("webhook-id"), HeaderName::from_static("svix-id")];
 
@@ -21,7 +21,7 @@ pub(crate) fn policy(engine: &Engine, own: Option<Policy>) -> Policy {
 ///
 /// The endpoint is hashed because its URL may contain a secret.
 pub(crate) fn delivery(mut id: String, uri: &Uri) -> String {
-    // The engine rejects a blank key, which the endpoint must not hide.
+    // Leave a blank ID blank, so that the engine still rejects it.
     if !id.trim().is_empty() {
         let endpoint = uri.path_and_query().map_or("", PathAndQuery::as_str);
         id.extend(["@", &blake3::hash(endpoint.as_bytes()).to_hex()[..32]]);

@@ -170,7 +170,7 @@ fn split(mut shape: Shape, fields: Vec<(Field, Mark)>, is_all_key: bool) -> Opti
 }
 
 impl Shape {
-    /// Returns whether this is a struct with a single key field, whose key it shares.
+    /// Returns whether this is a struct with a single key field, and therefore has the same key as that field.
     fn is_its_field(&self) -> bool {
         self.name.is_none() && self.key.len() == 1
     }

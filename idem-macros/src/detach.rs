@@ -172,7 +172,7 @@ impl<'ast> Visit<'ast> for Borrows<'_> {
         if lifetime.ident == "async_trait" {
             return;
         }
-        // It also declares a parameter for each `'_`.
+        // `#[async_trait]` also declares a lifetime parameter for each `'_`.
         let is_parameter =
             self.generics.lifetimes().any(|param| param.lifetime == *lifetime && param.bounds.is_empty());
         if lifetime.ident == "_" || is_parameter {
@@ -232,8 +232,8 @@ fn self_field(trees: &[TokenTree]) -> Option<(&[TokenTree], &[TokenTree])> {
     Some(trees.split_at(1 + 2 * fields.chunks(2).take_while(is_field).count()))
 }
 
-/// Returns whether the `self` that starts `trees` begins a path, or names a field, as in `self.id = 7`. Through a shared
-/// reference, that cannot be an assignment.
+/// Returns whether the `self` that starts `trees` begins a path, or names a field, as in `self.id = 7`. The receiver is a shared
+/// reference, so `self.id = 7` cannot be an assignment, and must be a field name in a macro such as tracing's.
 fn is_a_name(trees: &[TokenTree], starts_argument: bool) -> bool {
     match (self_field(trees), trees) {
         (_, [_, first, second, ..]) if is_punct(first, ':') => is_punct(second, ':'),

@@ -92,8 +92,8 @@ pub(crate) fn expand(operation: &Operation) -> TokenStream {
     quote!(#(#attrs)* #vis #sig #block)
 }
 
-/// Warns about each transaction that would have been an error without `skip_all` or `fingerprint`. A macro can only warn by
-/// using something deprecated.
+/// Warns about each transaction argument that would have been an error without `skip_all` or `fingerprint`. A macro can only warn
+/// by using something deprecated.
 fn transaction_warnings(operation: &Operation) -> TokenStream {
     let is_unchecked = |binding: &&Binding| {
         operation.compares_nothing

@@ -319,7 +319,7 @@ fn select_fingerprinted(
 ) -> Result<Vec<Argument>> {
     let skipped = skip.map_or_else(Default::default, |skip| skip.value.0.as_slice());
     for name in skipped {
-        // The receiver is skipped anyway, but `skip(self)` is accepted because users know it from `tracing`.
+        // The receiver is always skipped, but `skip(self)` is accepted because users know it from `tracing`.
         let exists = has_self && name == "self" || bindings.iter().any(|binding| is_same(&binding.ident, name));
         if !exists {
             return Err(unknown_skip(name, &bindings));

@@ -14,7 +14,7 @@ use crate::adapter::Adapter;
 use crate::error::{PostgresError, warn_of_old_schema};
 use crate::row::{Fields, Row};
 
-/// The reply while another transaction holds the key. There is no lease to predict its end from.
+/// The reply while another transaction holds the key. A transaction has no lease, so the remaining time is only a guess.
 const LOCKED: ClaimReply = ClaimReply::InFlight { left: Duration::from_secs(1) };
 
 /// Returns whether the schema is current, whether guard `$2` is open, whether the lock was acquired, and the row.
@@ -44,12 +44,13 @@ macro_rules! insert_record {
     };
 }
 
-/// Tried in order until one writes or fails. The upsert alone would not do, because a second result must raise a unique
-/// violation at every isolation level.
+/// The statements that store a result, tried in order until one writes or fails. The upsert alone would not do, because a second
+/// result must raise a unique violation at every isolation level.
 const COMPLETE: [&str; 3] = [
     // Usually no expired row is in the way.
     insert_record!("AND (SELECT life > 0 FROM idem_claim(convert_from($1, 'UTF8'))) IS NOT FALSE"),
-    // Waits for the sweep's batch. The extra millisecond covers the rounding of `life`.
+    // Replaces an expired row, waiting for `idem_sweep` if that has locked it. The extra millisecond covers the
+    // rounding of `life`.
     insert_record!(
         "ON CONFLICT (identity) DO UPDATE SET record = excluded.record, expires_at = excluded.expires_at
         WHERE idem_records.expires_at < clock_timestamp() + interval '1 millisecond'"
@@ -171,7 +172,8 @@ pub async fn finish_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Re
 /// Rolls back everything since the guard was opened.
 pub async fn undo_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<(), StoreError> {
     let undo = format!("ROLLBACK TO {0}; RELEASE {0}", guard(depth));
-    // If the body abandoned a statement that then failed, sqlx reports that error instead of sending the next statement.
+    // Try twice. If the body abandoned a statement that then failed, sqlx reports that error instead of sending the
+    // next statement.
     if execute(tx, &undo).await.is_ok() { Ok(()) } else { execute(tx, &undo).await }
 }
 
@@ -204,7 +206,8 @@ async fn decide<V, A: Adapter<V>>(
         warn_of_old_schema();
     }
     if is_guard_open {
-        // Rolling back to that guard would silently discard what the caller has written since.
+        // An overlapping or cancelled call has left its guard open. Rolling back to that guard would silently discard
+        // what the caller has written since.
         return Err(StoreError::Unavailable(OVERLAPPING_CALL.into()));
     }
     let row = fields.row()?;
@@ -252,12 +255,13 @@ async fn insert<V, A: Adapter<V>>(
     Err(StoreError::Unavailable(BROKEN_GUARD.into()))
 }
 
-/// Outside a transaction, the server rejects the savepoint.
+/// Opens a guard. This fails outside a transaction, where the server rejects the savepoint.
 async fn open_guard<V, A: Adapter<V>>(tx: &mut A, guard: &str) -> Result<(), PostgresError> {
     tx.execute(&format!("SAVEPOINT {guard}; DECLARE {guard} CURSOR WITH HOLD FOR {UNFINISHED}")).await
 }
 
-/// This also releases savepoints that the body left open, which could separate the side effect from its record.
+/// Closes a guard. This also releases any savepoints that the body left open, because rolling back to one could
+/// separate the side effect from its record.
 async fn close_guard<V, A: Adapter<V>>(tx: &mut A, guard: &str) -> Result<(), StoreError> {
     execute(tx, &format!("RELEASE {guard}; CLOSE {guard}")).await
 }

@@ -163,9 +163,9 @@ impl<S: Source, E> Consumer<S, E> {
         self
     }
 
-    /// Sets how many retries each successful message earns, up to a reserve of 100. The default is 0.2.
+    /// Sets how many retries each successful message adds to the retry budget, which holds at most 100. The default is 0.2.
     ///
-    /// While the reserve is empty, the concurrency is halved and retries wait for at least half the maximum backoff.
+    /// While the budget is exhausted, the concurrency is halved and retries wait for at least half the maximum backoff.
     pub fn retry_budget(mut self, ratio: f64) -> Self {
         self.retry_budget = ratio;
         self
@@ -224,7 +224,7 @@ impl<S: Source, E> Consumer<S, E> {
         };
         let mut running = FuturesUnordered::new();
         let mut shutdown = pin!(shutdown.fuse());
-        // A terminated `Fuse` stays pending, so each of these is inactive until it is set.
+        // A terminated `Fuse` stays pending, so each of these futures is inactive until it is set.
         let mut receiving = pin!(Fuse::terminated());
         let mut next_probe = pin!(Fuse::terminated());
         let mut deadline = pin!(Fuse::terminated());
@@ -235,7 +235,7 @@ impl<S: Source, E> Consumer<S, E> {
         let mut exit = Exit::default();
         loop {
             consume_budget().await;
-            // Collect everything that has finished, so that the next request fetches a batch.
+            // Collect every finished handler first, so that the next `receive` can fetch a whole batch.
             while let Some(Some(result)) = running.next().now_or_never() {
                 exit.observe(result);
             }

@@ -6,8 +6,8 @@ use std::{fmt, iter};
 
 use idem_core::{Error, ErrorKind};
 
-/// The errors that no retry can fix. Those that follow a completed operation are not acknowledged either, because the
-/// handler's later steps were skipped.
+/// The errors that no retry can fix. Some of them mean that the operation has completed, but the message is still dead-lettered
+/// rather than acknowledged, because the handler's later steps were skipped.
 pub(crate) const TERMINAL: [ErrorKind; 8] = [
     ErrorKind::Mismatch,
     ErrorKind::InvalidKey,
@@ -69,7 +69,7 @@ pub struct Reason {
     error: Option<Error>,
 }
 
-/// AMQP requires all headers of a message to fit in one frame.
+/// Limits the error text, because AMQP requires all headers of a message to fit in one frame.
 const MAX_DETAIL_BYTES: usize = 1024;
 
 impl Reason {

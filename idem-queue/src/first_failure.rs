@@ -1,7 +1,7 @@
 //! Carries the time of a message's first failure through its redrives.
 //!
-//! The records of the steps that completed before that failure expire on their own schedule, so a new dead letter must not
-//! make the message look younger. Times are Unix milliseconds.
+//! A redrive uses this time to skip messages whose idempotency records may have expired. The records of the steps that completed
+//! before the first failure keep aging, so dead-lettering the message again must not reset the time. Times are Unix milliseconds.
 
 use crate::disposition::Reason;
 use crate::history::{History, unix_millis};
@@ -9,7 +9,7 @@ use crate::message::Message;
 
 /// The name lacks [`Reason::HEADER_PREFIX`], so that the consumers and redrives of earlier releases preserve the header.
 pub(crate) const HEADER: &str = "idem-first-failure";
-/// Precedes every real time, so an unknown age stays unknown.
+/// Stands for an unknown time. It is earlier than every real time, so a later failure never replaces it.
 pub(crate) const UNKNOWN: u64 = 0;
 
 /// Returns when a dead letter first failed, given its header and the time at which it was written.

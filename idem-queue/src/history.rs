@@ -15,11 +15,11 @@ pub struct History {
     pub(crate) retries: u32,
     /// The Unix time of the first retry or the latest store outage, in milliseconds.
     since: u64,
-    /// Deliveries that ended without a result since the handler last failed in an orderly way.
+    /// The number of deliveries that ended without a result since the handler last failed without crashing.
     pub(crate) crashes: u32,
     /// The reason code of a dead letter that has yet to be written.
     pub(crate) verdict: Option<&'static str>,
-    /// The Unix time of the first retry, once an outage has replaced it in `since`.
+    /// The Unix time of the first retry, once `since` has been overwritten with the time of an outage.
     first: Option<u64>,
 }
 

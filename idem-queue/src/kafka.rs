@@ -37,7 +37,7 @@ use publisher::check_topic;
 use route::Route;
 use writer::Writer;
 
-/// Also the resolution of retry delays.
+/// How long `receive` waits for a record. This is also the resolution of retry delays.
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Consumes a Kafka topic as a member of a consumer group, using rdkafka 0.40.
@@ -114,10 +114,10 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 ///
 /// # Crashes
 ///
-/// Kafka has no delivery count, so the adapter counts [crashes](crate::Consumer#messages-that-crash-the-process) in the
-/// metadata of committed offsets. That costs two commits per record, so it normally does this only for a partition's
-/// first record after a rebalance. If the previous owner committed nothing else, it may have crashed, and the adapter
-/// does this for every record for a minute. A record's first crashes may therefore go uncounted.
+/// Kafka has no delivery count, so the adapter counts [crashes](crate::Consumer#messages-that-crash-the-process) in the metadata
+/// of committed offsets. That costs two commits per record, so it normally does this only for a partition's first record after a
+/// rebalance. If the partition's previous owner committed nothing after that, it may have crashed, so the adapter counts crashes
+/// for every record for a minute. A record's first crashes may therefore go uncounted.
 ///
 /// # Records
 ///
@@ -157,8 +157,8 @@ impl Kafka {
     /// Unless `config` sets them, `auto.offset.reset` is `earliest`, `fetch.queue.backoff.ms` is 10, `message.timeout.ms`
     /// is 30 seconds, and only the broker limits the size of a dead letter.
     ///
-    /// Unless it sets a codec, dead letters and their copies are compressed with lz4. One that is still too large is tried
-    /// with gzip and zstd, if your build of rdkafka has them.
+    /// Unless `config` sets a codec, dead letters and their redriven copies are compressed with lz4. A record that is still too
+    /// large is tried with gzip and zstd, if your build of rdkafka has them.
     ///
     /// # Errors
     ///
@@ -210,7 +210,7 @@ impl<C: ClientContext + 'static> Kafka<C> {
     fn advance(&self, client: &Client<C>, receipt: &Receipt) -> Result<(), QueueError> {
         let mut next = receipt.partition.to_list();
         next.set_all_offsets(Offset::Offset(receipt.offset + 1)).map_err(QueueError::client)?;
-        // Hold the lock so that no rebalance can happen between the ownership check and the store.
+        // Hold the lock so that no rebalance can happen between checking ownership and storing the offset.
         let mut partitions = self.shared.lock();
         if partitions.ack(receipt)
             && let Err(error) = client.store_offsets(&next)
@@ -288,7 +288,7 @@ impl<C: ClientContext + 'static> Source for Kafka<C> {
 
     async fn dead_letter(&self, delivery: &Delivery<Receipt>, reason: &Reason) -> Result<(), QueueError> {
         if !self.shared.lock().is_current(&delivery.receipt) {
-            // The partition's new owner receives the record and decides for itself.
+            // The partition was revoked. Its new owner receives the record and decides whether to dead-letter it.
             return Ok(());
         }
         self.writer.write(&self.route.dead_topic, &self.route.dead_letter(delivery, reason)).await

@@ -35,7 +35,7 @@ use link::{Link, TICK, WARNING_TICKS, persist};
 use recovery::Subscriber;
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long after its arrival a message may wait out a conflict in the process.
+/// A message that hit a conflict may wait for its retry in this process, if the retry is due within this time of its arrival.
 const SHORT_WAIT: Duration = Duration::from_secs(10);
 
 /// Consumes a RabbitMQ queue, using lapin 4.
@@ -69,8 +69,8 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// write permission on `amq.default`. The original is acknowledged only after the broker has confirmed the copy. If
 /// that confirmation is lost, the copy can become a duplicate.
 ///
-/// If the work queue is deleted, its consumers stop with an error, because it would return without its bindings. Declare
-/// and bind it before you restart them. If the broker comes back with none of the queues, a source from
+/// If the work queue is deleted, its consumers stop with an error, because declaring it again would not restore its bindings.
+/// Declare and bind it before you restart them. If the broker comes back with none of the queues, a source from
 /// [`connect`](Self::connect) logs a warning and declares them again.
 ///
 /// # The delivery limit
@@ -96,8 +96,8 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 ///
 /// The prefetch count is the consumer's [concurrency](crate::Consumer::concurrency). After a short conflict, a message
 /// stays unacknowledged and waits in the process instead of in a delay queue. Such messages take up to half of the
-/// prefetch count. A message whose copy fails, as during a resource alarm, also waits in the process, and those can
-/// take all of it.
+/// prefetch count. Messages whose copies cannot be published, as during a resource alarm, also wait in the process, and
+/// can take up the whole prefetch count.
 ///
 /// Retries and shutdowns reorder messages. A retry can also wait behind a longer one in its delay queue, for up to four
 /// times its own delay or 250 ms, whichever is longer.
@@ -176,9 +176,9 @@ impl RabbitMq {
 
     /// Declares `queue` and its dead-letter queue as quorum queues, unless they exist.
     ///
-    /// Prefer [`connect`](Self::connect). This source fails with its connection, and if it publishes a copy during a
-    /// resource alarm, it stalls until the alarm ends. With lapin's `enable_auto_recover`, it logs warnings while it
-    /// waits for a recovery, and fails if an unwritten ack shows that the recovery is stuck.
+    /// Prefer [`connect`](Self::connect). This source fails with its connection, and if it publishes a copy during a resource
+    /// alarm, it stalls until the alarm ends. With lapin's `enable_auto_recover`, it logs warnings while it waits for a recovery,
+    /// and fails if an acknowledgement that is never sent shows that the recovery is stuck.
     ///
     /// This source declares each delay queue when it first needs it. On a classic queue, it does not count a message's
     /// repeated crashes. If you declare a quorum queue yourself, mind [the delivery limit](Self#the-delivery-limit).
@@ -210,8 +210,8 @@ impl RabbitMq {
     /// replaced with copies in the same order. Even a dry run publishes, and waits for the end of a resource alarm.
     ///
     /// An error or an exit of the process can duplicate a message, even in a dry run, but cannot lose one. If the future is
-    /// dropped, the current dead letter is settled in the background. A redrive that ends early leaves the letters that it has
-    /// replaced behind the others.
+    /// dropped, the current dead letter is settled in the background. If a redrive ends early, the dead letters that it has
+    /// replaced end up behind those that it has not reached.
     ///
     /// AMQP does not show a queue's settings. If you limit the length of a work queue that you declare yourself, set
     /// `overflow: reject-publish`, or redriven messages push out the oldest ones.
@@ -347,10 +347,12 @@ impl Source for RabbitMq {
                 break;
             };
             let delivery = delivery?;
-            // On a classic queue, only a copy can carry the count through the next crash. With a single connection,
-            // that copy would stall a consumer that was restarted to relieve an alarm.
+            // A classic queue does not count deliveries, so only a republished copy can carry the crash count through
+            // the next crash. Skip the copy with a single connection, where publishing would stall a consumer that was
+            // restarted to relieve a resource alarm.
             let is_uncounted = self.broker.link.reconnects() && properties::is_uncounted(&delivery.receipt.inner);
-            // A copy without a delay restarts the broker's count, so that later crashes are counted exactly.
+            // Republishing the message without a delay resets the broker's delivery count, so that later crashes are
+            // counted exactly.
             let needs_copy = is_uncounted || properties::is_inflated(&delivery.receipt.inner);
             if !needs_copy || self.broker.postpone(&delivery, Duration::ZERO, delivery.crashes).await.is_err() {
                 return Ok(vec![delivery]);
@@ -367,7 +369,8 @@ impl Source for RabbitMq {
     async fn retry(&self, delivery: &Delivery<Receipt>, delay: Duration) -> Result<(), QueueError> {
         self.broker.delay_queue(delay)?;
         let due = Instant::now() + delay;
-        // Counts and verdicts must survive a crash, and half of the prefetch window stays free for other messages.
+        // Hold the message in this process only if it has no counts or verdict, which a crash would lose, and only while half of
+        // the prefetch window stays free for other messages.
         let Delivery { crashes, history, .. } = delivery;
         let has_counts = *crashes > 0 || history.crashes > 0 || history.failures > 0 || history.verdict.is_some();
         let has_room = self.held().len() < usize::from(self.prefetch / 2);

@@ -26,7 +26,7 @@ use group::Group;
 use membership::Membership;
 use reconnect::{Failure, Link, lock};
 
-/// How long a request waits for a new connection, and so delays a shutdown.
+/// How long a request waits for a new connection. This wait can delay a shutdown.
 const PATIENCE: Duration = Duration::from_secs(1);
 const CLAIM_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -96,7 +96,7 @@ pub struct RedisStreams<C> {
 type InFlight = Arc<Mutex<[HashSet<String>; 2]>>;
 
 struct Polling {
-    /// The position of the scan for pending entries.
+    /// The stream that is being scanned for pending entries. `cursor` is the position in it.
     lane: Lane,
     cursor: String,
     next_claim: Instant,
@@ -184,7 +184,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
     /// Use this for a [redrive](Self::redrive_with), so that a misspelled name is an error.
     pub async fn existing(connection: C, stream: &str, group: &str) -> Result<Self, QueueError> {
         let source = Self::with_link(Link::fixed(connection), stream, group, Membership::existing())?;
-        // The server's error names both.
+        // The server's error names both the stream and the group.
         let pending = source.group.query::<Value>(cmd("XPENDING").arg((stream, group, "-", "+", 1))).await;
         pending.map_err(Failure::into_error)?;
         Ok(source)
@@ -232,7 +232,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
         self
     }
 
-    /// Returns the dead letters that `redrive` selects to this group, with their failure counts reset.
+    /// Moves the dead letters that `redrive` selects back to this group, with their failure counts reset.
     ///
     /// They wait in the stream `<stream>:<group>:redriven`, so other groups don't receive them, and trimming the
     /// original stream does not affect them. An error or cancellation can duplicate a message but cannot lose one.
@@ -240,7 +240,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
         self.group.redrive(Selection::new(redrive)?).await.map_err(Failure::into_error)
     }
 
-    /// Returns up to `limit` dead letters of any reason and age to this group, and reports how many it moved.
+    /// Moves up to `limit` dead letters of any reason and age back to this group, and returns how many it moved.
     #[deprecated(since = "0.1.4", note = "use `redrive_with`, which selects dead letters by reason and age")]
     pub async fn redrive(&self, limit: usize) -> Result<usize, QueueError> {
         Ok(self.group.redrive(Selection::everything(limit)).await.map_err(Failure::into_error)?.total_selected())
@@ -335,7 +335,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
 
     async fn ack(&self, delivery: &Delivery<Receipt>) -> Result<(), QueueError> {
         let Receipt { entry, is_claimed, requested_at, .. } = &delivery.receipt;
-        // Such an entry has no stored history to delete, and is far from being redelivered.
+        // Batch the ack of an entry that was recently delivered for the first time. It has no stored history to delete, and its
+        // visibility timeout is far from expiring.
         if !is_claimed && requested_at.elapsed() < self.group.visibility / 3 {
             self.group.ack_later(entry.id.clone());
             Ok(())

@@ -1,4 +1,4 @@
-//! Selects the dead letters that a redrive returns to their queue.
+//! Selects the dead letters that a redrive moves back to their queue.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,21 +16,21 @@ use crate::history::unix_millis;
 
 /// The reason of a dead letter that idem did not write, or that a later release wrote.
 const OTHER: &str = "other";
-/// The reasons that don't imply a record of an earlier run.
+/// The reasons that are redriven by default, because they don't imply that an earlier run has left an idempotency record.
 const DEFAULT_REASONS: [&str; 5] =
     [Reason::UNPARSABLE, Reason::PERMANENT, Reason::MAX_FAILURES, Reason::CRASHED, ErrorKind::InvalidKey.as_str()];
-/// Half of the default retention, because a record can be older than the first failure of its message.
+/// Half of the default retention, because an idempotency record can be older than the first failure of its message.
 const DEFAULT_AGE: Duration = Duration::from_secs(12 * 3600);
 
-/// Selects the dead letters to return to their queue. Pass it to an adapter's `redrive_with` method.
+/// Selects the dead letters to move back to their queue. Pass it to an adapter's `redrive_with` method.
 ///
 /// A redriven message is deduplicated only while its record exists, and runs again after the retention. By default, a
 /// redrive therefore skips the messages that first failed more than 12 hours ago, and those whose reason shows that the
 /// key has a record, such as `mismatch` and `unknown_outcome`.
 ///
-/// Run one redrive at a time for each consumer group, since concurrent ones can return a message twice. Create the
-/// source with the same names as your consumer does. On RabbitMQ and Redis, use the `existing` constructor, because the
-/// others create the queue or group that a misspelled name refers to.
+/// Run one redrive at a time for each consumer group, since concurrent ones can move a message twice. Create the source with the
+/// same names as your consumer does. On RabbitMQ and Redis, use the `existing` constructor, because the others create the queue
+/// or group that a misspelled name refers to.
 ///
 /// The command `idem redrive` does all this without a program of your own.
 ///
@@ -127,7 +127,7 @@ impl Default for Redrive {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RedriveReport {
-    /// The dead letters that were returned to the queue, or that would be if this was a dry run.
+    /// The dead letters that were moved back to the queue, or that would be if this was a dry run.
     pub selected: BTreeMap<&'static str, usize>,
     /// The dead letters that stay because of their reason.
     pub skipped: BTreeMap<&'static str, usize>,
@@ -153,7 +153,7 @@ fn known_reasons() -> impl Iterator<Item = &'static str> {
     Reason::codes().chain([OTHER])
 }
 
-/// What a redrive selects a dead letter by.
+/// The properties by which a redrive selects a dead letter.
 #[derive(Clone, Copy)]
 pub(crate) struct Letter {
     reason: &'static str,
@@ -196,7 +196,7 @@ impl Selection {
         Self { redrive, now: unix_millis(), is_stopped: false, report: RedriveReport::default() }
     }
 
-    /// Returns a selection that takes the dead letters which this one would move, and reports no progress.
+    /// Returns a fresh selection with the same criteria, which reports no progress and is never a dry run.
     #[cfg(feature = "rdkafka")]
     pub(crate) fn rehearsal(&self) -> Self {
         Self { now: self.now, ..Self::unchecked(Redrive { progress: None, ..self.redrive.clone().dry_run(false) }) }

@@ -10,7 +10,7 @@ use crate::disposition::{Disposition, Reason, TERMINAL, with_causes};
 use crate::handler::HandlerError;
 use crate::history::History;
 
-/// A conflict between transactions can suggest a delay of zero.
+/// The shortest retry delay after a conflict. A conflict between transactions can suggest a delay of zero.
 const MIN_CONFLICT_DELAY: Duration = Duration::from_millis(100);
 
 const DEFAULT_MAX_FAILURES: u32 = 10;
@@ -215,7 +215,7 @@ impl<E> Rules<E> {
                 ErrorKind::InFlight => {
                     Verdict::Conflict(error.retry_after().unwrap_or_default(), reason(Reason::MAX_FAILURES))
                 }
-                // The store answered the claim, so the body itself may have broken its transaction.
+                // The claim succeeded, so this may not be an outage: the body itself may have broken its transaction.
                 ErrorKind::Store(_) if error.follows_body() => Verdict::Transient(reason(Reason::MAX_FAILURES)),
                 ErrorKind::Store(_) | ErrorKind::NotDurable => Verdict::Outage(reason(Reason::MAX_FAILURES)),
                 ErrorKind::ShutDown | ErrorKind::NoEngine | ErrorKind::Config => Verdict::Stop(error.clone()),

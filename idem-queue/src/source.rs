@@ -112,8 +112,8 @@ pub trait Publisher: Send + Sync {
     }
 }
 
-/// Waits for an adapter to leave its broker, but not as long as the consumer does, so that an unreachable broker does
-/// not fail a shutdown.
+/// Waits for an adapter to disconnect from its broker. The timeout is shorter than the consumer's, so that an unreachable broker
+/// causes a warning instead of failing the shutdown.
 #[cfg(any(feature = "lapin", feature = "rdkafka", feature = "redis-streams"))]
 pub(crate) async fn close_or_warn<E>(queue: &str, closing: impl Future<Output = Result<(), E>>) {
     if !matches!(tokio::time::timeout(Duration::from_secs(8), closing).await, Ok(Ok(()))) {

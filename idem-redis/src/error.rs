@@ -212,7 +212,7 @@ impl RequestError {
         matches!(self, Self::Word("OOM" | "NOREPLICAS" | "MISCONF"))
     }
 
-    /// Adds the name of the command to an error that denies it.
+    /// If this error means that a command is denied or unsupported, adds the command's `name` to its message.
     pub(crate) fn of_command(self, name: &str) -> Self {
         match self {
             Self::Word("NOPERM") => Self::Misconfigured(format!("{name} failed: {}", RedisCause::from(self))),
@@ -285,7 +285,7 @@ impl RequestError {
         }
     }
 
-    /// Returns the minimum age at which a connection is discarded after this error, or `None` if it remains usable.
+    /// Returns how old a connection must be for this error to discard it, or `None` if the connection remains usable.
     ///
     /// A connection is discarded if it is broken, leads to the wrong server or has outdated credentials. Its
     /// replacement may get the same error reply, so the minimum age limits the rate of reconnects.

@@ -8,7 +8,7 @@ use redis::{Cmd, Value};
 use crate::error::RequestError;
 use crate::topology::Route;
 
-/// Claims by one command instead of a script. That decides most claims.
+/// Tries to claim a key with a single `SET` instead of a script, which is enough for most claims.
 pub(crate) async fn claim(
     route: &mut Route<'_>,
     key: &str,
@@ -32,7 +32,7 @@ pub(crate) async fn claim(
         }),
         Ok(_) => Err(RequestError::undeclared()),
         Err(RequestError::Word("WRONGTYPE")) => Ok(Fast::Decided(ClaimReply::Corrupt(Corrupt::ForeignType))),
-        // The server can't write now. But a repeat needs no write, and the script reads first.
+        // The server rejects writes for now, but a duplicate needs none. Fall back to the script, which reads first.
         Err(error) if error.suspends_writes() => Ok(Fast::Undecided),
         Err(RequestError::Syntax) => {
             route.connection.remember_no_fast_claim();
@@ -45,16 +45,17 @@ pub(crate) async fn claim(
 /// The result of a fast claim.
 pub(crate) enum Fast {
     Decided(ClaimReply),
-    /// It met this record of another claim, whose lease may be over.
+    /// The key holds this in-flight record of another claim, whose lease may have expired.
     InFlight(Record),
-    /// `claim.lua` decides.
+    /// The claim has to be decided by `claim.lua`.
     Undecided,
 }
 
-/// The answer to a claim that met `record` in flight, if its lease isn't over. Otherwise `claim.lua` decides.
+/// Returns the reply to a claim that found `record` in flight, or `None` if `claim.lua` has to decide, as it does once
+/// the lease has expired.
 ///
-/// Another call may have taken over since then. So the record is read again after its remaining life. No two claims write the same
-/// bytes: if it is unchanged, the life belongs to it.
+/// Another call may have taken over in the meantime, so this reads the TTL and then the record again. No two claims write the
+/// same bytes, so if the record is unchanged, the TTL belongs to it.
 pub(crate) async fn conflict(
     route: &mut Route<'_>,
     key: &str,
@@ -67,7 +68,7 @@ pub(crate) async fn conflict(
     if record.to_bytes() != now[..] {
         return Ok(None);
     }
-    // Below zero it would never expire.
+    // A negative TTL means that the key has no expiry, which is left to the script.
     let stored = u64::try_from(*left).ok().map(|left| Stored { record, left: Some(left) });
     let reply = stored.map(|stored| protocol::claim(Some(stored), request).reply);
     Ok(reply.filter(|reply| matches!(reply, ClaimReply::InFlight { .. })))

@@ -29,14 +29,14 @@ struct History {
     predecessors: HashMap<Address, (Address, Instant)>,
 }
 
-/// The server at one moment.
+/// One observation of a primary.
 #[derive(Debug, Clone)]
 struct Look {
     at: Instant,
     run_id: String,
     uptime: Duration,
     replid: String,
-    /// The replication id of the server whose data it continues.
+    /// The replication id of the previous primary, whose data this server has inherited.
     succeeds: Option<String>,
     evicted: u64,
 }
@@ -78,7 +78,7 @@ impl History {
         reason
     }
 
-    /// Returns whether this failover has not been counted yet.
+    /// Records that `new` has replaced `old` as a primary. Returns whether this failover has not been counted yet.
     fn replace(&mut self, old: &Address, new: &Address) -> bool {
         let counted = |old, new| self.predecessors.get(new).filter(|(known, _)| known == old).map(|(_, at)| at);
         if counted(old, new).is_some() || counted(new, old).is_some_and(|at| at.elapsed() < PROPAGATION) {
@@ -96,7 +96,7 @@ fn count(reason: &'static str) {
     tracing::warn!(reason, "the Redis server may have lost records, so duplicates of completed calls may run again");
 }
 
-/// So that they count from 0: Prometheus ignores a counter's first value.
+/// Registers every counter at zero, because Prometheus does not treat a series' first value as an increase.
 fn register() {
     for reason in REASONS {
         counter(STORE_INCIDENTS, &[("reason", reason.into())]).increment(0);
@@ -110,7 +110,7 @@ enum Told {
 }
 
 impl Told {
-    /// `None` where the texts are not those of a Redis or Valkey server.
+    /// Parses an `INFO` reply. Returns `None` if it lacks the fields that Redis and Valkey report.
     fn parse(info: &str) -> Option<Self> {
         let field = |name| field(info, name);
         if info.contains("_mode:sentinel") || field("role")? != "master" {
@@ -130,16 +130,17 @@ impl Told {
 }
 
 impl Look {
-    /// The reason why records may have been lost since the look `before`.
+    /// Returns why records may have been lost since the observation `before`.
     fn reason_since(&self, before: &Self) -> Option<&'static str> {
         if self.run_id != before.run_id {
-            // One that was there all the time, elsewhere, took over; else it is ours, started again. Both have a new
-            // replication id, so only the age tells. Its seconds are rounded.
+            // A different process is replying. If it started after the last observation, the server has restarted. Otherwise,
+            // another server has taken over. Both change the replication id, so only the uptime distinguishes them. The extra
+            // second allows for its rounding.
             let is_younger = self.uptime <= self.at.duration_since(before.at) + Duration::from_secs(1);
             return Some(if is_younger { "restart" } else { "failover" });
         }
-        // A primary takes another replication id for its first replica as well, and when it had none for an hour; only
-        // then it succeeds nobody.
+        // A primary also changes its replication id when it gets its first replica, and after an hour without any. In those cases
+        // it has no previous id, whereas after a failover it does.
         if self.replid != before.replid && self.succeeds.is_some() {
             return Some("failover");
         }

@@ -16,7 +16,7 @@ pub(crate) struct Info(pub(crate) String);
 pub(crate) enum Expected {
     /// The configured server, which may turn out to be a cluster node.
     Any,
-    /// Either role will do, because a cluster's replicas redirect commands.
+    /// A cluster's primary or replica. Either will do, because replicas redirect commands.
     ClusterNode,
     /// The primary that the sentinels name.
     Primary,
@@ -68,7 +68,7 @@ impl Info {
         version("valkey_version") >= Some((8, 1)) || version("redis_version") >= Some((8, 4))
     }
 
-    /// Whether `WAITAOF` is known never to answer before the fsync. Redis 7.4.0 and Valkey do with `everysec`.
+    /// Whether `WAITAOF` is known never to answer before the fsync. Redis 7.4.0 and Valkey can answer early with `everysec`.
     pub(crate) fn has_sound_waitaof(&self) -> bool {
         let is_fork = ["valkey_version", "server_name"].iter().any(|name| self.field(name).is_some());
         let version = self.field("redis_version").filter(|_| !is_fork).unwrap_or_default();

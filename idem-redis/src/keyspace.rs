@@ -1,4 +1,4 @@
-//! Builds the Redis keys of records. Nothing else does.
+//! Builds and parses the Redis keys of records. No other module knows their format.
 
 use idem_core::Identity;
 
@@ -20,9 +20,9 @@ impl Default for Keyspace {
 }
 
 impl Keyspace {
-    /// The keys under `prefix`.
+    /// Creates the keyspace under `prefix`.
     ///
-    /// A brace in it would begin the cluster's hash tag too early, and all keys would be in one slot.
+    /// The prefix must not contain a brace, which would start the cluster hash tag too early and put all keys in one slot.
     pub(crate) fn new(prefix: impl Into<String>) -> Result<Self, BuildError> {
         let prefix = prefix.into();
         if prefix.is_empty() || prefix.contains(|c: char| "{}".contains(c) || c.is_whitespace() || c.is_control()) {
@@ -31,12 +31,12 @@ impl Keyspace {
         Ok(Self { prefix })
     }
 
-    /// The key of an identity's record. Its text is the hash tag; it has no brace.
+    /// Returns the key of an identity's record. The identity's text, which never contains a brace, is the hash tag.
     pub(crate) fn key(&self, identity: &Identity) -> String {
         self.key_of(identity.text())
     }
 
-    /// The key with this hash tag.
+    /// Returns the key whose hash tag is `text`.
     pub(crate) fn key_of(&self, text: &str) -> String {
         let mut key = String::with_capacity(self.prefix.len() + text.len() + 3);
         key.push_str(&self.prefix);
@@ -46,7 +46,7 @@ impl Keyspace {
         key
     }
 
-    /// The pattern that the keys of all operations match, or of those with one name.
+    /// Returns a `SCAN` pattern that matches the keys of the operation `name`, or of all operations.
     pub(crate) fn pattern(&self, name: Option<&str>) -> String {
         let begins = [&self.prefix[..], OPENS, &name.map(Identity::prefix_of).unwrap_or_default()].concat();
         let mut pattern = String::with_capacity(begins.len() + 1);
@@ -60,7 +60,7 @@ impl Keyspace {
         pattern
     }
 
-    /// The identity whose record lies at `key`; `None` if the key is not of this store.
+    /// Returns the identity whose record is stored at `key`, or `None` if the key does not belong to this store.
     pub(crate) fn identity(&self, key: &[u8]) -> Option<Identity> {
         let key = std::str::from_utf8(key).ok()?;
         let text = key.strip_prefix(&self.prefix[..])?.strip_prefix(OPENS)?.strip_suffix(CLOSES)?;

@@ -18,7 +18,7 @@ use crate::topology::{Topology, layout};
 /// The `COUNT` of each `SCAN`, which blocks the server for well under a millisecond.
 const KEYS_PER_PAGE: usize = 500;
 
-/// The pauses before retries of the first page. Nodes disagree briefly after every change.
+/// The pauses before retries of the first page. Cluster nodes disagree briefly after every change of the topology.
 const SETTLING: [Duration; 3] = [Duration::from_millis(25), Duration::from_millis(100), Duration::from_millis(250)];
 
 /// Digests are truncated to 24 bits to fit into a [`Cursor`].
@@ -31,7 +31,7 @@ struct Position {
     node: u16,
     /// The digest of the [`layout`] at the start of the listing.
     layout: u64,
-    /// The digest of what gives `node` and `scan` their meaning.
+    /// A digest of the order of the primaries and of the server process, on which `node` and `scan` depend.
     context: u64,
     /// The server's cursor.
     scan: u64,

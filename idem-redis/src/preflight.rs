@@ -42,7 +42,7 @@ async fn examine(
     let key = &scratch_key(topology, keyspace, node)?;
     let mut server = Server::read(node).await?;
     if server.may_be_creating_aof {
-        // `INFO` does not distinguish the first rewrite from later ones, but `WAITAOF` times out during the first.
+        // `INFO` does not distinguish the first AOF rewrite from later ones, but `WAITAOF` times out during the first.
         let fsynced = Durability::Fsynced { timeout: Duration::from_secs(2) };
         server.may_be_creating_aof = trial(topology, key, fsynced).await? != Wait::Reached;
     }
@@ -50,7 +50,7 @@ async fn examine(
         Wait::Unsupported("Durability::Fsynced cannot be reached with `appendfsync no`; set `appendfsync always`")
     } else {
         match trial(topology, key, level).await? {
-            // One slow acknowledgement should not keep a service from starting.
+            // Try again, because one slow acknowledgement should not keep a service from starting.
             Wait::TimedOut => trial(topology, key, level).await?,
             wait => wait,
         }
@@ -76,7 +76,7 @@ async fn examine(
     Ok(Primary { address: node.address().filter(|_| topology.is_cluster()), server, replicas, online, trial })
 }
 
-/// Finds the name that a node's certificate may need in a reply to `CLUSTER NODES`.
+/// Finds the hostname that a node announces in a reply to `CLUSTER NODES`. It may be needed to verify the node's certificate.
 fn hostname_in<'a>(nodes: &'a str, Address { host, port }: &Address) -> Option<&'a str> {
     let (_, rest) = nodes.split_once(&format!(" {host}:{port}@"))?;
     rest.split(' ').next()?.split(',').nth(1).filter(|name| !name.is_empty())

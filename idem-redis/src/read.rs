@@ -1,4 +1,5 @@
-//! Reads one record with plain commands. Calls look up other locations this way, so it needs only their permissions.
+//! Reads one record with plain commands. Calls use this module for fallback lookups, so it must need no more ACL
+//! permissions than calls do.
 
 use idem_core::protocol::{self, Claim, ClaimReply, Reading, Replay, Stored};
 use idem_core::record::{Corrupt, Record, State};

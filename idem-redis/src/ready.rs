@@ -14,7 +14,7 @@ const SCRIPT: &str = "return redis.call('GET', KEYS[1])";
 /// The TTL of the scratch key in milliseconds, in case the check ends before it deletes the key.
 pub(crate) const SCRATCH_TTL: &str = "10000";
 
-/// Enough candidates to find a key for a primary that owns a single slot.
+/// How many scratch keys to try. This is enough to find one even for a primary that owns a single slot.
 const CANDIDATES: u32 = 1 << 18;
 
 pub(crate) async fn check(topology: &Topology, keyspace: &Keyspace) -> Result<(), RequestError> {
@@ -54,7 +54,8 @@ async fn check_node(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Re
     for words in commands {
         match route.send(|| redis::cmd(words[0]).arg(&words[1..]).take()).await {
             Ok(_) | Err(RequestError::Word("NOSCRIPT")) => {}
-            // Such a server still replays results, so a service must be able to start. Redis checks permissions first.
+            // A server that rejects writes still replays results, so a service must be able to start. Redis checks permissions
+            // first, so this error also proves that the command is permitted.
             Err(error) if error.suspends_writes() => rejection = Some(RedisCause::from(error)),
             Err(error) => return Err(error.of_command(words[0])),
         }
@@ -69,7 +70,7 @@ async fn check_node(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Re
     Ok(())
 }
 
-/// Returns a key on `node` that no identity has. Concurrent checks can share it, because its value is ignored.
+/// Returns a key on `node` that no record can have. Concurrent checks can share it, because its value is ignored.
 pub(crate) fn scratch_key(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Result<String, RequestError> {
     let mut keys = (0..CANDIDATES).map(|number| keyspace.key_of(&format!("ready-{number}")));
     keys.find(|key| topology.owns(node, key)).ok_or(RequestError::Unconnected(RedisCause::NoPrimary))

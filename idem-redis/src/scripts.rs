@@ -1,4 +1,5 @@
-//! Calls the scripts, with a file for each protocol step: it writes the request to `KEYS` and `ARGV`, and reads the reply.
+//! Calls the Lua scripts. Each protocol step has a submodule, which encodes the request as `KEYS` and `ARGV` and parses
+//! the reply.
 
 mod amend;
 mod claim;
@@ -44,8 +45,8 @@ impl Script {
         Self { digest: redis::Script::new(&text).get_hash().to_owned(), text }
     }
 
-    /// Calls the script by its digest, or by its text if the server doesn't know it. `SCRIPT LOAD` wouldn't help, because the server
-    /// may forget the script again. `room` is about how many bytes the arguments take.
+    /// Calls the script by its digest, or by its text if the server doesn't know it. `SCRIPT LOAD` wouldn't help, because the
+    /// server may lose the script again. `room` is the approximate size of the arguments in bytes.
     async fn call(
         &self,
         route: &mut Route<'_>,
@@ -67,7 +68,7 @@ impl Script {
     }
 }
 
-/// A script's reply: a word, and sometimes a value.
+/// A script's reply: a status word, such as `acquired`, and an optional value.
 struct WordReply {
     word: Vec<u8>,
     value: Option<Value>,
@@ -82,7 +83,7 @@ impl WordReply {
                 _ => Err(RequestError::undeclared()),
             },
             Ok(_) => Err(RequestError::undeclared()),
-            // If the key has another type, the server itself answers.
+            // If the key has another type, the script fails with the server's own error instead of returning a status word.
             Err(RequestError::Word("WRONGTYPE")) => {
                 Ok(Self { word: b"corrupt".to_vec(), value: Some(Value::BulkString(FOREIGN_TYPE.into())) })
             }
@@ -90,7 +91,7 @@ impl WordReply {
         }
     }
 
-    /// All words are UTF-8, and none is empty.
+    /// Returns the status word and the value. A word that is not UTF-8 becomes empty, which matches no valid reply.
     fn parts(&self) -> (&str, Option<&Value>) {
         (std::str::from_utf8(&self.word).unwrap_or_default(), self.value.as_ref())
     }
@@ -98,7 +99,7 @@ impl WordReply {
 
 const FOREIGN_TYPE: &str = "foreign_type";
 
-/// The reply that all scripts share: why a record is corrupt.
+/// Parses the `corrupt` reply, which every script can return, into the reason why the record is corrupt.
 fn corrupt(reply: (&str, Option<&Value>)) -> Result<Corrupt, RequestError> {
     match reply {
         ("corrupt", Some(Value::BulkString(what))) => match &what[..] {
@@ -114,7 +115,7 @@ fn corrupt(reply: (&str, Option<&Value>)) -> Result<Corrupt, RequestError> {
     }
 }
 
-/// How long an unknown outcome is remembered, in milliseconds, if an ordinary record is remembered for `ttl`.
+/// Returns the TTL of an unknown outcome in milliseconds, given the `ttl` of an ordinary record.
 fn unknown_ttl(ttl: u64) -> u64 {
     ttl.max(UNKNOWN_TTL)
 }

@@ -45,9 +45,9 @@ pub use builder::RedisStoreBuilder;
 /// [`Engine::ready`](idem_core::Engine::ready) runs each command that calls need on every primary, and its error names the
 /// cause. It writes to the scratch key `<prefix>:{ready-<number>}`.
 ///
-/// It only logs a warning if the server has an eviction policy, or if a cluster's user lacks `+asking`. It also only warns if
-/// the server rejects writes because it lacks memory, replicas or disk space. Such a server still replays results, so your
-/// service must be able to start. [`Engine::preflight`](idem_core::Engine::preflight) fails on it.
+/// It only logs a warning if the server has an eviction policy, or if a cluster's user lacks `+asking`. It also only warns if the
+/// server rejects writes because it lacks memory, replicas or disk space. Such a server still replays results, so your service
+/// must be able to start. [`Engine::preflight`](idem_core::Engine::preflight) fails on such a server.
 ///
 /// # Connections
 ///
@@ -185,7 +185,7 @@ impl Store for RedisStore {
         if !self.scripts_only && route.connection.has_fast_claim() {
             let decided = match fast::claim(&mut route, &key, request, &first).await? {
                 Fast::Decided(reply) => Some(reply),
-                // In a box of its own: most claims don't need it.
+                // Boxed to keep this future small, because most claims find no conflict.
                 Fast::InFlight(record) => Box::pin(fast::conflict(&mut route, &key, request, &record)).await?,
                 Fast::Undecided => None,
             };
@@ -205,7 +205,7 @@ impl Store for RedisStore {
     async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
-        // `IFEQ` cannot recognize a stored result, so a retry would send it twice.
+        // Retries use the script. `IFEQ` cannot recognize that the result is already stored, so the result would be sent twice.
         if !self.scripts_only
             && !request.is_retry
             && route.connection.has_ifeq()
@@ -310,7 +310,7 @@ mod tests {
         size_of::<F>()
     }
 
-    /// The allocator of glibc keeps freed blocks of up to 1,032 bytes at hand. With larger ones, replays are a tenth slower.
+    /// glibc's allocator caches freed blocks of up to 1,032 bytes. With a larger future, replays are about 10% slower.
     #[test]
     fn a_claim_fits_a_block_that_the_allocator_has_at_hand() {
         let size = size(<RedisStore as Store>::claim);

@@ -1,4 +1,4 @@
-//! Finds the server that owns a key: a standalone server, a cluster's primary, or the primary that sentinels name.
+//! Finds the server that owns a key: a standalone server, a cluster's primary, or the primary that Redis Sentinel reports.
 
 mod cluster;
 mod layout;

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub(crate) enum Clock {
     /// tokio's paused clock. It skips ahead whenever all tasks wait, so I/O would time out at once.
     Simulated,
-    /// The clock for I/O. Every wait lengthens the test, so the waits are short.
+    /// The real clock, for simulations with I/O. Every wait lengthens the test, so the waits are short.
     Real,
 }
 
@@ -16,7 +16,7 @@ impl Clock {
         self.millis(1000, 100)
     }
 
-    /// How long background tasks get before the state is checked.
+    /// How long background tasks get to finish before the state is checked.
     pub(crate) fn settle_time(self) -> Duration {
         self.millis(10_000, 20)
     }

@@ -85,7 +85,7 @@ impl<S> Simulation<'_, S> {
         Ok((run, trace, result))
     }
 
-    /// Passes `finish` one run for each point at which the call can crash. Returns their number.
+    /// Crashes the call at each point in turn, and passes each run to `finish`. Returns the number of runs.
     pub(crate) fn each_crash<T>(
         &self,
         call: &impl AsyncFn(&S) -> T,
@@ -98,7 +98,7 @@ impl<S> Simulation<'_, S> {
             let (run, mut trace, _) = self.first_call(call, plan)?;
             let mut finished = finish(run);
             if finished.as_ref().is_err_and(Failure::is_poisoned_lock) {
-                // A real crash poisons nothing, so the failure counts only if it also happens without unwinding.
+                // A real crash poisons no locks, so the failure counts only if it also happens without unwinding.
                 let (run, without_unwinding, _) = self.call_as_planned(call, plan)?;
                 (finished, trace) = (finish(run), without_unwinding);
             }
@@ -111,7 +111,7 @@ impl<S> Simulation<'_, S> {
         }
     }
 
-    /// Passes `finish` one run and its result for each error point of `rehearsal`. Returns their number.
+    /// Fails each error point of `rehearsal` in turn, and passes each run and its result to `finish`. Returns the number of runs.
     pub(crate) fn each_error<T>(
         &self,
         call: &impl AsyncFn(&S) -> T,

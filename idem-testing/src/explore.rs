@@ -10,7 +10,8 @@ use crate::trace::{Point, Trace};
 use crate::world::Retry;
 
 const RETRIES: u32 = 10;
-/// Each slow point can repeat every crash, so a long call delays only an evenly spaced sample.
+/// The most points that are delayed. Each delay can require testing every crash again, so a long call delays only an
+/// evenly spaced sample of its points.
 const MAX_SLOW_POINTS: usize = 32;
 
 impl<S> Simulation<'_, S> {
@@ -79,9 +80,10 @@ impl<S> Simulation<'_, S> {
 
         let (run, rehearsal, result) = self.first_call(&call, Plan::default())?;
         finish(run, result).map_err(|failure| failure.context(&rehearsal))?;
-        // Reported last, because a side effect that is spawned and never awaited also leaves the call without points.
+        // A lack of points is reported last, because a side effect that is spawned and never awaited also leaves the
+        // call without points.
         let has_points = require_points(&rehearsal, self.clock);
-        // Every order runs without a fault first, so that a race is not blamed on a crash.
+        // Every branch order runs without a fault first, so that a race is not blamed on a crash.
         let (mut runs, mut reordered) = (1, Vec::new());
         let stride = rehearsal.named_points().count().div_ceil(MAX_SLOW_POINTS).max(1);
         for (number, point) in rehearsal.named_points().enumerate().step_by(stride) {

@@ -13,7 +13,8 @@ impl Failure {
         Self(format!("{context}\n{self}"))
     }
 
-    /// Recognizes the `Debug` and `Display` output of the standard library's lock errors.
+    /// Returns whether the message reports a poisoned lock, by recognizing the `Debug` and `Display` output of the
+    /// standard library's lock errors.
     pub(crate) fn is_poisoned_lock(&self) -> bool {
         ["PoisonError", "Poisoned(", "poisoned lock"].iter().any(|text| self.0.contains(text))
     }

@@ -15,7 +15,8 @@ use tokio::runtime::Runtime;
 use crate::failure::Failure;
 
 const TICK: Duration = Duration::from_millis(100);
-/// How often an overdue step is woken before its thread counts as blocked. Ticks stop while a debugger holds the process.
+/// How many times an overdue step is woken before its thread counts as blocked. Unlike a deadline, this count does not advance
+/// while a debugger has paused the process.
 const GRACE_TICKS: u32 = 100;
 /// The exit code of a failed Rust test.
 const FAILED: i32 = 101;
@@ -118,7 +119,8 @@ impl Drop for Watching<'_> {
     }
 }
 
-/// A thread that never returns to its runtime cannot be interrupted, so only ending the process prevents a hang.
+/// Exits the test process. A thread that never returns to its runtime cannot be interrupted, so only ending the process
+/// prevents a hang.
 fn exit(test: &str, step: &str, limit: Duration) -> ! {
     // The test harness would capture and lose the output of `eprintln!`.
     let _ = writeln!(

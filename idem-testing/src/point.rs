@@ -13,7 +13,7 @@ use crate::clock::Clock;
 use crate::limit;
 use crate::trace::{Interruption, Point, Position, Trace, Visit};
 
-/// Each point repeats the call up to that point, so the total time is quadratic in their number.
+/// The most points that a call may have. The call is run again for each point, so the total time is quadratic in their number.
 pub(crate) const MAX_POINTS: usize = 2000;
 
 thread_local! {
@@ -169,7 +169,7 @@ impl Tracker {
         (is_slow.then(|| self.clock.slow_point()), fails)
     }
 
-    /// Adds `point` to the trace, and crashes if it is time.
+    /// Adds `point` to the trace, and crashes the process if the plan says so.
     fn record(&mut self, point: Point) {
         if self.trace.crashed() {
             return;

@@ -135,7 +135,7 @@ impl<S: Store> Store for FaultyStore<S> {
         self.inner.has_cached_result(request)
     }
 
-    /// Without a peek, a replay sends a claim, so the faults that a test schedules for claims apply to it.
+    /// Disables peeking, so that a replay sends a claim and is subject to the faults that a test schedules for claims.
     fn peek<'a>(&'a self, _request: &'a Claim) -> Option<BoxFuture<'a, Result<Option<Replay>, StoreError>>> {
         None
     }

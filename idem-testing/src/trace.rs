@@ -39,14 +39,14 @@ impl fmt::Display for Point {
     }
 }
 
-/// Identifies a point across runs. A plain count would not, because lease renewals and I/O add points at random.
+/// Identifies a point across runs. A simple index would not, because lease renewals and I/O add points at random.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
-    /// Zero on the real clock, whose readings don't repeat.
+    /// The simulated time since the call started. Always zero on the real clock, whose readings differ between runs.
     pub(crate) simulated: Duration,
     /// Counts the named points and store points so far.
     pub(crate) marks: usize,
-    /// Counts the points that agree in the other fields, from 1.
+    /// Distinguishes consecutive points that have the same `simulated` and `marks`. It starts at 1.
     pub(crate) ordinal: usize,
 }
 

@@ -61,7 +61,8 @@ impl World {
                 self.wait(self.clock.settle_time())?;
             }
         } else {
-            // Waiting for the lease of the crashed process is correct, however long that lease is.
+            // Extend the time limit, because the retry may legitimately wait for the crashed process's lease, however
+            // long that is.
             self.process.simulated_limit += self.faults.longest_lease();
         }
         Ok(())
@@ -167,7 +168,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The run has failed, perhaps because a blocking task never ends.
+        // If the runtime is still here, the run has failed. Don't wait for its blocking tasks, because one may never end.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }

@@ -64,7 +64,7 @@ pub(super) fn payload(body: Body) -> Payload {
     Payload::from(Box::pin(chunks) as Pin<Box<dyn Stream<Item = Result<Bytes, PayloadError>>>>)
 }
 
-/// Returns a copy that has the body, and the original head.
+/// Splits an actix-web response into an `http` response, which takes the body, and the original head.
 pub(super) fn from_response(
     response: HttpResponse<impl MessageBody + 'static>,
 ) -> (Response<Body>, HttpResponse<BodySize>) {
@@ -149,7 +149,7 @@ impl HttpBody for FromActix {
         if matches!(self.0.size(), BodySize::None) {
             return Poll::Ready(None);
         }
-        // Its error is not `Send`, so only the text remains.
+        // The body's error type is not `Send`, so convert the error to a string.
         Pin::new(&mut *self.0).poll_next(cx).map_ok(Frame::data).map_err(|error| error.to_string().into())
     }
 
@@ -176,7 +176,7 @@ impl MessageBody for ToActix {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Self::Error>>> {
         while let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)) {
-            // actix-web sends no trailers, and takes an empty chunk for the end.
+            // actix-web sends no trailers, and treats an empty chunk as the end of the body.
             match frame.map(Frame::into_data) {
                 Ok(Ok(data)) if !data.is_empty() => return Poll::Ready(Some(Ok(data))),
                 Ok(_) => {}

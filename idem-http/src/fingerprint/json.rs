@@ -1,4 +1,4 @@
-//! JSON without its white space, escapes and member order.
+//! Canonicalizes JSON, ignoring white space, escapes and member order.
 //!
 //! `serde_json` validates the document and decodes its strings. Its data model rounds numbers and drops repeated members, so this
 //! module walks the validated text itself.

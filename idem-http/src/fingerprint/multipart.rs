@@ -1,4 +1,4 @@
-//! Multipart bodies (RFC 2046, section 5.1.1) without their boundary.
+//! Canonicalizes multipart bodies (RFC 2046, section 5.1.1), ignoring their boundary.
 //!
 //! Form parsers such as `multer` drop repeated headers and misread parts without headers, which would make different bodies match.
 //! What they accept also changes between versions, while stored fingerprints must not. This module therefore parses parts itself.
@@ -35,7 +35,7 @@ fn write_parts(out: &mut Canonical, media_type: &MediaType, body: &[u8], depth: 
         None => split(&finder, body)?,
     };
     out.media_type(media_type, Some("boundary"));
-    // Lenient parsers find parts in the preamble and the epilogue, so both count.
+    // Lenient parsers find parts in the preamble and the epilogue, so both are part of the fingerprint.
     out.atom(b'(', preamble.trim_ascii());
     let (mut fields, mut is_form) = (Vec::new(), media_type.essence == "multipart/form-data");
     while !rest.starts_with(b"--") {
@@ -111,7 +111,8 @@ fn take_parsed(headers: &mut Vec<Header<'_>>, name: &str, parse: fn(&[u8]) -> Op
     Some(parsed)
 }
 
-/// A disposition has the grammar of a subtype with parameters, except that clients disagree on whether a backslash escapes.
+/// Parses a `Content-Disposition`, which has the grammar of a media subtype with parameters. Returns `None` if it contains a
+/// backslash, because clients disagree on whether that is an escape.
 fn parse_disposition(value: &[u8]) -> Option<MediaType> {
     if value.contains(&b'\\') { None } else { MediaType::parse(&[b"disposition/", value].concat()) }
 }

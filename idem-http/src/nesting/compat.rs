@@ -1,8 +1,8 @@
-//! Continues the nested requests of release 0.1.3. A request gets here only if its inner layer is a [`Twin`].
+//! Keeps nested layers compatible with the records of release 0.1.3. This module only applies if the inner layer is a [`Twin`].
 //!
-//! That release ran a twin in the outer record. It looks for the twin's own record under the outer claim, and again if the outer
-//! attempt number changes. So that both releases can run together, a twin leaves the outer claim in place, and each of its attempts
-//! counts in the outer record too.
+//! Release 0.1.3 stores a twin's requests in the outer layer's record. It looks for the twin's own record while it holds the
+//! outer claim, and again if the outer attempt number changes. So that both releases can run together, a twin leaves the outer
+//! claim in place, and each of its attempts counts in the outer record too.
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +20,8 @@ use crate::target::{Address, Received};
 /// An inner layer with its own record, but with the name, scope and key of the outer layer.
 pub(super) struct Twin {
     outer: Arc<Protection>,
-    /// The call for its own record, if it may have to continue an unfinished request of 0.1.3 in the outer one.
+    /// The call that writes the twin's own record. Set only if the twin may have to continue, in the outer record, a request that
+    /// release 0.1.3 left unfinished.
     home: Mutex<Option<Call>>,
 }
 
@@ -43,7 +44,7 @@ impl Twin {
         Ok(Self { outer: Arc::clone(outer), home: home.into() })
     }
 
-    /// Runs `handling` as the attempt of `own`, which is the twin's hold on either record.
+    /// Runs `handling` as the attempt of `own`, which is the twin's claim on either the outer record or its own.
     pub(super) async fn run<E>(
         &self,
         own: &Protection,
@@ -62,8 +63,9 @@ impl Twin {
         Ok(recorded)
     }
 
-    /// Whether the outer layer may have taken over a crash that `own` refuses, for a request that then never reached the twin.
-    /// An operator who frees the key resets the attempt number.
+    /// Whether an earlier attempt may have crashed although `own` has `OnCrash::Refuse`. That can go unnoticed if the
+    /// outer layer took the key over for a request that then never reached the twin. An operator who frees the key
+    /// resets the attempt number, so this is then `false`.
     fn may_follow_refused_crash(&self, own: &Protection) -> bool {
         let refuses = |layer: &Protection| layer.config.policy.get_on_crash() == OnCrash::Refuse;
         own.attempt.is_takeover() && own.attempt.number() > 1 && refuses(own) && !refuses(&self.outer)

@@ -15,8 +15,8 @@ impl Adapter<Sqlx> for PgConnection {
     }
 
     async fn query(&mut self, sql: &'static str, params: &[&[u8]]) -> Result<Vec<Vec<u8>>, PostgresError> {
-        // With its cache disabled, sqlx 0.8 still names statements, which leaks them and breaks behind pgbouncer. A
-        // connection does not expose that setting, so use the cache only once the application has.
+        // With its cache disabled, sqlx 0.8 still names statements, which leaks them and breaks behind pgbouncer. A connection
+        // does not expose that setting, so cache statements only if the application has already cached some.
         let cached = self.cached_statements_size() > 0;
         fetch(self, sql, params, cached).await
     }

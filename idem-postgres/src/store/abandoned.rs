@@ -1,4 +1,4 @@
-//! Limits the backends that the store leaves behind.
+//! Limits the number of Postgres backends that are stuck in writes which the store has abandoned.
 //!
 //! A commit that waits for a synchronous standby keeps its backend after the client disconnects, and cancelling it would
 //! expose an unreplicated write. Each write therefore holds an advisory lock on a unique tag. Once the budget is used up, the
@@ -13,14 +13,15 @@ use std::{error, fmt};
 use idem_core::store::StoreError;
 use tokio::time::Instant;
 
-/// Writes stop when this many have been abandoned. Those already in flight can add one pool's worth.
+/// The number of abandoned writes at which the store stops writing. Writes that are already in flight can exceed it, by
+/// at most the size of the pool.
 const BUDGET: usize = 4;
 
 /// How long to reject writes before querying the server again.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Returns those of the comma-separated tags `$1` that are still locked. A backend that only waits for its vanished client
-/// does not count, because new writes would not get stuck like it.
+/// Returns those of the comma-separated tags `$1` that are still locked. A backend that only waits for its vanished client does
+/// not count, because it is no sign that new writes would get stuck.
 pub(super) const RUNNING: &str = "
     SELECT convert_to(tag, 'UTF8') FROM unnest(string_to_array(encode($1, 'escape'), ',')) AS tag
     WHERE tag::bigint IN (
@@ -53,7 +54,7 @@ pub(super) enum Budget {
 
 impl Abandoned {
     pub(super) fn new() -> Self {
-        // The random start separates stores, and the shift keeps tags within a `bigint`.
+        // A random start keeps the tags of different stores apart, and the shift keeps them within a `bigint`.
         Self { next_tag: AtomicU64::new(RandomState::new().hash_one(0_u8) >> 2), state: Mutex::default() }
     }
 

@@ -20,8 +20,8 @@ pub(super) enum Priority {
     Renewal,
 }
 
-/// One FIFO queue per priority. A request passes its own queue and all higher ones, so a backlog at one priority puts at
-/// most one pool's worth of requests ahead of the next.
+/// One FIFO queue per priority. A request takes a permit from its own queue and from each higher one. However long the backlog at
+/// one priority is, a request of higher priority therefore waits behind at most as many of them as there are connections.
 #[derive(Debug)]
 pub(super) struct Admission([Arc<Semaphore>; 3]);
 
@@ -37,9 +37,11 @@ impl Admission {
         if priority != Priority::Claim {
             return Some(pass(queues).await);
         }
-        // The engine abandons a claim after half the timeout, and must then release it. Shedding it earlier is free.
+        // The engine abandons a claim after half the timeout, and must then release it. Shed the claim before that, while nothing
+        // has been sent that would need a release.
         let admitted = timeout(store_timeout * 2 / 5, async {
-            // Under overload, the claim at the front is about to be shed. The shorter limit leaves it time for the other queues.
+            // Under overload, a claim reaches the front of the first queue just before it times out. A shorter limit for that
+            // queue leaves it time to pass the others.
             let mut permits = timeout(store_timeout / 3, pass(&queues[..1])).await.ok()?;
             permits.extend(pass(&queues[1..]).await);
             Some(permits)

@@ -13,7 +13,8 @@ use super::admission::{Admission, Priority};
 use crate::drivers::pool::{Pooled, SqlxPool};
 use crate::error::PostgresError;
 
-/// The settings of `idem_swap`, for statements outside it. The idle timeout frees the locks of a client that vanishes.
+/// Starts a transaction with the same settings as `idem_swap`, for statements that don't use that function. The idle timeout
+/// frees the locks of a client that vanishes.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL enable_seqscan = off; SET LOCAL jit = off; \
     SET LOCAL lock_timeout = '100ms'; SET LOCAL idle_in_transaction_session_timeout = '10s'";
 
@@ -21,9 +22,10 @@ const READ_ONLY: &str = "25006";
 pub(super) const NO_PRIVILEGE: &str = "42501";
 const LOCK_TIMEOUT: &str = "55P03";
 const LOCK_BACKOFF: Duration = Duration::from_millis(100);
-/// The second retry covers a stale connection that was being returned while the idle ones were discarded.
+/// How many times a statement is retried on a new connection after reaching a read-only server. The second retry covers a stale
+/// connection that was being returned to the pool while the idle ones were discarded.
 const RECONNECTS: u32 = 2;
-/// Extra time to open a connection for later calls. Without it, a slow server would only ever see abandoned attempts.
+/// Extra time to open a connection for later calls. Without it, every attempt to connect to a slow server would be abandoned.
 const CONNECT_GRACE: Duration = Duration::from_secs(5);
 
 type Reply = Result<Vec<Vec<u8>>, StoreError>;
@@ -131,7 +133,7 @@ impl Connections {
     async fn dispatch(&self, statement: Statement, permits: Arc<[OwnedSemaphorePermit]>) -> Reply {
         let (caller, reply) = oneshot::channel();
         let connections = self.clone();
-        // The task outlives a cancelled caller, which therefore does not cost a healthy connection.
+        // Run in a separate task, so that cancelling the caller does not discard a healthy connection.
         tokio::spawn(async move {
             connections.serve(&statement, caller).await;
             drop(permits);
@@ -149,7 +151,7 @@ impl Connections {
         if !caller.is_closed() {
             match self.watch(self.run(&mut *connection, statement), true, &mut caller).await {
                 Some(Err(error)) if is_disconnect(&error) || error.sqlstate() == Some(READ_ONLY) => {
-                    // The other connections lead to the same server.
+                    // Discard the idle connections too, because they lead to the same server.
                     connection.discard();
                     self.pool.discard_idle();
                     let error = if is_disconnect(&error) {
@@ -210,7 +212,8 @@ impl Connections {
         match &rows {
             Ok(_) => connection.run("COMMIT").await?,
             Err(error) if is_disconnect(error) => {}
-            // Without a SQLSTATE, the error discards the connection, which may still be in the transaction.
+            // If the rollback fails, the connection may still be in the transaction. Omit the SQLSTATE, so that the
+            // connection is discarded.
             Err(_) => connection.run("ROLLBACK").await.map_err(|error| PostgresError::new(None, error))?,
         }
         rows

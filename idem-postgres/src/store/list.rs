@@ -16,7 +16,8 @@ const BLOCKS: &str = "
         / current_setting('block_size')::bigint)
     FROM pg_partition_tree('idem_records')";
 
-/// Omits results, which can be large: a header has 76 bytes, and one more byte reveals a corrupt one.
+/// Lists records without their results, which can be large. It reads the 76-byte header and one more byte, which is
+/// enough to detect a corrupt record.
 const LIST: &str = "
     SELECT int8send(length(convert_to(identity, 'UTF8'))) || convert_to(identity, 'UTF8')
         || int8send((extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint) || substr(record, 1, 77)

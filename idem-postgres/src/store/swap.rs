@@ -18,7 +18,7 @@ use super::connections::{Connections, Statement, sqlstate};
 use crate::error::warn_of_old_schema;
 use crate::row::{Fields, Row};
 
-/// `$6` is the [tag](Statement::tag).
+/// Calls `idem_swap`. `$6` is the [tag](Statement::tag).
 const FUNCTION: &str =
     "SELECT idem_swap($1, $2, $3, $4, $5) FROM pg_try_advisory_xact_lock_shared(encode($6, 'escape')::bigint)";
 
@@ -79,8 +79,8 @@ impl Swapper {
             Some(UpdateHint::Renew(record)) => (Expected::assumed(Some(record)), Priority::Renewal, None),
             Some(UpdateHint::Complete(record)) => (Expected::assumed(Some(record)), Priority::Normal, None),
             Some(_) => (Expected::assumed(None), Priority::Normal, None),
-            // A plain read lets operators inspect records on a replica, or with only the SELECT privilege. It queues
-            // with the claims because a fallback lookup makes one before each claim.
+            // A plain read lets operators inspect records on a replica, or with only the SELECT privilege. It queues with the
+            // claims because a fallback lookup makes such a read before each claim.
             None => {
                 let rows = connections.read_at(Priority::Claim, READ, &[identity.text()]).await?;
                 (Expected::found(Fields::first(rows))?, Priority::Normal, None)
@@ -106,7 +106,7 @@ impl Swapper {
                 ttl.to_string().into(),
             ];
             let mut fields = match self.swap(connections, params, priority).await {
-                // The actual row may call for no write, as in a replay.
+                // Writes are stalled, but the request may not need one, as in a replay. Read the actual row to find out.
                 Err(error) if expected.is_assumed && Stalled::caused(&error) => {
                     let rows = connections.read_at(priority, READ, &[identity.text()]).await?;
                     expected = Expected::found(Fields::first(rows))?;

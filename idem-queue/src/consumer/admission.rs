@@ -1,7 +1,8 @@
-//! Decides when received messages start, so that one that crashes the process does not take its neighbors with it.
+//! Decides when received messages start, so that a message that crashes the process does not get its neighbors dead-lettered.
 //!
-//! A crash counts against every message that the consumer held. A suspect therefore runs alone. If crashes continue, the
-//! consumer first returns every other message to the broker, so that only the suspect's count can reach the limit.
+//! A crash counts against every message that the consumer held. A message with repeated crashes is a *suspect*, and
+//! runs alone. If crashes continue, the consumer first requeues the other held messages, its *neighbors*, so that only
+//! the suspect's crash count can reach the limit.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,12 +12,12 @@ use tokio::time::Instant;
 use crate::history::History;
 use crate::source::Delivery;
 
-/// A single crash is usually a deploy or a host failure, and slows nothing down.
+/// The crash count from which a message runs alone. A single crash is usually caused by a deploy or a host failure.
 const RUNS_ALONE: u32 = 2;
 const IS_HELD_ALONE: u32 = 3;
 pub(super) const MAX_CRASHES: u32 = 5;
 
-/// Keeps a neighbor from being prefetched again while the suspect runs.
+/// The redelivery delay of a requeued neighbor, which keeps it from being prefetched again while the suspect runs.
 const NEIGHBOR_DELAY: Duration = Duration::from_secs(30);
 
 /// How long a suspect may hold up the consumer, both while it waits and while it runs. Lost connections count as crashes
@@ -25,7 +26,7 @@ fn patience(crashes: u32) -> Duration {
     Duration::from_secs(if crashes < IS_HELD_ALONE { 5 } else { 60 })
 }
 
-/// Keeps a message that has had no chance to run from reaching the limit through another message's crash.
+/// Caps the crash count of a message that had no chance to run, so that another message's crash cannot push it to the limit.
 pub(super) fn forgive(history: &mut History) {
     history.crashes = history.crashes.min(IS_HELD_ALONE);
 }
@@ -43,12 +44,13 @@ pub(super) struct Admission<R> {
     held: VecDeque<Delivery<R>>,
     /// The most messages that a source prefetches.
     concurrency: usize,
-    /// Whether there is no reason to look at prefetched messages before starting one.
+    /// Whether a message can start without first checking the source's prefetched messages for suspects.
     is_drained: bool,
-    /// When the running suspect stops being alone.
+    /// When other messages may start again, even if the suspect is still running.
     alone_until: Option<Instant>,
     waiting_since: Option<Instant>,
-    /// How many running handlers have outlasted the patience of a suspect with how many crashes.
+    /// The number of handlers that were still running when a suspect stopped waiting for them, and that suspect's crash count.
+    /// Suspects with no more crashes than that do not wait for these handlers again.
     slow: (usize, u32),
 }
 
@@ -108,7 +110,8 @@ impl<R> Admission<R> {
         if is_stopping && (is_suspect || must_wait) {
             return self.held.pop_front().map_or(Step::Wait, |delivery| Step::HandBack(delivery, Duration::ZERO));
         }
-        // The source may have prefetched a likelier culprit, which must not sit through another crash.
+        // The source may have prefetched a message with more crashes. Fetch it first, so that another crash does not
+        // count against it while it waits.
         if !self.is_drained && !is_suspect_running && !is_stopping {
             return Step::Drain;
         }
@@ -116,7 +119,8 @@ impl<R> Admission<R> {
             && crashes >= IS_HELD_ALONE
             && let Some(mut neighbor) = self.held.remove(1)
         {
-            // Neighbors return together. With a higher count, each would send all the others away again.
+            // Cap the neighbor's crash count below `IS_HELD_ALONE`. These messages are redelivered together, and each would
+            // otherwise force the consumer to requeue all the others.
             neighbor.history.crashes = neighbor.history.crashes.min(RUNS_ALONE);
             return Step::HandBack(neighbor, NEIGHBOR_DELAY);
         }

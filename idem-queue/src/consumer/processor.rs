@@ -37,7 +37,7 @@ pub(super) struct Processor<'a, S, E> {
     pub(super) handler_timeout: Option<Duration>,
     pub(super) hook: Option<&'a Hook>,
     pub(super) flow: Mutex<Flow>,
-    /// The reasons of dead letters whose write failed. The history carries only the code.
+    /// The full reasons of dead letters that could not be written. A message's history carries only the reason code.
     pub(super) unwritten: Mutex<HashMap<u64, Reason>>,
     pub(super) instruments: Instruments,
     pub(super) oldest: Arc<Oldest>,
@@ -61,7 +61,7 @@ impl<S: Source, E> Processor<'_, S, E> {
         lock(&self.flow)
     }
 
-    /// Runs the synchronous part of the handler, unless the message's history already decides.
+    /// Runs the synchronous part of the handler, unless the message's history already determines the outcome.
     pub(super) fn start<H: Handler>(&self, handler: &mut H, delivery: &Delivery<S::Receipt>) -> Work<H::Future> {
         if let Some(code) = delivery.history.verdict {
             let key = self.unwritten_key(delivery);
@@ -130,7 +130,7 @@ impl<S: Source, E> Processor<'_, S, E> {
                 Disposition::Retry(self.rules.next_delay(history))
             }
             Verdict::Failure(_) | Verdict::Transient(_) => {
-                // Unlike after a conflict or an outage, the body has run without crashing.
+                // Reset the crash count, because the body has run without crashing. A conflict or an outage would not prove that.
                 history.crashes = 0;
                 match self.rules.apply(verdict, history) {
                     Disposition::Retry(delay) => Disposition::Retry(flow.spend(delay, self.rules.backoff.max)),
@@ -159,7 +159,7 @@ impl<S: Source, E> Processor<'_, S, E> {
     fn remember(&self, delivery: &Delivery<S::Receipt>, reason: Reason) {
         let key = self.unwritten_key(delivery);
         let mut unwritten = lock(&self.unwritten);
-        // Entries stay behind when another consumer receives the retry.
+        // Bound the map, because an entry is never removed if another consumer receives the retry.
         if unwritten.len() >= MAX_UNWRITTEN {
             unwritten.clear();
         }
@@ -178,8 +178,8 @@ impl<S: Source, E> Processor<'_, S, E> {
         }
     }
 
-    /// Extends the deliveries that are waiting to start, one interval after `last`. Otherwise, another consumer would
-    /// receive them and count a crash.
+    /// Extends the visibility timeout of the deliveries that are waiting to start, one interval after `last`. Otherwise, another
+    /// consumer would receive them and count a crash.
     pub(super) async fn extend_held(&self, admission: &Admission<S::Receipt>, last: Instant) {
         let due = self.source.extend_interval().and_then(|interval| last.checked_add(interval));
         let Some(due) = due else { return pending().await };
@@ -218,7 +218,8 @@ impl<S: Source, E> Processor<'_, S, E> {
                 }
             },
             Disposition::Stop(error) => {
-                // Abandoning the delivery would let a restart loop exhaust the broker's own delivery limit.
+                // Requeue the message explicitly. If it were left unsettled, a restart loop could exhaust the broker's
+                // own delivery limit.
                 self.source.retry(delivery, Duration::ZERO).await?;
                 Err(QueueError::Engine(error))
             }

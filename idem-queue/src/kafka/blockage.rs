@@ -7,11 +7,11 @@ use tokio::time::Instant;
 
 use crate::ages::oldest_handler;
 
-/// Conflicts and short outages end sooner than this.
+/// How long a partition is blocked before the first warning. Conflicts and short outages end sooner than this.
 const FIRST_WARNING: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Counts as one running handler, so the alert for stuck handlers covers it.
+/// A partition that is blocked by a retried record. It counts as one running handler, so the alert for stuck handlers covers it.
 pub(super) struct Blockage {
     _running: Running,
     since: Instant,

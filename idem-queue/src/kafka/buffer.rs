@@ -1,8 +1,9 @@
 //! The records that a partition has received, and when to stop fetching more.
 //!
 //! Pausing a partition discards what librdkafka has prefetched, and resuming it takes up to a second. A partition is
-//! therefore paused only if it is stuck or has enough work to cover that delay. A faster one borrows from a reserve that all
-//! partitions share. When that is used up, the poller stops reading, and librdkafka's own limit stops the fetches.
+//! therefore paused only if it is stuck or has enough work to cover that delay. A partition that drains faster keeps
+//! fetching, into a memory reserve that all partitions share. When the reserve is used up, the poller stops reading,
+//! and librdkafka's own limit stops the fetches.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,10 +12,10 @@ use tokio::time::Instant;
 
 use super::record::Record;
 
-/// What a partition may always buffer.
+/// The number of bytes that a partition may buffer without using the shared reserve.
 const OWN_BYTES: usize = 2 << 20;
 const RESERVE_BYTES: usize = 64 << 20;
-/// A partition is paused with this much work buffered, and resumed at half of it.
+/// A partition is paused when its buffered records would take this long to handle, and resumed at half of that time.
 const MAX_WORK: Duration = Duration::from_secs(2);
 /// A partition is stuck if its first record has not been acknowledged for this long.
 const STUCK_AFTER: Duration = Duration::from_millis(500);
@@ -27,9 +28,9 @@ pub(super) struct Buffer {
     records: VecDeque<(i64, Record)>,
     bytes: usize,
     is_paused: bool,
-    /// When the first record became the first.
+    /// When the first record reached the front of the buffer.
     front_since: Option<Instant>,
-    /// A moving average of how long a record stays the first.
+    /// A moving average of how long each record stays at the front of the buffer.
     pace: Duration,
 }
 
@@ -51,7 +52,7 @@ impl Buffer {
         self.front_since = self.front().map(|_| Instant::now());
     }
 
-    /// Decides whether the partition must be paused, and returns the answer if it has changed.
+    /// Decides whether the partition must be paused, and returns the new state if it has changed.
     pub(super) fn regulate(&mut self) -> Option<bool> {
         let (bytes, work) = if self.is_paused { (OWN_BYTES / 2, MAX_WORK / 2) } else { (OWN_BYTES, MAX_WORK) };
         let must_pause = self.bytes >= bytes && self.work() > work;

@@ -1,9 +1,9 @@
 //! Counts crashes in the metadata of committed offsets, because Kafka has no delivery count.
 //!
-//! A *watched* record is committed with one more crash before its handler starts, and again when it is settled. That
-//! costs two round trips, so normally only the first record of an assignment is watched, and the next automatic commit
-//! erases the metadata. A new owner that still finds metadata may be in a crash loop, and watches every record for a
-//! while.
+//! Before the handler of a *watched* record starts, the record's offset is committed with a crash count that is one higher. A
+//! second commit withdraws that crash when the record is settled. That costs two round trips, so normally only the first record
+//! of an assignment is watched, and the next automatic commit erases the metadata. A new owner that still finds metadata may be
+//! in a crash loop, and watches every record for a while.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::history::unix_millis;
 use crate::source::Delivery;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The default retention, after which a record that is delivered again runs again.
+/// One day, which is the default retention. A record that is redelivered later than this runs again.
 const DAY_MILLIS: u64 = 24 * 3600 * 1000;
 
 /// Restores what the partition's previous owner committed, and counts a watched delivery as a crash in advance.
@@ -79,7 +79,7 @@ async fn commit<C: ClientContext + 'static>(client: &Arc<Client<C>>, receipt: &R
     }
 }
 
-/// Runs a blocking request. A failure only makes a count inexact, so it does not hold up the record.
+/// Runs a blocking request. A failed request only makes a crash count inexact, so it does not hold up the record.
 async fn request<C: ClientContext + 'static, T: Send + 'static>(
     client: &Arc<Client<C>>,
     request: impl FnOnce(&Client<C>) -> KafkaResult<T> + Send + 'static,

@@ -1,7 +1,7 @@
 //! Keeps the consumer's blocking calls away from the runtime.
 //!
-//! They may never return while the cluster is unreachable. A runtime waits for `spawn_blocking` tasks when it shuts
-//! down, so these calls run on detached threads, which let the process exit.
+//! These calls may never return while the cluster is unreachable. A runtime waits for `spawn_blocking` tasks when it shuts down,
+//! so these calls run on detached threads, which let the process exit.
 
 use std::ops::Deref;
 use std::thread;
@@ -12,9 +12,9 @@ use tokio::sync::{oneshot, watch};
 
 use super::context::Context;
 
-/// Changes when the source closes, which then waits until each of its clients has dropped its copy.
+/// Held by each client of a source. When the source closes, it signals this channel and waits until every receiver is dropped.
 ///
-/// librdkafka's threads use OpenSSL even without TLS, and can crash if the process exits under them.
+/// librdkafka's threads use OpenSSL even without TLS, and can crash if the process exits while they are running.
 pub(super) type Open = watch::Receiver<()>;
 
 /// A consumer that commits the stored offsets and leaves the group in the background when it is dropped.

@@ -18,7 +18,7 @@ const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Context<C> {
     user: Arc<C>,
     pub(super) shared: Arc<Shared>,
-    /// The redrive topic, if `auto.offset.reset` would skip the copies that were written before its first commit.
+    /// Set to the redrive topic if `auto.offset.reset` would skip the records that were redriven before the group's first commit.
     pub(super) rewound_topic: Option<String>,
 }
 
@@ -27,7 +27,7 @@ impl<C: ClientContext> Context<C> {
         Self { user: Arc::clone(user), shared: Arc::default(), rewound_topic: None }
     }
 
-    /// Starts the partitions of the redrive topic that have no committed offset at their first record.
+    /// Rewinds each partition of the redrive topic to its first record, unless it has a committed offset.
     fn rewind(&self, consumer: &BaseConsumer<Self>, assigned: &TopicPartitionList) -> KafkaResult<()> {
         let Some(topic) = &self.rewound_topic else { return Ok(()) };
         if assigned.elements_for_topic(topic).is_empty() {
@@ -57,7 +57,7 @@ impl<C: ClientContext> ClientContext for Context<C> {
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
-        // A redrive asks for this event, which the default context would log as an error.
+        // A redrive enables end-of-partition events, which the default context would log as errors.
         if error.rdkafka_error_code() != Some(RDKafkaErrorCode::PartitionEOF) {
             self.user.error(error, reason);
         }
@@ -88,7 +88,7 @@ impl<C: ClientContext> ConsumerContext for Context<C> {
             let queued = handover.to_list(&partition).and_then(|list| consumer.commit(&list, CommitMode::Async));
             self.commit_callback(queued, revoked);
         }
-        // A partition would otherwise still be paused when it is assigned again.
+        // Resume the revoked partitions, or they would still be paused when they are assigned again.
         if let Err(error) = consumer.resume(revoked) {
             self.shared.lock().fatal = Some(error);
         }

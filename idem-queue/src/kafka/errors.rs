@@ -9,7 +9,8 @@ pub(super) fn is_fatal(error: &KafkaError) -> bool {
             | KafkaError::MessageConsumption(
                 Code::Fatal
                     | Code::AutoOffsetReset
-                    // librdkafka can skip a batch that it cannot decode, and a later offset would commit past it.
+                    // librdkafka can skip a batch that it cannot decode, and committing a later offset would then lose
+                    // that batch.
                     | Code::BadCompression
                     | Code::BadMessage
                     | Code::NotImplemented
@@ -17,8 +18,9 @@ pub(super) fn is_fatal(error: &KafkaError) -> bool {
     )
 }
 
-/// These mean a wrong configuration at startup. Later they mean a failed token refresh, a credential rotation or a
-/// broker with stale metadata, and librdkafka keeps retrying.
+/// Returns whether `error` reports a failed login, a missing permission or a missing topic. At startup, that means a
+/// wrong configuration. Later it means a failed token refresh, a credential rotation or a broker with stale metadata,
+/// and librdkafka keeps retrying.
 pub(super) fn is_access_error(error: &KafkaError) -> bool {
     matches!(
         error,

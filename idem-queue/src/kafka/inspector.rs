@@ -19,10 +19,11 @@ use super::route::Route;
 use super::settings;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Also the shortest attempt. A refusal often arrives only as an event, which is handled between two attempts.
+/// The interval between attempts, and the shortest timeout of one attempt. A refusal from the broker often arrives only as an
+/// event, and events are handled between attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A source cannot close during a check of its dead-letter topic.
+/// Kept short, because a source cannot close while it is checking its dead-letter topic.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -43,7 +44,7 @@ impl<C: ClientContext + 'static> Inspector<C> {
             .set("auto.offset.reset", "earliest")
             .set("enable.auto.commit", "false")
             .set("enable.partition.eof", "true")
-            // Every other request waits behind a fetch, which finds nothing at the end of a partition.
+            // Keep fetches short. A fetch at the end of a partition waits for new records, and delays every other request.
             .set("fetch.wait.max.ms", "10");
         if let Some(group) = group {
             config.set("group.id", group);
@@ -84,12 +85,13 @@ impl<C: ClientContext + 'static> Inspector<C> {
         })
     }
 
-    /// Returns `None` if the broker does not say, usually because the user lacks the `DescribeConfigs` permission.
+    /// Returns whether `topic` is compacted, or `None` if the broker does not say, usually because the user lacks the
+    /// `DescribeConfigs` permission.
     pub(super) async fn is_compacted(&self, topic: &str) -> Option<bool> {
         let admin: AdminClient<_> = self.config.create_with_context(Context::new(&self.context)).ok()?;
         let options = AdminOptions::new().request_timeout(Some(DESCRIBE_TIMEOUT));
         let described = admin.describe_configs(&[ResourceSpecifier::Topic(topic)], &options).await;
-        // rdkafka reports a refusal as a topic without settings.
+        // rdkafka reports a denied request as a topic without settings.
         Some(described.ok()?.pop()?.ok()?.get("cleanup.policy")?.value.as_ref()?.contains("compact"))
     }
 
@@ -120,7 +122,7 @@ impl<C: ClientContext + 'static> Inspector<C> {
 
     /// Returns whether an error from a poll ends the request.
     pub(super) fn is_final(&self, error: &KafkaError) -> bool {
-        // A token endpoint that is down looks the same as wrong credentials.
+        // An outage of the OAuth token endpoint looks the same as wrong credentials.
         let is_login = error.rdkafka_error_code() == Some(RDKafkaErrorCode::Authentication);
         is_fatal(error) || (is_access_error(error) && !(is_login && settings::uses_oauth(&self.config)))
     }
@@ -147,7 +149,7 @@ pub(super) async fn check_dead_topic<C: ClientContext + 'static>(
         let (config, context, name, runtime) = (config.clone(), Arc::clone(&context), topic.clone(), Handle::current());
         let open = open.clone();
         let check = detach(move || {
-            // Declared first, so that it is dropped after the clients.
+            // `open` is declared first, so that it is dropped after the clients.
             let mut open = open;
             let inspector = Inspector { timeout: CHECK_TIMEOUT, ..Inspector::new(&config, &context, None)? };
             inspector.partitions(&name)?;

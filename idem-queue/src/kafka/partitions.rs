@@ -16,7 +16,7 @@ use super::record::Record;
 use crate::history::History;
 use crate::source::Delivery;
 
-/// After a possible crash, crashes are counted for every record for this long.
+/// How long every record of a partition is watched after its previous owner may have crashed.
 const WATCH_PERIOD: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -86,14 +86,15 @@ pub(super) struct Partitions {
 #[derive(Default)]
 struct Partition {
     buffer: Buffer,
-    /// Identifies the latest delivery. A result from before a rebalance never matches it.
+    /// Identifies the latest delivery. A receipt from before a rebalance never has this ticket.
     ticket: u64,
     is_busy: bool,
     history: History,
     retry_at: Option<Instant>,
     /// Set from the first record's first retry until it is acknowledged.
     blockage: Option<Blockage>,
-    /// Records are watched until then. `None` until the assignment's first record is delivered to a handler.
+    /// The end of the period in which every record is watched. `None` until the assignment's first record is delivered
+    /// to a handler.
     watch_until: Option<Instant>,
     /// What to commit if the partition is revoked before a watched record is acknowledged.
     handover: Option<Checkpoint>,
@@ -131,12 +132,12 @@ impl Partitions {
         self.assigned.get(partition).is_none_or(|partition| partition.buffer.front().is_none())
     }
 
-    /// Returns the checkpoint that withdraws a crash which was counted in advance.
+    /// Removes a revoked partition. If a crash was counted in advance for its record, returns the checkpoint that withdraws it.
     pub(super) fn revoke(&mut self, partition: &PartitionId) -> Option<Checkpoint> {
         self.assigned.remove(partition)?.handover
     }
 
-    /// Leaves the unsettled deliveries counted as crashes.
+    /// Drops all partitions without committing, so that unsettled deliveries stay counted as crashes.
     pub(super) fn abandon(&mut self) {
         self.assigned.clear();
     }

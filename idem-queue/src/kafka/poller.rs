@@ -26,12 +26,13 @@ use crate::error::QueueError;
 
 const REGULATE_INTERVAL: Duration = Duration::from_millis(50);
 const POSITION_INTERVAL: Duration = Duration::from_millis(500);
-/// Startup ends with the first record, or this long after joining the group, since only a fetch checks read access.
+/// How long after joining the group an access error still stops the consumer, unless a record has arrived. Joining alone does not
+/// prove read access, because only a fetch checks it.
 const STARTUP_PERIOD: Duration = Duration::from_secs(10);
-/// During an outage, librdkafka reports the same error many times per second.
+/// Limits how often an error is logged. During an outage, librdkafka reports the same error many times per second.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// The client cannot close during a check.
+/// Kept short, because the client cannot close while it is checking its topics.
 const TOPIC_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Owns the client. Dropping the poller closes the client in the background.
@@ -42,7 +43,7 @@ pub(super) struct Poller<C: ClientContext + 'static> {
 }
 
 impl<C: ClientContext + 'static> Poller<C> {
-    /// `check` runs concurrently with the first polls.
+    /// Starts the polling task. `check` runs concurrently with the first polls.
     pub(super) fn spawn<F: Future<Output = ()> + Send + 'static>(
         consumer: StreamConsumer<Context<C>>,
         route: Route,
@@ -81,7 +82,7 @@ impl<C: ClientContext + 'static> Poller<C> {
 async fn poll<C: ClientContext + 'static>(client: &Client<C>, topic: &str, uses_oauth: bool) -> KafkaResult<()> {
     let shared = &client.context().shared;
     let is_misconfigured = |error: &KafkaError| {
-        // A token endpoint that is down looks the same as wrong credentials.
+        // An outage of the OAuth token endpoint looks the same as wrong credentials.
         let may_be_outage = uses_oauth && error.rdkafka_error_code() == Some(RDKafkaErrorCode::Authentication);
         is_access_error(error)
             && !may_be_outage
@@ -131,14 +132,14 @@ fn store_idle_positions<C: ClientContext + 'static>(client: &Client<C>) {
         let partition = PartitionId::new(position.topic(), position.partition());
         if matches!(position.offset(), Offset::Offset(_)) && partitions.is_idle(&partition) {
             let mut list = partition.to_list();
-            // This fails only during a rebalance, and the new owner then does the same.
+            // This fails only during a rebalance, after which the partition's new owner stores the position itself.
             let _ = list.set_all_offsets(position.offset()).and_then(|()| client.store_offsets(&list));
         }
     }
 }
 
-/// Makes up for what librdkafka omits with `group.protocol=consumer`: it reports neither a missing topic nor an empty
-/// first assignment.
+/// Checks the topics periodically, because with `group.protocol=consumer`, librdkafka reports neither a missing topic
+/// nor an empty first assignment.
 async fn check_topics<C: ClientContext + 'static>(client: &Arc<Client<C>>, route: &Route) -> Infallible {
     loop {
         for topic in route.subscription() {

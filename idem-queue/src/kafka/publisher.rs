@@ -71,7 +71,7 @@ impl<C: ClientContext + 'static> KafkaPublisher<C> {
         {
             tracing::warn!(%error, "the Kafka producer has failed; replacing it");
             let failed = std::mem::replace(&mut *producer, create().map_err(QueueError::client)?);
-            // Dropping a producer joins its threads.
+            // Dropping a producer blocks until its threads have exited.
             tokio::task::spawn_blocking(move || drop(failed));
         }
         Ok(producer.clone())
@@ -81,7 +81,8 @@ impl<C: ClientContext + 'static> KafkaPublisher<C> {
         check_topic(topic)?;
         let (producer, mut reports, mut keys) = (self.producer()?, Vec::new(), HashSet::new());
         for record in records {
-            // Even an idempotent producer goes on to write the records behind one that the broker has rejected.
+            // Wait for the previous record with this key, because even an idempotent producer goes on to write the
+            // records that follow a rejected one.
             if record.key.as_deref().is_some_and(|key| keys.contains(key)) {
                 confirm(&mut reports).await?;
                 keys.clear();

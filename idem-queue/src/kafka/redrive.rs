@@ -29,7 +29,7 @@ use crate::redrive::{Redrive, RedriveReport, Selection};
 use backlog::Backlog;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The limits of a batch, which is the most that an exit of the process can duplicate.
+/// The size limits of a batch. If the process exits during a redrive, at most one batch is duplicated.
 const BATCH_RECORDS: usize = 128;
 const BATCH_BYTES: usize = 4 << 20;
 
@@ -65,9 +65,11 @@ impl<C: ClientContext + 'static> Kafka<C> {
         self.copy_back(Selection::new(redrive)?, true).await
     }
 
-    /// Copies up to `limit` of this group's dead letters of any reason and age back, and returns how many it copied.
+    /// Copies up to `limit` of this group's dead letters back to the group, whatever their reason and age, and returns
+    /// how many it copied.
     ///
-    /// It writes no markers, so it copies them again once Kafka has expired its offsets, by default after seven days.
+    /// This method writes no marker records, so it copies the same dead letters again once Kafka has expired the redrive's
+    /// offsets, by default after seven days.
     #[deprecated(since = "0.1.4", note = "use `redrive_with`, which selects dead letters by reason and age")]
     pub async fn redrive(&self, limit: usize) -> Result<usize, QueueError> {
         Ok(self.copy_back(Selection::everything(limit), false).await?.total_selected())
@@ -163,7 +165,8 @@ impl<C: ClientContext + 'static> Run<C> {
         selection: &mut Selection,
     ) -> Result<(), QueueError> {
         let Some(span) = backlog.span() else { return Ok(()) };
-        // The first copy goes alone, so that a user who cannot record progress duplicates only that one.
+        // The first batch has a single record, so that only one is duplicated if the user lacks the permission to
+        // record progress.
         let (mut batch, mut bytes, mut limit) = (Vec::new(), 0, 1);
         let scanned = self.scan(backlog.partition, Offset::Offset(span.start), span.end, |dead| {
             if let Some(waiting) = backlog.waiting.get(&dead.offset())
@@ -256,7 +259,7 @@ impl<C: ClientContext + 'static> Run<C> {
         Ok(list)
     }
 
-    /// Adds the name of the redrive group or the dead-letter topic to an error of the reader.
+    /// Adds the name of the redrive group or the dead-letter topic to an error from reading the dead letters.
     fn name(&self, error: KafkaError) -> QueueError {
         if error.rdkafka_error_code() == Some(RDKafkaErrorCode::GroupAuthorizationFailed) {
             QueueError::client(error).about("group", &self.route.redrive_group())

@@ -1,4 +1,5 @@
-//! Addresses dead letters and redriven records, since every group on a topic reads all of its records.
+//! Marks dead letters and redriven records with the group that they belong to, since every group on a topic reads all
+//! of its records.
 
 use std::iter;
 use std::ops::Range;
@@ -15,10 +16,10 @@ use crate::source::Delivery;
 
 const GROUP_HEADER: &str = "idem-dead-group";
 const ORIGIN_HEADER: &str = "idem-dead-origin";
-/// A group has one redrive offset per dead-letter partition, even if several of its topics share that partition. A
-/// redrive therefore cannot skip the dead letters of those topics, and has to know where they belong.
+/// Holds the topic that a dead letter is redriven to. Several topics of one group can share a dead-letter partition, which has
+/// only one redrive offset. A redrive therefore cannot skip the other topics' dead letters, and has to know where each belongs.
 const RETURN_HEADER: &str = "idem-dead-redrive-topic";
-/// Holds the `<start>..<end>` of a marker.
+/// Holds the range of offsets that a marker record covers, as `<start>..<end>`.
 const MARKER_HEADER: &str = "idem-dead-redriven";
 
 /// The group and the topics of a source.
@@ -75,7 +76,7 @@ impl Route {
 
     /// Returns the record that redrives a dead letter to `topic`.
     pub(super) fn redriven(&self, mut dead: Record, topic: &str, letter: Letter) -> Record {
-        // The original's producer may use another partitioner, as Java clients do by default.
+        // Reuse the original partition, because the record's producer may use another partitioner, as Java clients do by default.
         let origin = dead.header(ORIGIN_HEADER).and_then(|origin| origin.strip_prefix(topic)?.strip_prefix('/'));
         dead.partition = origin.and_then(|origin| origin.split_once('/')?.0.parse().ok());
         let recipient = format!("{topic}/{}", self.group);
@@ -85,10 +86,10 @@ impl Route {
         ])
     }
 
-    /// Returns the record which says that no dead letter of this group is waiting at these offsets.
+    /// Returns a marker record, which says that no dead letter of this group is waiting at these offsets.
     ///
-    /// It belongs to the redrive group, so consumers and redrives that don't know about markers skip it. Its key lets
-    /// compaction keep only the widest range.
+    /// The marker is addressed to the redrive group, so consumers and redrives that don't know about markers skip it. Its key
+    /// lets compaction keep only the widest range.
     pub(super) fn marker(&self, partition: i32, offsets: &Range<i64>) -> Record {
         let group = self.redrive_group();
         let mut marker = Record::from_message(&Message::default().with_key(format!("{group}/{}", offsets.start)));
@@ -105,7 +106,8 @@ impl Route {
         (record.header(GROUP_HEADER)? == self.redrive_group()).then_some(start.parse().ok()?..end.parse().ok()?)
     }
 
-    /// A header that an application has forwarded to a different topic does not apply there.
+    /// Returns whether the record was redriven for another group. The header is ignored if an application has forwarded
+    /// the record to a different topic.
     pub(super) fn is_for_another_group(&self, receipt: &Receipt) -> bool {
         let recipient = receipt.record.header(RECIPIENT_HEADER).and_then(|recipient| recipient.split_once('/'));
         recipient.is_some_and(|(topic, group)| topic == &*receipt.partition.topic && group != self.group)

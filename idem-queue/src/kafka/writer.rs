@@ -1,4 +1,4 @@
-//! Writes dead letters and their copies, which must fit wherever the original did.
+//! Writes dead letters and their redriven copies, which must not be too large for a broker that accepted the original.
 
 use std::slice;
 use std::sync::Arc;
@@ -14,9 +14,10 @@ use super::record::Record;
 use crate::error::QueueError;
 
 const CODEC: &str = "compression.codec";
-/// Every build of librdkafka can read and write it.
+/// Every build of librdkafka can read and write this codec.
 const DEFAULT_CODEC: &str = "lz4";
-/// These compress better, so the original's producer may have needed one. They are optional features of librdkafka.
+/// Tried if a record is too large with the default codec, since its original producer may have needed one of these. They are
+/// optional features of librdkafka.
 const STRONGER_CODECS: [&str; 2] = ["gzip", "zstd"];
 
 pub(super) struct Writer<C: ClientContext + 'static> {
@@ -29,7 +30,7 @@ impl<C: ClientContext + 'static> Writer<C> {
     pub(super) fn new(config: &ClientConfig, context: &Arc<C>) -> Result<Self, QueueError> {
         let mut config = config.clone();
         if config.get("message.max.bytes").is_none() {
-            // Leave the limit to the broker. A record that the client refuses to dead-letter blocks its partition.
+            // Leave the size limit to the broker. A record that the client refuses to dead-letter blocks its partition.
             config.set("message.max.bytes", "1000000000");
         }
         Ok(Self { publisher: publisher(&config, context, DEFAULT_CODEC)?, config, context: Arc::clone(context) })
@@ -45,7 +46,7 @@ impl<C: ClientContext + 'static> Writer<C> {
                 && let Ok(stronger) = publisher(&self.config, &self.context, codec)
             {
                 result = stronger.send(topic, records).await;
-                // Dropping a producer joins its threads.
+                // Dropping a producer blocks until its threads have exited.
                 drop(detach(move || drop(stronger)));
             }
         }

@@ -17,20 +17,21 @@ use super::rows::{self, OrderKey, Row};
 
 pub(super) const MAX_ROWS: usize = 100;
 const MAX_BYTES: i64 = 1 << 20;
-/// A long plan is replaced after this time, so that it includes the retries that have become due.
+/// A plan that still has rows is replaced after this time, so that it includes the retries that have become due.
 const LIFETIME: Duration = Duration::from_secs(1);
-/// The pause between scans, as a multiple of their duration.
+/// The pause between scans, as a multiple of a scan's duration.
 const SCAN_PAUSE: f64 = 5.0;
 
-/// Returns the first ids, or null if any row is postponed. Ids commit out of order, so it starts at the beginning.
+/// Returns the lowest ids, or null if any row is postponed. Rows can commit out of id order, so the query always starts
+/// at the beginning of the table.
 const FIRST: &str = "
     SELECT CASE WHEN (SELECT max(retry_at) FROM idem_outbox) = '-infinity'
                 THEN ARRAY(SELECT id FROM idem_outbox ORDER BY id LIMIT 1000) END";
-/// Returns the new rows that nothing blocks, the retries that are due, and the duration. `$1` lists locked rows.
+/// Returns the new rows that nothing blocks, the retries that are due, and the query's own duration. `$1` lists locked rows.
 ///
-/// Retries with few failures go first, and destinations take turns, so that undeliverable rows don't delay the others.
-/// Ties go to the latest failure. Rows that have reached the longest backoff rank the same and wait in order, or those
-/// that outlasted an outage would starve.
+/// Retries with few failures go first, and destinations take turns, so that undeliverable rows don't delay the others. Ties go to
+/// the latest failure. Rows that have reached the longest backoff share one rank and are ordered by due time. Otherwise, rows
+/// that failed throughout an outage would starve.
 const SCAN: &str = "
     WITH heads AS MATERIALIZED (
         SELECT DISTINCT ON (key, destination) key, destination, id, retry_at, failures FROM idem_outbox
@@ -49,10 +50,11 @@ const SCAN: &str = "
                           CASE WHEN rank < 7 THEN due END DESC, due, id
                  LIMIT 100000),
            extract(epoch FROM clock_timestamp() - statement_timestamp())::float8";
-/// An outbox is usually empty when it is analyzed, so the planner would choose a quadratic join.
+/// Disables nested loops. The outbox is usually empty when Postgres analyzes it, so the planner would otherwise choose
+/// a quadratic join.
 const SCAN_SETTINGS: &str = "SET LOCAL enable_nestloop = off; SET LOCAL jit = off";
 
-/// New rows and retries never share a round, so a row that is known to fail cannot fail new ones.
+/// New rows and retries never share a round, so a row that is known to fail cannot cause new rows to fail with it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {
     New,
@@ -63,7 +65,7 @@ pub(super) enum Lane {
 pub(super) struct Plan {
     lanes: [VecDeque<i64>; 2],
     blocked: HashSet<OrderKey>,
-    /// Rows that another transaction has locked. The next plan skips the rows behind them.
+    /// Rows that another transaction has locked. The next plan skips the later rows of their keys.
     locked: Vec<i64>,
     made_at: Option<Instant>,
     pause: Duration,

@@ -16,7 +16,7 @@ use crate::error::QueueError;
 use crate::source::Publisher;
 
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
-/// No publish starts later than this, so that the round ends before its transaction times out.
+/// No publish starts later than this into a round, so that the round ends before its transaction times out.
 const LAST_START: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -49,8 +49,8 @@ pub(super) async fn publish(publisher: &impl Publisher, mut rows: Vec<Row>) -> R
     report
 }
 
-/// Takes the first row of each key, and groups them by destination. A row that has failed is published
-/// alone, so that it cannot fail others again.
+/// Takes the first row of each key, and groups them by destination. A row that has failed is published alone, so that it cannot
+/// make a whole batch fail again.
 fn take_batches(rows: &mut Vec<Row>) -> Vec<Vec<Row>> {
     let mut keys = HashSet::new();
     let mut batches = BTreeMap::<_, Vec<_>>::new();

@@ -19,7 +19,7 @@ use crate::source::Publisher;
 
 /// Limits a whole round, in case the database stops responding.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
-/// Applies while the database or the broker is down. Each row also has its own backoff.
+/// The relay's backoff while the database or the broker is down. Each row also has its own backoff.
 const OUTAGE_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(100), max: Duration::from_secs(2) };
 
 /// Elects one relay per table; the lock's first key is "idem" in ASCII. The timeout outlasts a publish, and releases
@@ -80,7 +80,8 @@ enum Round {
 struct Retries {
     not_before: Instant,
     failed_rounds: u32,
-    /// Starts at one and doubles, or a row that closes the publisher would fail the same rows after every restart.
+    /// The most rows to retry in one round. It starts at one and doubles. Otherwise, a row that closes the publisher would take
+    /// the same rows down with it after every restart.
     max_rows: usize,
 }
 
@@ -149,7 +150,7 @@ impl<P: Publisher> Relay<P> {
                     (Duration::ZERO, 0)
                 }
                 Round::Failed(error) => {
-                    // The plan has moved past rows that may still be unpublished.
+                    // Discard the plan, because it has moved past rows that may still be unpublished.
                     plan = Plan::default();
                     tracing::warn!(%error, "the outbox relay's transaction failed and will be retried");
                     (OUTAGE_BACKOFF.delay(failures), failures.saturating_add(1))

@@ -15,7 +15,7 @@ const STATES: &str = "
             FROM unnest(header_names, header_values) header (name, value))
            + octet_length(payload) + coalesce(octet_length(key), 0)
     FROM idem_outbox WHERE id = ANY ($1)";
-/// sqlx only decodes arrays that start at index 1, as a slice does.
+/// Locks and reads rows. The `[:]` slices make each array start at index 1, because sqlx cannot decode any other array.
 const LOCK: &str = "
     SELECT id, destination, message_id, key, payload, header_names[:], header_values[:], failures
     FROM idem_outbox WHERE id = ANY ($1) FOR UPDATE SKIP LOCKED";
@@ -28,7 +28,7 @@ const POSTPONE: &str = "
 /// A digest of a destination and a key. Rows that share it are published in order.
 pub(super) type OrderKey = [u8; 32];
 
-/// What decides whether a row joins a round.
+/// The properties of a row that decide whether it is included in a round.
 pub(super) struct State {
     pub(super) key: Option<OrderKey>,
     pub(super) is_due: bool,
@@ -43,7 +43,7 @@ pub(super) struct Row {
     pub(super) message: Message,
 }
 
-/// Rows that failed together, each after `earlier` failures.
+/// Rows that failed together. Each of them had already failed `earlier` times.
 pub(super) struct Failure {
     pub(super) ids: Vec<i64>,
     pub(super) earlier: u32,

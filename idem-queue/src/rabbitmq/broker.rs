@@ -19,7 +19,7 @@ use crate::error::{QueueError, require};
 use crate::source::Delivery;
 
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
-/// A delay queue that does not reply must not keep the consumer from the work queue.
+/// Limits the wait for the delay queues, so that an unresponsive one cannot keep the consumer from subscribing to the work queue.
 const DELAY_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Room for the headers that the broker adds to a copy. lapin closes a connection that receives an oversized frame.
 const BROKER_HEADER_BYTES: usize = 2048;
@@ -30,11 +30,12 @@ pub(super) struct Broker {
     pub(super) link: Link,
     pub(super) queue: String,
     pub(super) dead_queue: String,
-    /// During a resource alarm, RabbitMQ stops reading from a connection that publishes, including its acks.
+    /// Publishes copies, on a separate connection if possible. During a resource alarm, RabbitMQ stops reading from a connection
+    /// that publishes, which would also block acks.
     pub(super) publisher: RabbitMqPublisher,
     delays: Vec<DelayQueue>,
-    /// lapin fails its unwritten frames before it reconnects. If it keeps an ack instead, it is waiting to write to the
-    /// broken socket, and never recovers.
+    /// Whether an ack is still pending long after its channel was lost. lapin normally fails unsent frames before it reconnects,
+    /// so such an ack means that lapin is waiting to write to the broken socket, and will never recover.
     has_stuck_ack: AtomicBool,
 }
 
@@ -56,7 +57,7 @@ impl Broker {
             tracing::warn!(queue = self.queue, "the queue may have been deleted; declaring it again, without bindings");
         }
         let connection = self.link.get().await?;
-        // In this order, a dead-letter queue without a work queue means that the latter was deleted.
+        // Declare the work queue first. A dead-letter queue without a work queue then proves that the work queue was deleted.
         for (name, target) in [(&self.queue, Some(self.dead_queue.as_str())), (&self.dead_queue, None)] {
             self.link.request(&connection, "declare", Box::pin(queues::ensure(&connection, name, target))).await?;
         }
@@ -78,8 +79,8 @@ impl Broker {
         self.link.request(&connection, "declare", Box::pin(queues::exists(&connection, name))).await
     }
 
-    /// Declares the queues again if the broker has lost its data, but fails if someone has deleted the work queue. It would
-    /// return without its bindings, and the consumer would look healthy while its messages go nowhere.
+    /// Declares the queues again if the broker has lost its data, but fails if someone has deleted the work queue. Declaring that
+    /// queue again would not restore its bindings, and the consumer would look healthy while its messages go nowhere.
     async fn restore(&self, was_cancelled: bool) -> Result<(), QueueError> {
         let has_dead_queue = self.exists(&self.dead_queue).await?;
         if self.exists(&self.queue).await? {
@@ -100,7 +101,8 @@ impl Broker {
         let connection = self.link.get().await?;
         let declared = self.delays.iter().map(|delay| queues::ensure(&connection, &delay.name, Some(&self.queue)));
         timeout(DELAY_QUEUE_TIMEOUT, try_join_all(declared)).await.ok().transpose().map_err(QueueError::client)?;
-        // No queue has an empty name. A consumer must be able to start during an alarm, so only a refusal counts.
+        // Test the permission with an empty routing key, which reaches no queue. Only a refusal is an error, because a consumer
+        // must be able to start during a resource alarm.
         match timeout(COPY_TIMEOUT, self.send("", &[], BasicProperties::default())).await {
             Ok(Err(error)) if is_refusal(&error) => Err(error),
             _ => Ok(()),
@@ -187,7 +189,7 @@ impl Broker {
         delivery: &Delivery<Receipt>,
         mut headers: Vec<(&'static str, String)>,
     ) -> Result<(), QueueError> {
-        // The consumers of a queue are its only group.
+        // RabbitMQ has no consumer groups, so the queue's name also serves as the group.
         headers.extend(["idem-dead-group", "idem-dead-origin"].map(|name| (name, self.queue.clone())));
         headers.extend(deaths::time_headers(&delivery.receipt.inner, delivery.history));
         let copy = async {
@@ -195,7 +197,7 @@ impl Broker {
             let properties = properties::shrink(properties::copy(&delivery.receipt.inner, &headers), room(&connection));
             let sent = self.send(&self.dead_queue, &delivery.message.payload, properties).await;
             if sent.is_err() && !connection.status().blocked() {
-                // If the queue was deleted, the next attempt succeeds.
+                // Declare the dead-letter queue in case it was deleted, so that the next attempt can succeed.
                 queues::ensure(&connection, &self.dead_queue, None).await.map_err(QueueError::client)?;
             }
             sent
@@ -218,7 +220,7 @@ pub(super) fn room(connection: &Connection) -> usize {
     properties::max_size(connection).saturating_sub(BROKER_HEADER_BYTES)
 }
 
-/// Abandons a copy when it times out or the broker takes the original back.
+/// Stops waiting for `copy` when it times out, or when the original's channel closes and the broker requeues it.
 async fn bounded(receipt: &Receipt, copy: impl Future<Output = Result<(), QueueError>>) -> Result<(), QueueError> {
     tokio::select! {
         biased;

@@ -9,10 +9,11 @@ use crate::first_failure;
 use crate::history::{History, unix_millis};
 use crate::redrive::Letter;
 
-/// Unix time in milliseconds. Because of its prefix, every release removes it from a redriven message.
+/// When the dead letter was written, in Unix milliseconds. Because the name starts with `idem-dead-`, every release of idem
+/// removes this header from a redriven message.
 const TIME_HEADER: &str = "idem-dead-time";
 
-/// Returns the headers that date a new dead letter.
+/// Returns the headers that record when a new dead letter was written and when its message first failed.
 pub(super) fn time_headers(delivery: &Delivery, history: History) -> [(&'static str, String); 2] {
     let failed_at = first_failure::of_delivery(header(delivery, first_failure::HEADER).and_then(text), history);
     [(TIME_HEADER, unix_millis().to_string()), (first_failure::HEADER, failed_at.to_string())]
@@ -33,7 +34,8 @@ fn reason<'a>(letter: &'a Delivery, queue: &str) -> Option<&'a [u8]> {
     header(letter, Reason::HEADER).and_then(text).or_else(crashed)
 }
 
-/// Returns when the letter was written, or an earlier time. Even a death in a delay queue precedes that.
+/// Returns when the dead letter was written. Without idem's header, this is the time of the latest `x-death` entry. That entry
+/// may come from a delay queue, in which case the time is too early, but never too late.
 fn time(letter: &Delivery) -> Option<u64> {
     let last_death = || deaths(letter).filter_map(|death| death.inner().get("time")?.as_timestamp()).max();
     number(letter, TIME_HEADER).or_else(|| last_death()?.checked_mul(1000))

@@ -29,7 +29,7 @@ pub(super) struct DelayQueue {
 
 #[derive(Default)]
 struct Keeper {
-    /// Runs for as long as the queue is known to exist.
+    /// The subscription's task, which runs for as long as the queue is known to exist.
     task: JoinSet<lapin::Result<()>>,
     /// Dropping this makes the task unsubscribe.
     stop: Option<oneshot::Sender<()>>,
@@ -45,7 +45,8 @@ impl DelayQueue {
         TIERS.map(tier).into()
     }
 
-    /// Returns whether `name` is a delay queue in which a message can outlast several subscribers.
+    /// Returns whether `name` is a delay queue whose delay is long enough for several subscribers to come and go while
+    /// a message waits.
     pub(super) fn is_long(name: &str) -> bool {
         name.rsplit_once(".retry.").is_some_and(|(_, millis)| millis.parse().is_ok_and(|max| TIERS[1..].contains(&max)))
     }
@@ -65,7 +66,7 @@ impl DelayQueue {
         Ok(())
     }
 
-    /// Unsubscribes, and waits until the broker has its message back.
+    /// Unsubscribes, and waits until the broker has requeued the message that this subscription held.
     pub(super) async fn unsubscribe(&self) {
         let mut keeper = self.keeper.lock().await;
         keeper.stop = None;
@@ -94,8 +95,8 @@ async fn stay_subscribed(
     channel.close(REPLY_SUCCESS, "OK".into()).await
 }
 
-/// Requeues each delivery after a quarter of its delay. A requeued message keeps its deadline, so it expires well
-/// before the delivery limit, which would also move it to the work queue.
+/// Requeues each delivery after a quarter of its delay. A requeued message keeps its deadline, so it expires well before it
+/// reaches the delivery limit. Reaching that limit would also move it to the work queue.
 async fn requeue_all(consumer: &mut lapin::Consumer, max: Duration) -> lapin::Result<()> {
     while let Some(delivery) = consumer.next().await.transpose()? {
         let millis = delivery.properties.expiration().as_ref().and_then(|millis| millis.as_str().parse().ok());

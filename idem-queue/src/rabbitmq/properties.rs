@@ -18,7 +18,8 @@ use crate::history::History;
 use crate::message::{KEY_HEADER, Message};
 
 const HISTORY_HEADER: &str = "idem-history";
-/// Crashes that the history does not include yet. Because of its prefix, every release removes it from a retry.
+/// Counts the crashes that the history does not include yet. Because the name starts with `idem-history`, every release of idem
+/// removes this header from a retry.
 const CRASHES_HEADER: &str = "idem-history-crashes";
 const DELIVERY_COUNT_HEADER: &str = "x-delivery-count";
 /// The size of a content header frame without its properties.
@@ -73,7 +74,7 @@ fn expose(properties: &BasicProperties, message: &mut Message) {
         timestamp => "idem-amqp-timestamp",
         kind => "idem-amqp-type",
         app_id => "idem-amqp-app-id",
-        // These are inert, as in a copy, so that a forwarded message is neither deleted nor rejected.
+        // The broker ignores these two headers. As real properties, they could make a forwarded message expire or be rejected.
         expiration => "idem-expiration",
         user_id => "idem-user-id",
     }
@@ -134,8 +135,8 @@ pub(super) fn crashes(delivery: &lapin::message::Delivery) -> u32 {
     count(delivery, CRASHES_HEADER).saturating_add(if delivery.redelivered { counted } else { 0 })
 }
 
-/// Returns whether the broker's count may come from a delay queue. It then includes every subscriber that exited while
-/// the retry was waiting, and nothing distinguishes those from crashes.
+/// Returns whether the broker's delivery count may come from a delay queue. The count then includes every subscriber that exited
+/// while the retry was waiting, and nothing distinguishes those from crashes.
 pub(super) fn is_inflated(delivery: &lapin::message::Delivery) -> bool {
     let origin = || header(delivery, "x-first-death-queue").and_then(scalar);
     delivery.redelivered
@@ -230,8 +231,8 @@ pub(super) fn renewal(letter: &lapin::message::Delivery) -> BasicProperties {
 
 /// Copies the properties of a delivery, except for the stale headers.
 ///
-/// Three values move to inert headers: `expiration` would delete a dead letter, another user's `user_id` would be
-/// rejected, and `CC` would route the copy to more queues.
+/// Three values move to headers that the broker ignores: `expiration` would delete a dead letter, another user's `user_id` would
+/// be rejected, and `CC` would route the copy to more queues.
 fn copy_without(
     delivery: &lapin::message::Delivery,
     extra: &[(&'static str, String)],

@@ -30,8 +30,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct RabbitMqPublisher {
     pub(super) link: Link,
     exchange: String,
-    /// lapin attaches a returned message to whichever confirm arrives next. If two batches shared a channel, an
-    /// unroutable message could therefore look delivered, so each batch borrows a channel exclusively.
+    /// The channels that no batch is using. lapin attaches a returned message to whichever confirm arrives next. If two batches
+    /// shared a channel, an unroutable message could therefore look delivered, so each batch borrows a channel exclusively.
     idle: Mutex<Vec<Channel>>,
     permits: Semaphore,
 }
@@ -85,7 +85,8 @@ impl RabbitMqPublisher {
         // An oversized frame would close the whole connection.
         batch.iter().try_for_each(|(_, properties)| check_size(properties, max_size(&connection)))?;
         let ready = async {
-            // lapin would buffer every cancelled attempt, and publish them all after the alarm.
+            // Don't publish during a resource alarm. lapin would buffer every cancelled attempt, and send them all when
+            // the alarm ends.
             while connection.status().blocked() && connection.status().connected() {
                 sleep(POLL_INTERVAL).await;
             }

@@ -49,7 +49,7 @@ pub(super) async fn subscribe(connection: &Connection, name: &str, prefetch: u16
 
 /// Returns the number of ready messages, and fails if the queue does not exist.
 pub(super) async fn count(connection: &Connection, name: &str) -> lapin::Result<usize> {
-    // A failed declaration closes its channel.
+    // Use a new channel, because a failed declaration closes it.
     let channel = connection.create_channel().await?;
     let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
     Ok(channel.queue_declare(name.into(), passive, FieldTable::default()).await?.message_count() as usize)

@@ -40,7 +40,7 @@ fn is_recovering(connection: &Connection) -> bool {
     connection.status().reconnecting() || connection.status().connecting()
 }
 
-/// A subscription with a channel of its own. If it is dropped during a recovery, it ends soon after that.
+/// A subscription with a channel of its own. If it is dropped during a recovery, it is closed soon after the recovery ends.
 pub(super) struct Subscriber {
     pub(super) channel: Channel,
     pub(super) consumer: lapin::Consumer,

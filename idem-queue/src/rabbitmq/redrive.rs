@@ -1,8 +1,8 @@
 //! Moves selected dead letters to the work queue, and leaves the others in order.
 //!
-//! AMQP cannot browse a queue. A quorum queue counts each requeue toward its delivery limit, which a client cannot read,
-//! and shuffles the requeued messages. A letter that stays is therefore renewed: it is replaced with a copy at the end of
-//! the queue. So are the letters beyond the redrive's limit, which preserves their order.
+//! AMQP cannot browse a queue. A quorum queue counts each requeue toward its delivery limit, which a client cannot read, and
+//! shuffles the requeued messages. A dead letter that is not selected is therefore *renewed*: it is replaced with a copy at the
+//! end of the queue. The dead letters beyond the redrive's limit are renewed too, to preserve the order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +78,7 @@ async fn walk(
             break;
         }
     }
-    // A full queue accepts copies again once enough of its letters are unacknowledged.
+    // Retry the rejected copies. A full queue accepts messages again once enough of its dead letters are unacknowledged.
     let mut requeued = 0_usize;
     for letter in rejected {
         requeued += usize::from(renew(broker, &connection, letter).await?.is_some());

@@ -76,7 +76,8 @@ impl Entry {
         first_failure::hide(Message { payload: payload.unwrap_or_default(), ..message })
     }
 
-    /// Builds an `XADD` of the original fields, their origin and the first failure, without the reason of an earlier dead letter.
+    /// Builds an `XADD` that copies this entry's fields, and adds its origin and the time of its first failure. The reason
+    /// headers of an earlier dead letter are dropped.
     pub(super) fn copy(&self, from: &str, to: &str, failed_at: u64) -> Cmd {
         let is_stale =
             |name: &Bytes| name.starts_with(Reason::HEADER_PREFIX.as_bytes()) || name == first_failure::HEADER;

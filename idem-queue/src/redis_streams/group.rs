@@ -25,7 +25,7 @@ pub(super) struct Group<C> {
     pub(super) name: String,
     pub(super) consumer: String,
     pub(super) visibility: Duration,
-    /// The newest entry that this consumer knows of, which every script call shares with the group.
+    /// The id of the newest entry that this consumer has seen. Every script call passes it on to the group.
     newest: Mutex<Position>,
     /// Entries to acknowledge in one command with the next `receive`, `extend` or `close`.
     acks: Mutex<Vec<String>>,
@@ -142,7 +142,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> Group<C> {
     pub(super) async fn redrive(&self, mut selection: Selection) -> Result<RedriveReport, Failure> {
         let (dead, redriven) = (self.key("dead"), self.stream_of(Lane::Redriven));
         selection.now = self.script(Lane::Shared, "now", None::<&str>).await?;
-        // Messages that fail again during the redrive come after these.
+        // Read only the current dead letters. Messages that fail again during the redrive are appended after them.
         let (mut remaining, mut cursor): (usize, _) = (self.query(cmd("XLEN").arg(&dead)).await?, "-".to_owned());
         while remaining > 0 && !selection.is_finished() {
             let page = self.query(cmd("XRANGE").arg((&dead, &cursor, "+", "COUNT", remaining.min(PAGE)))).await?;

@@ -9,7 +9,8 @@ use super::reconnect::Failure;
 use crate::error::{QueueError, require};
 
 const LOST: &str = "NOGROUP: the stream and its consumer group were lost; restart the consumer to create them";
-/// Exceeds the time that a consumer needs to notice a dead connection and replace it.
+/// The longest time for which idle times are distrusted after an interruption. It exceeds the time that a consumer needs to
+/// notice a dead connection and replace it.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// What a consumer knows about its group's past.
@@ -46,7 +47,7 @@ impl Membership {
         group: &Group<C>,
     ) -> Result<(), Failure> {
         let (interruptions, is_first) = (group.link.interruptions(), self.joined_at.is_none());
-        // Every entry of a stream that replaced a lost one is new to the group.
+        // If the stream was lost and created again, all of its entries are new to the group.
         let start = if is_first {
             &self.start
         } else if group.link.reconnects() {
@@ -68,7 +69,8 @@ impl Membership {
         if interruptions > 0 {
             self.horizon = position(&newest).or(Some((u64::MAX, 0)));
         }
-        // Live consumers keep their entries through a shorter interruption, so frequent resets cannot prevent claims.
+        // Only a restart or a long interruption suspends takeovers. Live consumers keep their entries through a short one, and
+        // frequent connection resets must not prevent takeovers indefinitely.
         let started = uptime.and_then(|seconds| Instant::now().checked_sub(Duration::from_secs(seconds)));
         let was_down = interruptions > 0 && self.last_reply.elapsed() > group.visibility / 6;
         self.available_since = if was_down { Some(Instant::now()) } else { self.available_since.max(started) };

@@ -32,7 +32,8 @@ pub struct RedisStreamsPublisher<C> {
 impl<C> RedisStreamsPublisher<C> {
     /// Creates a publisher over any cloneable async connection of the `redis` crate.
     ///
-    /// It counts as closed after 30 seconds of connection errors. Use [`connect`](Self::connect) to outlast any outage.
+    /// The publisher counts as closed after 30 seconds of connection errors. Use [`connect`](Self::connect) to outlast
+    /// any outage.
     pub fn new(connection: C) -> Self {
         Self::over(Link::fixed(connection))
     }

@@ -22,7 +22,7 @@ pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 /// Shorter than the relay's timeout, which would otherwise cancel each request before it detects a silent connection.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
-/// A replica accepts connections too, so only one that has lasted this long resets the backoff.
+/// How long a connection must last to reset the backoff. Connecting is not enough, because a replica accepts connections too.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff { initial: Duration::from_millis(50), max: Duration::from_secs(2) };
 const NO_GROUP: &str = "NOGROUP";
@@ -87,7 +87,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// The path of all requests to Redis.
+/// The connection through which all requests to Redis are sent.
 pub(super) struct Link<C> {
     connection: Connection<C>,
     interruptions: AtomicU64,
@@ -144,7 +144,8 @@ impl<C: Clone> Link<C> {
         result
     }
 
-    /// Like `send`, but retries on a connection that cannot be replaced, where a long outage is fatal.
+    /// Like `send`, but retries during an outage if the connection cannot be replaced. An outage that outlasts
+    /// `RECOVERY_LIMIT` is then fatal.
     pub(super) async fn request<T, F>(&self, request: impl Fn(C) -> F) -> Result<T, Failure>
     where
         F: Future<Output = RedisResult<T>>,
@@ -168,7 +169,7 @@ impl<C: Clone> Link<C> {
 struct Connector<C> {
     connect: Box<dyn Fn() -> Attempt<C> + Send + Sync>,
     patience: Duration,
-    /// Outlives the request that started it, so that a slow handshake can finish.
+    /// The current attempt to connect. It outlives the request that started it, so that a slow handshake can finish.
     attempt: tokio::sync::Mutex<Option<Attempt<C>>>,
     state: Mutex<State<C>>,
 }
@@ -232,7 +233,7 @@ impl<C: Clone> Connector<C> {
             let mut state = lock(&self.state);
             match result {
                 Ok(connection) => (state.current, state.connected_at) = (Some(connection.into()), Some(Instant::now())),
-                // Credentials that worked before may be in the middle of a rotation.
+                // Fail only before the first connection. Credentials that worked before may be in the middle of a rotation.
                 Err(error) if state.connected_at.is_none() && is_misconfigured(&*error) => {
                     return Err(QueueError::Client(error));
                 }

@@ -17,7 +17,7 @@ use crate::info::{Expected, Info, text};
 /// How long connecting may take. A pool's own timeout, 1 s by default, may end it sooner.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A backstop for requests without a timeout. The engine applies its own.
+/// A backstop for requests without a timeout. The engine applies its own timeout to calls.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The state that a group of servers shares: a store's data nodes, or its sentinels.
@@ -37,7 +37,7 @@ impl Deployment {
         self.is_cluster.load(Ordering::Relaxed)
     }
 
-    /// Records that the configured server is a cluster node. From now on, all servers must be.
+    /// Records that the configured server is a cluster node. From now on, every server must be a cluster node.
     pub(crate) fn found_cluster(&self) {
         self.is_cluster.store(true, Ordering::Relaxed);
     }
@@ -92,7 +92,7 @@ impl Connector {
     }
 }
 
-/// One command per section, because Redis 6.2 accepts only one at a time.
+/// Returns one `INFO` command per section, because Redis 6.2 accepts only one at a time.
 pub(super) fn info_commands() -> [Cmd; 3] {
     ["server", "replication", "stats"].map(|section| redis::cmd("INFO").arg(section).take())
 }

@@ -47,7 +47,8 @@ pub(super) async fn rotate(provider: Provider, mut client: MultiplexedConnection
     }
 }
 
-/// Returns `false` if the connection closes first. A rejected `AUTH` leaves the previous login in place.
+/// Retries `AUTH` until the server accepts it, or returns `false` if the connection closes first. A rejected `AUTH`
+/// leaves the previous login in place.
 async fn authenticate(client: &mut MultiplexedConnection, credentials: &BasicAuth) -> bool {
     let mut backoff = MIN_BACKOFF;
     loop {

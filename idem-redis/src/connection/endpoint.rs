@@ -55,7 +55,7 @@ impl Endpoint {
         }
     }
 
-    /// Says where the server is, without credentials.
+    /// Describes the server's address, without credentials.
     pub(crate) fn location(&self) -> String {
         match (self, self.address()) {
             (_, Some(Address { host, port })) if host.contains(':') => format!("at [{}]:{port}", host.escape_debug()),
@@ -94,8 +94,8 @@ impl Direct {
         self.info.clone().set_addr(addr)
     }
 
-    /// The certificate of a server at an IP address may be valid for that address or for a name: the configured one,
-    /// or else the announced one.
+    /// Opens a connection. With TLS, a server at an IP address may have a certificate for that address or for a name, so both are
+    /// tried. The name is `tls_server_name` if that is set, and otherwise the hostname that the cluster announces.
     async fn connect(&self) -> RedisResult<MultiplexedConnection> {
         let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
         let ConnectionAddr::TcpTls { host, port, .. } = self.info.addr() else {

@@ -14,7 +14,7 @@ pub(super) const PATIENCE: Duration = Duration::from_millis(250);
 
 const MAX_PATIENCE: Duration = Duration::from_secs(4);
 
-/// Each byte in flight adds a microsecond of patience, up to this limit.
+/// Each byte in flight extends the wait for a reply by a microsecond, up to this limit.
 const MAX_TRANSFER: Duration = Duration::from_secs(1);
 
 /// Groups a runtime's connections to one server. When one breaks, the others are probably stale too, so all are retired together.
@@ -52,7 +52,8 @@ impl Health {
         self.generation.0.load(Relaxed) == self.born_in && !self.is_silent.load(Relaxed)
     }
 
-    /// The patience of this connection's replacement. It doubles while reconnecting doesn't help, as on a paused server.
+    /// Returns how long this connection's replacement may stay silent before it is retired. The time doubles while reconnecting
+    /// doesn't help, as on a paused server.
     pub(super) fn next_patience(&self) -> Duration {
         if self.is_silent.load(Relaxed) { (self.patience() * 2).min(MAX_PATIENCE) } else { PATIENCE }
     }

@@ -18,7 +18,8 @@ pub(crate) struct Hooks(Arc<OnceLock<u32>>);
 
 impl Hooks {
     pub(super) async fn connect(&self, pool: &Pool) -> Result<MultiplexedConnection, RequestError> {
-        // Running bodies may hold every slot, and would lose their leases if renewals waited for one.
+        // Bypass an exhausted pool. Running bodies may hold all of its connections, and would lose their leases if
+        // renewals had to wait for one.
         let status = pool.status();
         if let Some(database) =
             self.0.get().filter(|_| status.size + status.waiting >= status.max_size + status.available)
@@ -46,7 +47,7 @@ async fn take_new(pool: &Pool) -> Result<MultiplexedConnection, RequestError> {
     loop {
         let mut checkout = pin!(pool.get());
         let checkout = poll_fn(|context| {
-            // A pool only connects when it has no idle connection.
+            // Drop the idle connections, because a pool only opens a new one when it has none.
             drop(pool.retain(|_, _| false));
             checkout.as_mut().poll(context)
         });

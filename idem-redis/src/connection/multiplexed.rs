@@ -18,7 +18,7 @@ use super::waits::Waits;
 use crate::error::RequestError;
 use crate::info::Info;
 
-/// With fewer requests in flight, queueing would only add latency.
+/// The number of requests in flight from which commands are queued for pipelining. With fewer, queueing would only add latency.
 const BUSY: usize = 8;
 
 /// Commands of at least this size are always queued, so that they are paced.
@@ -31,7 +31,8 @@ pub(crate) struct Connection(Arc<State>);
 struct State {
     client: MultiplexedConnection,
     queue: Queue,
-    /// Owned by this connection so that both are replaced when the address leads to another server.
+    /// The connections for durability waits. This connection owns them, so that they are replaced with it when the
+    /// address leads to another server.
     waits: Mutex<Arc<Waits>>,
     /// The task that applies new credentials.
     rotation: OnceLock<AbortHandle>,
@@ -84,7 +85,8 @@ impl Connection {
     #[cfg(feature = "credentials")]
     pub(super) fn follow(&self, provider: super::credentials::Provider) {
         let state = Arc::downgrade(&self.0);
-        // Connections for waits are often blocked, so they are replaced instead. They finish their queues first.
+        // Connections for durability waits are often blocked, so they are replaced instead of re-authenticated. They
+        // finish their queued writes first.
         let replace_waits = move || {
             if let Some(state) = state.upgrade() {
                 *state.waits.lock().unwrap_or_else(PoisonError::into_inner) = Arc::default();
@@ -108,7 +110,7 @@ impl Connection {
         &self.0.info
     }
 
-    /// Two connections with the same value lead to the same server process.
+    /// Identifies the server process. Two connections with the same value lead to the same process.
     pub(crate) fn process_id(&self) -> &str {
         self.0.info.field("run_id").unwrap_or(&self.0.random_id)
     }

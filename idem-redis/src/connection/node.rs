@@ -1,7 +1,8 @@
 //! The store's connections to one server, opened on demand and replaced when they are retired.
 //!
-//! With a pool they use its manager but not its connections: another user's `MULTI` or `BLPOP` would capture idem's commands, and
-//! an exhausted pool would block calls. A connection is driven by the runtime that opened it, so each runtime has its own.
+//! With a pool, the store uses the pool's manager but not its connections: other code's `MULTI` or `BLPOP` would
+//! capture idem's commands, and an exhausted pool would block calls. A connection is driven by the runtime that opened
+//! it, so each runtime has its own.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
@@ -34,7 +35,7 @@ pub(crate) struct Node {
     by_runtime: Arc<ByRuntime>,
 }
 
-/// There are so few runtimes that a linear search is the fastest.
+/// The connections of each runtime. There are so few runtimes that a linear search is fastest.
 type ByRuntime = Mutex<Vec<(Id, Arc<OfRuntime>)>>;
 
 /// What a connection is used for.
@@ -96,7 +97,7 @@ impl Node {
         here.slots[purpose as usize].get(&self.connector, &here.generation).await
     }
 
-    /// Sends a write and waits for it to reach `level`, on a connection that accompanies `calls`.
+    /// Sends a write and waits until it is as durable as `level` requires. This uses a separate connection, which `calls` owns.
     pub(crate) fn send_and_wait(
         &self,
         calls: &Connection,
@@ -159,7 +160,8 @@ impl Node {
         }
         let here = Arc::<OfRuntime>::default();
         all.push((runtime.id(), Arc::clone(&here)));
-        // Spawned outside of the lock: on a runtime that is shutting down the canary ends at once, and takes the lock.
+        // Release the lock before spawning. On a runtime that is shutting down, the canary task is dropped at once, and
+        // takes the lock.
         drop(all);
         let _ = here.canary.set(self.canary(&runtime));
         here
@@ -197,7 +199,8 @@ struct Canary {
 }
 
 impl Canary {
-    /// Unlike a restart or failover, an eviction leaves connections open. An idle connection is not checked.
+    /// Checks periodically for evictions, which leave connections open, unlike a restart or failover. An idle
+    /// connection is not checked.
     async fn watch(self, connector: Connector) {
         let mut checked = 0;
         loop {

@@ -20,7 +20,8 @@ use super::health::Health;
 use super::window::{Flight, Window};
 use crate::error::{RedisCause, RequestError};
 
-/// A pipeline's replies are delivered together, so short pipelines let the server and the callers work concurrently.
+/// The most commands in one pipeline. A pipeline's replies are delivered together, so short pipelines let the server
+/// and the callers work concurrently.
 const MAX_COMMANDS: usize = 32;
 
 /// A pipeline ends with the command that reaches this size.
@@ -93,7 +94,7 @@ impl Sender {
                 self.send_pipeline(false);
             }
             if !self.health.works() {
-                // Their callers retry on the connection that replaces this one.
+                // Drop the queued large commands. Their callers retry on the connection that replaces this one.
                 self.paced.clear();
             }
             while !self.paced.is_empty() && self.window.is_open() {
@@ -106,7 +107,7 @@ impl Sender {
         if queued.bytes < PACED_BYTES {
             self.small.push_back(queued);
         } else if matches!(queued.command.args_iter().next(), Some(Arg::Simple(b"EVAL"))) {
-            // Until it has loaded its script, every waiting `EVALSHA` would fail and be sent a second time.
+            // Send `EVAL` first. Until it has loaded the script, every queued `EVALSHA` would fail and have to be sent again.
             self.paced.push_front(queued);
         } else {
             self.paced.push_back(queued);
@@ -154,7 +155,7 @@ impl Sender {
             }
             flight.map(|(flight, sent)| (flight, sent.elapsed()))
         });
-        // The first poll hands the pipeline over, so that the next one can't overtake it.
+        // The first poll passes the pipeline to the client, so that the next pipeline can't overtake it.
         match tokio::task::unconstrained(&mut sending).now_or_never() {
             Some(done) => self.acknowledge(done),
             None => drop(self.in_flight.spawn(sending)),
@@ -162,8 +163,8 @@ impl Sender {
     }
 }
 
-/// Lets the tasks run that are ready now. `yield_now` would also wait for tasks that become ready meanwhile, so that the
-/// server and the callers would take turns.
+/// Yields to the tasks that are ready now. `yield_now` would also wait for tasks that become ready meanwhile, which would make
+/// the server and the callers take turns instead of working concurrently.
 async fn let_others_run() {
     let mut have_run = false;
     poll_fn(|cx| {

@@ -82,7 +82,7 @@ impl Settings {
 #[cfg(any(feature = "tls-native-tls", feature = "tls-rustls"))]
 fn with_certificates(info: ConnectionInfo, settings: &Settings) -> Result<ConnectionInfo, BuildError> {
     let Settings { root_certificates: root_cert, client_certificate, .. } = settings.clone();
-    // rustls would read any other text as an empty list.
+    // Require a PEM certificate, because rustls would read any other text as an empty list of certificates.
     let mut chains = root_cert.iter().chain(client_certificate.iter().map(|(chain, _)| chain));
     if !chains.all(|pem| String::from_utf8_lossy(pem).contains("-----BEGIN CERTIFICATE-----")) {
         return Err(BuildError::Certificate);

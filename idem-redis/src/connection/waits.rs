@@ -25,7 +25,7 @@ use super::health::{Generation, Health, PATIENCE};
 use crate::error::{RedisCause, RequestError};
 use crate::info::Info;
 
-/// How late a server may end a wait. It checks timeouts ten times per second by default.
+/// How long after its timeout a wait may end. The server checks timeouts ten times per second by default.
 const OVERSHOOT: Duration = Duration::from_millis(250);
 /// An unused connection is closed after this time, before a firewall can drop it silently.
 const IDLE: Duration = Duration::from_secs(60);
@@ -33,17 +33,17 @@ const IDLE: Duration = Duration::from_secs(60);
 /// How the wait that followed a write ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wait {
-    /// Whatever the server had acknowledged before the write was queued has reached the level.
+    /// Whatever the server had acknowledged before the write was queued has reached the requested durability level.
     Reached,
     TimedOut,
-    /// The server cannot provide the level until its configuration changes.
+    /// The server cannot provide the durability level until its configuration changes.
     Unsupported(&'static str),
 }
 
 /// The reply to a write, and the outcome of its wait.
 pub(crate) type Waited = Result<(Value, Wait), RequestError>;
 
-/// The queue of each level. Dropping this closes the connections once their queues are empty.
+/// The queue of each durability level. Dropping this closes the connections once their queues are empty.
 #[derive(Default)]
 pub(super) struct Waits(Mutex<HashMap<Durability, mpsc::UnboundedSender<Write>>>);
 
@@ -165,7 +165,8 @@ fn wait_command(level: Durability, deadline: Instant) -> Cmd {
     }
 }
 
-/// A timeout is not an error reply, but a count that is lower than the requested one.
+/// Parses the reply to `WAIT` or `WAITAOF`. The server reports a timeout not as an error, but as fewer acknowledgements
+/// than were requested.
 fn read_wait(reply: Value, level: Durability) -> Result<Wait, RequestError> {
     let is_reached = match (reply.extract_error(), level) {
         (Ok(Value::Int(count)), Durability::Replicated { replicas, .. }) => count >= replicas.into(),
@@ -245,7 +246,8 @@ impl Open {
             } else {
                 fsync::outlast_interval(&mut self.client, deadline).await?
             };
-            // Even without evidence, the replies can reveal a redirect or a more specific error.
+            // Send the writes even without evidence of an fsync, because the replies can reveal a redirect or a more
+            // specific error.
             let (replies, wait) = self.send_and_wait(writes.clone(), level, deadline).await?;
             if !matches!(wait, Ok(Wait::Reached)) {
                 return Ok((replies, wait));
@@ -254,7 +256,7 @@ impl Open {
                 (Disk::Hidden, _) | (_, Disk::Hidden) => Wait::Unsupported(fsync::NO_EVIDENCE),
                 (Disk::TimedOut, _) | (_, Disk::TimedOut) => Wait::TimedOut,
                 (Disk::Idle { rewrites: old, .. }, Disk::Idle { rewrites: new, .. }) if old == new => Wait::Reached,
-                // A rewrite starts with an fsync that `INFO` does not count as pending.
+                // Try again, because an AOF rewrite starts with an fsync that `INFO` does not count as pending.
                 _ => continue,
             };
             return Ok((replies, Ok(wait)));
@@ -268,7 +270,7 @@ impl Open {
         deadline: Instant,
     ) -> Result<Answer, RequestError> {
         pipeline.add_command(wait_command(level, deadline));
-        // The setting can change at any time, so it is read with each wait that relies on it.
+        // `appendfsync` can change at any time, so it is read with each wait that relies on it.
         if self.syncs_always {
             pipeline.add_command(fsync::policy_command());
         }

@@ -1,7 +1,7 @@
 //! Limits the bytes in flight to what the link delivers promptly.
 //!
-//! A write that has reached the socket can't be cancelled, and it delays every command behind it. Holding large writes back
-//! lets small commands overtake them, and makes a timeout free for those that were not sent yet.
+//! A write that has reached the socket can't be cancelled, and it delays every command behind it. Holding large writes back lets
+//! small commands overtake them, and a write that times out before it is sent costs no bandwidth.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl Window {
         Self { limit: MIN_BYTES, in_flight: 0, round_trip }
     }
 
-    /// An open window admits a write of any size.
+    /// Returns whether another write may be sent. An open window admits a write of any size.
     pub(super) fn is_open(&self) -> bool {
         self.in_flight < self.limit
     }

@@ -8,7 +8,7 @@ use super::server::Server;
 use crate::address::Address;
 use crate::connection::Wait;
 
-/// What a primary has revealed.
+/// The settings and replicas of one primary.
 pub(super) struct Primary {
     /// Identifies the shard, in a cluster.
     pub(super) address: Option<Address>,
@@ -16,7 +16,7 @@ pub(super) struct Primary {
     pub(super) replicas: Replicas,
     /// The replicas that are online, with their settings if those could be read.
     pub(super) online: Vec<(Address, Option<Server>)>,
-    /// The outcome of a trial write at the policy's level.
+    /// The outcome of a trial write at the policy's durability level.
     pub(super) trial: Wait,
 }
 
@@ -42,7 +42,7 @@ impl Primary {
         self.report_replicas(level, preflight);
     }
 
-    /// Any failover makes a replica's settings those of the primary.
+    /// Grades the replicas too, because a failover can make any of them the primary.
     fn report_replicas(&self, level: Durability, preflight: &mut Preflight) {
         let has_priorities = !matches!(self.replicas, Replicas::Cluster(_));
         for (Address { host, port }, replica) in &self.online {
@@ -58,7 +58,7 @@ impl Primary {
                         preflight.warn(located(warning));
                     }
                 }
-                // Clients may never be meant to reach this replica.
+                // Only warn, because without Cluster or Sentinel, clients may not be meant to reach this replica.
                 None if matches!(self.replicas, Replicas::Unmanaged) => preflight.warn(unread),
                 None => {
                     for fault in [Fault::FullMemory, Fault::ServerCrash, Fault::HostCrash] {
@@ -80,7 +80,8 @@ impl Primary {
         self.server.info.field("connected_slaves")?.parse().ok()
     }
 
-    /// Advice to wait for a replica that has been retired would make every call fail.
+    /// Suggests a `Durability::Replicated` level. It counts only connected replicas, because waiting for one that has been
+    /// decommissioned would make every call fail.
     fn replica_advice(&self, known: usize) -> String {
         let connected = self.connected().unwrap_or(known);
         let level = format!("use Durability::Replicated with `replicas: {}`", connected.max(1));
@@ -134,7 +135,7 @@ impl Primary {
         let is_unmanaged = matches!(self.replicas, Replicas::Unmanaged);
         let has_replicas = self.replica_count() > Some(0);
         let has_replication_info = self.server.info.field("role").is_some();
-        // `INFO` has this field only if the setting is enabled.
+        // `INFO` has this field only if `min-replicas-to-write` is enabled.
         let writes_alone = has_replication_info && self.server.info.field("min_slaves_good_slaves").is_none();
         let is_cluster = matches!(self.replicas, Replicas::Cluster(_));
         let full_coverage = self.server.setting("cluster-require-full-coverage");
@@ -184,7 +185,8 @@ impl Server {
         ]
     }
 
-    /// A grade of `Survives` can leave these risks, so an unreadable setting is a warning rather than a worse grade.
+    /// Returns warnings about the fsync settings. These risks are compatible with a grade of `Survives`, so an unreadable setting
+    /// causes a warning rather than a worse grade.
     fn fsync_warnings(&self, level: Durability) -> impl Iterator<Item = &'static str> {
         let has_aof = self.server_crash().0;
         let is_fsynced = matches!(level, Durability::Fsynced { .. });

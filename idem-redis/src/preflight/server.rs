@@ -11,16 +11,16 @@ use crate::connection::{Connection, Deployment, Endpoint, Node, Purpose};
 use crate::error::RequestError;
 use crate::info::{Expected, Info, text};
 
-/// How long to wait for a rewrite that may be the first.
+/// How long to wait for an AOF rewrite that may be creating the file.
 const REWRITE_LIMIT: Duration = Duration::from_secs(2);
 const REPLICA_LIMIT: Duration = Duration::from_secs(3);
 
-/// What a server has revealed. Fields and settings are missing if it denies the command.
+/// A server's `INFO` fields and settings. They are missing if the server denies the command that reads them.
 #[derive(Default)]
 pub(super) struct Server {
     pub(super) info: Info,
     config: HashMap<String, String>,
-    /// Whether a rewrite is pending that may be the first. Until that one finishes, a restart cannot load the AOF.
+    /// Whether a pending AOF rewrite may be the server's first. Until the first rewrite finishes, a restart cannot load the AOF.
     pub(super) may_be_creating_aof: bool,
 }
 

@@ -1,4 +1,4 @@
-//! `claim.lua`.
+//! Calls `claim.lua`.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::topology::Route;
 
 static CLAIM: LazyLock<Script> = script!("claim");
 
-/// The whole truth about a claim; `first` is the record of the claim, were it the first.
+/// Decides a claim in any state of the key. `first` is the encoded record to write if this is the key's first attempt.
 pub(crate) async fn claim(
     route: &mut Route<'_>,
     key: &str,
@@ -47,7 +47,7 @@ pub(crate) async fn claim(
     })
 }
 
-/// As `claim.lua` reads it. A choice that is not known here refuses.
+/// Returns the crash policy's name in `claim.lua`. An unrecognized variant is treated as `Refuse`.
 const fn on_crash(choice: OnCrash) -> &'static str {
     match choice {
         OnCrash::Rerun => "rerun",
@@ -56,7 +56,7 @@ const fn on_crash(choice: OnCrash) -> &'static str {
     }
 }
 
-/// What the record that comes with a word says to the claim.
+/// Decodes the record that the script returned, and converts it to a reply with `says`.
 fn of_record(raw: &[u8], says: impl Fn(&Record) -> Option<ClaimReply>) -> Result<ClaimReply, RequestError> {
     match Record::from_bytes(&Bytes::copy_from_slice(raw)) {
         Ok(record) => says(&record).ok_or_else(RequestError::undeclared),

@@ -1,4 +1,4 @@
-//! `complete.lua`.
+//! Calls `complete.lua`.
 
 use std::sync::LazyLock;
 

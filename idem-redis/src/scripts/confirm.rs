@@ -39,7 +39,8 @@ pub(crate) async fn confirm(route: &mut Route<'_>, key: &str, request: &Confirm)
         ("touched", Wait::TimedOut) => Ok(ConfirmReply::NotYet),
         ("touched", Wait::Unsupported(why)) => Err(StoreError::Config(RedisCause::Setup(why.into()).into())),
         ("changed", _) => {
-            // Waits have their own connection, which may have reached a new primary first. A release is often just retried.
+            // Durability waits have their own connection, which may have reached a new primary first, so retire the one for
+            // calls. Releases are exempt, because a released record often changes simply through a retry.
             if request.written != Written::Released {
                 route.connection.give_up();
             }

@@ -1,4 +1,4 @@
-//! `inspect.lua`, which listings use so that they do not transfer results.
+//! Calls `inspect.lua`, which listings use so that they do not transfer results.
 
 use std::sync::LazyLock;
 
@@ -11,13 +11,13 @@ use super::{Script, WordReply, corrupt};
 use crate::connection::Connection;
 use crate::error::RequestError;
 
-/// Alone: it judges no record.
+/// Unlike the other scripts, this one only reads a record's header and does not interpret it.
 static INSPECT: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("../../lua/inspect.lua")));
 
-/// The replies for all `keys`, in one round trip.
+/// Inspects all `keys` in one round trip.
 pub(crate) async fn inspect_all(connection: &Connection, keys: &[Vec<u8>]) -> Result<Vec<InspectReply>, RequestError> {
     let looks = keys.iter().enumerate().map(|(at, key)| {
-        // The text comes first, so that the server knows the script by its digest from there on.
+        // The first command sends the script's text, so that the others can refer to it by its digest.
         let (name, script) = if at == 0 { ("EVAL", &INSPECT.text[..]) } else { ("EVALSHA", &INSPECT.digest[..]) };
         let mut command = Cmd::with_capacity(4, script.len() + key.len() + 16);
         command.arg(name).arg(script).arg(1).arg(key);

@@ -1,4 +1,4 @@
-//! `release.lua`.
+//! Calls `release.lua`.
 
 use std::sync::LazyLock;
 
@@ -27,7 +27,7 @@ pub(crate) async fn release(route: &mut Route<'_>, key: &str, request: &Release)
     })
 }
 
-/// What is not known here leaves the outcome unknown: nothing runs on it.
+/// Returns the name of `how` in `release.lua`. An unrecognized variant is recorded as an unknown outcome, which blocks the key.
 const fn given_up(how: GivenUp) -> &'static str {
     match how {
         GivenUp::Released => "released",

@@ -1,4 +1,4 @@
-//! `renew.lua`.
+//! Calls `renew.lua`.
 
 use std::sync::LazyLock;
 

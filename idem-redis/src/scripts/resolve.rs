@@ -1,4 +1,4 @@
-//! `resolve.lua`.
+//! Calls `resolve.lua`.
 
 use std::sync::LazyLock;
 
@@ -17,7 +17,7 @@ pub(crate) async fn resolve(route: &mut Route<'_>, key: &str, request: &Resolve)
     let (word, finished) = match &request.resolution {
         Resolution::Finished(ending, kept) => {
             let state = State::finished(*ending, kept.clone());
-            // The script takes neither attempt nor arguments from it: they are not known here.
+            // The fingerprint and the attempt number are placeholders. The script keeps those of the stored record.
             let fingerprint = Some(Fingerprint::from_bytes([0; 16]));
             ("finished", Record { fingerprint, fence: request.fence, attempt: 1, state }.to_bytes())
         }

@@ -98,8 +98,9 @@ impl RedisStoreBuilder {
 
     /// Always uses Lua scripts instead of `SET … NX GET` and `SET … IFEQ`.
     ///
-    /// Plain commands cost the server less CPU than scripts. By default, the store uses the first for claims from Redis 7.0,
-    /// and the second for results from Redis 8.4 and Valkey 8.1. It detects what each server supports, so versions can be mixed.
+    /// Plain commands cost the server less CPU than scripts. By default, the store claims keys with `SET … NX GET` on
+    /// Redis 7.0 or later, and stores results with `SET … IFEQ` on Redis 8.4 or Valkey 8.1 or later. It detects what
+    /// each server supports, so versions can be mixed.
     ///
     /// Set this option for a server or proxy that mishandles or silently ignores those options of `SET`.
     pub fn scripts_only(mut self) -> Self {

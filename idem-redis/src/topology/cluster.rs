@@ -16,13 +16,13 @@ use crate::address::Address;
 use crate::connection::Node;
 use crate::error::{RedisCause, RequestError};
 
-/// How long a failure counts against a node, and how long without a refresh restarts the rotation.
+/// How long a failure lowers a node's rank. The rotation also restarts after this long without a refresh.
 const MEMORY: Duration = Duration::from_secs(5);
 
 /// How long `CLUSTER SLOTS` may wait behind calls before their connection is replaced.
 pub(super) const QUERY_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Why a node is known, in order of preference. Primaries come first because they usually have a connection.
+/// How the store learned of a node, in order of preference. Primaries come first because they usually have a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
     Primary,
@@ -80,7 +80,7 @@ impl Rotation {
                 Err(_) => {}
             }
         }
-        // What a reachable node says is more useful than that another one is down.
+        // Prefer an error from a reachable node, which is more useful than the report that another node is down.
         Err(match failure {
             Some(failure) => failure,
             None if unreachable.is_empty() => RequestError::Unconnected(RedisCause::NoPrimary),
@@ -134,7 +134,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// So one healthy node with the current map is enough, whatever the others report.
+        /// This ensures that one healthy node with the current map is enough, whatever the others report.
         #[test]
         fn successive_refreshes_reach_every_healthy_node_and_no_failing_one(
             nodes in collection::vec(

@@ -63,7 +63,7 @@ pub(crate) async fn layout(topology: &Topology, keyspace: &Keyspace) -> Result<(
     Ok((primaries, digest.finish()))
 }
 
-/// A pool or a Unix socket reaches only one node, so in a cluster that node must be the only primary.
+/// Checks that `node` is the only primary if it belongs to a cluster, because a pool or a Unix socket can reach no other node.
 async fn verify_alone(node: &Node, keyspace: &Keyspace) -> Result<(), RequestError> {
     let connection = node.connection(Purpose::Calls).await?;
     if connection.info().mode() != Some("cluster") {
@@ -76,7 +76,7 @@ async fn verify_alone(node: &Node, keyspace: &Keyspace) -> Result<(), RequestErr
     migration_marker(node, &slots.0, keyspace).await.map(drop)
 }
 
-/// Returns a value that reveals a slot that moved away and back: the node's configuration epoch, or else its `MIGRATE`
+/// Returns a value that changes even if a slot moves away and back: the node's configuration epoch, or else its `MIGRATE`
 /// statistics. Fails while a slot is migrating.
 async fn migration_marker(node: &Node, own: &[Range], keyspace: &Keyspace) -> Result<Option<String>, RequestError> {
     let [nodes] = node.query([redis::cmd("CLUSTER").arg("NODES").take()], QUERY_PATIENCE).await?;

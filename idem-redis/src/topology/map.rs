@@ -23,8 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// If the sentinels last confirmed the primary this long ago, a call waits for a refresh.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
-/// How long renewals wait for silent sentinels in total. Their timeout depends on the lease, so it can be far shorter than
-/// that of a call.
+/// The total time for which lease renewals wait for unresponsive sentinels, from the first such wait until a refresh succeeds. A
+/// renewal's timeout depends on the lease, so it can be far shorter than a call's.
 const MAX_RENEWAL_DELAY: Duration = Duration::from_millis(300);
 
 /// The shortest time between two refreshes on a runtime, unless another node starts to fail.
@@ -34,7 +34,8 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const OVERDUE: Duration = Duration::from_millis(500);
 
 pub(super) struct Map {
-    /// The configured servers, of which there is at least one. With Sentinel, it only provides the settings.
+    /// The configured servers, of which there is at least one. With Sentinel, the single seed only provides the
+    /// primary's name and connection settings.
     seeds: Vec<Arc<Node>>,
     deployment: Arc<Deployment>,
     pub(super) sentinels: Option<Sentinels>,
@@ -53,9 +54,9 @@ struct Table {
     nodes: BTreeMap<Address, Arc<Node>>,
     /// When the last successful refresh started.
     confirmed: Option<Instant>,
-    /// When a call last went ahead because the sentinels were silent.
+    /// When a call last used the known primary without a refresh, because the sentinels did not reply.
     bypassed: Option<Instant>,
-    /// When a renewal first waited for the next successful refresh.
+    /// When renewals began to wait for a refresh. A successful refresh resets this.
     renewals_delayed: Option<Instant>,
 }
 
@@ -126,7 +127,7 @@ impl Map {
         self.last_owner(key)
     }
 
-    /// Returns the owner of `key`, after a refresh if necessary. While no sentinel replies, that is the last known primary.
+    /// Returns the owner of `key`, after a refresh if necessary. While no sentinel replies, returns the last known primary.
     pub(super) async fn owner(
         self: &Arc<Self>,
         key: &str,
@@ -144,7 +145,8 @@ impl Map {
             let delay = self.write().renewals_delayed.get_or_insert_with(Instant::now).elapsed();
             let _ = tokio::time::timeout(limit.min(MAX_RENEWAL_DELAY).saturating_sub(delay), refresh).await;
         } else {
-            // Steady traffic keeps a refresh in flight, so waiting again would only slow down every request.
+            // Don't wait if the sentinels have just failed to reply. Steady traffic keeps a refresh in flight, so every
+            // request would be delayed.
             let are_silent = self.read().bypassed.is_some_and(|at| at.elapsed() < POLL_INTERVAL);
             if are_silent || tokio::time::timeout(limit, refresh).await.is_err() {
                 self.write().bypassed = Some(Instant::now());
@@ -179,7 +181,7 @@ impl Map {
         self.start_refresh(false, patience)
     }
 
-    /// Refreshes because `node` failed a request. A recent refresh won't do if it may have trusted that node.
+    /// Refreshes because `node` failed a request. A recent refresh is not reused if its map may have come from that node.
     pub(super) fn refresh_without(self: &Arc<Self>, node: &Node, patience: Duration) -> Refreshed {
         self.start_refresh(self.is_cluster() && self.rotation.suspect(node), patience)
     }
@@ -200,7 +202,7 @@ impl Map {
         done
     }
 
-    /// Queries the sentinels or the cluster now. A failure leaves the map as old as it was.
+    /// Queries the sentinels or the cluster now. A failure changes neither the map nor its age.
     pub(super) async fn discover(&self, patience: Duration) -> Result<(), RequestError> {
         let started = Instant::now();
         let slots = if let Some(sentinels) = &self.sentinels {

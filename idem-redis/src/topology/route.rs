@@ -43,8 +43,8 @@ impl Topology {
         Self { map: Arc::new(Map::new(seeds, sentinels)), patience: DEFAULT_TIMEOUT / 5 }
     }
 
-    /// The engine gives its first try half of `timeout`. Giving up on a connection before that lets the store report that
-    /// nothing was sent.
+    /// Derives the connection timeouts from the engine's `timeout`. The engine allows its first try half of that time, and the
+    /// store gives up connecting sooner, so that it can report that nothing was sent.
     pub(crate) fn set_timeout(&mut self, timeout: Duration) {
         self.patience = timeout / 5;
     }
@@ -53,12 +53,13 @@ impl Topology {
         self.map.is_cluster()
     }
 
-    /// Names a standalone server. With several, a failed discovery names those that it could not reach.
+    /// Returns the address of a standalone server. In other topologies, the error of a failed discovery lists the
+    /// unreachable servers.
     pub(crate) fn location(&self) -> Option<String> {
         Some(format!("Redis {}", self.map.standalone()?.endpoint().location()))
     }
 
-    /// Identifies the last known owner of `key` in a cluster. Any other topology has one primary, which is 0.
+    /// Identifies the last known owner of `key` in a cluster. Any other topology has a single primary, whose id is 0.
     pub(crate) fn shard(&self, key: &str) -> u64 {
         let owner = self.is_cluster().then(|| self.map.last_owner(key)).flatten();
         owner.map_or(0, |node| Arc::as_ptr(&node).addr() as u64)
@@ -91,7 +92,7 @@ impl Topology {
     /// Discovers the current primaries and returns them ordered by address. Not limited by the store's timeout.
     pub(crate) async fn primaries(&self) -> Result<Vec<Arc<Node>>, RequestError> {
         if let Some(node) = self.map.standalone() {
-            // Connecting normally reveals a cluster node.
+            // Connect first, because that normally reveals whether the server is a cluster node.
             let connection = match node.connection(Purpose::Calls).await {
                 Ok(connection) => connection,
                 Err(error) => return Err(node.explain(error).await),
@@ -166,14 +167,14 @@ impl Route<'_> {
         Box::pin(self.follow(error, resend)).await
     }
 
-    /// Sends one write to the owner of the key and waits for it to reach `level` there.
+    /// Sends one write to the owner of the key and waits until it is as durable as `level` requires.
     pub(crate) async fn send_and_wait(&mut self, command: impl Fn() -> Cmd + Sync, level: Durability) -> Waited {
         let send = |to: &Route<'_>, asking| to.node.send_and_wait(&to.connection, command(), asking, level);
         let reply = match send(self, false).await {
             Err(error) if error.may_be_a_failover() => Box::pin(self.follow(error, send)).await,
             reply => reply,
         };
-        // A replaced primary can keep accepting writes, but its replicas have left it.
+        // The timeout may indicate a failover: a replaced primary can keep accepting writes after its replicas have left it.
         if matches!((&reply, level), (Ok((_, Wait::TimedOut)), Durability::Replicated { .. })) {
             if self.topology.map.standalone().is_some() {
                 self.connection.give_up();
@@ -184,10 +185,10 @@ impl Route<'_> {
         reply
     }
 
-    /// Handles the `error` of a request on this route. Calls `resend` for each redirect, and once if a refresh finds a new
-    /// owner. Its second argument says whether `ASKING` is required.
+    /// Handles the `error` of a request on this route. Calls `resend` for each redirect, and once if a refresh finds a new owner.
+    /// The second argument of `resend` says whether `ASKING` is required.
     ///
-    /// Only requests that the server did not execute are resent. The engine decides about those without a reply.
+    /// Only requests that the server did not execute are resent. The engine decides whether to retry a request that got no reply.
     pub(crate) async fn follow<T, F: Future<Output = Result<T, RequestError>>>(
         &mut self,
         mut error: RequestError,

@@ -16,17 +16,19 @@ use crate::error::{RedisCause, RequestError};
 use crate::info::Expected;
 use crate::mistakes;
 
-/// The longest wait for a majority after the first vote. Sentinels that are down cost this much in every round.
+/// The longest wait for a majority after the first vote. If too many sentinels are down for a majority, each query can
+/// take this long.
 const MAX_GRACE: Duration = Duration::from_millis(400);
 
-/// How long a decision outranks a minority with an older epoch. It expires because epochs can be reset.
+/// How long the epoch of the last chosen primary is remembered. During this time, a minority of sentinels cannot select a primary
+/// with an older epoch. It is not remembered forever, because epochs can be reset.
 const MEMORY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Sentinels {
     nodes: Vec<Arc<Node>>,
-    /// The name under which they monitor the primary.
+    /// The name under which the sentinels monitor the primary.
     name: String,
-    /// The epoch and time of the last decision.
+    /// The configuration epoch of the last chosen primary, and when it was chosen.
     last: Mutex<Option<(u64, Instant)>>,
 }
 
@@ -74,7 +76,7 @@ impl Sentinels {
         Ok(winner.primary.clone())
     }
 
-    /// Returns the most replicas that any responsive sentinel knows, including those that are down.
+    /// Returns the highest replica count that any sentinel reports, including replicas that are down.
     pub(crate) async fn replicas(&self) -> Option<usize> {
         let deadline = Instant::now() + Duration::from_secs(2);
         let counts = self.nodes.iter().map(|sentinel| async move {
@@ -87,7 +89,8 @@ impl Sentinels {
     }
 
     async fn vote(&self, sentinel: &Node, patience: Duration) -> Result<Vote, RequestError> {
-        // Only the first reply has the epoch, and only the second names the new primary while a failover is in progress.
+        // Both commands are needed. Only `MASTER` returns the epoch, and only `GET-MASTER-ADDR-BY-NAME` returns the new primary
+        // while a failover is in progress.
         let commands = ["MASTER", "GET-MASTER-ADDR-BY-NAME"];
         let commands = commands.map(|command| redis::cmd("SENTINEL").arg(command).arg(&self.name).take());
         let [state, address] = sentinel.query(commands, patience).await.map_err(|error| sentinel.locate(error))?;

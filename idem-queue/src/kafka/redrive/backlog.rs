@@ -1,9 +1,9 @@
 //! The dead letters that are waiting in one partition.
 //!
-//! A dead letter cannot be removed from its topic, so the redrive has to remember what it has copied. The offset of the
-//! group `<group.id>.redrive` points at the first dead letter that is still waiting. That is not enough, because later
-//! ones may have been selected, and Kafka expires the offset of an idle group. Copies are therefore followed by
-//! *markers* in the dead letters' partition, each of which names a range of offsets where nothing is waiting.
+//! A dead letter cannot be removed from its topic, so the redrive has to remember what it has copied. The offset of the group
+//! `<group.id>.redrive` points at the first dead letter that is still waiting. That is not enough, because later dead letters may
+//! already have been copied, and Kafka expires the offset of an idle group. Copies are therefore followed by *markers* in the
+//! dead letters' partition, each of which names a range of offsets where nothing is waiting.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,7 +31,7 @@ pub(super) struct Backlog {
     /// The offsets that have been read.
     read: Option<Range<i64>>,
     pub(super) waiting: BTreeMap<i64, Waiting>,
-    /// Whether any dead letter names the group, even one that has been redriven.
+    /// Whether any dead letter has this group in its header, including those that were already redriven.
     pub(super) names_group: bool,
 }
 
@@ -79,7 +79,7 @@ impl Backlog {
         ends.into_iter().map(|(start, end)| start..end).collect()
     }
 
-    /// Returns where the next redrive can start, unless that is where this one started.
+    /// Returns the offset at which the next redrive can start, or `None` if it has not advanced.
     pub(super) fn position(&self) -> Option<i64> {
         let read = self.read.as_ref()?;
         Some(self.waiting.keys().next().copied().unwrap_or(read.end)).filter(|position| *position > read.start)

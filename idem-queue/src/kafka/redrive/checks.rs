@@ -22,9 +22,9 @@ struct Copies {
     have_tombstones: bool,
 }
 
-/// Checks the topics that the selected dead letters return to, and returns their partition counts.
+/// Checks the topics that the selected dead letters are copied to, and returns their partition counts.
 ///
-/// A dry run reports as warnings what would fail a real one.
+/// A dry run reports a warning wherever a real redrive would fail.
 pub(super) fn destinations<C: ClientContext + 'static>(
     inspector: &Inspector<C>,
     route: &Route,
@@ -65,7 +65,8 @@ pub(super) fn destinations<C: ClientContext + 'static>(
     Ok(counts)
 }
 
-/// Returns a warning or a refusal. On a compacted topic, a copy replaces the newer records of its key for every reader.
+/// Returns an error or a warning if `topic` is or may be compacted. On a compacted topic, a copy replaces the newer
+/// records of its key for every reader.
 fn compaction(topic: &str, is_compacted: Option<bool>, copies: &Copies) -> Result<Option<String>, String> {
     let unknown =
         || format!("cannot check that the topic {topic:?} is not compacted, which needs DescribeConfigs on it");
@@ -75,19 +76,20 @@ fn compaction(topic: &str, is_compacted: Option<bool>, copies: &Copies) -> Resul
         None if copies.have_tombstones => {
             Err(format!("{}, and a selected tombstone would delete its key; grant that, or {REMEDY}", unknown()))
         }
-        // Redrives have never needed that permission.
+        // Only warn, because redrives have never required `DescribeConfigs`.
         None => Ok(Some(format!("{}; if it is, copies replace newer records", unknown()))),
     }
 }
 
-/// Returns a warning if a group that no dead letter names has not consumed the topic either.
+/// Returns a warning if the group has no offsets in the topic, which suggests a misspelled name. Only called if no dead
+/// letter names the group.
 pub(super) fn group<C: ClientContext + 'static>(inspector: &Inspector<C>, route: &Route) -> Option<String> {
     let Route { group, topic, .. } = route;
     let partitions = match inspector.partitions(topic) {
         Ok(partitions) => partitions,
         Err(error) => return Some(format!("topic {topic:?}: {error}")),
     };
-    // The user may be allowed to use only the redrive group, which then confirms the name.
+    // Don't warn if this fails. The user may have access to the redrive group only, and that access confirms the group's name.
     let offsets = inspector.for_group(group).and_then(|member| member.committed(topic, partitions)).ok()?;
     let is_unknown = offsets.iter().all(Option::is_none);
     is_unknown.then(|| format!("the group {group:?} has neither dead letters nor offsets in {topic:?}; check its name"))
