@@ -150,7 +150,7 @@ fn protect<E: Send + 'static>(
     if config.name.is_none() {
         config.warnings.unnamed.call_once(|| Routing::of(&config, &prepared.request.parts).advise_naming());
     }
-    // With `cancel_on_disconnect`, a disconnect cancels the call itself, which already reports that in its metrics.
+    // With `cancel_on_disconnect`, a disconnect cancels the call itself, which already reports that to admission control.
     let mut caller = if config.cancels { Caller::default() } else { prepared.address.operation.caller() };
     let running = run(prepared, inner, handler);
     let running = if config.keeps_engine { carried(running).boxed() } else { running.boxed() };
