@@ -246,7 +246,7 @@ impl Call {
 
     /// Validates the call, then claims its key.
     pub(crate) fn begin<R, E>(self, returns: &Returns<R, E>) -> Beginning {
-        // Validating outside the future saves it from storing both the `Call` and the `Claiming` that is built from it.
+        // Validate before creating the future, which then stores only the `Claiming` and not also the `Call` that it is built from.
         match self.check(returns.may_be_unknown(), false) {
             Ok(claiming) => Box::pin(claiming.claim()),
             Err(error) => Box::pin(ready(Err(Answer::Refused(error)))),
@@ -277,8 +277,8 @@ impl<E> Judged<E> {
     /// By default, only a crash leaves an unknown outcome, and a retry after a timeout runs the body without a lookup. Add
     /// [`at_most_once`](Call::at_most_once), so that the lookup also follows every unclassified error.
     ///
-    /// If the body starts with its own "already exists" check, move the check here. Otherwise an attempt that writes a row
-    /// and then fails is turned into a stored success by the next attempt.
+    /// If the body starts with its own "already exists" check, move the check here. If it stays in the body, and an attempt
+    /// writes a row and then fails, the next attempt finds that row and stores a success.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {

@@ -191,7 +191,8 @@ impl Engine {
 
     /// Returns whether a call that is already counted as running may claim. During a shutdown, only nested calls (steps) may.
     pub(crate) fn admits(&self, is_step: bool) -> bool {
-        // A detached nested call can outlive its caller. If it is the only call left, `shutdown` may have returned already.
+        // The count includes this call, so a nested call is admitted only while something else is running. A detached nested
+        // call can outlive its caller, and if it is the only call left, `shutdown` may have returned already.
         !self.is_closed() || (is_step && self.0.running.len() > 1)
     }
 

@@ -17,11 +17,11 @@ tokio::task_local! {
 /// The task-local context of the running code.
 struct Context {
     attempt: Option<Attempt>,
-    /// If set, this overrides the nesting of `attempt`.
+    /// The enclosing calls that a new call inherits. If this is `None`, they are taken from `attempt`.
     nesting: Option<Box<Nesting>>,
 }
 
-/// Returns the nesting of the call whose body is running, or that detached this task.
+/// Returns what a new call inherits from the call whose body is running, or from the call that detached this task.
 pub(crate) fn enclosing() -> Nesting {
     let nesting =
         |context: &Context| context.nesting.as_deref().or_else(|| Some(&context.attempt.as_ref()?.0.nesting)).cloned();
@@ -109,7 +109,7 @@ impl Attempt {
         self.0.grant.origin.follows_takeover()
     }
 
-    /// Returns whether an earlier attempt was not rejected, and may therefore have had a side effect.
+    /// Returns whether an earlier attempt may have had a side effect, which is true of any attempt that was not rejected.
     #[doc(hidden)]
     #[must_use]
     pub fn may_repeat(&self) -> bool {

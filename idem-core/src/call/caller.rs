@@ -1,4 +1,7 @@
-//! Tells admission control when a caller gives up on a call that continues without it. Not public API.
+//! Tells admission control when a caller stops waiting for a detached call. Not public API.
+//!
+//! Admission control treats callers that give up as a sign of overload. A detached call keeps running without its caller, so
+//! the call itself cannot report this.
 
 use std::fmt;
 use std::sync::Arc;

@@ -81,8 +81,8 @@ impl Call {
         self
     }
 
-    /// Also accepts a record with one of the fingerprints of `former`. They are only computed after a mismatch, and new records never
-    /// get them. Not public API.
+    /// Also accepts a record with one of the fingerprints that `former` computes. It is called only after a mismatch, and new
+    /// records always get the current fingerprint. Not public API.
     #[doc(hidden)]
     pub fn or_fingerprints(self, former: Arc<dyn Former>) -> Self {
         Self { former: Some(former), ..self }

@@ -1,8 +1,9 @@
 //! Derives an idempotency key for a payment provider. The key changes after a decline.
 //!
-//! The keys of one payment are numbered, and a companion record holds the current number. The number advances only on
-//! evidence from the provider, never because of the state of the call's own record. If the companion record is lost, the
-//! same keys are used again in order, and the provider replays its responses to them.
+//! The keys of one payment are numbered. A separate record in the store, the companion record, holds the current number. The
+//! number advances only when the provider declines a request or `recover` finds nothing, never because of the state of the
+//! call's own record. If the companion record is lost, numbering restarts, and the provider replays its response to each used
+//! key.
 
 use std::sync::atomic::Ordering;
 
@@ -103,7 +104,8 @@ impl Attempt {
         if !self.is_protected() {
             return request(first).await;
         }
-        // Comparing fencing tokens ensures that one empty lookup advances the key only once, even if the body retries its request.
+        // If `recover` found nothing, advance the key. Advancing stores this attempt's fencing token, so the comparison
+        // prevents a second advance if the body calls this method again.
         let found_nothing = self.0.found_nothing.load(Ordering::Relaxed);
         let used = self.advance(&first, &|current| found_nothing && current.fence < self.fence().get()).await?;
         let error = match request(if used == 0 { first.clone() } else { format!("{first}-{used}") }).await {
@@ -147,7 +149,7 @@ impl Attempt {
             InspectReply::Known(known) => known,
             InspectReply::Corrupt(corrupt) => return Err(Failure::Corrupt(corrupt)),
         };
-        // A value that an operator has erased counts as lost.
+        // If an operator has erased the value, numbering restarts as if the companion record had been lost.
         let kept = reading.record.as_ref().and_then(|record| record.state.kept());
         let generation = kept.and_then(|(_, kept)| Codec::Json.decode(&kept.payload).ok());
         Ok((Expected::of(&known), generation.unwrap_or_default()))

@@ -103,13 +103,13 @@ impl Run {
                     Reply::Refused
                 }
             };
-            // The body's own error is more useful to the caller than `Unrecorded`.
+            // `OnUnrecorded::Fail` applies only to successes, because the body's own error is more useful than `Unrecorded`.
             let is_required = ending == Ending::Completed && self.claim.policy.on_unrecorded == OnUnrecorded::Fail;
             if is_required && !matches!(reply, Reply::Durable | Reply::Excused) {
                 return Err(self.span.refuse(Failure::Unrecorded(kept)));
             }
             Ok(match reply {
-                // Without a codec, the record says only that the operation ran.
+                // A result without a codec was not stored. The record says only that the operation ran.
                 _ if kept.codec.is_none() => Stored::No,
                 Reply::Refused => Stored::No,
                 Reply::Durable => Stored::Durably,
@@ -150,7 +150,8 @@ impl Run {
     fn release(&mut self, given_up: GivenUp) -> Boxed<'_, ()> {
         Box::pin(async move {
             let reply = self.send(Write::Release { claim: Arc::clone(&self.claim), given_up }).await;
-            // An error has no `Outcome` to carry this metadata, so only the deprecated `observe` receives it.
+            // This is called only to notify the listener of the deprecated `observe`. The returned metadata is discarded,
+            // because an error has no `Outcome` to carry it.
             self.answered(false, Stored::No);
             match given_up {
                 GivenUp::Released => return self.span.end("failed"),

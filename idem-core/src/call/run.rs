@@ -26,10 +26,11 @@ pub(crate) struct Run {
     pub(super) claim: Arc<OwnedClaim>,
     pub(super) span: CallSpan,
     pub(super) pending: Pending,
-    /// Whether this is a keyless call that must be finished or undone in its transaction.
+    /// Whether this is a call without a key that blocks its transaction's commit until the call is finished or undone.
     pub(super) is_guarded: bool,
     pub(super) began: Option<Instant>,
-    /// Dropped last, so that a shutdown always finds either the call or its deferred write still running.
+    /// Makes a shutdown wait for this call. It must be dropped after `pending`, whose drop may start a background write, or a
+    /// shutdown could find nothing running in between and return early.
     _running: TaskTrackerToken,
 }
 
@@ -81,7 +82,8 @@ impl Run {
         poll_fn(|cx| self.span.span().in_scope(|| attempt.enter(|| nested(|| body.as_mut().poll(cx))))).await
     }
 
-    /// Runs `recover` if an earlier outcome is unknown. Returns the call if its body may run, and otherwise its result.
+    /// Runs `recover` if an earlier outcome is unknown. Returns `Ok` if the body may run, or `Err` with the value that the
+    /// call returns instead.
     pub(crate) async fn recover<R, E>(
         mut self: Box<Self>,
         returns: &Returns<R, E>,
@@ -100,7 +102,7 @@ impl Run {
                 Err(loss) => return Err(returns.refuse(self.lost(loss))),
             }
         }
-        // A claim for `recover` may exceed `max_attempts`, but the body must not run under such a claim.
+        // A claim may exceed `max_attempts` so that `recover` can run, but the limit still applies to the body.
         if self.claim.policy.max_attempts.is_some_and(|limit| self.claim.grant.attempt > limit.get()) {
             Box::pin(self.withdraw(None)).await;
             return Err(returns.refuse(self.span.refuse(Failure::Exhausted)));
@@ -172,7 +174,7 @@ impl Drop for Run {
     }
 }
 
-/// Prevents `future` from being inlined into its caller, which is compiled once per body.
+/// Polls `future` without inlining it. The caller is compiled once per body, so inlining would duplicate the future's code.
 #[inline(never)]
 fn poll_apart<F: Future>(future: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
     future.poll(cx)

@@ -131,8 +131,10 @@ impl Run {
     }
 }
 
-/// Resets the engine-wide settings that do not apply to calls in a transaction. An operation's own policy can still opt to
-/// wait, which holds the transaction's connection and locks. Enabling any of the other settings in that policy is an error.
+/// Returns the engine's policy without the settings that do not apply to calls in a transaction.
+///
+/// An operation's own policy can still choose to wait for a concurrent call, which holds the transaction's connection and
+/// locks meanwhile. If it enables any other setting that is reset here, the call fails.
 pub(super) fn inherited(policy: Policy) -> Policy {
     let on_crash = if policy.on_crash == OnCrash::Recover { OnCrash::Refuse } else { policy.on_crash };
     Policy { on_conflict: OnConflict::Refuse, max_attempts: None, on_crash, is_at_most_once: false, ..policy }

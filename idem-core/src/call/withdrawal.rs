@@ -87,7 +87,8 @@ impl Claimed {
             None => None,
         };
         run.span.end("rejected");
-        // The outcome of this claim can no longer become unknown, so its record gets the TTL of a released one.
+        // The claim's TTL may be long enough for an operator to resolve an unknown outcome. A withdrawn claim cannot have
+        // one, so its record gets the TTL of an ordinary release.
         let ttl = run.claim.release(GivenUp::Rejected).ttl;
         Box::pin(run.withdraw(Some(ttl))).await;
         drop(settle);

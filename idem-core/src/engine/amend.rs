@@ -161,9 +161,9 @@ impl Amending<'_> {
     /// Frees the key, so that the next call runs as its first attempt, with any arguments. If the side effect has happened,
     /// that call repeats it. `idem forget` and [`Call::forget`](crate::Call::forget) do the same.
     ///
-    /// A stored result is deleted, and repeating that replies with [`AmendReply::Absent`]. The key's text stays in the store
-    /// until the record would have expired, so that a late write cannot undo the change. An attempt that is still running
-    /// loses its lease, but may run concurrently with the next call until its worker notices.
+    /// A stored result is deleted, and a second `forget` of it replies with [`AmendReply::Absent`]. The key's text stays in
+    /// the store until the record would have expired, so that a late write cannot undo the change. An attempt that is still
+    /// running loses its lease, but may run concurrently with the next call until its worker notices.
     ///
     /// During a migration, the key's records in the other locations are forgotten too. The expected record is forgotten
     /// last, so calls see no change if this fails partway.

@@ -23,7 +23,8 @@ pub(crate) struct OwnedClaim {
     /// The engine whose store holds the claim.
     pub(crate) engine: Engine,
     pub(crate) claim: Claim,
-    /// The identity of the key's earlier attempts, if they are in an old location. It may differ from the claim's identity.
+    /// The identity in an old location, if that is where the key's record was found. Downstream keys are derived from it, so
+    /// that they match those of earlier attempts. It may differ from the claim's identity.
     pub(crate) continues: Option<Box<Identity>>,
     pub(crate) grant: Grant,
     pub(crate) policy: Policy,
@@ -48,8 +49,8 @@ impl OwnedClaim {
         self.is_ending.load(Ordering::Acquire)
     }
 
-    /// Sends one renewal, which only checks ownership once `max_run` has elapsed. `sent` must be the current time. Returns
-    /// `None` if the request fails or takes longer than `limit`.
+    /// Sends one renewal. After `max_run` has elapsed, the renewal checks ownership but no longer extends the lease. `sent`
+    /// must be the current time. Returns `None` if the request fails or takes longer than `limit`.
     pub(crate) async fn renew(
         &self,
         store: &Client,
@@ -88,7 +89,7 @@ impl OwnedClaim {
     /// Returns the request that releases this claim after the body has failed.
     pub(crate) fn release(&self, given_up: GivenUp) -> Release {
         let ttl = millis(self.policy.release_retention.unwrap_or(self.policy.retention)).max(2 * self.claim.lease);
-        // An earlier crash is remembered for longer than an ordinary failure.
+        // If an earlier attempt crashed, the record is the only evidence of that, so it keeps at least the claim's TTL.
         let ttl = if self.grant.origin.follows_takeover() { ttl.max(self.claim.ttl) } else { ttl };
         Release { fence: Some(self.grant.fence), given_up, ttl, ..Release::unused(&self.claim) }
     }

@@ -84,7 +84,8 @@ impl Pending {
         let reply = reply.await;
         self.is_due &= match &reply {
             Ok((_, ClaimReply::Acquired(_))) => true,
-            // If the first reply was lost, a duplicate may have mistaken this claim for a crash, so it still needs withdrawing.
+            // An earlier try of this claim may have been granted, although its reply was lost. If a duplicate then took it
+            // for a crash, the unknown outcome has this claim's fencing token, and the claim must still be withdrawn.
             Ok((_, ClaimReply::Unknown { fence })) => *fence >= claim.proposed,
             Ok(_) => false,
             Err(error) => error.kind() == StoreErrorKind::Ambiguous,
@@ -118,8 +119,8 @@ impl Pending {
         sent.map(drop)
     }
 
-    /// Makes `outcome` the pending write. This is separate from [`send`](Self::send), whose future would otherwise be too
-    /// large for the allocator's cache.
+    /// Makes `outcome` the pending write. If [`send`](Self::send) took it as an argument, that method's future would be too
+    /// large for the allocator's cache of small blocks.
     pub(crate) fn set_outcome(&mut self, outcome: Write) {
         (self.write, self.state, self.is_due) = (outcome, None, true);
     }
@@ -190,7 +191,7 @@ impl Pending {
         if !std::mem::take(&mut self.is_due) {
             return;
         }
-        // The try that was in flight may have been applied.
+        // The caller may have been dropped with a request in flight, so treat the next request as a retry.
         self.write.on_tried();
         let pending = Self {
             engine: self.engine.clone(),
@@ -215,7 +216,8 @@ impl Pending {
     }
 }
 
-/// Stops `drive` after one try, or after two if the first was disconnected. A connection that closed while idle fails at once.
+/// The `goes_on` condition that stops `drive` after one try. It allows a second try after a disconnect, because the first may
+/// have used a connection that closed while idle, which fails immediately.
 fn once(state: &State, reply: Reply) -> bool {
     state.tries == 1 && reply == Reply::Disconnected
 }
@@ -226,7 +228,8 @@ impl Drop for Pending {
     }
 }
 
-/// A background write and its last reply. Dropping it reports an unrecorded outcome, however its task ends.
+/// A background write and its last reply. An unrecorded outcome is reported on drop, so that it is reported even if the task
+/// is cancelled.
 struct Deferred(Pending, Option<Reply>);
 
 impl Drop for Deferred {

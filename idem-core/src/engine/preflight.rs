@@ -10,7 +10,7 @@ use crate::policy::Policy;
 use crate::preflight::{Fault, Grade, Preflight};
 use crate::store::{Cause, NotReady, StoreError};
 
-/// How long a store may take to grade one level, in addition to its trial waits.
+/// How long a store may take to grade one durability level, not counting its waits for test writes to reach that level.
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// # Checking the deployment

@@ -144,7 +144,8 @@ impl Drop for Ended {
 async fn renew_all(shared: Arc<Shared>, of: Ended) {
     loop {
         let looks_at = {
-            // The strong reference is not held while sleeping, so that the engine can be dropped, which wakes this task.
+            // Hold the engine only inside this block, so that it can be dropped while this task sleeps. Dropping the engine
+            // wakes the task, which then returns here.
             let Some(engine) = of.engine.upgrade() else { return };
             let mut claims = shared.lock();
             for (at, claim) in claims.due(Instant::now()) {
@@ -190,7 +191,8 @@ impl Claims {
             let is_ending = claim.is_ending();
             if !is_ending && claim.lease.expire(now) {
                 claim.warn_of_expiry();
-                // Renews immediately, because a suspension would otherwise delay the renewal by its own length.
+                // Renew immediately. The monotonic clock stops while the host is suspended, so after a suspension `renew_at`
+                // can still be in the future although the lease has expired.
                 *renew_at = renew_at.map(|renew_at| renew_at.min(now));
             }
             if let Some(late) = renew_at.and_then(|renew_at| now.checked_duration_since(renew_at)) {
@@ -199,11 +201,11 @@ impl Claims {
                 if is_ending {
                     *long_run = None;
                 } else {
-                    // A body is registered at its first renewal, so short calls pay nothing.
+                    // A body joins the gauge of the oldest running body only at its first renewal, so short calls skip that cost.
                     long_run.get_or_insert_with(|| claim.instruments.oldest.register(claim.lease.began().at));
                     claim.instruments.oldest.report();
                 }
-                // A fallback, in case the renewal's task never schedules the next one.
+                // The renewal's task normally overwrites this time. It is set here so that renewals continue if that task panics.
                 *renew_at = Some(now + period(claim) * 9 / 8);
             }
             let expires_at = (!is_ending && claim.lease.loss().is_none()).then(|| claim.lease.sure_until());
@@ -226,7 +228,7 @@ async fn renew(engine: Engine, shared: Arc<Shared>, at: usize, claim: Arc<OwnedC
         Some(RenewReply::Renewed | RenewReply::Restored) if !is_replicated(&engine, &claim).await => {
             Some(Instant::now() + period / 8)
         }
-        // A recovering call may take over an unknown outcome, so renewals continue in order to detect that.
+        // Renewals continue after `Unknown`, so that this call notices if a call with `recover` takes over.
         Some(RenewReply::Renewed | RenewReply::Restored | RenewReply::Unknown) => Some(sent.at + period),
         // The reply is missing or inconclusive. A short delay allows several retries before the lease expires.
         Some(RenewReply::Absent | RenewReply::Corrupt(_)) | None => Some(Instant::now() + period / 8),

@@ -142,7 +142,8 @@ impl Engine {
         Box::pin(pages.try_flatten())
     }
 
-    /// Sends a request about `identity`, and retries once if the reply is lost. The retry recognizes any write of the first request.
+    /// Sends a request about `identity`, and retries once if the reply is lost. Retrying a write is safe, because the store
+    /// recognizes a change that the first request has already made.
     pub(super) async fn ask<'a, R>(
         &'a self,
         verb: &'static str,
@@ -215,7 +216,7 @@ impl Options {
     /// Returns the durability level to wait for, or an error if it is invalid or the engine's store does not support it.
     pub(super) fn level(self, engine: &Engine) -> Result<Durability, Failure> {
         let level = self.durability.unwrap_or(engine.settings().policy.result_durability);
-        // An operator's write has no lease to limit the timeout, so validate the level against the longest one.
+        // Validation limits a level's timeout by the lease. An operator's write has no lease, so use the longest possible lease.
         let policy = Policy::new().lease(Policy::MAX_DURATION).durability(level);
         policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy)?;
         Ok(level)

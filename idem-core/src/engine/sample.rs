@@ -78,7 +78,8 @@ async fn sample(stores: Vec<WeakEngine>, interval: Duration) {
         for (store, is_failing) in stores.iter().zip(&mut failing) {
             let Some(()) = scan(store, &mut counted, is_failing).await else { return };
         }
-        // An old store that has been shut down must not freeze the gauges of the current one.
+        // Only the first store, which is the current one, can make a sample fail. A fallback store that has been shut down
+        // must not stop the gauges from updating.
         if failing[0] {
             for counted in counted.values_mut() {
                 *counted = Counted::default();
@@ -121,8 +122,10 @@ async fn scan(engine: &WeakEngine, counted: &mut HashMap<String, Counted>, is_fa
     }
 }
 
-/// Logs a failed sample, as a warning unless the failure `is_known`. Missing permissions make every sample fail, which
-/// would flood the log, but one warning is needed because unresolved records then go unreported.
+/// Logs a failed scan as a warning, or at debug level if the store `is_known` to be failing.
+///
+/// Missing permissions make every scan fail, so a warning each time would flood the log. The first failure needs one, because
+/// unresolved records go unreported until the store recovers.
 fn tell(error: &StoreError, is_known: bool) {
     let cause = error as &dyn StdError;
     if is_known {

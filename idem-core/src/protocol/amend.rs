@@ -17,7 +17,7 @@ pub struct Amend {
     pub expected: Expected,
     /// The change to make.
     pub amendment: Amendment,
-    /// The fencing token of the amended record, which follows the expected one.
+    /// The fencing token to give the amended record. If a record is expected, this is its fencing token plus one.
     pub fence: Fence,
     /// The owner token to write with an unknown outcome. No worker holds it, so no late release can unblock the key.
     pub token: Token,
@@ -38,7 +38,8 @@ pub enum Expected {
     Absent,
     /// The attempt is running. It can only be forgotten, and its body may then run concurrently with the next call.
     InFlight(Fence),
-    /// The attempt crashed, or its outcome is recorded as unknown. Any duplicate can turn the former into the latter.
+    /// The attempt crashed, or its outcome is recorded as unknown. One variant covers both, because a duplicate can record a
+    /// crash as an unknown outcome at any time.
     Unknown(Fence),
     /// The attempt returned an error, or an operator freed the key.
     Released(Fence),

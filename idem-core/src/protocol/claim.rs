@@ -22,8 +22,10 @@ pub struct Claim {
     pub proposed: Fence,
     /// The lease in milliseconds.
     pub lease: u64,
-    /// How long an unfinished claim is remembered, in milliseconds; at least twice the lease. With `OnCrash::Recover` it must
-    /// be at least [`UNKNOWN_TTL`], which distinguishes a recovering claim from a retry written by release 0.1.0.
+    /// The TTL of the unfinished record in milliseconds; at least twice the lease.
+    ///
+    /// With `OnCrash::Recover` it must be at least [`UNKNOWN_TTL`]. Release 0.1.0 marked an ordinary retry with the byte that
+    /// now marks a recovering claim, so only the long TTL tells the two apart.
     pub ttl: u64,
     /// What to do if this call finds a crashed attempt.
     pub on_crash: OnCrash,
@@ -108,7 +110,8 @@ impl Claim {
 
     /// Returns the in-flight record that this claim writes when it is granted.
     pub(crate) fn record(&self, Grant { fence, attempt, origin }: Grant) -> Record {
-        // The server rounds to milliseconds. The extra 2 ms ensure that the lease is never shorter than its owner assumes.
+        // The lease expires when the record's TTL has fallen to `floor`. The server rounds to milliseconds, so 2 ms are added
+        // to ensure that the lease is never shorter than its owner assumes.
         let floor = self.ttl.saturating_sub(self.lease + 2);
         let owner = Owner { token: self.token, floor, origin };
         Record { fingerprint: Some(self.fingerprint), fence, attempt, state: State::InFlight(owner) }

@@ -1,8 +1,10 @@
 //! `locate`: choose which of a key's locations decides its claim. Not public API.
 //!
+//! During a migration, a key's record may be in several locations, each of which is a store and an operation name.
+//!
 //! A call with several locations applies [`locate`] twice. It first picks a target from its lookups. If it wins the claim
 //! there, it looks up the other locations again, and runs only if `locate` still picks that target. If two calls claim in
-//! different locations, the later one therefore sees the earlier one and withdraws.
+//! different locations, the later call therefore sees the earlier call's claim and withdraws its own.
 
 use super::{ClaimReply, Grant, InspectReply, Status};
 use crate::record::Origin;
@@ -45,7 +47,8 @@ impl Finding {
         }
     }
 
-    /// Returns what the location held just before it issued `grant`, which may be newer than this finding.
+    /// Returns what the location held just before it issued `grant`. `self` comes from an earlier lookup and may be out of
+    /// date, so the result is based mainly on the grant's origin.
     #[must_use]
     pub fn before(self, grant: Grant) -> Self {
         match grant.origin {
@@ -58,7 +61,7 @@ impl Finding {
         }
     }
 
-    /// Classifies the reply to a claim, for a transaction that has no other way to read.
+    /// Classifies the reply to a claim. A transaction that cannot look up a record reads it by claiming instead.
     pub(crate) fn of_claim(reply: &ClaimReply) -> Self {
         match reply {
             ClaimReply::Acquired(grant) => Self::Absent.before(*grant),
@@ -71,8 +74,10 @@ impl Finding {
 
 /// Returns the index of the location to claim in, or `None` if an unreachable one prevents a choice.
 ///
-/// The first finding is the current location's. The most restrictive record decides. A tie goes to `home`, which may be
-/// the only location that other processes know, or else to the first. A key without a record also goes to `home`.
+/// `findings` starts with the current location, and `home` is the index of the location in which new keys are claimed.
+///
+/// The location with the most restrictive record is chosen. A tie goes to `home`, which may be the only location that other
+/// processes know, or to the first tied location if `home` is not among them. A key without a record also goes to `home`.
 /// With `fails_open`, unreachable locations are ignored.
 #[must_use]
 pub fn locate(findings: &[Finding], home: usize, fails_open: bool) -> Option<usize> {

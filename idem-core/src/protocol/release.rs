@@ -50,8 +50,8 @@ pub enum ReleaseReply {
 impl Release {
     /// Creates the request that withdraws a claim whose body never started.
     ///
-    /// The claim does not count as an attempt, and the key is unbound if this claim bound it. An earlier crash or unknown
-    /// outcome stays visible to the next call.
+    /// The claim does not count as an attempt. If this claim bound the key to its fingerprint, the key accepts any arguments
+    /// again. An earlier crash or unknown outcome stays visible to the next call.
     #[must_use]
     pub fn unused(claim: &Claim) -> Self {
         let (identity, token, ttl) = (claim.identity.clone(), claim.token, claim.ttl);

@@ -1,6 +1,6 @@
 //! Confirms a claim or a replayed result at the policy's durability level.
 //!
-//! This runs after the outage policy has been applied, so no failure here can lead to an unprotected run.
+//! This runs after the call has applied its `on_outage` policy, so a failure here never lets the body run without a claim.
 
 use std::pin::pin;
 

@@ -62,8 +62,9 @@ impl Claiming {
         };
         waiting.report(self.span.instruments());
         match won {
-            // The transaction's snapshot hides the lease renewals of a call outside a transaction, which then looks
-            // crashed. Only a new transaction can see its true state.
+            // The transaction's snapshot hides later lease renewals. If this call has waited for an owner that runs outside a
+            // transaction, that owner can look crashed while it is still running. Report a conflict, so that the caller
+            // retries in a new transaction, which sees the owner's true state.
             Err(Failure::UnknownOutcome { .. }) if waiting.has_paused() => {
                 (at, Err(Failure::InFlight { retry_after: Duration::ZERO }))
             }
@@ -93,7 +94,8 @@ impl Claiming {
         }
     }
 
-    /// Decides the call from the record at `chosen`. If that record is in a store and allows a retry, the retry is recorded in `tx`.
+    /// Claims the key based on the record at `chosen`. If that record is in a store instead of the transaction, and allows a
+    /// retry, the retry is still recorded in `tx`.
     async fn enter_at<Via, X: Transaction<Via> + ?Sized>(
         &self,
         tx: &mut X,
@@ -103,7 +105,8 @@ impl Claiming {
     ) -> Result<Won, Failure> {
         let mut follows_crash = false;
         if chosen.engine.is_some() {
-            // Claiming in the store applies the fingerprint check and the crash policy, and fences off a slow previous owner.
+            // Claim in the store first. This checks the fingerprint, applies the crash policy, and replaces the record's
+            // tokens, so that a slow previous owner can no longer write to it.
             let (mut guarded, grant) = match self.claim_at(self.target(chosen, lookup)).await? {
                 Won::Claim(guarded, grant, _) => (guarded, grant),
                 replay => return Ok(replay),
@@ -113,8 +116,12 @@ impl Claiming {
             guarded.pending.withdraw(ttl).await.map_err(Failure::Store)?;
             follows_crash = grant.origin.follows_takeover();
         }
-        // Other calls cannot see an uncommitted claim, so each call locks its key under every operation name, in the same
-        // order. A record that prevents a run is checked first, so that replays do not conflict with each other.
+        // After a rename, duplicates may claim under different names of this operation, and cannot see each other's
+        // uncommitted claims. Each call therefore locks its key under the current name and every former name, in the same
+        // order.
+        //
+        // If `chosen` has a record that prevents a run, such as a stored result, it goes first, so that the call returns
+        // before it locks any other name. Concurrent replays would fail with `InFlight` if they competed for those locks.
         let mut locks: Vec<_> = locations.all.iter().rev().filter(|location| location.engine.is_none()).collect();
         if locks.len() == 1 {
             locks.clear();
@@ -141,7 +148,7 @@ impl Claiming {
         mut claim: Claim,
         follows_crash: bool,
     ) -> Result<Won, Failure> {
-        // The attempt starts now, however long the call has waited.
+        // The fencing token doubles as the attempt's start time, so take a new one in case the call has been waiting.
         claim.proposed = clock::proposed_fence();
         let mut grant = match tx.enter_call(&claim, depth()).await.map_err(Failure::CannotCommit)? {
             ClaimReply::Acquired(grant) => grant,
@@ -153,13 +160,13 @@ impl Claiming {
         if follows_crash && !grant.origin.follows_takeover() {
             grant.origin = Origin::Takeover;
         }
-        // The transaction holds the claim, so the guard never has a write to send.
+        // The claim ends with the transaction, so its `Pending` guard never sends a write, and its lease is only a placeholder.
         let lease = Lease::since(Moment::now(), millis(Policy::MAX_DURATION));
         Ok(Won::Claim(self.guard(&self.engine, claim), grant, lease))
     }
 }
 
-/// Undoes an entered call if its key only looks free because the transaction cannot see a duplicate's commit.
+/// Undoes the claim and fails if a duplicate has committed a record that the transaction's snapshot hides.
 async fn check_snapshot<Via, X: Transaction<Via> + ?Sized>(tx: &mut X, claim: &Claim) -> Result<(), Failure> {
     let failure = match tx.probe_call(claim).await {
         Ok(None) => return Ok(()),

@@ -58,7 +58,8 @@ pub(crate) enum Reply {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct State {
     kind: Kind,
-    /// Whether the write must reach a durability level. For a withdrawal, whether its claim had to.
+    /// Whether the write must reach a durability level. A withdrawal is never confirmed, so there this says whether the
+    /// withdrawn claim had to reach one.
     pub(super) needs_confirmation: bool,
     pub(super) began: Instant,
     /// When the lease expires. Until then, a write that is not durable is resent in case a failover loses it.
@@ -117,7 +118,8 @@ pub(super) fn next(before: State, reply: Reply, now: Instant) -> State {
     let mut state = State { step: step_after(&before, reply, now), ..before };
     match reply {
         Reply::Accepted => (state.has_reply, state.is_recorded) = (true, true),
-        // If a recorded unknown outcome is gone, it has been resolved and still counts as recorded. A missing result is lost.
+        // If the store accepted an unknown outcome and refuses it when it is resent, the outcome has been resolved, so it
+        // still counts as recorded. If the store refuses a resent result, the result has been lost.
         Reply::Refused | Reply::Superseded => {
             (state.has_reply, state.is_recorded) = (true, state.is_recorded && state.kind == Kind::Unknown);
         }
@@ -144,7 +146,8 @@ fn step_after(state: &State, reply: Reply, now: Instant) -> Step {
         // Resend the withdrawal, because a failover may promote a replica that has only the claim.
         (Reply::Accepted, Kind::Withdrawal) if state.needs_confirmation => Step::Send,
         (Reply::Accepted | Reply::NotYet, _) if state.needs_confirmation => Step::Confirm,
-        // The store also refuses a release that it already holds, which only a confirmation can show.
+        // A refusal is ambiguous here: the store may have lost the claim, or an earlier try may have released it already. A
+        // confirmation tells the two apart, because it checks that the record is released.
         (Reply::Refused, Kind::Release) if state.needs_confirmation && is_settling => Step::Confirm,
         _ => Step::Done,
     }

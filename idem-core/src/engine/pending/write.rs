@@ -22,7 +22,8 @@ use crate::store::client::Client;
 const MAX_DOUBLINGS: u8 = 4;
 /// For a result below this size, the timeout doubles only once. Longer timeouts would delay recovery from an outage.
 const SMALL_RESULT: usize = 16 << 10;
-/// A store may let other requests overtake a result of this size. Redis does so from 1 KiB, including the key and header.
+/// The size from which a result is sent with `Priority::Large`, because a store may send smaller requests ahead of it. The
+/// Redis store does so from 1 KiB, which includes the key and the record's header.
 const LARGE_RESULT: usize = 512;
 
 #[derive(Clone)]
@@ -118,13 +119,13 @@ impl Write {
     /// Returns the timeout of the next try.
     pub(super) fn limit(&self, client: &Client, timeouts: u8) -> Duration {
         let Self::Complete { claim, kept, .. } = self else { return client.timeout() };
-        // This is no shorter than a claim's first timeout. If it were, tokio would wake a thread for each claim to register
-        // the earlier timer.
+        // Keep this timeout at least as long as a claim's first timeout. Registering a timer that expires before all existing
+        // ones wakes tokio's timer driver, which would cost one wakeup per call.
         let first = client.timeout_for(kept.payload.len()).saturating_sub(client.timeout() / 2);
         if timeouts == 0 {
             return first;
         }
-        // A long try must leave time for another one during the lease, in case its connection is dead.
+        // A longer try uses at most half of the remaining lease, so that there is time to retry if its connection is dead.
         let doublings = timeouts.min(if kept.payload.len() < SMALL_RESULT { 1 } else { MAX_DOUBLINGS });
         let (left, longest) = (claim.lease.remaining(), first * (1 << doublings));
         if left.is_zero() { longest } else { (left / 2).clamp(first, longest) }
