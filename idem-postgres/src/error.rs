@@ -38,7 +38,7 @@ impl PostgresError {
     pub fn new(sqlstate: Option<&str>, message: impl fmt::Display) -> Self {
         let message = match sqlstate {
             Some("25P01") => "the connection has no open transaction".to_owned(),
-            // The server's message quotes part of the key.
+            // Replace the server's message, because it quotes part of the idempotency key.
             Some("22P05") => "the database encoding cannot represent the key".to_owned(),
             _ => message.to_string(),
         };
@@ -104,7 +104,7 @@ impl fmt::Display for PostgresError {
 
 impl StdError for PostgresError {}
 
-/// Logs, once per process, that the database has schema 1.
+/// Warns, once per process, that the database still has version 1 of idem's schema.
 pub(crate) fn warn_of_old_schema() {
     static WARNED: std::sync::Once = std::sync::Once::new();
     WARNED.call_once(|| {

@@ -30,7 +30,8 @@ const SUPERSEDE: &str = "
         SELECT identity FROM idem_records WHERE identity = convert_from($1, 'UTF8') AND record = $2 FOR UPDATE SKIP LOCKED)
     RETURNING ''::bytea";
 
-/// Inserts the record if guard `$4` is open and guard `$5` is not.
+/// Builds a statement that inserts the record only if the call's own guard, `$4`, is open and the guard of a nested call, `$5`,
+/// is not. An empty `$4` skips this check.
 macro_rules! insert_record {
     ($clause:literal) => {
         concat!(
@@ -44,13 +45,13 @@ macro_rules! insert_record {
     };
 }
 
-/// The statements that store a result, tried in order until one writes or fails. The upsert alone would not do, because a second
-/// result must raise a unique violation at every isolation level.
+/// The statements that store a result, tried in order until one writes or fails. The upsert in the middle is not enough by
+/// itself, because storing a second result for a key must raise a unique violation at every isolation level.
 const COMPLETE: [&str; 3] = [
-    // Usually no expired row is in the way.
+    // The common case: a plain insert, which is skipped if the key has an expired row.
     insert_record!("AND (SELECT life > 0 FROM idem_claim(convert_from($1, 'UTF8'))) IS NOT FALSE"),
-    // Replaces an expired row, waiting for `idem_sweep` if that has locked it. The extra millisecond covers the
-    // rounding of `life`.
+    // Replaces an expired row, waiting for `idem_sweep` if that has locked it. The previous statement rounds the TTL (`life`)
+    // to milliseconds, so the extra millisecond covers a row whose TTL was rounded down to zero.
     insert_record!(
         "ON CONFLICT (identity) DO UPDATE SET record = excluded.record, expires_at = excluded.expires_at
         WHERE idem_records.expires_at < clock_timestamp() + interval '1 millisecond'"
@@ -67,14 +68,15 @@ const FIND: &str = "
     SELECT int8send((extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint) || record
     FROM idem_records WHERE identity = convert_from($1, 'UTF8')";
 
-/// Raises a serialization failure if the transaction's snapshot hides a committed record. Otherwise it may insert an
-/// empty, expired row.
+/// Raises a serialization failure if the transaction's snapshot hides a committed record. If the key has no row at all, this
+/// may insert an empty, expired one, which `probe` then deletes.
 const PROBE: &str = "
     INSERT INTO idem_records (identity, record, expires_at) SELECT convert_from($1, 'UTF8'), '', now()
     WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
     ON CONFLICT DO NOTHING RETURNING ''::bytea";
 
-/// Fails when it is evaluated. The subquery keeps the planner from evaluating the cast early.
+/// The query of a guard's cursor. It casts its message to an integer, so evaluating it raises an error that quotes the message.
+/// The subquery keeps the planner from evaluating the cast early.
 const UNFINISHED: &str = "SELECT (SELECT 'idem: cannot commit an unfinished call; retry in a new transaction')::int";
 
 const UNIQUE_VIOLATION: &str = "23505";
@@ -99,7 +101,8 @@ pub async fn find_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<
     })
 }
 
-/// Locks a key whose result may be stored under another name, where the primary key cannot reject a duplicate.
+/// Locks a key without opening a guard. During a migration, a call locks its key under each of the operation's names, because a
+/// duplicate may store its result under a different name, and the table's primary key would not reject that second result.
 pub async fn lock_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<ClaimReply, StoreError> {
     let (reply, _) = decide(tx, request, "idem_unguarded").await?;
     if let ClaimReply::Acquired(_) = reply {
@@ -123,7 +126,8 @@ pub async fn enter_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim, depth: u3
     Ok(reply)
 }
 
-/// Returns the serialization failure if the snapshot hides a record. Rolling back to the open guard clears that failure.
+/// Checks whether the transaction's snapshot hides a committed record, and if so, returns the resulting serialization failure.
+/// That failure aborts the transaction, until the caller rolls back to the open guard with `undo_call`.
 pub async fn probe_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<Option<Cause>, StoreError> {
     match probe(tx, request).await {
         Ok(()) => Ok(None),
@@ -232,7 +236,8 @@ async fn probe<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<(), Post
 async fn supersede<V, A: Adapter<V>>(tx: &mut A, request: &Claim, row: Option<Row>) -> Result<bool, StoreError> {
     let Some(row) = row else { return Ok(true) };
     let deleted = tx.query(SUPERSEDE, &[request.identity.text().as_bytes(), &row.bytes]).await;
-    // An expired row that was skipped is locked by the sweep. `COMPLETE` replaces it if it remains.
+    // If an expired row was not deleted, `idem_sweep` has locked it. The call can still proceed, because `COMPLETE` replaces
+    // that row if it is still there.
     Ok(!deleted.map_err(PostgresError::uncommitted)?.is_empty() || row.ttl == 0)
 }
 

@@ -95,7 +95,8 @@ where
     }
 }
 
-/// Deserializes only as `None`. Parsing `null` instead would also pass tombstones to handlers of `Value` or `()`.
+/// A deserializer for a Kafka tombstone, which yields `None` for an `Option` and fails for any other type. Treating a tombstone
+/// as JSON `null` would be wrong, because `Value` and `()` accept `null` too.
 struct Tombstone;
 
 impl<'de> Deserializer<'de> for Tombstone {
@@ -139,7 +140,8 @@ impl<E: StdError + 'static> HandlerError<()> for E {
     }
 }
 
-// `Into<Box<dyn Error>>` would cover both cases, but boxing an `anyhow::Error` hides its top error from downcasts.
+// This covers `anyhow::Error` and boxed errors. A single impl for `Into<Box<dyn Error>>` could replace both impls, but after an
+// `anyhow::Error` is boxed, its outermost error can no longer be downcast.
 impl<E: AsRef<dyn StdError + Send + Sync>> HandlerError<Box<()>> for E {
     fn as_error(&self) -> &(dyn StdError + 'static) {
         self.as_ref()

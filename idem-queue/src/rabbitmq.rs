@@ -35,7 +35,8 @@ use link::{Link, TICK, WARNING_TICKS, persist};
 use recovery::Subscriber;
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(100);
-/// A message that hit a conflict may wait for its retry in this process, if the retry is due within this time of its arrival.
+/// A retry, typically after a conflict, may wait in this process instead of a delay queue if it is due within this time of the
+/// message's arrival.
 const SHORT_WAIT: Duration = Duration::from_secs(10);
 
 /// Consumes a RabbitMQ queue, using lapin 4.
@@ -300,7 +301,8 @@ impl RabbitMq {
         while let Some(delivery) = consumer.next().await {
             held.push(Held { due: now, delivery: convert(delivery?) });
         }
-        // Closing the channel would requeue these messages too, but that counts as a crash.
+        // Hand the held messages back as copies. Closing the channel would requeue them too, but their next consumer would
+        // count that redelivery as a crash.
         let copies = held
             .iter()
             .map(|Held { due, delivery }| self.broker.postpone(delivery, due.duration_since(now), delivery.crashes));
@@ -347,12 +349,13 @@ impl Source for RabbitMq {
                 break;
             };
             let delivery = delivery?;
-            // A classic queue does not count deliveries, so only a republished copy can carry the crash count through
-            // the next crash. Skip the copy with a single connection, where publishing would stall a consumer that was
-            // restarted to relieve a resource alarm.
+            // A classic queue flags a redelivery but does not count it, so republish the message with its crash count in a
+            // header, where the count survives the next crash. Skip this if the source has only one connection. Publishing
+            // during a resource alarm would block that connection, and stall a consumer that was restarted to relieve the
+            // alarm.
             let is_uncounted = self.broker.link.reconnects() && properties::is_uncounted(&delivery.receipt.inner);
-            // Republishing the message without a delay resets the broker's delivery count, so that later crashes are
-            // counted exactly.
+            // A message whose delivery count was inflated in a delay queue is republished too. The copy starts with a fresh
+            // delivery count, so that later crashes are counted exactly.
             let needs_copy = is_uncounted || properties::is_inflated(&delivery.receipt.inner);
             if !needs_copy || self.broker.postpone(&delivery, Duration::ZERO, delivery.crashes).await.is_err() {
                 return Ok(vec![delivery]);
@@ -369,8 +372,9 @@ impl Source for RabbitMq {
     async fn retry(&self, delivery: &Delivery<Receipt>, delay: Duration) -> Result<(), QueueError> {
         self.broker.delay_queue(delay)?;
         let due = Instant::now() + delay;
-        // Hold the message in this process only if it has no counts or verdict, which a crash would lose, and only while half of
-        // the prefetch window stays free for other messages.
+        // A crash would lose the history of a message that waits in this process. Hold the message here only if its history has
+        // no failures, crashes or pending dead letter, and only while half of the prefetch window stays free for other
+        // messages.
         let Delivery { crashes, history, .. } = delivery;
         let has_counts = *crashes > 0 || history.crashes > 0 || history.failures > 0 || history.verdict.is_some();
         let has_room = self.held().len() < usize::from(self.prefetch / 2);

@@ -103,7 +103,8 @@ struct Polling {
     /// Claims alternate with reads, so that neither retries nor new entries starve.
     has_just_claimed: bool,
     interval: Duration,
-    /// Limits the entries per request after a failure, which may have been a reply too large for the client's timeout.
+    /// The maximum number of entries per request. It drops to one after a failed request, in case the reply was too large to
+    /// arrive within the client's timeout, and grows by one with each full reply.
     batch: usize,
     membership: Membership,
 }
@@ -184,7 +185,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
     /// Use this for a [redrive](Self::redrive_with), so that a misspelled name is an error.
     pub async fn existing(connection: C, stream: &str, group: &str) -> Result<Self, QueueError> {
         let source = Self::with_link(Link::fixed(connection), stream, group, Membership::existing())?;
-        // The server's error names both the stream and the group.
+        // Use `XPENDING` to test for existence, because its error names both the stream and the group.
         let pending = source.group.query::<Value>(cmd("XPENDING").arg((stream, group, "-", "+", 1))).await;
         pending.map_err(Failure::into_error)?;
         Ok(source)
@@ -321,7 +322,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
             fetched.as_ref().map_or(1, |entries| polling.batch.saturating_add((entries.len() == max).into()));
         let entries = fetched.or_else(Failure::tolerate)?;
         let is_joined = polling.membership.is_joined(&self.group);
-        // After a stall, a claim can return entries that this consumer is still handling.
+        // Skip the entries that this consumer is still handling. If it stalled for longer than the visibility timeout, it can
+        // claim its own entries again.
         let is_new = |entry: &Entry| lock(&self.in_flight)[entry.lane as usize].insert(entry.id.clone());
         let deliveries = entries.into_iter().filter(is_new).map(|mut entry| {
             let (message, history, crashes) = (entry.message(&self.payload_field), entry.history.take(), entry.crashes);

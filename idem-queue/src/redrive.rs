@@ -19,7 +19,8 @@ const OTHER: &str = "other";
 /// The reasons that are redriven by default, because they don't imply that an earlier run has left an idempotency record.
 const DEFAULT_REASONS: [&str; 5] =
     [Reason::UNPARSABLE, Reason::PERMANENT, Reason::MAX_FAILURES, Reason::CRASHED, ErrorKind::InvalidKey.as_str()];
-/// Half of the default retention, because an idempotency record can be older than the first failure of its message.
+/// The default for `newer_than`. It is only half of the default retention, because an idempotency record can be older than the
+/// first failure of its message.
 const DEFAULT_AGE: Duration = Duration::from_secs(12 * 3600);
 
 /// Selects the dead letters to move back to their queue. Pass it to an adapter's `redrive_with` method.

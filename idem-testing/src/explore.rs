@@ -80,8 +80,8 @@ impl<S> Simulation<'_, S> {
 
         let (run, rehearsal, result) = self.first_call(&call, Plan::default())?;
         finish(run, result).map_err(|failure| failure.context(&rehearsal))?;
-        // A lack of points is reported last, because a side effect that is spawned and never awaited also leaves the
-        // call without points.
+        // If the call has no crash points, report that only after all other checks have passed. A handler that spawns its side
+        // effect and never awaits it has no points either, and a failure caused by that bug is the more useful report.
         let has_points = require_points(&rehearsal, self.clock);
         // Every branch order runs without a fault first, so that a race is not blamed on a crash.
         let (mut runs, mut reordered) = (1, Vec::new());

@@ -85,8 +85,8 @@ impl Watchdog {
         Watching(self)
     }
 
-    /// Drops the tasks of `runtime`, and then waits for its blocking tasks. `Runtime::shutdown_timeout` waits first,
-    /// which would time out if a blocking task waits for another task to end.
+    /// Drops the async tasks of `runtime`, and then waits for its blocking tasks. `Runtime::shutdown_timeout` does this in the
+    /// opposite order, so it would time out if a blocking task is waiting for an async task to end.
     pub(crate) fn shut_down(&self, runtime: Runtime) -> Result<(), Failure> {
         let (done, wait) = mpsc::channel::<()>();
         spawn(move || drop((runtime, done)))?;

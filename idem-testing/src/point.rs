@@ -79,8 +79,9 @@ pub(crate) struct Plan {
     pub(crate) error: Option<usize>,
     /// The process crashes at the first point beyond this position, or else when the call returns.
     pub(crate) crash_after: Option<Position>,
-    /// Whether the crash unwinds the stack. Nothing else stops `join!` from polling its next branch, but unwinding
-    /// also poisons locks and can be caught, so it is used only if code would otherwise run after the crash.
+    /// Whether the crash unwinds the stack, instead of leaving the call pending forever. Only unwinding stops `join!` from
+    /// polling its next branch. However, it poisons locks and can be caught, so it is used only after a run without it has
+    /// shown that code keeps running after the crash.
     pub(crate) unwinds: bool,
 }
 
@@ -88,7 +89,7 @@ pub(crate) struct Plan {
 struct Crash;
 
 impl Point {
-    /// Never returns if the process crashes here.
+    /// Visits a point that cannot fail. Never returns if the process crashes here.
     pub(crate) async fn pass(self) {
         self.visit().await;
     }
@@ -98,11 +99,13 @@ impl Point {
         with_tracker(|tracker| tracker.record(self));
     }
 
-    /// Records a point that every run reaches, in code that cannot suspend.
+    /// Records a point in synchronous code, which cannot suspend the call. Every run reaches such a point, so it counts toward
+    /// `Position::marks`.
     pub(crate) fn mark(self) {
         let unwinds = with_tracker(|tracker| {
             tracker.visit(self);
-            // I/O that is ready does not suspend, so the call could commit before the crash takes effect.
+            // A crash normally takes effect when the call next suspends. I/O that is ready does not suspend, so the call could
+            // still commit its transaction. Set `ran_after_crash`, so that the run is repeated with unwinding.
             tracker.trace.ran_after_crash |= tracker.trace.crashed();
             tracker.trace.crashed() && tracker.plan.unwinds
         });
@@ -113,7 +116,8 @@ impl Point {
 
     /// Applies the plan, and returns whether the point fails.
     async fn visit(self) -> bool {
-        // The in-memory store never suspends, so a loop that polls it would never return to the runtime.
+        // Suspend once the time limit has passed, so that the watchdog can fail the step. The in-memory store never suspends,
+        // so a loop that polls it would never return to the runtime by itself.
         if limit::has_expired() {
             pending::<()>().await;
         }

@@ -16,7 +16,8 @@ use idem_core::{Durability, Identity, Store};
 use crate::faults::{Faults, StoreFault, StoreRequest};
 use crate::trace::Point;
 
-/// Starts the suffix of an alias. Escaping keeps this sequence out of real identities.
+/// Separates a real identity from the random suffix of its *alias*, the identity that a record uses after a simulated loss.
+/// Identities are escaped, so a real one never contains this sequence.
 const ALIAS_MARK: &str = "%!";
 
 /// Wraps a [`Store`] so that it fails, delays requests, or loses replies or records on demand.
@@ -67,7 +68,7 @@ impl<S: Store> FaultyStore<S> {
         identity: Option<&Identity>,
         send: impl Future<Output = Result<R, E>>,
     ) -> Result<R, E> {
-        // Renewals happen in the background and say nothing about the handler's progress.
+        // A renewal is not a crash point, because it happens in the background and says nothing about the handler's progress.
         let is_crash_point = kind != StoreRequest::Renew;
         if is_crash_point {
             Point::Request(kind).pass().await;

@@ -69,7 +69,7 @@ impl World {
     }
 
     pub(crate) fn expire_leases(&self) -> Result<(), Failure> {
-        // The store rounds leases up by a few milliseconds.
+        // Skip an extra 10 ms, because the store rounds leases up by a few milliseconds.
         self.skip_to(self.process.now() + self.faults.longest_lease() + Duration::from_millis(10))
     }
 
@@ -113,7 +113,8 @@ impl Process {
             Clock::Simulated => builder.enable_time().start_paused(true),
             Clock::Real => builder.enable_all(),
         };
-        // Return to the main future after each task, so that no other task runs after a crash.
+        // `event_interval(1)` makes the runtime return to the main future after each task that it polls. The main future then
+        // notices a simulated crash before any other task can run.
         Self::new(builder.event_interval(1).on_thread_park(|| Point::Idle.reach()), engine, watchdog)
     }
 

@@ -1,8 +1,9 @@
 //! Limits the number of Postgres backends that are stuck in writes which the store has abandoned.
 //!
-//! A commit that waits for a synchronous standby keeps its backend after the client disconnects, and cancelling it would
-//! expose an unreplicated write. Each write therefore holds an advisory lock on a unique tag. Once the budget is used up, the
-//! store writes again only after the server reports that some of those locks are gone. A new primary has none of them.
+//! A commit that waits for a synchronous standby keeps its backend after the client disconnects, and cancelling it would expose
+//! an unreplicated write. To recognize such backends, each write holds an advisory lock on a unique number, its *tag*. Once
+//! `BUDGET` writes have been abandoned, the store writes again only after the server reports that some of their locks are gone.
+//! A new primary has none of those locks, so writes resume after a failover.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};

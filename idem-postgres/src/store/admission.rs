@@ -12,7 +12,7 @@ pub(super) const MIN_CONNECTIONS: usize = 3;
 /// Determines how many of the connections a request may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Priority {
-    /// A new claim may use three quarters, and leaves at least two.
+    /// A new claim may use three quarters of the connections, and always leaves at least two for other requests.
     Claim,
     /// Completions, releases and administrative requests may use all but one.
     Normal,
@@ -20,8 +20,9 @@ pub(super) enum Priority {
     Renewal,
 }
 
-/// One FIFO queue per priority. A request takes a permit from its own queue and from each higher one. However long the backlog at
-/// one priority is, a request of higher priority therefore waits behind at most as many of them as there are connections.
+/// One FIFO queue per priority. A request takes a permit from its own queue, and then from the queue of each higher priority. A
+/// backlog therefore waits in its own queue, and at most one of its requests per connection can be ahead of a request of higher
+/// priority.
 #[derive(Debug)]
 pub(super) struct Admission([Arc<Semaphore>; 3]);
 
@@ -37,11 +38,11 @@ impl Admission {
         if priority != Priority::Claim {
             return Some(pass(queues).await);
         }
-        // The engine abandons a claim after half the timeout, and must then release it. Shed the claim before that, while nothing
-        // has been sent that would need a release.
+        // The engine abandons a claim after half the store timeout, and must then send a release in case the claim was written.
+        // Shed the claim earlier than that, so that the engine knows that nothing was sent and no release is needed.
         let admitted = timeout(store_timeout * 2 / 5, async {
-            // Under overload, a claim reaches the front of the first queue just before it times out. A shorter limit for that
-            // queue leaves it time to pass the others.
+            // Under overload, a claim reaches the front of the first queue just before it times out. Give that queue a shorter
+            // timeout, so that a claim which gets through still has time to pass the remaining queues.
             let mut permits = timeout(store_timeout / 3, pass(&queues[..1])).await.ok()?;
             permits.extend(pass(&queues[1..]).await);
             Some(permits)

@@ -25,7 +25,8 @@ const LOCK_BACKOFF: Duration = Duration::from_millis(100);
 /// How many times a statement is retried on a new connection after reaching a read-only server. The second retry covers a stale
 /// connection that was being returned to the pool while the idle ones were discarded.
 const RECONNECTS: u32 = 2;
-/// Extra time to open a connection for later calls. Without it, every attempt to connect to a slow server would be abandoned.
+/// Extra time for opening a connection after its request has timed out, so that later calls can use the connection. Without
+/// this, a server that takes longer than the timeout to accept a connection could never be reached.
 const CONNECT_GRACE: Duration = Duration::from_secs(5);
 
 type Reply = Result<Vec<Vec<u8>>, StoreError>;
@@ -109,13 +110,15 @@ impl Connections {
                 Budget::Exhausted => return Err(StoreError::Unavailable(Stalled.into())),
                 Budget::Uncertain { tags, was_exhausted } => {
                     if was_exhausted {
-                        // A primary whose standby was promoted still replies, but never commits again.
+                        // After its standby is promoted, the old primary still replies but never commits again. Drop the idle
+                        // connections, so that the query below opens a new one and can reach the new primary.
                         self.pool.discard_idle();
                     }
                     let params = vec![tags.join(",").into()];
                     let query = Statement { sql: RUNNING, params, priority, in_transaction: true, tag: None };
                     let running = match self.dispatch(query, Arc::clone(permits)).await {
-                        // Without access to the system views, the budget could never be restored.
+                        // This role cannot read the system views, so assume that the abandoned writes have finished. If they
+                        // stayed counted, the store would never write again.
                         Err(error) if sqlstate(&error) == Some(NO_PRIVILEGE) => {
                             tracing::warn!(
                                 "cannot limit abandoned writes; grant SELECT on pg_locks and pg_stat_activity"
@@ -147,7 +150,8 @@ impl Connections {
             Some(Err(error)) => return drop(caller.send(Err(error.unconnected()))),
             None => return,
         };
-        // An abandoned request must not be sent late: its lease may have expired.
+        // Skip the statement if the caller stopped waiting during the checkout, because the request's lease may have expired by
+        // now.
         if !caller.is_closed() {
             match self.watch(self.run(&mut *connection, statement), true, &mut caller).await {
                 Some(Err(error)) if is_disconnect(&error) || error.sqlstate() == Some(READ_ONLY) => {
@@ -174,8 +178,9 @@ impl Connections {
 
     /// Awaits `work`, or returns `None` once the timeout has elapsed and the caller has stopped waiting.
     ///
-    /// If work on an established connection is slow, the idle connections may be silent too. They are discarded just before
-    /// the engine retries, so that the retry gets a new one.
+    /// `established` says whether `work` uses a connection that is already open. If such work is slow, the pool's idle
+    /// connections may be unresponsive too. They are discarded just before the engine retries, so that the retry opens a new
+    /// connection.
     async fn watch<F: Future>(
         &self,
         work: F,

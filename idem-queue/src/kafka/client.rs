@@ -12,9 +12,11 @@ use tokio::sync::{oneshot, watch};
 
 use super::context::Context;
 
-/// Held by each client of a source. When the source closes, it signals this channel and waits until every receiver is dropped.
+/// A handle that each Kafka client of a source holds until the client is destroyed. When the source closes, it signals this
+/// channel and waits until every receiver is dropped.
 ///
-/// librdkafka's threads use OpenSSL even without TLS, and can crash if the process exits while they are running.
+/// The source has to wait because librdkafka's threads use OpenSSL even without TLS, and can crash if the process exits while
+/// they are running.
 pub(super) type Open = watch::Receiver<()>;
 
 /// A consumer that commits the stored offsets and leaves the group in the background when it is dropped.

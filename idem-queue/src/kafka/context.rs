@@ -18,7 +18,8 @@ const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Context<C> {
     user: Arc<C>,
     pub(super) shared: Arc<Shared>,
-    /// Set to the redrive topic if `auto.offset.reset` would skip the records that were redriven before the group's first commit.
+    /// The redrive topic, if it has to be rewound on assignment. That is the case when `auto.offset.reset` does not start at
+    /// the beginning, and so would skip the records that were redriven before the group's first commit.
     pub(super) rewound_topic: Option<String>,
 }
 
@@ -84,7 +85,8 @@ impl<C: ClientContext> ConsumerContext for Context<C> {
         for element in revoked.elements() {
             let partition = PartitionId::new(element.topic(), element.partition());
             let Some(handover) = self.shared.lock().revoke(&partition) else { continue };
-            // librdkafka completes outstanding commits before it gives up the partition.
+            // An asynchronous commit is enough, because librdkafka completes outstanding commits before it gives up the
+            // partition.
             let queued = handover.to_list(&partition).and_then(|list| consumer.commit(&list, CommitMode::Async));
             self.commit_callback(queued, revoked);
         }

@@ -19,8 +19,8 @@ use super::route::Route;
 use super::settings;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The interval between attempts, and the shortest timeout of one attempt. A refusal from the broker often arrives only as an
-/// event, and events are handled between attempts.
+/// The interval between attempts, and the shortest timeout of one attempt. The broker's refusal of a request often arrives only
+/// as a client event, and events are handled between attempts, so a single long attempt would report it late.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Kept short, because a source cannot close while it is checking its dead-letter topic.

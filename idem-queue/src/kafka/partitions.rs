@@ -16,7 +16,8 @@ use super::record::Record;
 use crate::history::History;
 use crate::source::Delivery;
 
-/// How long every record of a partition is watched after its previous owner may have crashed.
+/// How long every record of a partition is watched after its previous owner may have crashed. A record is *watched* if its
+/// crashes are counted in the metadata of committed offsets, as the `checkpoint` module describes.
 const WATCH_PERIOD: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -86,12 +87,13 @@ pub(super) struct Partitions {
 #[derive(Default)]
 struct Partition {
     buffer: Buffer,
-    /// Identifies the latest delivery. A receipt from before a rebalance never has this ticket.
+    /// The sequence number of the partition's latest delivery. Numbers are never reused, so a receipt from before a rebalance
+    /// does not match, even if the partition was assigned to this consumer again.
     ticket: u64,
     is_busy: bool,
     history: History,
     retry_at: Option<Instant>,
-    /// Set from the first record's first retry until it is acknowledged.
+    /// Set while the record at the front of the buffer is being retried, until that record is acknowledged.
     blockage: Option<Blockage>,
     /// The end of the period in which every record is watched. `None` until the assignment's first record is delivered
     /// to a handler.
@@ -132,7 +134,8 @@ impl Partitions {
         self.assigned.get(partition).is_none_or(|partition| partition.buffer.front().is_none())
     }
 
-    /// Removes a revoked partition. If a crash was counted in advance for its record, returns the checkpoint that withdraws it.
+    /// Removes a revoked partition. A watched record's crash count is incremented before its handler starts, so if the
+    /// partition has such a record, this returns the checkpoint that undoes the increment.
     pub(super) fn revoke(&mut self, partition: &PartitionId) -> Option<Checkpoint> {
         self.assigned.remove(partition)?.handover
     }

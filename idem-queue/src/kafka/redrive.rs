@@ -165,8 +165,8 @@ impl<C: ClientContext + 'static> Run<C> {
         selection: &mut Selection,
     ) -> Result<(), QueueError> {
         let Some(span) = backlog.span() else { return Ok(()) };
-        // The first batch has a single record, so that only one is duplicated if the user lacks the permission to
-        // record progress.
+        // The first batch has a single record. If the user lacks the permission to record progress, the redrive fails after
+        // that batch, so the next redrive duplicates only one record.
         let (mut batch, mut bytes, mut limit) = (Vec::new(), 0, 1);
         let scanned = self.scan(backlog.partition, Offset::Offset(span.start), span.end, |dead| {
             if let Some(waiting) = backlog.waiting.get(&dead.offset())
@@ -174,7 +174,8 @@ impl<C: ClientContext + 'static> Run<C> {
             {
                 let topic = Arc::clone(&waiting.destination);
                 let mut record = self.route.redriven(Record::read(dead), &topic, waiting.letter);
-                // The topic may have been created again with fewer partitions.
+                // Let the producer choose a partition if the original one no longer exists, because the topic was recreated
+                // with fewer partitions.
                 record.partition =
                     record.partition.filter(|index| counts.get(&topic).is_some_and(|count| index < count));
                 bytes += record.size();

@@ -88,8 +88,8 @@ impl Route {
 
     /// Returns a marker record, which says that no dead letter of this group is waiting at these offsets.
     ///
-    /// The marker is addressed to the redrive group, so consumers and redrives that don't know about markers skip it. Its key
-    /// lets compaction keep only the widest range.
+    /// The marker is addressed to the redrive group, so consumers and redrives that don't know about markers skip it. Markers
+    /// whose ranges start at the same offset share a key, so compaction keeps only the latest, which has the widest range.
     pub(super) fn marker(&self, partition: i32, offsets: &Range<i64>) -> Record {
         let group = self.redrive_group();
         let mut marker = Record::from_message(&Message::default().with_key(format!("{group}/{}", offsets.start)));

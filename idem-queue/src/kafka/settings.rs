@@ -63,7 +63,8 @@ fn complete(
             config.set(aliases[0], value);
         }
     }
-    // librdkafka normalizes aliases and spellings. Its error includes the rejected value, which may be a password.
+    // Build the native configuration, so that settings can be checked after librdkafka has normalized their aliases and
+    // spellings. Don't pass on its error, which includes the rejected value and could reveal a password.
     let native = config.create_native_config().map_err(|error| match error {
         rdkafka::error::KafkaError::ClientConfig(_, _, name, _) => QueueError::client(format!(
             "the Kafka setting {name:?} is unknown, unsupported by this build, or has an invalid value"

@@ -58,7 +58,7 @@ impl<C: ClientContext + 'static> Writer<C> {
         let sends = records.iter().map(|(topic, record)| self.publisher.send(topic, slice::from_ref(record)));
         let mut results = Vec::with_capacity(records.len());
         for (result, (topic, record)) in join_all(sends).await.into_iter().zip(records) {
-            // The limits apply to a whole batch, so the record may fit on its own.
+            // These limits apply to a whole batch, so retry the record on its own, when it may fit.
             let limits = [RDKafkaErrorCode::MessageSizeTooLarge, RDKafkaErrorCode::QueueFull];
             results.push(if limits.into_iter().any(|code| has_code(&result, code)) {
                 self.write(topic, record).await

@@ -113,7 +113,8 @@ impl Broker {
     pub(super) async fn subscribe(&self, prefetch: u16, was_cancelled: bool) -> Result<Subscriber, QueueError> {
         self.release().await;
         let connection = self.link.get().await?;
-        // With `new`, delay queues are declared on first use, so some may be missing.
+        // A source from `RabbitMq::new` does not reconnect, and declares its delay queues on first use. It passes no `target`,
+        // so nothing is declared here, and a missing delay queue causes no warning.
         let target = self.link.reconnects().then_some(self.queue.as_str());
         if target.is_some() {
             self.restore(was_cancelled).await?;
@@ -161,7 +162,8 @@ impl Broker {
         found.ok_or(QueueError::Config("a retry delay must not exceed one hour"))
     }
 
-    /// Copies a delivery to a delay queue, with the `crashes` that its history does not include, and acknowledges it.
+    /// Copies a delivery to a delay queue, and acknowledges the original. `crashes` is the number of crashes that the
+    /// delivery's history does not include yet, which the copy carries in a separate header.
     pub(super) async fn postpone(
         &self,
         delivery: &Delivery<Receipt>,

@@ -95,7 +95,8 @@ impl Link {
                 tracing::warn!(request = name, has_alarm, "still waiting for RabbitMQ");
             }
         }
-        // If the lock is taken, the connection is probably being replaced already.
+        // Discard the unresponsive connection, so that the next request opens a new one. If the lock is taken, another task is
+        // probably replacing it already.
         if let Self::Reconnecting(_, current) = self
             && let Ok(mut current) = current.try_lock()
         {

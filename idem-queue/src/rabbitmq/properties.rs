@@ -27,7 +27,8 @@ const FRAME_OVERHEAD: usize = 20;
 /// The original routing key, which a retry or redrive would otherwise replace with the queue's name.
 const ROUTING_KEY_HEADER: &str = "idem-routing-key";
 const PERSISTENT: u8 = 2;
-/// Headers that describe an earlier delivery. A copied `x-death` can make the broker drop a retry as a cycle.
+/// The prefixes of headers that describe an earlier delivery, which a copy omits. If `x-death` were copied, the broker could
+/// mistake a retry for a dead-letter cycle and drop it.
 const STALE_PREFIXES: [&str; 5] = [HISTORY_HEADER, "x-death", "x-first-death-", "x-last-death-", DELIVERY_COUNT_HEADER];
 
 pub(super) fn short(text: &str) -> Result<ShortString, QueueError> {
@@ -74,7 +75,8 @@ fn expose(properties: &BasicProperties, message: &mut Message) {
         timestamp => "idem-amqp-timestamp",
         kind => "idem-amqp-type",
         app_id => "idem-amqp-app-id",
-        // The broker ignores these two headers. As real properties, they could make a forwarded message expire or be rejected.
+        // These two don't get the `idem-amqp-` prefix, which a publisher turns back into properties. As real properties, they
+        // could make a forwarded message expire or be rejected, whereas the broker ignores these headers.
         expiration => "idem-expiration",
         user_id => "idem-user-id",
     }
@@ -135,8 +137,9 @@ pub(super) fn crashes(delivery: &lapin::message::Delivery) -> u32 {
     count(delivery, CRASHES_HEADER).saturating_add(if delivery.redelivered { counted } else { 0 })
 }
 
-/// Returns whether the broker's delivery count may come from a delay queue. The count then includes every subscriber that exited
-/// while the retry was waiting, and nothing distinguishes those from crashes.
+/// Returns whether the broker's delivery count may include deliveries from a delay queue. Sources subscribe to their delay
+/// queues, and each one that exits while it holds a waiting retry raises that retry's count. Those increments cannot be told
+/// apart from crashes.
 pub(super) fn is_inflated(delivery: &lapin::message::Delivery) -> bool {
     let origin = || header(delivery, "x-first-death-queue").and_then(scalar);
     delivery.redelivered

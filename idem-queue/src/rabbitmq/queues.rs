@@ -19,7 +19,7 @@ pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&
     }
     let mut arguments = FieldTable::default();
     arguments.insert("x-queue-type".into(), long("quorum"));
-    // By default, a `max-length` policy deletes the oldest messages.
+    // Reject new messages when the queue is full. By default, a `max-length` policy deletes the oldest messages instead.
     arguments.insert("x-overflow".into(), long("reject-publish"));
     if let Some(target) = target {
         arguments.insert("x-dead-letter-exchange".into(), long(""));
@@ -27,7 +27,8 @@ pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&
         // The default strategy can lose messages, and this one requires `reject-publish`.
         arguments.insert("x-dead-letter-strategy".into(), long("at-least-once"));
     } else {
-        // With the default limit, viewing a dead letter 21 times would delete it.
+        // This is the dead-letter queue. Viewing a message requeues it, which counts as a delivery, so with the default
+        // delivery limit, viewing a dead letter 21 times would delete it.
         arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
     }
     let durable = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
@@ -37,7 +38,8 @@ pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&
 pub(super) async fn subscribe(connection: &Connection, name: &str, prefetch: u16) -> lapin::Result<Subscriber> {
     let channel = connection.create_channel().await?;
     channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
-    // lapin leaks the subscription and its connection if this request is cancelled, so it always runs to completion.
+    // Run the request in a spawned task, so that it completes even if the caller is cancelled. If it were cancelled, lapin
+    // would leak the subscription and its connection.
     let name = name.into();
     let subscribing = tokio::spawn(async move {
         let consumer =
@@ -57,7 +59,7 @@ pub(super) async fn count(connection: &Connection, name: &str) -> lapin::Result<
 
 pub(super) async fn exists(connection: &Connection, name: &str) -> lapin::Result<bool> {
     match count(connection, name).await {
-        // A queue whose node is down has the same error code, with another text.
+        // Check the error's text, because the broker also replies `NOT_FOUND` for an existing queue whose node is down.
         Err(error) if not_found(&error).is_some_and(|text| text.contains("no queue '")) => Ok(false),
         result => result.map(|_| true),
     }

@@ -25,12 +25,12 @@ impl Drop for OwnedConnection {
         }
         let connection = Arc::clone(&self.0);
         spawn(async move {
-            // The event arrives before lapin restores the subscriptions.
+            // Wake up on connection events, because lapin reports the reconnection before it restores the subscriptions.
             let mut events = pin!(connection.events_listener());
             while is_recovering(&connection) {
                 let _ = timeout(CHECK_INTERVAL, events.next()).await;
             }
-            // This fails if the recovery has failed.
+            // Closing fails if lapin could not recover the connection, and then there is nothing to close.
             let _ = connection.close(REPLY_SUCCESS, "OK".into()).await;
         });
     }
@@ -56,7 +56,8 @@ impl Drop for Subscriber {
             while channel.status().reconnecting() {
                 sleep(CHECK_INTERVAL).await;
             }
-            // lapin reopens the channel before it subscribes, and a close in between would fail the whole recovery.
+            // Wait a little longer. lapin reopens the channel before it restores the subscription, and closing the channel
+            // between those steps would fail the recovery of the whole connection.
             sleep(CHECK_INTERVAL).await;
             let _ = channel.close(REPLY_SUCCESS, "OK".into()).await;
         });

@@ -78,7 +78,8 @@ async fn walk(
             break;
         }
     }
-    // Retry the rejected copies. A full queue accepts messages again once enough of its dead letters are unacknowledged.
+    // Retry the copies that the dead-letter queue rejected because it was full. Their originals are still unacknowledged, and a
+    // full queue accepts messages again once enough of its messages are in that state.
     let mut requeued = 0_usize;
     for letter in rejected {
         requeued += usize::from(renew(broker, &connection, letter).await?.is_some());

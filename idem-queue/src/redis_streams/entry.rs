@@ -17,7 +17,8 @@ const ORIGIN_FIELD: &str = "idem-dead-origin";
 pub(super) enum Lane {
     /// The stream that producers write and all groups read.
     Shared,
-    /// The group's own stream of redriven messages. Making the original entry pending again would not survive a trim.
+    /// The group's own stream, which holds copies of its redriven messages. A redrive does not make the original entry pending
+    /// again, because trimming the shared stream could delete that entry.
     Redriven,
 }
 
@@ -118,7 +119,7 @@ pub(super) fn xadd(stream: &str, payload_field: &str, message: &Message) -> Cmd 
     command
 }
 
-// The client's own conversions would quote the payload in their errors.
+// These helpers replace the `redis` crate's conversions, whose errors would quote the payload.
 fn array(value: Value) -> Result<Vec<Value>, QueueError> {
     value.into_sequence().map_err(|_| malformed())
 }

@@ -9,8 +9,8 @@ use super::reconnect::Failure;
 use crate::error::{QueueError, require};
 
 const LOST: &str = "NOGROUP: the stream and its consumer group were lost; restart the consumer to create them";
-/// The longest time for which idle times are distrusted after an interruption. It exceeds the time that a consumer needs to
-/// notice a dead connection and replace it.
+/// The longest time after an interruption for which this consumer does not take over other consumers' idle entries. It exceeds
+/// the time that a live consumer needs to notice a dead connection and replace it.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// What a consumer knows about its group's past.
@@ -47,7 +47,9 @@ impl Membership {
         group: &Group<C>,
     ) -> Result<(), Failure> {
         let (interruptions, is_first) = (group.link.interruptions(), self.joined_at.is_none());
-        // If the stream was lost and created again, all of its entries are new to the group.
+        // Choose where to create the group if it is missing. After the first join, use `0`, because all the entries of a stream
+        // that was lost and created again are new to the group. A source that cannot reconnect passes an empty string instead,
+        // which forbids creating the group.
         let start = if is_first {
             &self.start
         } else if group.link.reconnects() {
@@ -64,7 +66,8 @@ impl Membership {
             }
             _ => {}
         }
-        // The reply has no id if the ACL denies `XREVRANGE`.
+        // `newest` is empty if the ACL denies `XREVRANGE`. After an interruption, any entry may then have been delivered
+        // before, so the horizon is set to the maximum.
         group.note(&newest);
         if interruptions > 0 {
             self.horizon = position(&newest).or(Some((u64::MAX, 0)));

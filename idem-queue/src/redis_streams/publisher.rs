@@ -70,7 +70,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreamsPublisher<C> {
         Ok(Self::over(link))
     }
 
-    /// Probes with an empty transaction, because Redis executes the commands that follow a rejected `MULTI`.
+    /// Returns whether the server accepts `MULTI`. This is tested with an empty transaction, because after a rejected `MULTI`,
+    /// Redis would still execute the commands of a real batch individually.
     async fn allows_transactions(&self, connection: &mut C) -> RedisResult<bool> {
         if let Some(known) = self.allows_transactions.get() {
             return Ok(*known);

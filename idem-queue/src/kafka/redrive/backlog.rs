@@ -69,7 +69,8 @@ impl Backlog {
         Some(*self.waiting.keys().next()?..self.waiting.keys().next_back()? + 1)
     }
 
-    /// Removes the dead letters at these ascending offsets, and returns the ranges of their markers.
+    /// Removes the dead letters at these ascending offsets, and returns the offset ranges to write markers for. Each range
+    /// starts just after the previous dead letter that is still waiting, or at zero.
     pub(super) fn remove(&mut self, copied: &[i64]) -> Vec<Range<i64>> {
         let mut ends = BTreeMap::new();
         for offset in copied {

@@ -42,7 +42,8 @@ pub(super) fn destinations<C: ClientContext + 'static>(
     }
     let mut counts = BTreeMap::new();
     for (topic, copies) in topics {
-        // After a rollback, no consumer may be reading the redrive topic of the version that wrote the dead letters.
+        // These dead letters name a different redrive topic than this source uses. Their topic may have no consumer anymore,
+        // for example if the deploy that introduced it was rolled back.
         if *topic != *route.return_topic() {
             selection.report.warnings.push(format!(
                 "some dead letters return to the topic {topic:?}, which their consumer chose; check that the group still \
@@ -76,7 +77,7 @@ fn compaction(topic: &str, is_compacted: Option<bool>, copies: &Copies) -> Resul
         None if copies.have_tombstones => {
             Err(format!("{}, and a selected tombstone would delete its key; grant that, or {REMEDY}", unknown()))
         }
-        // Only warn, because redrives have never required `DescribeConfigs`.
+        // Warn instead of failing, because earlier releases could redrive without the `DescribeConfigs` permission.
         None => Ok(Some(format!("{}; if it is, copies replace newer records", unknown()))),
     }
 }
@@ -89,7 +90,8 @@ pub(super) fn group<C: ClientContext + 'static>(inspector: &Inspector<C>, route:
         Ok(partitions) => partitions,
         Err(error) => return Some(format!("topic {topic:?}: {error}")),
     };
-    // Don't warn if this fails. The user may have access to the redrive group only, and that access confirms the group's name.
+    // Don't warn if the group's offsets cannot be read. The user may be authorized only for `<group>.redrive`, and the fact
+    // that the broker allowed access to that group already confirms the spelling of the name.
     let offsets = inspector.for_group(group).and_then(|member| member.committed(topic, partitions)).ok()?;
     let is_unknown = offsets.iter().all(Option::is_none);
     is_unknown.then(|| format!("the group {group:?} has neither dead letters nor offsets in {topic:?}; check its name"))
