@@ -167,7 +167,8 @@ impl Codec {
         self.decode_with(payload, json::has_no_floats)
     }
 
-    /// Decodes a stored result, and uses `Serialize` to detect a misread float.
+    /// Decodes a stored result. Under `serde_json/arbitrary_precision`, which can make serde misread floats, this encodes the
+    /// value again and compares it with `payload` to detect a misreading.
     pub(crate) fn decode_checked<T: Serialize + DeserializeOwned>(self, payload: &[u8]) -> Result<T, DecodeError> {
         self.decode_with(payload, json::round_trips)
     }
@@ -247,7 +248,8 @@ impl DecodeError {
         Self { type_name: std::any::type_name::<T>(), reason, place, missing_field: None }
     }
 
-    /// Takes the name of a missing field from serde's message. That name comes from the type, not from the payload.
+    /// Takes the name of a missing field from serde's message. The name is safe to show, because it comes from the type's
+    /// definition and not from the stored data.
     fn caused_by(mut self, cause: &dyn fmt::Display) -> Self {
         let message = cause.to_string();
         self.missing_field =

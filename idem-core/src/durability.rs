@@ -101,8 +101,8 @@ impl Durability {
         }
     }
 
-    /// Returns whether the level suits `lease`. A confirmation can take two timeouts, and must leave enough of the lease to
-    /// start the body.
+    /// Returns whether the level is valid under `lease`. The timeout is limited to a quarter of the lease, because confirming a
+    /// claim can take twice the timeout, and enough of the lease must remain afterward to start the body.
     pub(crate) const fn is_valid_for(self, lease: Duration) -> bool {
         let timeout = self.timeout().as_nanos();
         match self {

@@ -50,12 +50,13 @@ pub(crate) const SCHEME: u8 = b'1';
 /// | floats | by value, `f32` like `f64`; `-0.0` is `0.0`; there is one NaN |
 /// | `1` and `1.0` | differ |
 /// | `char` | the same as a one-character string |
-/// | bytes (`serde_bytes`) | differ from a string and from a sequence of numbers, which `Vec<u8>` is |
-/// | `serde_json::Value` | the same as the equivalent map, sequence or scalar; an integer beyond 64 bits is a float there, unless digits would be lost that `arbitrary_precision` keeps |
+/// | bytes (`serde_bytes`) | differ from a string and from a sequence of numbers, such as a plain `Vec<u8>` |
+/// | `serde_json::Value` | the same as the equivalent map, sequence or scalar; an integer beyond 64 bits counts as a float, but with `arbitrary_precision` it stays exact if a float would lose digits |
 /// | `serde_json::value::RawValue` | the same as the `Value` it parses to |
 ///
-/// In a `PATCH` body, "set to null" and "leave unchanged" are different requests. Types that distinguish them serialize
-/// the former as `None`, so **both have the same fingerprint**. Fingerprint `serde_json::json!(patch)` instead.
+/// In a `PATCH` body, "set to null" and "leave unchanged" are different requests. Types that distinguish them serialize "set to
+/// null" as `None`, which counts as an absent field, so **both have the same fingerprint**. Fingerprint
+/// `serde_json::json!(patch)` instead.
 ///
 /// A `HashSet` serializes in random order, which causes false mismatches. **Use a `BTreeSet`.** Maps are not affected.
 ///
@@ -178,8 +179,9 @@ impl FingerprintBuilder {
         self
     }
 
-    /// Appends the output of `write` as a group, tagged with its index so that values cannot shift between groups. An
-    /// empty group is omitted, so that it does not cause a mismatch.
+    /// Appends the output of `write` as a group. The group is tagged with its index, so that the same values in a different
+    /// group produce a different fingerprint. An empty group is omitted, so a nested key that has no non-key fields leaves the
+    /// fingerprint unchanged.
     pub(crate) fn apart(mut self, write: impl FnOnce(Self) -> Self) -> Self {
         if self.first_release {
             return write(self);
@@ -205,7 +207,8 @@ impl FingerprintBuilder {
         if let Some(failed) = self.failed {
             return Err(failed);
         }
-        // An empty argument list is `()`, which serializes as a unit instead of an empty sequence.
+        // Without arguments, the result must equal the fingerprint of the empty tuple `()`, which serde serializes as a unit and
+        // not as an empty sequence.
         if self.end == 0 {
             return Fingerprint::of(&());
         }

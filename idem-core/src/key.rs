@@ -180,7 +180,8 @@ impl Key {
         }
     }
 
-    /// Returns whether release 0.1.0 may have encoded this key differently, as it did nested keys and dates with signed years.
+    /// Returns whether release 0.1.0 may have encoded this key differently. That release wrote nested keys without brackets, and
+    /// padded the signed year of a date to six digits.
     pub(crate) fn may_have_changed(&self) -> bool {
         self.0.split(SEPARATOR).any(|part| part.starts_with(OPEN) || part.starts_with(['+', '-']))
     }

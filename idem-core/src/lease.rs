@@ -9,10 +9,10 @@ use crate::clock::{self, Instant, Moment};
 
 /// The owner's conservative view of its lease, and of whether it has expired or been lost.
 ///
-/// The server decides when a lease expires. The owner measures it on the local monotonic clock, starting before it sent
-/// the *first* request that could have won the claim or, after a renewal, the request that was acknowledged. It
-/// subtracts 1% for clock drift and 2 ms for the server's rounding, so its deadline is never later than the server's.
-/// Time during which the host is suspended counts against the lease.
+/// The server decides when a lease expires, so the owner keeps a local deadline that is never later than the server's. It
+/// measures the lease on the monotonic clock, from just before it sent the *first* claim request, because any of its tries may
+/// be the one that won. After a renewal, it measures from when the acknowledged renewal was sent. It subtracts 1% for clock
+/// drift and 2 ms for the server's rounding. Time during which the host is suspended counts against the lease.
 #[derive(Debug)]
 pub(crate) struct Lease {
     length: Duration,
@@ -85,8 +85,9 @@ impl Lease {
         self.sure_until().saturating_duration_since(Instant::now()) >= self.length / 3
     }
 
-    /// Returns whether the deadline has passed and the host has been suspended for longer than `known` in total.
-    /// Updates `known` once the deadline has passed, so that each suspension is reported once.
+    /// Returns whether the deadline has passed and the host has been suspended since the caller last checked. `known` is the
+    /// total suspension time that the caller has seen so far. It is updated once the deadline has passed, so that each
+    /// suspension is reported only once.
     pub(crate) fn was_slept_through(&self, known: &mut Duration) -> bool {
         if !clock::has_passed(self.sure_until()) {
             return false;
@@ -214,7 +215,8 @@ mod tests {
         assert!(lease.expire(Instant::now()));
     }
 
-    /// Only a suspension pauses the body. A lease that expires for lack of renewals does not.
+    /// When `was_slept_through` returns `true`, the engine pauses the body to check its claim with the store. That must happen
+    /// only after a suspension, and not when the lease expires for lack of renewals.
     #[tokio::test(start_paused = true)]
     async fn that_a_lease_was_slept_through_is_told_once_for_each_suspension() {
         let lease = Lease::since(Moment::now(), 1000);

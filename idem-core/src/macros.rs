@@ -1,4 +1,5 @@
-//! Runtime support for the attribute's expansion, idem-http and idem-testing. Not public API: they require exactly this release.
+//! Runtime support for the attribute's expansion, idem-http and idem-testing. Not public API: those crates depend on exactly
+//! this release of idem-core.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -47,10 +48,12 @@ impl Call {
         returns: &Returns<R, E>,
         body: Pin<&mut F>,
     ) -> impl Future<Output = R> {
-        // Starting outside the future saves it from storing both the `Call` and the state that is built from it.
+        // `begin` consumes the `Call` before the `async` block is created, which keeps the future small. Called inside the
+        // block, it would make the future store both the `Call` and the state that `begin` builds from it.
         let beginning = self.begin(returns);
         async move {
-            // Claiming and running are separate statements, so that the future does not hold an `Answer` while the body runs.
+            // The body runs after this `match` and not in its `Ok` arm, so that the future does not have to store the matched
+            // value, with its room for an `Answer`, while the body runs.
             let run = match beginning.await {
                 Ok(run) => run,
                 Err(answer) => return answer.reply(returns),
@@ -103,8 +106,9 @@ impl Ready {
     }
 }
 
-/// Warns at compile time about a transaction argument without `tx`, which `skip_all` or `fingerprint` hides from the
-/// attribute's check.
+/// The attribute calls this deprecated function to warn about a function that takes a transaction but lacks the `tx` option. The
+/// attribute normally reports that as an error when it checks the fingerprinted arguments, but with `skip_all` or `fingerprint`
+/// there are none to check.
 #[deprecated(
     since = "0.1.4",
     note = "idem stores the result even if this transaction is rolled back; write `tx = …` to commit them together, or \
@@ -112,7 +116,8 @@ impl Ready {
 )]
 pub const fn transaction_without_tx() {}
 
-/// Warns at compile time about a `recover` that would run only after a crash, and never after an error.
+/// The attribute calls this deprecated function to warn about a `recover` that would run only after a crash, and never after an
+/// error.
 #[deprecated(
     since = "0.1.5",
     note = "this `recover` runs only after a crash, so a retry after a timeout repeats the side effect without a lookup; \

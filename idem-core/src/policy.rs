@@ -40,7 +40,8 @@ pub struct Policy {
     pub(crate) max_run: Option<Duration>,
     /// The least severe loss of the lease that cancels a body, or `None` if it is never cancelled.
     pub(crate) cancel_on: Option<Loss>,
-    /// Remembers the deprecated `on_lost(RunOn)` while `on_doubt(Cancel)` overrides it.
+    /// Whether both of the deprecated `on_lost(RunOn)` and `on_doubt(Cancel)` are set. `cancel_on` cannot express that
+    /// combination, so this flag lets a later `on_doubt(RunOn)` restore the `on_lost` setting.
     pub(crate) runs_on_lost: bool,
     /// Replaces the retention for released records. Only a deprecated setter changes it.
     pub(crate) release_retention: Option<Duration>,
@@ -194,7 +195,7 @@ impl Policy {
     #[must_use]
     pub const fn at_most_once(mut self) -> Self {
         self.is_at_most_once = true;
-        // An explicit `Rerun` stays, so that validation reports the contradiction.
+        // Do not overwrite an explicit `OnCrash::Rerun`, so that validation can report that it contradicts `at_most_once`.
         if !self.asks_to_rerun() {
             self = self.on_crash(OnCrash::Refuse);
         }
@@ -392,8 +393,9 @@ impl Policy {
         !matches!((self.claim_durability, self.result_durability), (Durability::Acknowledged, Durability::Acknowledged))
     }
 
-    /// Returns the TTL of an unfinished record in milliseconds. It outlasts the lease, so that a crash can be detected. If
-    /// the outcome may become unknown, it also gives an operator time to resolve it.
+    /// Returns the TTL of an unfinished record in milliseconds. The record must outlast its lease, so that a later call can find
+    /// it and detect a crash. If the outcome may become unknown, the TTL is at least `UNKNOWN_TTL`, which gives an operator time
+    /// to resolve it.
     pub(crate) fn unfinished_ttl(&self, may_be_unknown: bool) -> u64 {
         let ttl = millis(self.retention).max(2 * millis(self.lease));
         if may_be_unknown { ttl.max(UNKNOWN_TTL) } else { ttl }

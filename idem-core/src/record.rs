@@ -20,7 +20,8 @@ pub use trace::TraceContext;
 /// The record that is stored for an identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The digest of the arguments that the key is bound to. `None` after a rejection or withdrawal, so the next claim can use any.
+    /// The digest of the arguments that the key is bound to. It is `None` if the next claim may use any arguments, because
+    /// earlier attempts were rejected or were withdrawn before their body started.
     pub fingerprint: Option<Fingerprint>,
     /// The fencing token of the latest claim.
     pub fence: Fence,
@@ -60,9 +61,10 @@ pub enum Ending {
 pub struct Owner {
     /// Proves that a write comes from the owner of the claim.
     pub token: Token,
-    /// The lease has expired when the record's TTL is at most this many milliseconds.
+    /// The record's remaining TTL, in milliseconds, at which the lease expires. A claim sets it to about the TTL minus the
+    /// lease, so a renewal extends the lease just by resetting the TTL.
     pub floor: u64,
-    /// The origin of this claim or, in a released record, of the next one.
+    /// What preceded this claim. In a released record, it is the origin that the next claim will get.
     pub origin: Origin,
 }
 

@@ -198,12 +198,13 @@ pub struct Returns<R, E> {
     of_error: fn(E) -> R,
     /// The classification of the operation's errors.
     pub errors: Errors<E>,
-    /// Whether the caller applies `at_most_once` in its own classification, so that an unselected error releases the key.
+    /// Whether `errors` already accounts for `at_most_once`, as it does in idem-http. If so, an error that no predicate selects
+    /// releases the key even under `at_most_once`, instead of leaving the outcome unknown.
     pub is_exhaustive: bool,
 }
 
-/// Creates the `Returns` for `R`. This is the only place on a call's path with the `Reply` bound, so that the compiler
-/// reports an unsuitable type only once.
+/// Creates the `Returns` for `R`. No other function that the attribute's expansion calls has the bound `R: Reply`, so the
+/// compiler reports an unsuitable return type once instead of once per function.
 #[must_use]
 pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
     Returns {
@@ -269,7 +270,8 @@ impl<R, E> Returns<R, E> {
 impl<T, E> Returns<Result<T, E>, E> {
     /// Converts the result of `recover` to the function's return value, or to `None` if the body must run.
     ///
-    /// This takes the result instead of the future, because a bound on the future would report a wrong type several times.
+    /// This takes the awaited result instead of the future. With a trait bound on the future, a `recover` of the wrong type
+    /// would cause several compiler errors instead of one.
     pub fn recovered(&self, answer: Result<Option<T>, E>) -> Option<Result<T, E>> {
         answer.transpose()
     }
@@ -279,8 +281,9 @@ impl<T, E> Returns<Result<T, E>, E> {
 pub struct Typed<R>(PhantomData<fn() -> R>);
 
 impl<R> Typed<R> {
-    /// Always returns `None`. An unreachable early `return` of its content gives the body's block the function's return
-    /// type, so that the usual coercions apply.
+    /// Always returns `None`. The attribute starts the body's `async` block with
+    /// `if let Some(ret) = typed.never() { return ret; }`. That `return` never runs, but it tells the compiler that the block's
+    /// output is `R`, so the body gets the same coercions as in an ordinary function.
     #[must_use]
     pub const fn never(self) -> Option<R> {
         let Self(PhantomData) = self;

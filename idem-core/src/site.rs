@@ -11,7 +11,8 @@ use crate::policy::{OnConflict, Policy};
 #[derive(Debug)]
 pub struct Site {
     pub(crate) name: &'static str,
-    /// Returns the full path of an item in the function, if it has no explicit name.
+    /// Returns the type name of a closure inside the function, which starts with the function's full path. This is `None` if the
+    /// attribute has an explicit `name`.
     path: Option<fn() -> &'static str>,
     retention: Option<Duration>,
     lease: Option<Duration>,
@@ -31,8 +32,8 @@ impl Site {
         Self { name, path: None, retention: None, lease: None, wait: None, location, known_to }
     }
 
-    /// Marks the name as derived from the module and the function. The type of a closure in that function reveals what
-    /// the attribute cannot see: an enclosing `impl` block.
+    /// Marks the name as the default one, which is the module path and the function's name. The argument is a closure defined
+    /// inside that function. Its type name includes any enclosing `impl` block, which the attribute itself cannot see.
     #[must_use]
     pub const fn unnamed<F: Fn() + Copy>(mut self, _: F) -> Self {
         self.path = Some(type_name::<F>);

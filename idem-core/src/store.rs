@@ -47,8 +47,8 @@ pub use transaction::Transaction;
 pub trait Store: fmt::Debug + Send + Sync + 'static {
     /// Receives the engine's [`store_timeout`](crate::EngineBuilder::store_timeout) when the engine is built.
     ///
-    /// The first try of a claim gets half of this time. A store that is still connecting can give up earlier and report
-    /// that nothing was sent. The default implementation does nothing.
+    /// The engine waits half of this time for the first try of a claim. A store that is still connecting can give up before
+    /// then, and report that nothing was sent instead of leaving the outcome in doubt. The default implementation does nothing.
     fn set_timeout(&mut self, timeout: Duration) {
         let _ = timeout;
     }
@@ -239,7 +239,7 @@ impl StoreError {
         if let Self::Unavailable(cause) | Self::Ambiguous(cause) = self { cause.downcast_ref() } else { None }
     }
 
-    /// Attributes this error to overload, so that it is not an outage.
+    /// Marks this error as caused by overload. `is_outage` is then `false`, so the call never runs unprotected because of it.
     pub(crate) fn into_overload(self) -> Self {
         match self {
             Self::Unavailable(cause) => Overloaded::Slow(cause).into(),
@@ -254,7 +254,8 @@ impl StoreError {
         match self {
             Self::Config(_) | Self::Denied(_) => false,
             _ if self.overload().is_some() => false,
-            // After a lost reply, the cause may be the error of a retry.
+            // If a reply was lost and the retry then failed for a reason other than an outage, the engine wraps the retry's
+            // error in `Ambiguous`. In that case the wrapped error decides.
             Self::Ambiguous(cause) => cause.downcast_ref().is_none_or(Self::is_outage),
             Self::Unavailable(cause) => !cause.is::<memory::Full>(),
             Self::Corrupt(_) => true,

@@ -15,8 +15,8 @@ use tests::{boot_time, host};
 
 /// The cached suspension state of this host.
 struct Host {
-    /// Milliseconds of suspension since the first check. A shorter suspension cannot be distinguished from the delay
-    /// between reading the two clocks.
+    /// Milliseconds of suspension since the first check. Fractions of a millisecond are dropped, because they cannot be
+    /// distinguished from the delay between reading the boot clock and reading the monotonic clock.
     suspended: AtomicU64,
     /// Unix time, in seconds, at which a call last checked for a suspension.
     looked_in: AtomicU64,
@@ -33,7 +33,8 @@ impl Host {
 
     fn look(&self) -> Duration {
         let (start, began) = start();
-        // The boot clock is read first, so a thread that is preempted between the reads can only underestimate the suspension.
+        // The suspension time is the elapsed boot time minus the elapsed monotonic time. The boot clock is read first, so a
+        // thread that is preempted between the two reads can only underestimate the suspension.
         if let Some(now) = boot_time() {
             let awake = std::time::Instant::now().saturating_duration_since(start);
             let suspended = now.saturating_sub(began).saturating_sub(awake);
@@ -72,7 +73,8 @@ pub(crate) fn suspended() -> Duration {
     host(Host::look)
 }
 
-/// Refreshes the cached value if the wall-clock `second` has changed. The wall clock keeps running during a suspension.
+/// Refreshes the cached suspension time unless that was already done in this wall-clock `second`. The wall clock keeps running
+/// during a suspension, so the first call after the host resumes normally sees a new second and refreshes.
 pub(super) fn notice(second: u64) {
     host(|host| {
         if host.looked_in.load(Ordering::Relaxed) != second {
@@ -82,8 +84,8 @@ pub(super) fn notice(second: u64) {
     });
 }
 
-/// Returns whether `moment` may have passed, including during a suspension that has not been detected yet. It reads
-/// only one clock, because it runs before every poll of a body.
+/// Returns whether `moment` may have passed, including during a suspension that has not been detected yet. This function runs
+/// before every poll of a body, so it reads only the boot clock and does not refresh the cached suspension time.
 pub(crate) fn has_passed(moment: Instant) -> bool {
     let (start, began) = start();
     let at = moment.into_std().saturating_duration_since(start);

@@ -48,7 +48,8 @@ impl<S: Store> Suite<'_, S> {
         join(join_all(results), self.records_without_a_result()).await;
     }
 
-    /// Asserts that of all writes, only `held` is confirmed, and only for the attempt with `fence`.
+    /// Asks the store to confirm each kind of write. Asserts that it confirms only `held`, the write that the record currently
+    /// holds, and that it does so only for `fence` and not for the neighboring fencing tokens.
     async fn confirms_only(&self, claim: &Claim, fence: Fence, held: Option<Written>) {
         let writes = [Written::Claim(claim.token), Written::Claim(Token::random()), Written::Result, Written::Unknown];
         // Only `reaches` checks `Written::Released`, so that stores that predate this variant still pass `all`.

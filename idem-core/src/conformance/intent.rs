@@ -163,8 +163,8 @@ impl Intent {
 const LEASE: u64 = 300;
 const TTL: u64 = 60_000;
 
-/// Returns the claim and grant of a second attempt on a new identity. Using them with another identity simulates a failover
-/// to a replica that never received the claim.
+/// Returns the claim and grant of a second attempt on a new identity. Scenarios send them to another identity, whose record is
+/// still at its first attempt, to simulate a failover to a replica that never received the second claim.
 pub(super) async fn won_twice(store: &impl Store) -> (Claim, Grant) {
     let intent = Intent::new();
     let (claim, grant) = intent.won(store).await;

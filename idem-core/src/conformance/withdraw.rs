@@ -13,7 +13,7 @@ use super::intent::{Intent, answered, granted};
 ///
 /// # Panics
 ///
-/// Panics if a withdrawn claim leaves more than its tokens behind.
+/// Panics if a withdrawn claim leaves any trace in the record other than its owner token and fencing token.
 pub async fn all(store: &impl Store) {
     a_first_claim_leaves_only_its_fencing_token(store).await;
     earlier_attempts_keep_their_count_and_binding(store).await;
@@ -47,7 +47,8 @@ async fn a_first_claim_leaves_only_its_fencing_token(store: &impl Store) {
 async fn earlier_attempts_keep_their_count_and_binding(store: &impl Store) {
     for given_up in [GivenUp::Released, GivenUp::Rejected] {
         let intent = Intent::new();
-        // The stored attempt count is in base 64, so it carries into a second digit at 64.
+        // The stored attempt count is in base 64. Count up to 64, so that a withdrawal has to undo a carry into the second
+        // digit.
         for attempt in 1..=64 {
             let (claim, grant) = intent.won(store).await;
             answered(store.release(&Release { given_up, ..intent.release(&claim, Some(grant)) }).await);
@@ -95,7 +96,8 @@ async fn a_late_withdrawal_is_not_counted_either(store: &impl Store) {
     assert_eq!(withdraw(store, &takeover).await, (Status::Unknown, 1));
 }
 
-/// After a failover, the store has the withdrawal but not the claim that followed it.
+/// Simulates a failover after which the store has a withdrawn claim, but has lost the claim that followed it. The owner of the
+/// lost claim must be able to restore it by renewing or completing.
 async fn a_lost_claim_is_restored_over_a_withdrawn_one(store: &impl Store) {
     let (lost, grant) = Intent::new().won(store).await;
     let (renewing, completing) = (Intent::new(), Intent::new());

@@ -1,7 +1,8 @@
-//! Finds an error inside a wrapper that forwards `source` to it.
+//! Finds an idem error inside a wrapper such as `#[error(transparent)]`, whose `source` calls the wrapped error's `source`.
 //!
-//! Such a wrapper leaves the error out of the chain, and the standard library has no stable way to request it. The
-//! forwarded `source` call does reach the error, however, which can then report itself through a thread-local.
+//! Walking the chain of sources skips the wrapped error, and the standard library has no stable way to request it. The walk does
+//! call `source` on the wrapped error, however, so idem's `Error::source` saves a clone of the error in the task-local
+//! `VISITED`, where `extract` picks it up.
 
 use std::cell::RefCell;
 use std::error::Error as StdError;

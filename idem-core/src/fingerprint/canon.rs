@@ -5,7 +5,7 @@
 //! | tag | content |
 //! |---|---|
 //! | `-` none, `0` unit, `f`, `t` | nothing |
-//! | `?` | a none, or a `?` value: a `Some` that is not the same as its content |
+//! | `?` some | a `-` or another `?` value, as in `Some(None)`; any other `Some(x)` is written as `x`, without this tag |
 //! | `+` integer n ≥ 0, `~` integer −1 − n | a length, n in that many bytes, big-endian, no leading zero |
 //! | `.` float | the eight bytes of an `f64`, big-endian |
 //! | `"` text, `#` bytes, `$` JSON text | a length, that many bytes |
@@ -73,7 +73,8 @@ impl Canon {
         digest
     }
 
-    /// Writes a nested value. If its `Serialize` fails, the output is rolled back, because the container may ignore the error.
+    /// Writes a nested value. If its `Serialize` fails, the partial output is removed, because the enclosing value's `Serialize`
+    /// may ignore the error and continue writing.
     pub(super) fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Refused> {
         let (bytes, entries) = (self.bytes.len(), self.entries.len());
         value.serialize(&mut *self).inspect_err(|Refused| {
@@ -155,7 +156,8 @@ impl Canon {
         std::str::from_utf8(text).ok()
     }
 
-    /// Tags the value at `start` as a `Some` if it would otherwise be ambiguous, as in `Some(None)`.
+    /// Inserts the `Some` tag before the value at `start` if that value is a `None` or a tagged `Some`, so that `Some(None)`
+    /// differs from `None`. Any other `Some(x)` is written as plain `x`.
     pub(super) fn mark_some(&mut self, start: usize) {
         if let Some(&(NONE | SOME)) = self.bytes.get(start) {
             self.bytes.insert(start, SOME);

@@ -3,7 +3,8 @@
 //! Each version has its own global and thread-local recorder, and an exporter installs itself in only one of them.
 //! Every handle here therefore wraps one handle per version, which does nothing if that version has no recorder.
 //!
-//! Registering a metric with labels allocates, so keep the handle if a call updates it.
+//! Registering a metric with labels allocates, so code that updates a metric on every call should register it once and keep the
+//! handle.
 
 use std::borrow::Cow;
 
@@ -31,10 +32,12 @@ pub(super) enum Unit {
     Bytes,
 }
 
-/// Identifies a recorder, so that one that is installed late or set for a thread receives the metrics from then on.
+/// Identifies a recorder, so that cached handles can be registered again when the current recorder changes. That happens when an
+/// application installs its recorder after the first call, or sets a recorder for one thread.
 ///
-/// It consists of the address and the size: the no-op recorder has no size, and the global one never moves. A
-/// thread-local recorder that was dropped can be mistaken for the next one at its address.
+/// The ID is the recorder's address and size. The size sets apart the no-op recorder, which is zero-sized, and the address is
+/// stable because the global recorder never moves. If a thread-local recorder is dropped and another is created at the same
+/// address, the two can have the same ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecorderId(usize, usize);
 

@@ -126,10 +126,11 @@ impl Record {
 
 /// Rewrites an unfinished record that has an origin letter of release 0.1.0. Mirrors `translate_origin` in `record.lua`.
 ///
-/// That release wrote `s` for `a`, `d` for `r`, and `r` for a claim after a release. Later releases write none of the combinations
-/// below, so their records are unchanged.
+/// That release wrote `s` for `AfterTakeover` (now `a`) and `d` for `Recovering` (now `r`). It used `r` for a claim that
+/// followed a release. Later releases write none of the combinations of state and origin below, so their records are unchanged.
 fn translate_origin(bytes: &[u8]) -> Option<Bytes> {
-    /// A recovering claim has a TTL of at least seven days, of which its lease takes at most half.
+    /// The lowest floor (TTL minus lease) of a recovering claim, whose TTL is at least seven days and at least twice its lease.
+    /// An in-flight record with the origin `r` and a lower floor must therefore come from release 0.1.0.
     const MIN_RECOVERING_FLOOR: &[u8] = b"0000302399998";
 
     let mut record: [u8; UNFINISHED] = bytes.try_into().ok()?;
@@ -138,7 +139,8 @@ fn translate_origin(bytes: &[u8]) -> Option<Bytes> {
         (b'I' | b'U', b'd') => record[ORIGIN] = b'r',
         (b'R', b'r') => record[ORIGIN] = if record[3] == OPEN { b'n' } else { b'f' },
         (b'I', b'r') if FLOOR.of(bytes) < MIN_RECOVERING_FLOOR => record[ORIGIN] = b'f',
-        // A takeover that never started its body. The crash before it is still unresolved, so it reads as an expired lease.
+        // A takeover that was released before its body started. The crash that it took over from is still unresolved, so make
+        // the record in flight with the highest possible floor, which reads as an expired lease.
         (b'R', b't') if FLOOR.of(bytes).iter().all(u8::is_ascii_digit) => {
             record[1] = b'I';
             record[FLOOR.0..FLOOR.1].fill(b'9');
@@ -148,7 +150,8 @@ fn translate_origin(bytes: &[u8]) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(&record))
 }
 
-/// Encodes the floor as fixed-width decimal, because it is the only number that scripts use in arithmetic.
+/// Encodes `Owner::floor` as fixed-width decimal. The other numbers are in base 64, but the Lua scripts do arithmetic with this
+/// one, so they must be able to parse it.
 fn decimal(mut number: u64) -> [u8; FLOOR.width()] {
     let mut text = [b'0'; FLOOR.width()];
     for digit in text.iter_mut().rev() {
@@ -159,7 +162,8 @@ fn decimal(mut number: u64) -> [u8; FLOOR.width()] {
 }
 
 impl Kept {
-    /// Returns the trace context to store. The codec letter signals its presence, so a result without a codec has none.
+    /// Returns the trace context to store. A record marks the presence of a trace context with a different codec letter (see
+    /// `traced_letter`), so a result without a codec cannot store one.
     fn written_trace(&self) -> Option<TraceContext> {
         self.trace.filter(|_| self.codec.is_some())
     }

@@ -43,7 +43,8 @@ pub struct CachedStore<S> {
     records: Cache<Identity, Cached, Weight>,
     max_age: Duration,
     asking: Mutex<Asking>,
-    /// The number of resolutions so far. A reply that was in flight during a resolution may be outdated, so it is not cached.
+    /// Counts the calls to `resolve` and `amend`, with which an operator changes a record. If the count changes while a request
+    /// is in flight, its reply may describe the record before the change, so the reply is not cached.
     epoch: RwLock<u64>,
 }
 
@@ -136,7 +137,8 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// Evicts a record when dropped, because even a cancelled resolution may have reached the store.
+/// Evicts a cached record when dropped. This is a guard because a `resolve` or `amend` whose future is cancelled may still have
+/// changed the record in the store.
 struct Invalidate<'a, S>(&'a CachedStore<S>, &'a Identity);
 
 impl<S> Drop for Invalidate<'_, S> {
@@ -204,7 +206,8 @@ impl<S: Store> Store for CachedStore<S> {
         if let Some(known) = Cached::after(&reply, request, sent) {
             match self.records.get(&request.identity).filter(|before| before.record == known.record) {
                 None => self.insert(&request.identity, known, epoch),
-                // A replay restarts `max_age`, but not the retention.
+                // The store has confirmed the cached result, so the entry is fresh for another `max_age`. A replay does not
+                // extend the record's retention, so carry over what remains of the known TTL.
                 Some(before) if matches!(reply, ClaimReply::Replay(_)) => {
                     let age = millis(before.since.elapsed());
                     let life = before.life.map(|life| life.saturating_sub(age)).filter(|left| *left > 0);
@@ -217,7 +220,8 @@ impl<S: Store> Store for CachedStore<S> {
         Ok(reply)
     }
 
-    /// Renewals are not cached, because a renewal's reply can arrive after that of the completion.
+    /// Renewals do not update the cache. A renewal's reply can arrive after the call has completed, and would then replace the
+    /// cached result with an in-flight record.
     async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {
         self.store.renew(request).await
     }

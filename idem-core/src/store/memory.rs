@@ -89,8 +89,8 @@ impl RecordStore for MemoryStore {
             Write::Put { record, life } => {
                 if !entries.contains(text) {
                     evicted = entries.make_room(now);
-                    // Only claims are refused when the store is full. A result may exceed the capacity, because the next
-                    // claim can evict it.
+                    // Only new claims are refused when the store is full. A result is stored even if that exceeds the capacity,
+                    // because results are evictable and the next claim restores the limit.
                     fits = !entries.is_full() || !matches!(record.state, State::InFlight(_));
                 }
                 if fits {

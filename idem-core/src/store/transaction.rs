@@ -24,8 +24,8 @@ pub trait Transaction<Via>: Send {
     /// transaction ends.
     ///
     /// Under [`OnConflict::Wait`](crate::OnConflict::Wait), idem repeats this while it returns [`ClaimReply::InFlight`]. Return
-    /// an error if the transaction's snapshot hides a committed record. Otherwise the body runs, and only
-    /// [`complete`](Self::complete) keeps it from committing.
+    /// an error if the transaction's snapshot hides a committed record. If that goes undetected, the body runs again, and only
+    /// [`complete`](Self::complete) can keep its side effect from committing.
     ///
     /// # Errors
     ///
@@ -46,14 +46,15 @@ pub trait Transaction<Via>: Send {
         async { self.claim(request).await.map(|reply| Finding::of_claim(&reply)) }
     }
 
-    /// Decides a claim that may never be completed, and leaves its record unchanged. Not public API.
+    /// Locks a key and replies as `claim` does, but leaves its record unchanged. A migration uses this when the result may be
+    /// stored under another name, so the claim may never be completed. Not public API.
     #[doc(hidden)]
     fn lock_call(&mut self, request: &Claim) -> impl Future<Output = Result<ClaimReply, StoreError>> + Send {
         self.claim(request)
     }
 
-    /// Claims for a body that is nested in `depth` others. An acquired claim may block the commit until `finish_call` or
-    /// `undo_call` succeeds. Not public API.
+    /// Claims the key for a body that runs inside `depth` other transactional bodies. Once the claim is acquired, the
+    /// implementation may prevent the transaction from committing until `finish_call` or `undo_call` succeeds. Not public API.
     #[doc(hidden)]
     fn enter_call(
         &mut self,
@@ -63,7 +64,8 @@ pub trait Transaction<Via>: Send {
         self.claim(request)
     }
 
-    /// Follows `enter_call`, and returns a cause if the transaction's snapshot may hide a record. Not public API.
+    /// Checks, after `enter_call`, whether the transaction's snapshot may hide a record that a duplicate has committed. If so,
+    /// returns the database error that shows it. Not public API.
     #[doc(hidden)]
     fn probe_call(&mut self, _request: &Claim) -> impl Future<Output = Result<Option<Cause>, StoreError>> + Send {
         async { Ok(None) }
@@ -102,13 +104,13 @@ tokio::task_local! {
     static DEPTH: u32;
 }
 
-/// Returns how many transactional bodies enclose the running code. This distinguishes a nested call from one that follows a
-/// cancelled call.
+/// Returns how many transactional bodies enclose the running code. A call that finds an unfinished call in its transaction needs
+/// this to tell whether it is nested inside that call, or whether that call was cancelled.
 pub(crate) fn depth() -> u32 {
     DEPTH.try_with(|depth| *depth).unwrap_or(0)
 }
 
-/// Polls a transactional body.
+/// Polls a transactional body with `depth` increased by one.
 pub(crate) fn nested<T>(poll: impl FnOnce() -> T) -> T {
     DEPTH.sync_scope(depth() + 1, poll)
 }

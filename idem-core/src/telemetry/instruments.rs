@@ -44,7 +44,7 @@ pub(crate) struct Instruments {
     pub(crate) store_warning: Throttle,
     pub(crate) drop_warning: Throttle,
     pub(crate) impatience: Impatience,
-    /// Guards the warning about a policy that weakens the engine's.
+    /// Ensures that idem warns only once if the operation's policy protects less than the engine's policy does.
     pub(crate) weak_policy: Once,
 }
 
@@ -60,7 +60,8 @@ const VERBS_OF_CALLS: [&str; 4] = ["claim", "renew", "complete", "release"];
 const VERBS: [&str; 8] = ["claim", "renew", "complete", "release", "resolve", "inspect", "list", "confirm"];
 /// The `op` labels of the writes that wait for a durability level.
 const CONFIRMED: [&str; 5] = ["claim", "complete", "replay", "release", "resolve"];
-/// Every outcome, most common first. All are registered at 0, because Prometheus's `rate` ignores a counter's first value.
+/// Every `outcome` label, most common first, because `Table` searches linearly. All their counters are registered at 0.
+/// Prometheus's `rate` counts only increases between samples, so it would miss the first call of a counter that appeared at 1.
 #[rustfmt::skip]
 const OUTCOMES: [&str; 24] = [
     "executed", "replayed", "conflict", "failed", "rejected", "unknown", "recovered", "unprotected", "without_key",
