@@ -1,7 +1,8 @@
 //! Serves actix-web's requests through the same code as the tower layer.
 //!
-//! That code requires `Send`, which actix-web's types are not. They never leave their worker thread, because a handler that outlives
-//! its client is spawned locally, and `SendWrapper` checks this.
+//! The shared code requires `Send`, but actix-web's types are not `Send`, so they are wrapped in `SendWrapper`, which panics if
+//! it is used on another thread. That never happens, because even a handler that outlives its client is spawned on the same
+//! thread.
 
 mod convert;
 
@@ -194,7 +195,7 @@ where
     fn call(&self, mut request: ServiceRequest) -> Self::Future {
         let ActixMiddleware { config, extensions } = &self.middleware;
         let untouched = |request| Box::pin(self.inner.call(request).map_ok(ServiceResponse::map_into_boxed_body));
-        // Most requests are reads, which need no copy.
+        // Skip copying the request head if the layer is certain to ignore the request, as it does for most reads.
         let is_unlisted = config.methods.iter().all(|method| method != request.method().as_str());
         if is_unlisted && config.admit.is_none() && !request.extensions().contains::<Arc<Protection>>() {
             return untouched(request);
@@ -245,7 +246,9 @@ where
         }
         Err(error) if has_key => {
             let (copy, head) = convert::from_response(error.error_response());
-            // `InternalError::from_response` yields its response only once, and produces a bare 500 from then on.
+            // `InternalError::from_response` yields its response only once, and produces a bare 500 from then on. Render the
+            // error a second time to detect this, and if so, keep the head of the first response so that `respond` can rebuild
+            // the error.
             let is_spent = error.as_response_error().status_code() == StatusCode::INTERNAL_SERVER_ERROR
                 && error.error_response().headers().is_empty();
             (copy, Original::Error(error, is_spent.then_some(head)))
@@ -260,7 +263,7 @@ where
 fn respond(copy: Response<Body>, original: &Cell<Original>) -> Result<ServiceResponse, Error> {
     let is_fresh = copy.extensions().get::<Fresh>().is_some();
     match original.take() {
-        // The original head has what the copy lacks, such as extensions and the error that a logger reports.
+        // Respond with the handler's original head, because the copy lacks its extensions and the error that a logger reports.
         Original::Response(head) if is_fresh => {
             Ok(head.map_body(|_, size| convert::response_body(copy.into_body(), size)))
         }

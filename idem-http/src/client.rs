@@ -72,7 +72,8 @@ impl<'a> Client<'a> {
             }
         };
         let response = match recorded {
-            // A sender retries a webhook until it gets a success, and ignores the body.
+            // Reply with an empty 200 instead of a problem, because a webhook's sender retries until it gets a success, and
+            // ignores the body.
             Recorded::Replayed(stored) if stored.is_discarded() && config.is_webhook => {
                 replay(Response::new("").into(), self.request.as_deref(), config)
             }

@@ -124,7 +124,8 @@ impl Config {
         }
     }
 
-    /// Applies `at_most_once` to a verdict that the handler has not chosen: a server error proves nothing about the side effect.
+    /// Under `at_most_once`, turns `Release` into `Unknown` for a 5xx, because a server error does not prove that the side
+    /// effect did not happen. This is not applied to a verdict that the handler has put in its response.
     pub(crate) fn blocking(&self, verdict: Verdict, status: StatusCode) -> Verdict {
         if verdict == Verdict::Release && status.is_server_error() { self.doubtful() } else { verdict }
     }

@@ -31,12 +31,12 @@ pub(crate) struct Protection {
     address: Address,
     inner: Option<Box<Inner>>,
     task: Option<task::Id>,
-    /// Whether the request was handed over to another record. This record must then not store the response, because replaying it
-    /// would bypass the middleware between the layers.
+    /// Whether an inner layer has taken responsibility for the request, by giving it a record of its own or by refusing it.
+    /// This layer must then not store the response, because replaying it would bypass the middleware between the layers.
     is_handed_over: AtomicBool,
     /// Whether a claim that was handed over ends as a rejected attempt, instead of being withdrawn. Only [`compat`] sets it.
     counts: AtomicBool,
-    /// Whether the request has passed through a layer that discards responses.
+    /// Whether the request has passed through an inner layer whose policy has `discard_result`.
     is_secret: AtomicBool,
 }
 
@@ -103,7 +103,8 @@ impl Protection {
         let Prepared { address, request, .. } = prepared;
         let (mut scopes, scope) = (self.scopes(), scope_of(address));
         let has_key = self.address.key == address.key || !(own.derives_key() || self.config.derives_key());
-        // Middleware between the layers can change what the same scope function returns.
+        // Compare the resulting scopes as well as the scope functions, because middleware between the layers can make the same
+        // function return a different scope.
         let has_scope = scope.is_empty() || scopes.last() == Some(&scope);
         let is_twin = has_key && has_scope && own.locates_like(&self.config);
         let has_record = !(is_twin && own.stores_like(&self.config));
@@ -113,8 +114,9 @@ impl Protection {
         }
         self.hand_over();
 
-        // The inner layer may have been deployed without the outer one before, so also look under its unnested scope. That is
-        // safe only if the outer layer neither narrows that scope nor stores its own records in the same place.
+        // The inner layer may once have been deployed without the outer layer, so also look for a record under the inner
+        // layer's scope alone. This is safe in two cases: the outer layer has no scope, or it has the same scope but another
+        // name. In any other case, the record found there could belong to another outer scope or to the outer layer itself.
         let is_renamed = own.name.as_deref().is_some_and(|name| name != self.attempt.identity().name());
         let was_alone = match &scopes[..] {
             [outer] if *outer == scope => is_renamed && own.scopes_like(&self.config),

@@ -229,7 +229,8 @@ impl Problem {
     /// Adds the verdict and the headers that every response for this problem needs, including a custom one.
     pub(crate) fn annotate<B>(&self, mut response: Response<B>) -> Response<B> {
         response.extensions_mut().insert(Verdict::from(self.status));
-        // A conflict asks the client to retry, so it must not block the key.
+        // Under `at_most_once`, `FromProblem` turns a `Release` into `Unknown`, which blocks the key. Don't mark a conflict,
+        // because it asks the client to retry.
         if self.code != ErrorKind::InFlight.as_str() {
             response.extensions_mut().insert(FromProblem);
         }
@@ -288,7 +289,8 @@ impl From<&Error> for Problem {
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        // A function's key can come from any part of the request, so the text must not name a header.
+        // This conversion is for errors of annotated functions, whose key can come from any part of the request. Replace the
+        // layer's texts, which refer to the `Idempotency-Key` header.
         let (kind, problem) = (error.kind(), Self::of_layer(error));
         let (title, detail) = match kind {
             ErrorKind::Mismatch => (

@@ -24,7 +24,7 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(300);
 /// The result of the layer's call.
 pub(crate) enum Recorded {
     Fresh {
-        /// The response without the data that the relay has sent, or the error of its body.
+        /// The part of the response that has not been streamed to the client yet, or the error with which its body failed.
         unsent: Result<Response<Body>, BoxError>,
         kept: Result<Kept, EncodeError>,
     },
@@ -150,7 +150,7 @@ struct Reader {
     length: Option<u64>,
     read: u64,
     max: usize,
-    /// The frames that fit within `max`, of which `sent` bytes have been relayed.
+    /// The body's data so far, as long as it fits within `max`. The first `sent` bytes have been relayed to the client.
     data: BytesMut,
     sent: usize,
     /// The latest frame beyond `max`, until it is relayed.

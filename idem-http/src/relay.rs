@@ -20,7 +20,8 @@ enum Piece {
 }
 
 tokio::task_local! {
-    /// Receives the head of a streaming response. Unlike a channel, this costs other responses no allocation.
+    /// Passes the head of a streaming response from `Relay::open` to `catch_head`. A channel would have to be allocated for
+    /// every request, including those whose response does not stream.
     static HEAD: Cell<Option<Box<Response<Body>>>>;
 }
 
@@ -76,7 +77,7 @@ impl Relay {
 
     fn push(&self, piece: Piece) {
         if let Some(pieces) = &self.pieces {
-            // The response is still recorded if the client has disconnected.
+            // Sending fails if the client has disconnected. Ignore that, because the response must still be recorded.
             let _ = pieces.send(piece);
         }
     }

@@ -82,8 +82,8 @@ fn execute<E: Send + 'static>(
     }
 }
 
-/// Catches a panic if the request has moved from `task` to a background task. The move may have caused the panic by losing a
-/// task-local, so the panic must not count as a crash, after which a retry would repeat the side effect.
+/// Records a panic as an unknown outcome if the request has moved from `task` to a background task. The move loses task-locals,
+/// which may be what caused the panic. Treating it as an ordinary crash would let a retry repeat the side effect.
 fn guarded<T, E>(
     attempt: Pin<&mut impl Future<Output = Result<T, Unstored<E>>>>,
     task: Option<task::Id>,

@@ -103,7 +103,8 @@ async fn without_key<E>(config: Arc<Config>, handler: Handler<E>, parts: Parts, 
     }
     match reply {
         Some(reply) => reply,
-        // The engine is shut down or misconfigured, which doesn't concern this request.
+        // The engine did not run the handler, because it is shut down or misconfigured. A request without a key does not need
+        // the engine, so run the handler anyway.
         None => handling.await,
     }
 }
@@ -150,7 +151,8 @@ fn protect<E: Send + 'static>(
     if config.name.is_none() {
         config.warnings.unnamed.call_once(|| Routing::of(&config, &prepared.request.parts).advise_naming());
     }
-    // With `cancel_on_disconnect`, a disconnect cancels the call itself, which already reports that to admission control.
+    // Dropping `caller` before the response is ready tells the engine's admission control that the client gave up. With
+    // `cancel_on_disconnect`, the cancelled call reports that itself, so use a guard that does nothing.
     let mut caller = if config.cancels { Caller::default() } else { prepared.address.operation.caller() };
     let running = run(prepared, inner, handler);
     let running = if config.keeps_engine { carried(running).boxed() } else { running.boxed() };
@@ -159,7 +161,8 @@ fn protect<E: Send + 'static>(
         let reply = match catch_head(|| running.poll_unpin(cx)) {
             (Poll::Ready(Some(reply)), _) => reply,
             (_, Some(head)) => {
-                // The recording must not depend on the client reading a streaming response.
+                // The response is streaming. Read and store the rest in a background task, so that this does not depend on the
+                // client reading the body.
                 running.detach();
                 Ok(*head)
             }

@@ -65,8 +65,8 @@ impl Received {
 impl Former for Received {
     fn fingerprints(&self) -> Vec<Fingerprint> {
         let routing = Routing::of(&self.config, &self.parts);
-        // The current fingerprint hashes text and that of release 0.1.1 hashes a map, so a new record never matches the
-        // old fingerprint.
+        // Release 0.1.1's fingerprint is lossy, but accepting it does not weaken the comparison for new records. It hashes a
+        // map, whereas the current fingerprint hashes text, so the two never match.
         let former = |uri| former::of(&self.parts, uri, &self.body.as_ref()?.data);
         let others = routing.other_uris().into_iter();
         let others = others.flat_map(|uri| [former(uri), self.digest(uri).ok().and_then(fingerprint)]);

@@ -83,8 +83,8 @@ struct Upload {
     /// How many of the announced bytes have not arrived.
     missing: u64,
     idle: Option<Pin<Box<Sleep>>>,
-    /// Whether to read the body if nobody else does. Otherwise hyper closes the connection, and a client that is still sending
-    /// gets a reset instead of its replay.
+    /// Whether to drain the body if it is dropped unread, as it is for a replay. Without draining, hyper closes the connection,
+    /// and a client that is still sending gets a reset instead of the response.
     lingers: bool,
 }
 
@@ -104,8 +104,9 @@ impl HttpBody for Upload {
             Some(Ok(frame)) => {
                 self.missing = self.missing.saturating_sub(frame.data_ref().map_or(0, Bytes::len) as u64);
             }
-            // Older versions of hyper end the body of a cancelled HTTP/2 request without an error. Also check the size hint,
-            // because the `Content-Length` of a decompressed body may be its compressed length.
+            // Older versions of hyper end the body of a cancelled HTTP/2 request without an error, so fail if announced bytes
+            // are missing. The body's current size hint must agree, because a decompressed body may have announced its
+            // compressed length.
             None if mem::take(&mut self.missing) > 0 && self.body.size_hint().lower() > 0 => {
                 return failure(io::ErrorKind::UnexpectedEof, "the request body is incomplete");
             }

@@ -43,15 +43,17 @@ pub enum Verdict {
     Unknown,
 }
 
-/// Marks a response that was rendered from a [`Problem`](crate::Problem), whose default verdict says nothing about the rest of the handler.
+/// Marks a response that was rendered from a [`Problem`](crate::Problem). A problem's verdict only describes the idem call that
+/// failed, and the handler may have had a side effect before that call. Under `at_most_once`, the `Release` of a marked
+/// response therefore becomes `Unknown`.
 #[derive(Clone, Copy)]
 pub(crate) struct FromProblem;
 
 impl From<StatusCode> for Verdict {
     fn from(status: StatusCode) -> Self {
         match status {
-            // After a 408, a timeout may have cancelled the handler midway. A 409 may be caused by what an earlier
-            // attempt has done.
+            // Unlike other 4xx statuses, these don't rule out a side effect. After a 408, a timeout may have cancelled the
+            // handler midway. A 409 may be caused by what an earlier attempt has done.
             StatusCode::REQUEST_TIMEOUT | StatusCode::CONFLICT => Self::Release,
             // These ask the client to send the same request, with its key, to another URI.
             StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => Self::Reject,

@@ -114,8 +114,8 @@ fn cannot_copy(span: Span, what: &str) -> Error {
     Error::new(span, format!("`detach` copies borrowed arguments into a task, but cannot copy {what}"))
 }
 
-/// Returns whether `ty` is a reference that has to be copied. Any other borrow is an error. The compiler reports those that
-/// cannot be seen here.
+/// Returns whether `ty` is a shared reference whose target has to be copied into the task. Fails for `&mut`, and for a borrow
+/// inside another type. A borrow that the type's syntax does not show is left for the compiler to report.
 fn needs_copy(ty: &Type, generics: &Generics) -> Result<bool> {
     let (owned, is_borrowed) = match ungroup(ty) {
         Type::Reference(reference) if !is_static(reference.lifetime.as_ref()) => match reference.mutability {
@@ -164,15 +164,17 @@ impl<'ast> Visit<'ast> for Borrows<'_> {
         visit::visit_type_reference(self, reference);
     }
 
-    // The parameters of `Fn(&str)` are not part of the value.
+    // Skip the parameters of a type such as `Fn(&str)`, because a value of that type does not hold those references.
     fn visit_parenthesized_generic_arguments(&mut self, _: &'ast ParenthesizedGenericArguments) {}
 
     fn visit_lifetime(&mut self, lifetime: &'ast Lifetime) {
-        // `#[async_trait]` adds this bound to every `impl Trait`, even one that is `'static`.
+        // `#[async_trait]` adds the bound `'async_trait` to every `impl Trait`, even a `'static` one, so it does not indicate a
+        // borrow.
         if lifetime.ident == "async_trait" {
             return;
         }
-        // `#[async_trait]` also declares a lifetime parameter for each `'_`.
+        // Any other lifetime parameter without bounds is a borrow. This covers `'_` under `#[async_trait]`, which replaces each
+        // `'_` with a named parameter.
         let is_parameter =
             self.generics.lifetimes().any(|param| param.lifetime == *lifetime && param.bounds.is_empty());
         if lifetime.ident == "_" || is_parameter {
@@ -201,7 +203,8 @@ fn rename_self(tokens: TokenStream) -> TokenStream {
                 in_item = true;
                 tree.clone()
             }
-            // `%self.id` becomes `self.id = %__self.id`.
+            // tracing names a shorthand field such as `%self.id` after its expression. Rewrite it as `self.id = %__self.id`, so
+            // that the field keeps its name.
             [_, rest @ ..] if starts_argument && (is_punct(tree, '%') || is_punct(tree, '?')) => {
                 if let Some((name, after)) = self_field(rest)
                     && after.first().is_none_or(|next| is_punct(next, ','))

@@ -92,8 +92,9 @@ pub(crate) fn expand(operation: &Operation) -> TokenStream {
     quote!(#(#attrs)* #vis #sig #block)
 }
 
-/// Warns about each transaction argument that would have been an error without `skip_all` or `fingerprint`. A macro can only warn
-/// by using something deprecated.
+/// Warns about each `&mut` transaction argument that `tx` does not name. Such an argument is normally an error, but `skip_all`
+/// and `fingerprint` bypass that check. A macro cannot emit warnings directly, so this generates a call to a deprecated
+/// function.
 fn transaction_warnings(operation: &Operation) -> TokenStream {
     let is_unchecked = |binding: &&Binding| {
         operation.compares_nothing
@@ -107,7 +108,8 @@ fn transaction_warnings(operation: &Operation) -> TokenStream {
     operation.arguments.iter().map(|argument| &argument.binding).filter(is_unchecked).map(warning).collect()
 }
 
-/// Warns about a `recover` that would run only after a crash, unless the attribute says that this is intended.
+/// Warns about a `recover` without `at_most_once` or `unknown`, which would run only after a crash and not after an error. A
+/// user who intends that can write `unknown = |_| false`.
 fn recover_warning(Operation { options, krate, .. }: &Operation) -> TokenStream {
     let recover = options.recover.iter().filter(|_| !options.at_most_once && options.unknown.is_none());
     let warning = |recover: &Expr| {
@@ -286,7 +288,7 @@ fn recover(recover: &Expr) -> TokenStream {
 
 /// Generates the steps of a call in the transaction `tx`: claim, run and record. The body borrows `tx` while it runs.
 fn run_in(tx: &Ident, is_shared: bool, body: &TokenStream) -> TokenStream {
-    // For a `&T` argument, the reference itself implements `Transaction`.
+    // For a `&T` argument, `Transaction` is implemented for `&T` rather than `T`, so borrow a copy of the reference mutably.
     let borrow = |span| if is_shared { quote_spanned!(span=> &mut { #tx }) } else { quote_spanned!(span=> &mut *#tx) };
     let at_name = tx.span().resolved_at(Span::mixed_site());
     let (claiming, recording) = (borrow(at_name), borrow(Span::mixed_site()));
@@ -307,7 +309,8 @@ fn run_in(tx: &Ident, is_shared: bool, body: &TokenStream) -> TokenStream {
     }
 }
 
-/// Returns `path` with every token located at `span`. Name resolution is unchanged, because `$crate` depends on it.
+/// Returns `path` with every token located at `span`, for diagnostics. The tokens keep their hygiene, because a `$crate` in the
+/// path needs it to resolve.
 fn located_at(path: &Path, span: Span) -> TokenStream {
     let tokens = path.to_token_stream().into_iter();
     tokens
@@ -350,7 +353,8 @@ fn body(operation: &Operation) -> TokenStream {
 fn rebind(Argument { binding, is_used, .. }: &Argument, tx: Option<&Ident>) -> TokenStream {
     let Binding { attrs, expects, mutability, ident, .. } = binding;
     let here = Span::mixed_site();
-    // If neither the generated code nor the body uses an argument, `unused_variables` must still fire.
+    // Allow `unused_variables` only if the attribute or the fingerprint has used the argument. The lint must still fire for an
+    // argument that is used neither there nor in the body.
     let used = is_used.then(|| quote_spanned!(here=> unused_variables,));
     let underscored = is_underscored(ident)
         .then(|| quote_spanned!(here=> clippy::used_underscore_binding, clippy::no_effect_underscore_binding,));

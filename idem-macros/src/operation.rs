@@ -215,7 +215,8 @@ fn returns(function: &Function) -> Result<Type> {
              From<idem::Error>`",
         ));
     };
-    // For a borrowed result, the compiler would only report, at the attribute, that `Deserialize` is "not general enough".
+    // Reject a borrowed result here. The compiler's own error would point at the attribute, and only say that `Deserialize` is
+    // "not general enough".
     if let Some(kept) = first_type_argument(ty) {
         let mut borrows = Borrows(None);
         borrows.visit_type(kept);

@@ -52,7 +52,7 @@ impl Words {
                 }
                 TokenTree::Ident(ident) => self.words.push(Word {
                     ident: ident.clone(),
-                    // Two dots are a range.
+                    // A single dot precedes a member. Two dots form a range, as in `0..id`, where `id` is a variable.
                     is_member: before.iter().rev().take_while(|tree| is_punct(tree, '.')).count() == 1,
                     is_called: is_call(after),
                     is_in_path: before.iter().rev().take_while(|tree| is_punct(tree, ':')).count() == 2

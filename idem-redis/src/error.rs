@@ -202,7 +202,8 @@ impl RequestError {
         matches!(self, Self::Word("ERR" | "NOPERM") | Self::Syntax)
     }
 
-    /// Whether the call must not fail open, because a server rejected the credentials, their permissions or the setup.
+    /// Whether a server rejected the credentials, their permissions or the setup. This is not an outage, so the call must fail
+    /// even under `OnOutage::RunUnprotected`.
     pub(crate) fn denies_access(&self) -> bool {
         matches!(self, Self::Word("NOAUTH" | "WRONGPASS" | "NOPERM") | Self::Misconfigured(_))
     }
@@ -292,9 +293,11 @@ impl RequestError {
     pub(crate) fn spoils_connections_older_than(&self) -> Option<Duration> {
         match self {
             Self::Word("READONLY" | "LOADING" | "MASTERDOWN") => Some(Duration::from_millis(50)),
-            // A pool's connections stop re-authenticating after one failed `AUTH`, but a new one has the current credentials.
+            // The login may be outdated. With a pool, redis-rs stops re-authenticating a connection after one failed `AUTH`,
+            // but a new connection gets the current credentials.
             _ if self.denies_access() => Some(Duration::from_secs(1)),
-            // The server may be an isolated primary that has been replaced without knowing it, or its replicas may just be down.
+            // `NOREPLICAS` may come from an isolated primary that does not know it has been replaced, in which case a new
+            // connection may reach its successor. Its replicas may also just be down, so reconnect at most once a second.
             Self::Word("NOREPLICAS" | "MOVED") => Some(Duration::from_secs(1)),
             Self::Word(_) | Self::Syntax | Self::Redirected(_) | Self::Misconfigured(_) => None,
             Self::Unconnected(_) | Self::Unanswered(_) => Some(Duration::ZERO),

@@ -32,7 +32,8 @@ pub(crate) async fn claim(
         }),
         Ok(_) => Err(RequestError::undeclared()),
         Err(RequestError::Word("WRONGTYPE")) => Ok(Fast::Decided(ClaimReply::Corrupt(Corrupt::ForeignType))),
-        // The server rejects writes for now, but a duplicate needs none. Fall back to the script, which reads first.
+        // The server rejects writes for now, but a duplicate can be replayed without writing. Fall back to the script, which
+        // reads the record before it tries to write.
         Err(error) if error.suspends_writes() => Ok(Fast::Undecided),
         Err(RequestError::Syntax) => {
             route.connection.remember_no_fast_claim();
@@ -89,7 +90,7 @@ pub(crate) async fn complete(route: &mut Route<'_>, key: &str, request: &Complet
         Err(error) if error.suspends_writes() => Ok(false),
         Ok(Value::Nil) | Err(RequestError::Word("WRONGTYPE")) => Ok(false),
         Ok(_) => Err(RequestError::undeclared()),
-        // A proxy or a redirect led to an older server.
+        // The server does not support `IFEQ` after all, because a proxy or a redirect led to an older server.
         Err(RequestError::Syntax | RequestError::Word("ERR")) => {
             route.connection.remember_no_ifeq();
             Ok(false)

@@ -1,7 +1,7 @@
 //! Counts the events in which a server may have lost records: restarts, failovers and evictions.
 //!
-//! A lost record causes no error, because the next duplicate simply runs. New connections, connections in use, topology
-//! discovery and the sampler therefore report what they observe here.
+//! A lost record causes no error, because the next duplicate simply runs. The loss has to be inferred instead, from the `INFO`
+//! replies and the changes of primary that the rest of the store reports to this module.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -69,7 +69,8 @@ impl History {
         let reason = if let Some(before) = self.last.get(&address) {
             now.reason_since(before)
         } else {
-            // A redirect can lead to a promoted replica before the slot map shows it.
+            // This address is new. A redirect can lead to a promoted replica before the slot map shows the failover, so check
+            // whether this server has inherited the replication id of a known primary.
             let old = self.last.iter().find(|(_, other)| now.succeeds.as_ref() == Some(&other.replid));
             let change = old.and_then(|(old, _)| old.clone()).zip(address.as_ref());
             change.is_some_and(|(old, new)| self.replace(&old, new)).then_some("failover")

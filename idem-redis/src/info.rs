@@ -58,8 +58,8 @@ impl Info {
         matches!(self.field("role"), Some("slave" | "replica"))
     }
 
-    /// Whether the server supports `SET … IFEQ`. Finding out by trial would send results twice, and a compatible server that
-    /// ignores unknown options would overwrite another attempt's record.
+    /// Whether the server's version supports `SET … IFEQ`. Simply trying the command would send the result twice whenever it is
+    /// unsupported. Worse, a Redis-compatible server that ignores unknown options would overwrite another attempt's record.
     pub(crate) fn has_ifeq(&self) -> bool {
         let version = |name| {
             let mut numbers = self.field(name)?.split('.').map(|number| number.parse::<u32>().ok());
@@ -73,9 +73,10 @@ impl Info {
         let is_fork = ["valkey_version", "server_name"].iter().any(|name| self.field(name).is_some());
         let version = self.field("redis_version").filter(|_| !is_fork).unwrap_or_default();
         match version.split('.').map_while(|number| number.parse().ok()).collect::<Vec<u32>>()[..] {
-            // Valkey can claim this version in `HELLO`, so it counts only if it came from `INFO`.
+            // Valkey can report itself as Redis 7.2.4 in `HELLO`. Trust this version only if it came from `INFO`, which
+            // identifies Valkey. Only `INFO` has a `run_id`.
             [7, 2, 4] => self.field("run_id").is_some(),
-            // Development builds of any age have the version 255.255.255.
+            // The range excludes 255, because development builds of any age have the version 255.255.255.
             [7, 2, _] | [7, 4, 7..=u32::MAX] | [8..255, _, _] => true,
             _ => false,
         }

@@ -31,7 +31,8 @@ struct Position {
     node: u16,
     /// The digest of the [`layout`] at the start of the listing.
     layout: u64,
-    /// A digest of the order of the primaries and of the server process, on which `node` and `scan` depend.
+    /// A digest of the order of the primaries and of the server process. `node` and `scan` are only valid while it is
+    /// unchanged.
     context: u64,
     /// The server's cursor.
     scan: u64,
@@ -63,7 +64,7 @@ pub(crate) async fn page(topology: &Topology, keyspace: &Keyspace, request: &Lis
             Err(RequestError::Unconnected(RedisCause::TopologyChanged)) if request.from.is_none() => {
                 tokio::time::sleep(pause).await;
             }
-            // The connection may have been closed since the previous page.
+            // Retry once, because the connection may have been closed since the previous page.
             Err(RequestError::Unanswered(_)) => break,
             page => return page,
         }

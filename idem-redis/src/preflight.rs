@@ -42,7 +42,8 @@ async fn examine(
     let key = &scratch_key(topology, keyspace, node)?;
     let mut server = Server::read(node).await?;
     if server.may_be_creating_aof {
-        // `INFO` does not distinguish the first AOF rewrite from later ones, but `WAITAOF` times out during the first.
+        // Only the first AOF rewrite creates the file, and `INFO` does not distinguish it from later rewrites. `WAITAOF` times
+        // out during the first rewrite, so a trial write that is fsynced shows that the file exists.
         let fsynced = Durability::Fsynced { timeout: Duration::from_secs(2) };
         server.may_be_creating_aof = trial(topology, key, fsynced).await? != Wait::Reached;
     }

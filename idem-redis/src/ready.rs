@@ -14,12 +14,13 @@ const SCRIPT: &str = "return redis.call('GET', KEYS[1])";
 /// The TTL of the scratch key in milliseconds, in case the check ends before it deletes the key.
 pub(crate) const SCRATCH_TTL: &str = "10000";
 
-/// How many scratch keys to try. This is enough to find one even for a primary that owns a single slot.
+/// How many scratch keys to try in search of a key that hashes to a given primary. This is enough even if that primary owns a
+/// single slot.
 const CANDIDATES: u32 = 1 << 18;
 
 pub(crate) async fn check(topology: &Topology, keyspace: &Keyspace) -> Result<(), RequestError> {
     match check_all(topology, keyspace).await {
-        // Existing connections may have been closed while they were idle.
+        // Retry once, because existing connections may have been closed while they were idle.
         Err(RequestError::Unanswered(_)) => check_all(topology, keyspace).await,
         checked => checked,
     }

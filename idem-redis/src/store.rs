@@ -205,7 +205,8 @@ impl Store for RedisStore {
     async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
-        // Retries use the script. `IFEQ` cannot recognize that the result is already stored, so the result would be sent twice.
+        // A retried write goes straight to the script. If the earlier try succeeded, `IFEQ` would fail without saying why, and
+        // the result would have to be sent a second time with the script.
         if !self.scripts_only
             && !request.is_retry
             && route.connection.has_ifeq()

@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use crate::media::MediaType;
 
-/// Longer content is replaced by its hash. This avoids copying uploads, and keeps the sorting of nested objects linear.
+/// The longest content that an atom holds directly. Longer content is replaced by its hash, so that uploads are not copied, and
+/// a nested object is not copied again in full each time an enclosing object is sorted.
 const MAX_INLINE: u8 = 254;
-/// Takes the place of the length before a hash.
+/// The length byte of an atom that holds a hash instead of its content.
 const HASHED: u8 = 255;
 
 pub(super) struct Canonical(Vec<u8>);

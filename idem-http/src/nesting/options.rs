@@ -64,7 +64,8 @@ impl Config {
         defeated.into_iter().find(|(_, is_defeated)| *is_defeated).map_or(Ok(combined), |(option, _)| Err(option))
     }
 
-    /// Warns of the options that can't take full effect because `outer` claims first. `outer` keeps its claim while a twin runs.
+    /// Warns of the options that can't take full effect because `outer` claims first. `is_twin` means that this layer has the
+    /// name, scope and key of `outer`, in which case `outer` holds its claim while this layer runs.
     pub(super) fn warn_of_overrides(&self, outer: &Self, is_twin: bool, has_record: bool) {
         let (own, first) = (self.policy, outer.policy);
         let wait = |policy: Policy| match policy.get_on_conflict() {

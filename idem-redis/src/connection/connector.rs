@@ -77,7 +77,8 @@ impl Connector {
         if !deployment.is_cluster() {
             info.verify(deployment.expected)?;
         } else if let Err(error) = info.verify(Expected::ClusterNode) {
-            // Some compatible servers always report standalone mode. A server that really is standalone has no slot map.
+            // Some Redis-compatible servers report standalone mode even in a cluster. Accept the server anyway if
+            // `CLUSTER SLOTS` returns a slot map, which a standalone server does not have.
             let slots = client.send_packed_command(redis::cmd("CLUSTER").arg("SLOTS")).await;
             if !matches!(slots, Ok(Value::Array(ranges)) if !ranges.is_empty()) {
                 return Err(error);
@@ -109,7 +110,8 @@ async fn describe(client: &mut MultiplexedConnection) -> Result<Info, RequestErr
         info => return info.map(Info),
     }
     tracing::debug!("the server rejects INFO, so restarts and evictions will not be detected");
-    // `HELLO` needs no ACL permission, and changes nothing without arguments.
+    // Fall back to `HELLO`, which also reports the server's version, mode and role. It needs no ACL permission, and without
+    // arguments it does not change the connection's state.
     let hello = client.send_packed_command(&redis::cmd("HELLO")).await.and_then(Value::extract_error);
     match hello.map_err(|error| RequestError::connecting(&error)) {
         Err(error) if error.is_denied() => Ok(Info::default()),

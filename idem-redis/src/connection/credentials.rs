@@ -1,4 +1,5 @@
-//! Keeps connections authenticated while credentials rotate. redis-rs would stop doing so after one failed `AUTH`.
+//! Re-authenticates open connections when their credentials rotate. redis-rs can do this too, but it stops updating a
+//! connection after one failed `AUTH`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub(super) async fn apply(provider: &Provider, info: ConnectionInfo) -> RedisRes
 pub(super) async fn rotate(provider: Provider, mut client: MultiplexedConnection, on_accepted: impl Fn()) {
     let updates = provider.subscribe().filter_map(|update| {
         if update.is_err() {
-            // The error's text may quote a token.
+            // Don't log the error itself, because its text may contain a token.
             tracing::warn!("the Redis credentials provider returned an error");
         }
         std::future::ready(update.ok())

@@ -28,7 +28,7 @@ pub(super) async fn why_closed(address: &Address) -> Option<&'static str> {
 
 async fn ping(address: &Address) -> Option<String> {
     let mut socket = TcpStream::connect((address.host.as_str(), address.port)).await.ok()?;
-    // The server may have sent its error and closed already.
+    // Read even if the write fails, because the server may already have sent its error and closed the socket.
     let _ = socket.write_all(b"*1\r\n$4\r\nPING\r\n").await;
     let mut reply = [0; 64];
     let length = socket.read(&mut reply).await.ok()?;

@@ -126,7 +126,7 @@ impl Direct {
     }
 }
 
-/// Resolves every name to one address, so that the name is only used for TLS.
+/// Resolves every name to one IP address. The client then connects to that address, and uses the name only for TLS.
 struct Fixed(IpAddr);
 
 impl AsyncDNSResolver for Fixed {

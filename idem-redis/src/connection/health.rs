@@ -1,4 +1,7 @@
-//! Decides when a connection is retired. A slow connection still delivers replies, and a dead one does not.
+//! Decides when a connection is retired, which means that new requests get a replacement.
+//!
+//! A timeout alone does not show whether a connection is slow or dead. A slow connection still delivers replies, so this module
+//! measures how long cancelled requests have waited without any reply arriving.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,7 +17,8 @@ pub(super) const PATIENCE: Duration = Duration::from_millis(250);
 
 const MAX_PATIENCE: Duration = Duration::from_secs(4);
 
-/// Each byte in flight extends the wait for a reply by a microsecond, up to this limit.
+/// A connection may stay silent for an extra microsecond per byte in flight, to allow for the transfer. This is the most that
+/// can be added.
 const MAX_TRANSFER: Duration = Duration::from_secs(1);
 
 /// Groups a runtime's connections to one server. When one breaks, the others are probably stale too, so all are retired together.
@@ -83,12 +87,14 @@ impl Health {
 
     pub(super) fn on_error(&self, error: &RequestError) {
         if error.spoils_connections_older_than().is_some_and(|age| self.created.elapsed() >= age) {
-            // An error on an old connection must not retire its replacements.
+            // Advance the generation, which retires all of its connections. If it has advanced since this connection was
+            // opened, leave it alone, so that a late error does not retire the replacements.
             let _ = self.generation.0.compare_exchange(self.born_in, self.born_in + 1, Relaxed, Relaxed);
         }
     }
 
-    /// Retires the connection because its address or login may be outdated, unless it is new.
+    /// Retires the connection and the rest of its generation, because its address or login may be outdated. Does nothing if the
+    /// connection is less than a second old, which limits the rate of reconnects.
     pub(super) fn give_up(&self) {
         self.on_error(&RequestError::Word("MOVED"));
     }
@@ -105,7 +111,8 @@ impl Health {
     }
 }
 
-/// Whether idem works without permission for `command`. A valid login may lack it, so a denial must not retire the connection.
+/// Whether idem works without ACL permission for `command`. A denial normally suggests an outdated login and retires the
+/// connection, but a valid login may lack these permissions.
 pub(super) fn is_optional(command: &Cmd) -> bool {
     let mut words = command.args_iter();
     match words.next() {

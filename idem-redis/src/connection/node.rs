@@ -97,7 +97,8 @@ impl Node {
         here.slots[purpose as usize].get(&self.connector, &here.generation).await
     }
 
-    /// Sends a write and waits until it is as durable as `level` requires. This uses a separate connection, which `calls` owns.
+    /// Sends a write and waits until it is as durable as `level` requires. The write is not sent on `calls` itself, but on a
+    /// separate connection that `calls` owns.
     pub(crate) fn send_and_wait(
         &self,
         calls: &Connection,
@@ -108,8 +109,8 @@ impl Node {
         calls.waits().send(&self.connector, command, asking, level)
     }
 
-    /// Sends read-only commands. If an existing connection is broken, or is silent for `patience` longer than usual, they are
-    /// sent again on a new one.
+    /// Sends read-only commands. They are sent again on a new connection if the existing connection is broken, or does not
+    /// reply within its round-trip time plus `patience`.
     pub(crate) async fn query<const N: usize>(
         &self,
         commands: [Cmd; N],
@@ -160,8 +161,8 @@ impl Node {
         }
         let here = Arc::<OfRuntime>::default();
         all.push((runtime.id(), Arc::clone(&here)));
-        // Release the lock before spawning. On a runtime that is shutting down, the canary task is dropped at once, and
-        // takes the lock.
+        // Release the lock before spawning. A runtime that is shutting down drops the new task at once, and `Canary::drop`
+        // takes the same lock, which would deadlock.
         drop(all);
         let _ = here.canary.set(self.canary(&runtime));
         here
@@ -199,8 +200,8 @@ struct Canary {
 }
 
 impl Canary {
-    /// Checks periodically for evictions, which leave connections open, unlike a restart or failover. An idle
-    /// connection is not checked.
+    /// Checks periodically for evictions. A restart or failover is noticed on reconnecting, but an eviction leaves connections
+    /// open, so it has to be polled for. An idle connection is not checked.
     async fn watch(self, connector: Connector) {
         let mut checked = 0;
         loop {

@@ -27,7 +27,7 @@ const MAX_COMMANDS: usize = 32;
 /// A pipeline ends with the command that reaches this size.
 const MAX_BYTES: usize = 64 << 10;
 
-/// Commands of at least this size are paced.
+/// Commands of at least this size are paced: they stay in the queue until the `Window` has room for more bytes in flight.
 const PACED_BYTES: usize = 1 << 10;
 
 /// The queue in front of a connection. Dropping it aborts the pipelines in flight, which lets the socket close.
@@ -107,7 +107,8 @@ impl Sender {
         if queued.bytes < PACED_BYTES {
             self.small.push_back(queued);
         } else if matches!(queued.command.args_iter().next(), Some(Arg::Simple(b"EVAL"))) {
-            // Send `EVAL` first. Until it has loaded the script, every queued `EVALSHA` would fail and have to be sent again.
+            // Move `EVAL` to the front. It is only sent when the server lacks a script, and until it has loaded that script,
+            // each queued `EVALSHA` for the script would fail and have to be sent again.
             self.paced.push_front(queued);
         } else {
             self.paced.push_back(queued);
@@ -155,7 +156,8 @@ impl Sender {
             }
             flight.map(|(flight, sent)| (flight, sent.elapsed()))
         });
-        // The first poll passes the pipeline to the client, so that the next pipeline can't overtake it.
+        // Poll the future once before spawning it. That poll hands the pipeline to the client, so pipelines are sent in order
+        // no matter which of their tasks runs first.
         match tokio::task::unconstrained(&mut sending).now_or_never() {
             Some(done) => self.acknowledge(done),
             None => drop(self.in_flight.spawn(sending)),

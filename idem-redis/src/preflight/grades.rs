@@ -99,7 +99,8 @@ impl Primary {
     fn replica_count(&self) -> Option<usize> {
         let connected = self.connected();
         match self.replicas {
-            // `WAIT` also counts a replica that has not been discovered yet.
+            // The cluster or the sentinels may not have discovered every connected replica yet. `WAIT` counts those replicas
+            // too, so use the larger number.
             Replicas::Cluster(known) | Replicas::Sentinel(known) => Some(known?.max(connected.unwrap_or(0))),
             Replicas::Unmanaged => connected,
         }
@@ -185,8 +186,8 @@ impl Server {
         ]
     }
 
-    /// Returns warnings about the fsync settings. These risks are compatible with a grade of `Survives`, so an unreadable setting
-    /// causes a warning rather than a worse grade.
+    /// Returns warnings about the fsync settings. Even a bad value of these settings can leave the grade at `Survives`, so a
+    /// setting that cannot be read only causes a warning too.
     fn fsync_warnings(&self, level: Durability) -> impl Iterator<Item = &'static str> {
         let has_aof = self.server_crash().0;
         let is_fsynced = matches!(level, Durability::Fsynced { .. });

@@ -57,7 +57,8 @@ impl Server {
         // A separate deployment, so that replicas affect neither routing nor the detection of incidents.
         let node = Node::new(endpoint?, &Deployment::new(Expected::Any));
         let replica = timeout(REPLICA_LIMIT, Self::read(&node)).await.ok()?.ok()?;
-        // A replica turns its AOF off during a full resynchronization.
+        // Ignore a replica that is not in sync. It turns its AOF off during a full resynchronization, so it would appear to
+        // have none.
         let is_in_sync = replica.info.field("master_link_status") == Some("up");
         (is_in_sync && replica.info.field("master_replid") == self.info.field("master_replid")).then_some(replica)
     }

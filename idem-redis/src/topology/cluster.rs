@@ -19,7 +19,7 @@ use crate::error::{RedisCause, RequestError};
 /// How long a failure lowers a node's rank. The rotation also restarts after this long without a refresh.
 const MEMORY: Duration = Duration::from_secs(5);
 
-/// How long `CLUSTER SLOTS` may wait behind calls before their connection is replaced.
+/// `CLUSTER SLOTS` shares a connection with calls. If its reply is delayed by this long, that connection is replaced.
 pub(super) const QUERY_PATIENCE: Duration = Duration::from_secs(2);
 
 /// How the store learned of a node, in order of preference. Primaries come first because they usually have a connection.
@@ -108,14 +108,16 @@ async fn fetch_from(node: &Node, source: Source, current: &Slots) -> Result<Slot
     if slots.0.is_empty() {
         return Err(RequestError::setup("the cluster has no slots assigned"));
     }
-    // Another cluster may have reused the address. Only the seeds define which cluster is meant.
+    // A discovered address may since have been reused by another cluster, so its map must share a node with the current map.
+    // Seeds are exempt, because they define which cluster the store uses.
     if source != Source::Seed && !current.0.is_empty() && !current.shares_a_node_with(&slots) {
         return Err(RequestError::setup("a node's address now belongs to another cluster"));
     }
     Ok(slots)
 }
 
-/// Returns the map as `node` sees it. `CLUSTER SHARDS` is missing from Redis 6.2 and some managed services.
+/// Returns the map as `node` sees it. This uses `CLUSTER SLOTS`, because the newer `CLUSTER SHARDS` is missing from Redis 6.2
+/// and some managed services.
 pub(super) async fn slots_of(node: &Node) -> Result<Slots, RequestError> {
     let [reply] = node.query([redis::cmd("CLUSTER").arg("SLOTS").take()], QUERY_PATIENCE).await?;
     Ok(Slots::parse(&reply?, node.address().as_ref()))
@@ -134,7 +136,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// This ensures that one healthy node with the current map is enough, whatever the others report.
+        /// Because refreshes reach every healthy node in turn, the store finds the current map even if only one healthy node
+        /// has it.
         #[test]
         fn successive_refreshes_reach_every_healthy_node_and_no_failing_one(
             nodes in collection::vec(

@@ -16,7 +16,8 @@ use crate::keyspace::Keyspace;
 /// How many slots are probed in one pipeline, which delays calls by a few milliseconds.
 const PROBES_PER_PIPELINE: usize = 8192;
 
-/// For each slot, a number that hashes to it. No identity is a bare number, so these keys never exist.
+/// For each slot, a number that hashes to it. `probe_slots` uses these as the hash tags of keys that must not exist. No record
+/// has such a key, because no identity is a bare number.
 static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     let mut tags = vec![0; usize::from(LAST_SLOT) + 1];
     for number in 0..110_000_u32 {
@@ -76,8 +77,8 @@ async fn verify_alone(node: &Node, keyspace: &Keyspace) -> Result<(), RequestErr
     migration_marker(node, &slots.0, keyspace).await.map(drop)
 }
 
-/// Returns a value that changes even if a slot moves away and back: the node's configuration epoch, or else its `MIGRATE`
-/// statistics. Fails while a slot is migrating.
+/// Returns a value that changes after a slot migration, even if the slot has since moved back. This is the node's configuration
+/// epoch or, if `CLUSTER NODES` is denied, its `MIGRATE` statistics. Fails while a slot is migrating.
 async fn migration_marker(node: &Node, own: &[Range], keyspace: &Keyspace) -> Result<Option<String>, RequestError> {
     let [nodes] = node.query([redis::cmd("CLUSTER").arg("NODES").take()], QUERY_PATIENCE).await?;
     match nodes.map(text) {
@@ -95,7 +96,8 @@ async fn migration_marker(node: &Node, own: &[Range], keyspace: &Keyspace) -> Re
     }
 }
 
-/// Finds a migration without `CLUSTER NODES`: the source of a migrating slot redirects requests for keys that it lacks.
+/// Detects a migration without `CLUSTER NODES`, by requesting a nonexistent key in each slot. A node that is migrating a slot
+/// away redirects requests for the keys that it lacks.
 async fn probe_slots(node: &Node, ranges: &[Range], keyspace: &Keyspace) -> Result<(), RequestError> {
     let connection = node.connection(Purpose::Calls).await?;
     let slots: Vec<_> = ranges.iter().flat_map(|range| range.slots.clone()).collect();

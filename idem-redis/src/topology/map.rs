@@ -23,8 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// If the sentinels last confirmed the primary this long ago, a call waits for a refresh.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
-/// The total time for which lease renewals wait for unresponsive sentinels, from the first such wait until a refresh succeeds. A
-/// renewal's timeout depends on the lease, so it can be far shorter than a call's.
+/// The total time for which lease renewals wait for unresponsive sentinels, from the first such wait until a refresh succeeds.
+/// Renewals need a limit of their own because their timeout depends on the lease, and can be far shorter than a call's.
 const MAX_RENEWAL_DELAY: Duration = Duration::from_millis(300);
 
 /// The shortest time between two refreshes on a runtime, unless another node starts to fail.
@@ -66,7 +66,7 @@ struct Refresh {
     done: Refreshed,
 }
 
-/// The result of a refresh, which continues if this is dropped.
+/// The result of a refresh. The refresh runs in its own task, so it continues if this future is dropped.
 type Refreshed = Shared<BoxFuture<'static, Result<(), RequestError>>>;
 
 impl Map {
@@ -105,7 +105,7 @@ impl Map {
         let slot = slot(key);
         let table = self.read();
         let range = table.owners.get(table.owners.partition_point(|(last, _)| *last < slot));
-        // Any cluster node can redirect the request.
+        // Until there is a slot map, use the only seed. Any cluster node can redirect the request to its owner.
         let seed = (self.sentinels.is_none() && self.seeds.len() == 1).then(|| &self.seeds[0]);
         range.or(table.owners.last()).map(|(_, owner)| owner).or(seed).cloned()
     }
@@ -145,8 +145,9 @@ impl Map {
             let delay = self.write().renewals_delayed.get_or_insert_with(Instant::now).elapsed();
             let _ = tokio::time::timeout(limit.min(MAX_RENEWAL_DELAY).saturating_sub(delay), refresh).await;
         } else {
-            // Don't wait if the sentinels have just failed to reply. Steady traffic keeps a refresh in flight, so every
-            // request would be delayed.
+            // If a call has just given up on the sentinels, use the last known primary without waiting. Under steady traffic
+            // there is always a refresh in flight, so waiting for it would delay every request for as long as the sentinels are
+            // silent.
             let are_silent = self.read().bypassed.is_some_and(|at| at.elapsed() < POLL_INTERVAL);
             if are_silent || tokio::time::timeout(limit, refresh).await.is_err() {
                 self.write().bypassed = Some(Instant::now());

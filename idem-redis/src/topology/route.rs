@@ -18,7 +18,7 @@ use crate::error::{Redirect, RequestError};
 /// The engine's default `store_timeout`, for a store that is used without an engine.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// More than two redirects only occur while nodes disagree.
+/// The most redirects that one request follows. A request only needs more than two while nodes disagree about a slot's owner.
 const MAX_REDIRECTS: usize = 5;
 
 /// The servers of one store.
@@ -43,8 +43,9 @@ impl Topology {
         Self { map: Arc::new(Map::new(seeds, sentinels)), patience: DEFAULT_TIMEOUT / 5 }
     }
 
-    /// Derives the connection timeouts from the engine's `timeout`. The engine allows its first try half of that time, and the
-    /// store gives up connecting sooner, so that it can report that nothing was sent.
+    /// Derives the connection timeouts from the engine's `timeout`. The engine abandons its first try after half of `timeout`,
+    /// without knowing whether the request was sent. The store gives up connecting sooner, after two fifths, so that it can
+    /// report that nothing was sent.
     pub(crate) fn set_timeout(&mut self, timeout: Duration) {
         self.patience = timeout / 5;
     }
@@ -53,8 +54,8 @@ impl Topology {
         self.map.is_cluster()
     }
 
-    /// Returns the address of a standalone server. In other topologies, the error of a failed discovery lists the
-    /// unreachable servers.
+    /// Returns the address of a standalone server, for error messages. Other topologies return `None`, because the error of a
+    /// failed discovery already lists the unreachable servers.
     pub(crate) fn location(&self) -> Option<String> {
         Some(format!("Redis {}", self.map.standalone()?.endpoint().location()))
     }
@@ -238,7 +239,8 @@ impl Route<'_> {
             let address = Address { host: host.clone(), port: to.port };
             self.topology.map.node(&address).filter(|_| address != own)
         });
-        // If a node redirects to its own address, that address now leads to another server.
+        // If a node redirects to its own address, that address now leads to another server. Retire the connection and use the
+        // same `Node` again, which reconnects.
         other.or_else(|| self.connection.give_up().then(|| Arc::clone(&self.node)))
     }
 }

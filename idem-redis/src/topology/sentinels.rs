@@ -48,7 +48,7 @@ impl Sentinels {
 
     /// Queries all sentinels concurrently, until a majority agrees or `patience` has passed since the first vote.
     pub(super) async fn primary(&self, patience: Duration) -> Result<Address, RequestError> {
-        // Half of the time is left for a retry on a new connection.
+        // Give each existing connection half of `patience`, which leaves the other half for a retry on a new connection.
         let mut pending: FuturesUnordered<_> = self.nodes.iter().map(|node| self.vote(node, patience / 2)).collect();
         let (mut votes, mut errors, mut deadline) = (Vec::new(), Vec::new(), None);
         while majority(&votes, self.nodes.len()).is_none() {
@@ -111,7 +111,7 @@ impl Vote {
     }
 }
 
-/// Combines the errors of all sentinels. If one of them denied access, this is not an outage.
+/// Combines the errors of all sentinels. If any sentinel denied access, the result is `Misconfigured` rather than an outage.
 fn no_votes(errors: Vec<RequestError>) -> RequestError {
     let is_denied = errors.iter().any(RequestError::denies_access);
     let causes: BTreeSet<_> = errors.into_iter().map(|error| RedisCause::from(error).to_string()).collect();

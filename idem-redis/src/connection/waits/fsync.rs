@@ -50,7 +50,8 @@ pub(super) async fn outlast_interval(
     client: &mut MultiplexedConnection,
     deadline: Instant,
 ) -> Result<Disk, RequestError> {
-    // The server holds writes back during an fsync, so the interval starts when that has finished.
+    // While an fsync is in progress, the server delays appending new writes to the AOF. Start timing the interval only once
+    // that fsync has finished.
     let start = until_idle(client, deadline).await?;
     let Disk::Idle { clock, .. } = start else { return Ok(start) };
     let mut remaining = INTERVAL;
@@ -59,7 +60,8 @@ pub(super) async fn outlast_interval(
             return Ok(Disk::TimedOut);
         }
         sleep(remaining).await;
-        // The server schedules fsyncs by its wall clock, which can be set back.
+        // The server schedules fsyncs by its wall clock, which can be set back, so check that the interval has also passed on
+        // that clock.
         let Some(now) = clock_in(&read(client).await?) else { return Ok(Disk::Hidden) };
         remaining = (clock + INTERVAL).saturating_sub(now);
     }
