@@ -1,7 +1,8 @@
 //! The digest of a call's arguments. A duplicate with a different fingerprint fails with `Mismatch`.
 //!
 //! Any [`Serialize`] value is written in a canonical form, which is hashed. It is not converted to JSON, so neither
-//! number ranges nor features of `serde_json` (`preserve_order`, `arbitrary_precision`) change a fingerprint.
+//! number ranges nor features of `serde_json` (`preserve_order`, `arbitrary_precision`) change a fingerprint. The one
+//! exception is a JSON integer beyond 64 bits, which `arbitrary_precision` keeps exact.
 
 mod canon;
 mod json;
