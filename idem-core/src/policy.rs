@@ -40,8 +40,8 @@ pub struct Policy {
     pub(crate) max_run: Option<Duration>,
     /// The least severe loss of the lease that cancels a body, or `None` if it is never cancelled.
     pub(crate) cancel_on: Option<Loss>,
-    /// Whether both of the deprecated `on_lost(RunOn)` and `on_doubt(Cancel)` are set. `cancel_on` cannot express that
-    /// combination, so this flag lets a later `on_doubt(RunOn)` restore the `on_lost` setting.
+    /// Remembers the deprecated `on_lost(RunOn)` while `on_doubt(Cancel)` overrides it. Both setters write `cancel_on`, so
+    /// without this flag, a later `on_doubt(RunOn)` could not tell whether losing the lease should cancel the body.
     pub(crate) runs_on_lost: bool,
     /// Replaces the retention for released records. Only a deprecated setter changes it.
     pub(crate) release_retention: Option<Duration>,

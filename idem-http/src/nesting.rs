@@ -93,8 +93,8 @@ impl Protection {
         self.is_handed_over.store(true, Relaxed);
     }
 
-    /// Gives the inner layer `own` a record of its own. Returns `None` if it needs none, because it would store the
-    /// same as this layer.
+    /// Assigns a separate record to the inner layer that `own` configures. Returns `None` if that layer needs no record,
+    /// because it would store the same response as this one.
     pub(crate) async fn enclose(
         self: &Arc<Self>,
         own: &Config,

@@ -197,7 +197,8 @@ impl Selection {
         Self { redrive, now: unix_millis(), is_stopped: false, report: RedriveReport::default() }
     }
 
-    /// Returns a fresh selection with the same criteria, which reports no progress and is never a dry run.
+    /// Returns a new selection with the same criteria, to find out which dead letters a redrive would move. It reports no
+    /// progress. Its dry-run mode is off, because `take` selects nothing in that mode.
     #[cfg(feature = "rdkafka")]
     pub(crate) fn rehearsal(&self) -> Self {
         Self { now: self.now, ..Self::unchecked(Redrive { progress: None, ..self.redrive.clone().dry_run(false) }) }

@@ -68,7 +68,7 @@ impl Info {
         version("valkey_version") >= Some((8, 1)) || version("redis_version") >= Some((8, 4))
     }
 
-    /// Whether `WAITAOF` is known never to answer before the fsync. Redis 7.4.0 to 7.4.6 and Valkey can answer early with `everysec`.
+    /// Whether `WAITAOF` is known to reply only after the fsync. Redis 7.4.0 to 7.4.6 and Valkey can answer early with `everysec`.
     pub(crate) fn has_sound_waitaof(&self) -> bool {
         let is_fork = ["valkey_version", "server_name"].iter().any(|name| self.field(name).is_some());
         let version = self.field("redis_version").filter(|_| !is_fork).unwrap_or_default();

@@ -60,7 +60,7 @@ impl Run {
         }
     }
 
-    /// Records the result or error of `recover`.
+    /// Stores the result of `recover`, or marks the outcome as unknown if `recover` failed.
     pub(super) async fn record_recovered<R, E>(mut self: Box<Self>, returns: &Returns<R, E>, reply: R) -> R {
         let verdict = returns.verdict(&reply, self.claim.engine.settings().codec, self.claim.policy.max_result);
         let Verdict::Finished(Ending::Completed, encoded) = verdict else {

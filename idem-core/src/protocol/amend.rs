@@ -23,7 +23,7 @@ pub struct Amend {
     pub token: Token,
     /// The minimum TTL of the amended record in milliseconds. A longer remaining TTL is kept.
     pub ttl: u64,
-    /// Whether to set exactly `ttl`, even if that is shorter or an earlier request has applied the amendment.
+    /// Whether to set exactly `ttl`, even if this shortens the TTL, and even if the amendment was already applied.
     pub is_ttl_exact: bool,
     /// Whether [`Amendment::Forget`] also clears the fingerprint and any earlier crash, and leaves a tombstone instead of
     /// deleting a finished record. [`Amending::forget`](crate::Amending::forget) sets this.

@@ -38,7 +38,7 @@ impl PartitionId {
     }
 }
 
-/// A committed offset and the state of the record there, which is stored as the metadata `idem <crashes> <history>`.
+/// A committed offset and the state of the record at that offset. The state is stored as the metadata `idem <crashes> <history>`.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Checkpoint {
     pub(super) offset: i64,

@@ -26,7 +26,7 @@ use crate::address::Address;
 use crate::error::{RedisCause, RequestError};
 use crate::info::{Info, text};
 
-/// How often a connection that is in use is checked for evictions.
+/// How often to check whether the server has evicted keys. The check is skipped while the connection is idle.
 const WATCH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One server.

@@ -27,7 +27,7 @@ const MAX_AGE: Duration = Duration::from_secs(1);
 /// Renewals need a limit of their own because their timeout depends on the lease, and can be far shorter than a call's.
 const MAX_RENEWAL_DELAY: Duration = Duration::from_millis(300);
 
-/// The shortest time between two refreshes on a runtime, unless another node starts to fail.
+/// The shortest time between two refreshes on a runtime, unless a node that was healthy starts to fail.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A refresh that has been running for this long no longer prevents a new one.
