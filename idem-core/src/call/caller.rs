@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Call, Operation};
 use crate::clock::Instant;
@@ -12,7 +13,14 @@ use crate::telemetry::instruments::Instruments;
 
 /// A guard held by the caller of a detached call. Dropping it before the call has [ended](Self::on_end) counts as giving up.
 #[derive(Default)]
-pub struct Caller(Option<(Arc<Instruments>, Instant)>);
+pub struct Caller(Option<Waiting>);
+
+struct Waiting {
+    instruments: Arc<Instruments>,
+    since: Instant,
+    /// A caller that leaves sooner is treated as fire-and-forget, so it does not count as giving up.
+    min_wait: Duration,
+}
 
 impl Caller {
     /// Notes that the caller has its result.
@@ -23,8 +31,8 @@ impl Caller {
 
 impl Drop for Caller {
     fn drop(&mut self) {
-        if let Some((instruments, _)) = self.0.take().filter(|(_, has_waited)| *has_waited <= Instant::now()) {
-            instruments.impatience.on_give_up(false);
+        if let Some(waiting) = self.0.take().filter(|waiting| waiting.since.elapsed() >= waiting.min_wait) {
+            waiting.instruments.impatience.on_give_up(waiting.since, false);
         }
     }
 }
@@ -41,9 +49,8 @@ impl Operation {
     #[must_use]
     pub fn caller(&self) -> Caller {
         Caller(self.engine.as_ref().and_then(|engine| {
-            // A caller that leaves before this time is treated as fire-and-forget, so it does not count as giving up.
-            let has_waited = Instant::now() + engine.store().timeout() / 10;
-            Some((engine.instrumentation().existing(&self.name)?, has_waited))
+            let instruments = engine.instrumentation().existing(&self.name)?;
+            Some(Waiting { instruments, since: Instant::now(), min_wait: engine.store().timeout() / 10 })
         }))
     }
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::Span;
 use tracing::field::{Empty, display};
 
+use crate::clock::Instant;
 use crate::engine::Engine;
 use crate::engine::nesting::{Listener, Nesting};
 use crate::error::{Error, ErrorKind, Failure};
@@ -26,6 +27,7 @@ pub(crate) struct CallSpan {
     identity: Option<Identity>,
     instruments: Arc<Instruments>,
     span: Span,
+    began: Instant,
     has_ended: AtomicBool,
     /// Whether the claim stage has finished, successfully or not.
     has_claimed: bool,
@@ -53,6 +55,7 @@ impl CallSpan {
             identity,
             instruments: engine.instrumentation().of(operation),
             span,
+            began: Instant::now(),
             has_ended: AtomicBool::new(false),
             has_claimed: false,
             listener: nesting.listener.clone(),
@@ -186,7 +189,7 @@ impl Drop for CallSpan {
         if std::thread::panicking() {
             self.end("panicked");
         } else if !*self.has_ended.get_mut() {
-            self.instruments.impatience.on_give_up(self.has_claimed);
+            self.instruments.impatience.on_give_up(self.began, self.has_claimed);
             self.end("dropped");
         }
     }

@@ -64,7 +64,7 @@ type Ticket = oneshot::Receiver<Verdict<Slot>>;
 struct Shard {
     /// The number of slots above the minimum.
     growth: f32,
-    /// The lowest latency since the slots were last at their minimum, in store timeouts.
+    /// The average latency of the requests that were sent within the minimum number of slots, in store timeouts.
     base_latency: f32,
     /// The slots in use, by priority.
     in_use: [u16; 6],
@@ -95,6 +95,7 @@ pub(super) struct Slot {
     priority: Priority,
     /// The runtime of its queue, if it had to wait.
     runtime: Option<Id>,
+    is_within_minimum: bool,
 }
 
 impl Admission {
@@ -113,7 +114,8 @@ impl Admission {
 
     fn take(self: &Arc<Self>, shard: &mut Shard, id: u64, priority: Priority, runtime: Option<Id>) -> Slot {
         shard.in_use[priority as usize] += 1;
-        Slot { admission: Arc::clone(self), shard: id, priority, runtime }
+        let is_within_minimum = f32::from(shard.in_use.iter().sum::<u16>()) <= MIN_SLOTS;
+        Slot { admission: Arc::clone(self), shard: id, priority, runtime, is_within_minimum }
     }
 
     /// Queues a request of the current runtime, unless the shard is overloaded.
@@ -136,8 +138,9 @@ impl Admission {
     /// Samples an operation's callers while the queue is long, and returns whether to refuse its request.
     fn refuses(&self, shard: &mut Shard, priority: Priority, of: &Instruments, now: Instant) -> bool {
         let waiting = shard.queues.values().map(|queue| queue.waiters.len()).sum();
+        let oldest = shard.queues.values().filter_map(|queue| queue.waiters.front()).map(|first| first.arrived).min();
         let pressure = shard.pressure.entry(of.operation().clone()).or_default();
-        pressure.sample(&of.impatience, waiting, now, self.timeout);
+        pressure.sample(&of.impatience, waiting, oldest.unwrap_or(now), now, self.timeout);
         priority >= Step && pressure.refuses(now, self.timeout)
     }
 
@@ -205,7 +208,7 @@ impl Slot {
         let (now, mut shards) = (Instant::now(), self.admission.lock());
         let shard = shards.entry(self.shard).or_default();
         let latency = (now - sent).div_duration_f32(self.admission.timeout);
-        shard.base_latency = if shard.growth == 0.0 { latency } else { shard.base_latency.min(latency) };
+        shard.base_latency += if self.is_within_minimum { (latency - shard.base_latency) / 16.0 } else { 0.0 };
         let headroom = 1.0 - latency / (shard.base_latency + TARGET_DELAY).min(MAX_LATENCY);
         (shard.last_reply, shard.failing_since) = (Some(now), None);
         shard.last_slow_reply = if latency > MAX_LATENCY / 2.0 { Some(now) } else { shard.last_slow_reply };
@@ -221,13 +224,12 @@ impl Slot {
     pub(super) fn on_failure(&self, sent: Instant, error: StoreError) -> StoreError {
         let (now, mut shards) = (Instant::now(), self.admission.lock());
         let shard = shards.entry(self.shard).or_default();
-        let since = *shard.failing_since.get_or_insert(now);
         shard.growth = (shard.growth - f32::from(error.is_busy())).max(0.0);
-        let mut is_overloaded = if error.is_busy() { shard.last_reply } else { shard.last_slow_reply } > Some(sent);
-        if error.kind() == StoreErrorKind::Ambiguous && is_runtime_backlogged() {
-            (shard.failing_since, is_overloaded) = (None, true);
-        } else if sent >= since && now - since >= self.admission.timeout / 3 {
-            // A blocked runtime makes all requests in flight time out together, so only a later one proves a stall.
+        let is_overloaded = if error.is_busy() { shard.last_reply } else { shard.last_slow_reply } > Some(sent);
+        let is_doubtful = error.kind() == StoreErrorKind::Ambiguous && is_runtime_backlogged();
+        let since = if is_doubtful { now } else { *shard.failing_since.get_or_insert(now) };
+        // A blocked runtime makes all requests in flight time out together, so only a later request proves a stall.
+        if sent >= since && now - since >= self.admission.timeout / 3 {
             (shard.growth, shard.pressure) = Default::default();
             self.admission.dispatch(shards, self.shard, true);
         }
@@ -238,7 +240,7 @@ impl Slot {
 /// Returns whether a missing reply may be the runtime's fault. A worker with more than 256 ready tasks moves some to the
 /// back of the global queue, where those of the store's client can wait for seconds behind a burst.
 pub(super) fn is_runtime_backlogged() -> bool {
-    Handle::current().metrics().global_queue_depth() > 1024
+    Handle::current().metrics().global_queue_depth() > 10_000
 }
 
 impl Drop for Slot {

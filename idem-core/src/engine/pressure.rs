@@ -1,9 +1,10 @@
 //! Decides when so many of an operation's callers give up that its new calls are refused. Decision 0026 gives the reasons.
 
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::clock::Instant;
+use crate::policy::millis;
 
 /// The lowest score at which an operation's new calls are refused.
 const MIN_THRESHOLD: i64 = 24;
@@ -13,18 +14,27 @@ const MIN_THRESHOLD: i64 = 24;
 /// Each finished claim subtracts 1, and each caller that gives up adds at least 2. The counter therefore grows when the
 /// number of callers that give up exceeds half the number of claims.
 #[derive(Default)]
-pub(crate) struct Impatience(AtomicI64);
+pub(crate) struct Impatience {
+    count: AtomicI64,
+    /// How long the oldest request had been waiting at the last sample, in milliseconds.
+    queue_wait: AtomicU64,
+}
 
 impl Impatience {
     /// Counts a call whose claim has ended, with any result.
     pub(crate) fn on_claim(&self) {
-        self.0.fetch_sub(1, Relaxed);
+        self.count.fetch_sub(1, Relaxed);
     }
 
-    /// Counts a caller that has stopped waiting. `cancels_work` means that it cancelled its call after the claim. That counts
-    /// three times as much, because the calls that were queued with it are likely to be cancelled inside their bodies too.
-    pub(crate) fn on_give_up(&self, cancels_work: bool) {
-        self.0.fetch_add(if cancels_work { 6 } else { 2 }, Relaxed);
+    /// Counts a caller that has stopped waiting for a call that `began` at the given time.
+    ///
+    /// The caller counts only if the queue explains at least half of that time. Otherwise its body was too slow, and refusing
+    /// calls would not help. `cancels_work` means that it cancelled its call after the claim. That counts three times as
+    /// much, because the calls that were queued with it are likely to be cancelled inside their bodies too.
+    pub(crate) fn on_give_up(&self, began: Instant, cancels_work: bool) {
+        if began.elapsed() / 2 <= Duration::from_millis(self.queue_wait.load(Relaxed)) {
+            self.count.fetch_add(if cancels_work { 6 } else { 2 }, Relaxed);
+        }
     }
 }
 
@@ -37,13 +47,21 @@ pub(super) struct Pressure {
 }
 
 impl Pressure {
-    /// Moves `impatience` into the score if a sample is due. `waiting` is the length of the shard's queues.
-    pub(super) fn sample(&mut self, impatience: &Impatience, waiting: usize, now: Instant, timeout: Duration) {
+    /// Moves `impatience` into the score if a sample is due. The shard has `waiting` requests, of which the first arrived at `oldest`.
+    pub(super) fn sample(
+        &mut self,
+        impatience: &Impatience,
+        waiting: usize,
+        oldest: Instant,
+        now: Instant,
+        timeout: Duration,
+    ) {
         if self.next_sample <= Some(now) {
+            impatience.queue_wait.store(millis(now - oldest), Relaxed);
             // The threshold grows with the queue, so that a few callers that give up cannot get a large batch refused.
             let threshold = MIN_THRESHOLD + i64::try_from(waiting / 4).unwrap_or_default();
             self.next_sample = Some(now + timeout / 20);
-            self.score = (self.score + impatience.0.swap(0, Relaxed).min(threshold / 3 + 1)).max(0);
+            self.score = (self.score + impatience.count.swap(0, Relaxed).min(threshold / 3 + 1)).max(0);
             self.refuses_until = self.refuses_until.max((self.score >= threshold).then_some(now));
         }
     }

@@ -126,9 +126,11 @@ impl Request for Claim {
                 Err(error) if missing.is_none() && error.kind() == StoreErrorKind::Unavailable => return Err(error),
                 Err(error) => error,
             };
-            if (!has_timed_out && sent.elapsed() >= wait) || (is_runtime_backlogged() && sent < gives_up) {
-                // A busy runtime may have noticed the timeout late, or caused it, which must not cost the retry its time.
-                (has_timed_out, until) = (true, Instant::now() + if has_timed_out { limit / 2 } else { wait });
+            if sent.elapsed() >= wait && is_runtime_backlogged() && sent < gives_up {
+                (has_timed_out, until) = (false, Instant::now() + limit);
+            } else if sent.elapsed() >= wait && !has_timed_out {
+                // A busy runtime may have noticed the timeout late, which must not cost the retry its time.
+                (has_timed_out, until) = (true, Instant::now() + wait);
             }
             // Once a reply is missing, only another reply can show what happened to that request.
             let first = match missing.take() {

@@ -48,6 +48,22 @@ async fn the_limit_grows_after_the_store_has_moved_further_away() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_limit_grows_on_a_link_with_jitter() {
+    let server = Server::new(100_000, 220);
+    let link = server.clone();
+    tokio::spawn(async move {
+        for millis in [220, 220, 220, 220, 80].into_iter().cycle() {
+            link.0.millis.store(millis, SeqCst);
+            sleep(SECOND / 200).await;
+        }
+    });
+    let began = Instant::now();
+    assert!(results(burst(&server.engine(Policy::new()), 0..3000, Duration::ZERO)).await.iter().all(ran_once));
+    // With 64 slots, this takes 18 s.
+    assert!(began.elapsed() < 10 * SECOND, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_replies_leave_slots_beside_calls_that_are_not_polled() {
     let server = Server::new(100_000, 1);
     let engine = server.engine(Policy::new());
@@ -139,12 +155,8 @@ async fn a_burst_fails_in_about_one_timeout_if_the_store_is_silent() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn replies_that_wait_behind_a_backlog_of_tasks_fail_no_call() {
-    let server = Server::new(100, 1);
-    server.0.is_silent.store(true, SeqCst);
-    let calls = burst(&server.engine(FAILS_OPEN), 0..200, Duration::ZERO);
-    sleep(SECOND / 10).await;
+/// Lets three seconds pass while the runtime's global queue is long.
+async fn backlog() {
     // Tasks from another thread join the global queue, of which each `advance` runs only a few.
     let runtime = tokio::runtime::Handle::current();
     std::thread::scope(|scope| drop(scope.spawn(|| (0..50_000).for_each(|_| drop(runtime.spawn(async {}))))));
@@ -152,8 +164,19 @@ async fn replies_that_wait_behind_a_backlog_of_tasks_fail_no_call() {
         tokio::time::advance(SECOND / 100).await;
     }
     assert!(runtime.metrics().global_queue_depth() > 10_000);
-    server.0.is_silent.store(false, SeqCst);
-    assert!(results(calls).await.iter().all(ran_once));
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeouts_during_a_backlog_of_tasks_are_an_outage_only_if_they_outlast_it() {
+    for (is_outage, attempt) in [(false, 1), (true, 0)] {
+        let server = Server::new(100, 1);
+        server.0.is_silent.store(true, SeqCst);
+        let calls = burst(&server.engine(FAILS_OPEN), 0..200, Duration::ZERO);
+        sleep(SECOND / 10).await;
+        backlog().await;
+        server.0.is_silent.store(is_outage, SeqCst);
+        assert!(results(calls).await.into_iter().all(|result| *result.unwrap() == attempt), "{is_outage}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -157,6 +157,15 @@ async fn a_few_impatient_callers_do_not_fail_a_batch() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn timeouts_of_a_slow_provider_do_not_fail_the_rest_of_a_batch() {
+    let engine = Server::new(1, 2).engine(Policy::new());
+    let body = |key| if key % 5 == 0 { 60 * SECOND } else { Duration::ZERO };
+    let calls = stream::iter(0..3000).map(|key| timeout(3 * SECOND, call(engine.clone(), key, body(key))));
+    let ends: Vec<_> = calls.buffer_unordered(350).collect().await;
+    assert_eq!(ends.iter().flatten().filter(|end| ran_once(end)).count(), 2400);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cancelled_batch_does_not_fail_the_next_one() {
     let engine = Server::new(1, 2).engine(Policy::new());
     let cancelled = burst(&engine, 0..1500, Duration::ZERO);
