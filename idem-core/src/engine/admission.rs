@@ -18,7 +18,9 @@ use crate::metrics::ADMISSION_WAIT_SECONDS;
 use crate::store::{Overloaded, StoreError, StoreErrorKind};
 use crate::telemetry::instruments::Instruments;
 
-const MIN_SLOTS: f32 = 64.0;
+/// The initial number of slots. Only timeouts that overload causes take a shard below it.
+const BASE_SLOTS: f32 = 64.0;
+const MIN_SLOTS: f32 = 16.0;
 const MAX_SLOTS: f32 = 2048.0;
 /// Each queue always gets this many slots, because a blocked runtime or an unpolled caller may hold all the others.
 const RESERVED_SLOTS: u16 = 8;
@@ -62,16 +64,17 @@ type Ticket = oneshot::Receiver<Verdict<Slot>>;
 
 #[derive(Default)]
 struct Shard {
-    /// The number of slots above the minimum.
+    /// The number of slots, relative to `BASE_SLOTS`.
     growth: f32,
-    /// The average latency of the requests that were sent within the minimum number of slots, in store timeouts.
+    /// The average latency of the requests that were sent with at most `BASE_SLOTS` in use, in store timeouts.
     base_latency: f32,
     /// The slots in use, by priority.
     in_use: [u16; 6],
     queues: HashMap<(Priority, Id), Queue>,
     pressure: BTreeMap<Cow<'static, str>, Pressure>,
     last_reply: Option<Instant>,
-    last_slow_reply: Option<Instant>,
+    /// A timeout of a request that was sent before this time is overload, not an outage.
+    slow_until: Option<Instant>,
     /// When the first request failed since the last reply.
     failing_since: Option<Instant>,
 }
@@ -95,7 +98,7 @@ pub(super) struct Slot {
     priority: Priority,
     /// The runtime of its queue, if it had to wait.
     runtime: Option<Id>,
-    is_within_minimum: bool,
+    is_within_base: bool,
 }
 
 impl Admission {
@@ -114,8 +117,8 @@ impl Admission {
 
     fn take(self: &Arc<Self>, shard: &mut Shard, id: u64, priority: Priority, runtime: Option<Id>) -> Slot {
         shard.in_use[priority as usize] += 1;
-        let is_within_minimum = f32::from(shard.in_use.iter().sum::<u16>()) <= MIN_SLOTS;
-        Slot { admission: Arc::clone(self), shard: id, priority, runtime, is_within_minimum }
+        let is_within_base = f32::from(shard.in_use.iter().sum::<u16>()) <= BASE_SLOTS;
+        Slot { admission: Arc::clone(self), shard: id, priority, runtime, is_within_base }
     }
 
     /// Queues a request of the current runtime, unless the shard is overloaded.
@@ -198,7 +201,7 @@ impl Shard {
     fn load(&self, priority: Priority) -> f32 {
         let [large, retries] = [Large, Retry].map(|priority| self.in_use[priority as usize]);
         let others = (self.in_use.iter().sum::<u16>() - retries).max(if priority == Large { large * 4 / 3 } else { 0 });
-        f32::from(if priority == Retry { 2 * retries } else { others }) / (MIN_SLOTS + self.growth)
+        f32::from(if priority == Retry { 2 * retries } else { others }) / (BASE_SLOTS + self.growth)
     }
 }
 
@@ -208,15 +211,21 @@ impl Slot {
         let (now, mut shards) = (Instant::now(), self.admission.lock());
         let shard = shards.entry(self.shard).or_default();
         let latency = (now - sent).div_duration_f32(self.admission.timeout);
-        shard.base_latency += if self.is_within_minimum { (latency - shard.base_latency) / 16.0 } else { 0.0 };
+        shard.base_latency += if self.is_within_base { (latency - shard.base_latency) / 16.0 } else { 0.0 };
         let headroom = 1.0 - latency / (shard.base_latency + TARGET_DELAY).min(MAX_LATENCY);
         (shard.last_reply, shard.failing_since) = (Some(now), None);
-        shard.last_slow_reply = if latency > MAX_LATENCY / 2.0 { Some(now) } else { shard.last_slow_reply };
+        if latency > MAX_LATENCY / 2.0 {
+            // Behind a full window, the replies that follow may all be too late to be seen.
+            let grace = if shard.load(Owner) > 0.9 { 2 * self.admission.timeout } else { Duration::ZERO };
+            shard.slow_until = shard.slow_until.max(Some(now + grace));
+        }
         // A store may serve outcomes first and large results last, so only the slowest kind shows that it has room.
-        let is_mostly_large = f32::from(2 * shard.in_use[Large as usize]) > MIN_SLOTS + shard.growth;
+        let is_mostly_large = f32::from(2 * shard.in_use[Large as usize]) > BASE_SLOTS + shard.growth;
         let is_slowest = if is_mostly_large { self.priority == Large } else { self.priority >= Begun };
-        if headroom < 0.0 || (is_slowest && shard.load(Owner) > 0.5) {
-            shard.growth = (shard.growth + headroom.max(-1.0) / 2.0).clamp(0.0, MAX_SLOTS - MIN_SLOTS);
+        if shard.growth < 0.0 {
+            shard.growth += (headroom / 2.0).max(0.02);
+        } else if headroom < 0.0 || (is_slowest && shard.load(Owner) > 0.5) {
+            shard.growth = (shard.growth + headroom.max(-1.0) / 2.0).clamp(0.0, MAX_SLOTS - BASE_SLOTS);
         }
     }
 
@@ -224,13 +233,13 @@ impl Slot {
     pub(super) fn on_failure(&self, sent: Instant, error: StoreError) -> StoreError {
         let (now, mut shards) = (Instant::now(), self.admission.lock());
         let shard = shards.entry(self.shard).or_default();
-        shard.growth = (shard.growth - f32::from(error.is_busy())).max(0.0);
-        let is_overloaded = if error.is_busy() { shard.last_reply } else { shard.last_slow_reply } > Some(sent);
+        let is_overloaded = if error.is_busy() { shard.last_reply } else { shard.slow_until } > Some(sent);
+        shard.growth = (shard.growth - f32::from(is_overloaded)).max(MIN_SLOTS - BASE_SLOTS);
         let is_doubtful = error.kind() == StoreErrorKind::Ambiguous && is_runtime_backlogged();
         let since = if is_doubtful { now } else { *shard.failing_since.get_or_insert(now) };
         // A blocked runtime makes all requests in flight time out together, so only a later request proves a stall.
-        if sent >= since && now - since >= self.admission.timeout / 3 {
-            (shard.growth, shard.pressure) = Default::default();
+        if !is_overloaded && sent >= since && now - since >= self.admission.timeout / 3 {
+            (shard.growth, shard.pressure) = (shard.growth.min(0.0), BTreeMap::new());
             self.admission.dispatch(shards, self.shard, true);
         }
         if is_overloaded && self.priority >= Begun { error.into_overload() } else { error }
