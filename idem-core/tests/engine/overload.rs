@@ -50,16 +50,10 @@ async fn the_limit_grows_after_the_store_has_moved_further_away() {
 #[tokio::test(start_paused = true)]
 async fn the_limit_grows_on_a_link_with_jitter() {
     let server = Server::new(100_000, 220);
-    let link = server.clone();
-    tokio::spawn(async move {
-        for millis in [220, 220, 220, 220, 80].into_iter().cycle() {
-            link.0.millis.store(millis, SeqCst);
-            sleep(SECOND / 200).await;
-        }
-    });
+    server.0.has_jitter.store(true, SeqCst);
     let began = Instant::now();
     assert!(results(burst(&server.engine(Policy::new()), 0..3000, Duration::ZERO)).await.iter().all(ran_once));
-    // With 64 slots, this takes 18 s.
+    // With 64 slots, this takes 19 s.
     assert!(began.elapsed() < 10 * SECOND, "{:?}", began.elapsed());
 }
 

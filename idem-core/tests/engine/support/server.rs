@@ -28,6 +28,8 @@ pub(crate) struct Inner {
     pub(crate) millis: AtomicU64,
     /// The additional time for each request for a key after its first. On a slow link, a result takes longer than a claim.
     pub(crate) result_millis: AtomicU64,
+    /// Whether every tenth request takes only a third of the time.
+    pub(crate) has_jitter: AtomicBool,
     /// Whether a request gives up after waiting a third of a second for a worker, as on Postgres.
     pub(crate) sheds: AtomicBool,
     pub(crate) is_down: AtomicBool,
@@ -43,6 +45,7 @@ impl Server {
             millis: millis.into(),
             result_millis: 0.into(),
             seen: Mutex::default(),
+            has_jitter: false.into(),
             sheds: false.into(),
             is_down: false.into(),
             is_silent: false.into(),
@@ -70,7 +73,7 @@ impl RecordStore for Server {
         identity: &Identity,
         decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
     ) -> Result<R, StoreError> {
-        self.0.requests.fetch_add(1, SeqCst);
+        let is_fast = self.0.requests.fetch_add(1, SeqCst).is_multiple_of(10) && self.0.has_jitter.load(SeqCst);
         if self.0.is_down.load(SeqCst) {
             return Err(StoreError::Unavailable("refused".into()));
         }
@@ -79,7 +82,8 @@ impl RecordStore for Server {
         }
         let is_later = !self.0.seen.lock().expect("no request panics").insert(identity.clone());
         let millis = self.0.millis.load(SeqCst) + u64::from(is_later) * self.0.result_millis.load(SeqCst);
-        let (workers, latency) = (Arc::clone(&self.0.workers), Duration::from_millis(millis));
+        let (workers, latency) =
+            (Arc::clone(&self.0.workers), Duration::from_millis(millis) / if is_fast { 3 } else { 1 });
         let patience = if self.0.sheds.load(SeqCst) { SECOND / 3 } else { 3600 * SECOND };
         let served = tokio::spawn(async move {
             let _worker = timeout(patience, workers.acquire()).await.ok()?;
