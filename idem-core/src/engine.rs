@@ -10,7 +10,6 @@ pub(crate) mod nesting;
 pub(crate) mod owned;
 pub(crate) mod pending;
 mod places;
-pub(crate) mod pressure;
 pub(crate) mod renewer;
 pub(crate) mod request;
 

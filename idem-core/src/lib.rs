@@ -29,6 +29,7 @@ pub mod metrics;
 mod outcome;
 mod policy;
 pub mod preflight;
+mod pressure;
 pub mod protocol;
 pub mod record;
 mod returns;

@@ -12,9 +12,9 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot;
 
 use self::Priority::{Begun, Large, Owner, Retry, Step};
-use super::pressure::Pressure;
 use crate::clock::Instant;
 use crate::metrics::ADMISSION_WAIT_SECONDS;
+use crate::pressure::Pressure;
 use crate::store::{Overloaded, StoreError, StoreErrorKind};
 use crate::telemetry::instruments::Instruments;
 

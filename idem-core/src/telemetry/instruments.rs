@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use super::throttle::Throttle;
 use crate::clock;
-use crate::engine::pressure::Impatience;
 use crate::metrics::facade::{Counter, Gauge, Histogram, RecorderId, Recorders, counter, gauge, histogram};
 use crate::metrics::oldest::Oldest;
 use crate::metrics::{
     ALL, CALLS, COUNTED_SINCE_SECONDS, IN_FLIGHT, MetricKind, NOT_DURABLE, OLDEST_RUNNING_SECONDS, STORE_ERRORS,
     STORE_SECONDS, describe_metrics,
 };
+use crate::pressure::Impatience;
 
 /// The metric handles of an engine's operations, registered with the current recorder.
 #[derive(Default)]

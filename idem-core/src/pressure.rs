@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::clock::Instant;
-use crate::policy::millis;
 
 /// The lowest score at which an operation's new calls are refused.
 const MIN_THRESHOLD: i64 = 24;
@@ -40,7 +39,7 @@ impl Impatience {
 
 /// How consistently one operation's callers have given up while a shard's queue was long.
 #[derive(Default)]
-pub(super) struct Pressure {
+pub(crate) struct Pressure {
     score: i64,
     next_sample: Option<Instant>,
     refuses_until: Option<Instant>,
@@ -48,7 +47,7 @@ pub(super) struct Pressure {
 
 impl Pressure {
     /// Moves `impatience` into the score if a sample is due. The shard has `waiting` requests, of which the first arrived at `oldest`.
-    pub(super) fn sample(
+    pub(crate) fn sample(
         &mut self,
         impatience: &Impatience,
         waiting: usize,
@@ -57,7 +56,7 @@ impl Pressure {
         timeout: Duration,
     ) {
         if self.next_sample <= Some(now) {
-            impatience.queue_wait.store(millis(now - oldest), Relaxed);
+            impatience.queue_wait.store((now - oldest).as_millis().try_into().unwrap_or(u64::MAX), Relaxed);
             // The threshold grows with the queue, so that a few callers that give up cannot get a large batch refused.
             let threshold = MIN_THRESHOLD + i64::try_from(waiting / 4).unwrap_or_default();
             self.next_sample = Some(now + timeout / 20);
@@ -68,7 +67,7 @@ impl Pressure {
 
     /// Returns whether to refuse a new call. Refused callers have no chance to give up, so the score cannot show whether the
     /// overload continues. Each refusal therefore extends the period of refusals to five store timeouts from now.
-    pub(super) fn refuses(&mut self, now: Instant, timeout: Duration) -> bool {
+    pub(crate) fn refuses(&mut self, now: Instant, timeout: Duration) -> bool {
         let refuses = self.refuses_until >= Some(now);
         if refuses {
             (self.score, self.refuses_until) = (0, Some(now + 5 * timeout));
