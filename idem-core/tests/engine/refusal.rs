@@ -58,8 +58,8 @@ async fn assert_callers_with_deadlines_are_served(engine: &Engine) {
         }
     }
     assert!(served > 900 && refused_at_once > 150, "{served} and {refused_at_once}");
-    // The first callers give up a second after their claims, and the store can take 500 claims in that time.
-    assert!(unfinished.load(SeqCst) < 500, "{unfinished:?} bodies were cancelled");
+    // The first callers have to give up before the engine can notice.
+    assert!(unfinished.load(SeqCst) < 300, "{unfinished:?} bodies were cancelled");
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,9 +101,9 @@ async fn a_call_with_a_fallback_store_waits_its_turn_only_once() {
 
 #[tokio::test(start_paused = true)]
 async fn overload_repeats_no_finished_call() {
-    // On the second server, a window that was sized for claims takes two seconds to serve as results.
-    for (result_millis, rate) in [(2, 375), (6, 190)] {
-        let server = Server::new(1, 1);
+    // On the last server, a window that was sized for claims takes two seconds to serve as results.
+    for (millis, result_millis, rate) in [(4, 0, 250), (1, 2, 375), (1, 6, 190)] {
+        let server = Server::new(1, millis);
         server.0.result_millis.store(result_millis, SeqCst);
         let engine = server.engine(FAILS_OPEN);
         assert!(results(burst(&engine, 100_000..100_400, Duration::ZERO)).await.iter().all(ran_once));
