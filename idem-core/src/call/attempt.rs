@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::engine::nesting::Nesting;
@@ -23,9 +24,12 @@ struct Context {
 
 /// Returns what a new call inherits from the call whose body is running, or from the call that detached this task.
 pub(crate) fn enclosing() -> Nesting {
-    let nesting =
-        |context: &Context| context.nesting.as_deref().or_else(|| Some(&context.attempt.as_ref()?.0.nesting)).cloned();
-    CURRENT.try_with(nesting).ok().flatten().unwrap_or_default()
+    let inherited = CURRENT.try_with(|context| match (&context.nesting, &context.attempt) {
+        (Some(nesting), _) => Nesting::clone(nesting),
+        (None, Some(Attempt(claim))) => claim.nesting.inherit(claim.nested_calls.fetch_add(1, Ordering::Relaxed)),
+        (None, None) => Nesting::default(),
+    });
+    inherited.unwrap_or_default()
 }
 
 /// Runs `future` with `attempt` as the current attempt. Calls that it makes inherit `nesting`.

@@ -7,7 +7,7 @@ mod waiting;
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -189,20 +189,19 @@ impl Claiming {
         let Guarded { claim, pending } = *guarded;
         let Self { engine: current, policy, mut nesting, span, running, .. } = *self;
         nesting.is_under_claim |= grant.attempt > 0;
-        let (instruments, id, is_ending) = (Arc::clone(span.instruments()), span.span().id(), false.into());
-        let (engine, found_nothing) = (engine.unwrap_or(current), false.into());
         let owned = OwnedClaim {
-            engine,
+            engine: engine.unwrap_or(current),
             claim,
             continues,
             grant,
             policy,
             lease,
-            instruments,
-            span: id,
-            is_ending,
-            found_nothing,
+            instruments: Arc::clone(span.instruments()),
+            span: span.span().id(),
+            is_ending: AtomicBool::new(false),
+            found_nothing: AtomicBool::new(false),
             nesting,
+            nested_calls: AtomicUsize::new(0),
         };
         Ok(Box::new(Run::new(owned, span, pending, running)))
     }

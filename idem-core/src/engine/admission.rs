@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot;
 
-use self::Priority::{Begun, Large, Owner, Retry, Step};
+use self::Priority::{Batch, Begun, Large, Owner, Retry, Step};
 use crate::clock::Instant;
 use crate::metrics::ADMISSION_WAIT_SECONDS;
 use crate::pressure::Pressure;
@@ -34,7 +34,7 @@ const MAX_BACKLOG: usize = 1024;
 /// The memory for deferred writes, in bytes. Beyond it, claims fail.
 const BUDGET: usize = 256 << 20;
 
-/// The order in which requests get slots. Renewals need none.
+/// The order in which requests get slots. The last three kinds share them in order of arrival. Renewals need none.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Priority {
     /// The call holds a claim.
@@ -45,6 +45,8 @@ pub(crate) enum Priority {
     Retry,
     /// An enclosing call holds a claim, or the call's lookups were admitted.
     Begun,
+    /// An enclosing call holds a claim, but has made so many nested calls that they no longer go first.
+    Batch,
     /// The enclosing calls hold no claim, so overload may refuse this one.
     Step,
     /// A shutdown refuses this one too.
@@ -69,7 +71,7 @@ struct Shard {
     /// The average latency of the requests that were sent with at most `BASE_SLOTS` in use, in store timeouts.
     base_latency: f32,
     /// The slots in use, by priority.
-    in_use: [u16; 6],
+    in_use: [u16; 7],
     queues: HashMap<(Priority, Id), Queue>,
     pressure: BTreeMap<Cow<'static, str>, Pressure>,
     last_reply: Option<Instant>,
@@ -110,7 +112,7 @@ impl Admission {
     pub(super) fn try_enter(self: &Arc<Self>, id: u64, priority: Priority) -> Option<Slot> {
         let mut shards = self.lock();
         let shard = shards.entry(id).or_default();
-        let is_next = priority < Step || shard.queues.values().all(|queue| queue.waiters.is_empty());
+        let is_next = priority < Batch || shard.queues.values().all(|queue| queue.waiters.is_empty());
         let has_room = shard.load(priority) < 1.0 && self.deferred.load(Relaxed) < BUDGET;
         (is_next && has_room).then(|| self.take(shard, id, priority, None))
     }
@@ -151,9 +153,9 @@ impl Admission {
     fn dispatch(self: &Arc<Self>, mut shards: MutexGuard<'_, Shards>, id: u64, is_stalled: bool) {
         let Some(shard) = shards.get_mut(&id).filter(|shard| !shard.queues.is_empty()) else { return };
         let (now, mut decided) = (Instant::now(), Vec::new());
-        let mut order: Vec<_> = shard.queues.iter().map(|(key, queue)| (*key, queue.in_use)).collect();
-        order.sort_unstable_by_key(|((priority, _), in_use)| (*priority, *in_use));
-        for (key @ (priority, runtime), _) in order {
+        let mut order: Vec<_> = shard.queues.keys().copied().collect();
+        order.sort_unstable_by_key(|key| shard.rank(*key));
+        for key @ (priority, runtime) in order {
             while let Some(verdict) = self.judge(shard, key, now, is_stalled) {
                 let slot = verdict.map(|()| self.take(shard, id, priority, Some(runtime)));
                 let queue = shard.queues.entry(key).or_default();
@@ -186,7 +188,8 @@ impl Admission {
             Some(Err(Overloaded::Queue.into()))
         } else {
             let backlog = |ahead| shard.queues.get(&(ahead, runtime)).map_or(0, |queue| queue.waiters.len());
-            let is_next = || priority < Step || (backlog(Owner) + backlog(Begun) == 0 && backlog(Large) <= MAX_BACKLOG);
+            let is_next =
+                || priority < Batch || (backlog(Owner) + backlog(Begun) == 0 && backlog(Large) <= MAX_BACKLOG);
             (has_room && is_next()).then_some(Ok(()))
         }
     }
@@ -197,6 +200,15 @@ impl Admission {
 }
 
 impl Shard {
+    /// Returns a queue's place in the order of service. Among equal priorities, the runtime that holds the fewest
+    /// slots goes first, and then the request that has waited longest.
+    fn rank(&self, key: (Priority, Id)) -> (Priority, u16, Option<Instant>) {
+        let (priority, runtime) = key;
+        let peers = self.queues.iter().filter(|(other, _)| other.0.min(Batch) == priority.min(Batch));
+        let in_use = peers.filter(|(other, _)| other.1 == runtime).map(|(_, queue)| queue.in_use).sum();
+        (priority.min(Batch), in_use, self.queues[&key].waiters.front().map(|first| first.arrived))
+    }
+
     /// Returns the share of the slots that is in use, as a request with `priority` sees it.
     fn load(&self, priority: Priority) -> f32 {
         let [large, retries] = [Large, Retry].map(|priority| self.in_use[priority as usize]);

@@ -6,6 +6,10 @@ use super::Engine;
 use super::admission::Priority;
 use crate::outcome::Answered;
 
+/// How many of a call's nested calls go ahead of new calls. Without a limit, a job that runs a batch of nested calls
+/// would starve every other operation until it ends.
+const STEPS: usize = 16;
+
 /// A callback that is notified when a call ends.
 pub(crate) type Listener = Arc<dyn Fn(Option<Answered>) + Send + Sync>;
 
@@ -19,10 +23,17 @@ pub(crate) struct Nesting {
     pub(crate) is_step: bool,
     /// Whether an enclosing call holds a claim, on any engine.
     pub(crate) is_under_claim: bool,
+    /// Whether this call or an enclosing one comes after the first [`STEPS`] nested calls of its caller.
+    is_in_batch: bool,
     pub(crate) listener: Option<Listener>,
 }
 
 impl Nesting {
+    /// Returns what a nested call inherits if `earlier` nested calls have preceded it.
+    pub(crate) fn inherit(&self, earlier: usize) -> Self {
+        Self { is_in_batch: self.is_in_batch || earlier >= STEPS, ..self.clone() }
+    }
+
     /// Returns the nesting of a call on `engine` inside this one.
     pub(crate) fn enter(mut self, engine: &Engine) -> Self {
         let engine = engine.id();
@@ -39,6 +50,7 @@ impl Nesting {
     /// Returns the priority of the call's first requests.
     pub(crate) fn priority(&self) -> Priority {
         match (self.is_under_claim, self.is_step) {
+            (true, _) if self.is_in_batch => Priority::Batch,
             (true, _) => Priority::Begun,
             (false, true) => Priority::Step,
             (false, false) => Priority::New,

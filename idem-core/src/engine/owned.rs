@@ -1,7 +1,7 @@
 //! The state of an owned claim, shared by the body, the renewer and the write that records the outcome.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tracing::Id;
@@ -37,6 +37,8 @@ pub(crate) struct OwnedClaim {
     /// Whether `recover` has found that the earlier attempts had no side effect.
     pub(crate) found_nothing: AtomicBool,
     pub(crate) nesting: Nesting,
+    /// How many calls the body has made.
+    pub(crate) nested_calls: AtomicUsize,
 }
 
 impl OwnedClaim {

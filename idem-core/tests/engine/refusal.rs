@@ -148,6 +148,45 @@ async fn a_nested_call_does_not_wait_for_a_burst() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_batch_of_nested_calls_does_not_starve_another_operation() {
+    // A job without a key holds no claim, and a job during a migration makes lookups before each claim.
+    for (job_key, migrates, rate) in
+        [(Some(1), false, 30), (Some(1), false, 150), (None, false, 150), (Some(1), true, 30)]
+    {
+        let mut builder = Engine::builder(Server::new(1, 2)).policy(Policy::new().run_without_key());
+        if migrates {
+            builder = builder.fallback(Fallback::new().store(MemoryStore::new()));
+        }
+        let engine = builder.build().unwrap();
+        let job = engine.operation("import").key(&job_key).run(async |_| {
+            let calls = stream::iter(0..3000).map(|key| call(engine.clone(), key, Duration::ZERO));
+            let results: Vec<_> = calls.buffer_unordered(300).collect().await;
+            Ok::<_, Error>(results.iter().all(ran_once))
+        });
+        let requests = offer(rate, 10, |key| {
+            timeout(5 * SECOND, engine.operation("web").key(&key).run(async |_| Ok::<_, Error>(())))
+        });
+        let (job, requests) = tokio::join!(job, requests);
+        assert!(job.unwrap());
+        let failures = results(requests).await.iter().filter(|result| !matches!(result, Ok(Ok(())))).count();
+        assert_eq!(failures, 0, "{job_key:?}, {migrates}, {rate}/s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_step_of_a_long_job_does_not_wait_for_a_burst() {
+    let engine = Server::new(1, 2).engine(Policy::new());
+    let job = engine.operation("import").key("k").run(async |_| {
+        let _waiting = burst(&engine, 0..5000, Duration::ZERO);
+        for key in 10_000..10_030 {
+            assert!(ran_once(&timeout(SECOND, call(engine.clone(), key, Duration::ZERO)).await.unwrap()));
+        }
+        Ok::<_, Error>(())
+    });
+    job.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_few_impatient_callers_do_not_fail_a_batch() {
     let engine = Server::new(1, 2).engine(Policy::new());
     let impatient = offer(25, 5, |key| timeout(SECOND, call(engine.clone(), key, Duration::ZERO)));
