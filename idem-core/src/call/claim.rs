@@ -26,6 +26,7 @@ use crate::engine::nesting::Nesting;
 use crate::engine::owned::OwnedClaim;
 use crate::engine::pending::Pending;
 use crate::engine::renewer;
+use crate::engine::request::Progress;
 use crate::error::{Error, Failure};
 use crate::identity::Identity;
 use crate::lease::Lease;
@@ -347,7 +348,7 @@ impl Claiming {
 
     async fn inspect(&self, engine: &Engine, identity: &Identity, priority: Priority) -> Result<InspectReply, Failure> {
         let terms = (identity, priority, engine.store().timeout());
-        let reply = engine.request(identity, terms, self.span.instruments(), &mut false).await;
+        let reply = engine.request(identity, terms, self.span.instruments(), &mut Progress::Unsent).await;
         reply.map_err(|error| self.failure("inspect", error))
     }
 

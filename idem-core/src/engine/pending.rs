@@ -6,6 +6,7 @@
 mod state;
 mod write;
 
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use super::Engine;
 use super::admission::Priority;
 use super::owned::OwnedClaim;
 use super::renewer::Renewal;
+use super::request::Progress;
 use crate::clock::{Instant, Moment};
 use crate::metrics::UNRECORDED;
 use crate::policy::Policy;
@@ -38,6 +40,8 @@ pub(crate) struct Pending {
     instruments: Arc<Instruments>,
     /// The runtime for renewals and deferred writes. A guard may be dropped outside of any runtime.
     background: Handle,
+    /// How far the claim has got, until its caller has the reply.
+    unanswered: Progress<(Moment, ClaimReply)>,
     write: Write,
     /// Whether `write` has to be sent.
     is_due: bool,
@@ -62,6 +66,7 @@ impl Pending {
             engine: engine.clone(),
             instruments: Arc::clone(instruments),
             background: background.clone(),
+            unanswered: Progress::Unsent,
             write: Write::withdrawal(claim, engine.adapt(*policy).claim_durability),
             is_due: false,
             state: None,
@@ -79,16 +84,17 @@ impl Pending {
     ) -> Result<(Moment, ClaimReply), StoreError> {
         let reply = {
             let terms = (&claim.identity, priority, self.engine.store().timeout_for(max_result));
-            self.engine.request(claim, terms, &self.instruments, &mut self.is_due)
+            self.engine.request(claim, terms, &self.instruments, &mut self.unanswered)
         };
         let reply = reply.await;
-        self.is_due &= match &reply {
+        let is_sent = !matches!(mem::take(&mut self.unanswered), Progress::Unsent);
+        self.is_due = match &reply {
             Ok((_, ClaimReply::Acquired(_))) => true,
             // An earlier try of this claim may have been granted, although its reply was lost. If a duplicate then took it
             // for a crash, the unknown outcome has this claim's fencing token, and the claim must still be withdrawn.
             Ok((_, ClaimReply::Unknown { fence })) => *fence >= claim.proposed,
             Ok(_) => false,
-            Err(error) => error.kind() == StoreErrorKind::Ambiguous,
+            Err(error) => is_sent && error.kind() == StoreErrorKind::Ambiguous,
         };
         reply
     }
@@ -160,7 +166,7 @@ impl Pending {
             } else {
                 let limit = self.write.limit(self.engine.store(), timeouts);
                 let terms = (self.write.identity(), self.write.priority(tries), limit);
-                self.engine.request(&self.write, terms, &self.instruments, &mut false).await
+                self.engine.request(&self.write, terms, &self.instruments, &mut Progress::Unsent).await
             };
             let reply = result.as_ref().map_or_else(Reply::of_error, |reply| *reply);
             let state = self.advance(reply);
@@ -188,7 +194,8 @@ impl Pending {
 
     /// Hands an unfinished write to a background task.
     fn defer(&mut self) {
-        if !std::mem::take(&mut self.is_due) {
+        let unanswered = mem::take(&mut self.unanswered);
+        if !mem::take(&mut self.is_due) && matches!(unanswered, Progress::Unsent) {
             return;
         }
         // The caller may have been dropped with a request in flight, so treat the next request as a retry.
@@ -197,6 +204,7 @@ impl Pending {
             engine: self.engine.clone(),
             instruments: Arc::clone(&self.instruments),
             background: self.background.clone(),
+            unanswered: Progress::Unsent,
             write: self.write.clone(),
             renewal: self.renewal.take().filter(|_| self.write.owner().is_some()),
             is_due: true,
@@ -205,12 +213,14 @@ impl Pending {
         self.engine.0.admission.deferred.fetch_add(OVERHEAD + self.write.bytes(), Ordering::Relaxed);
         let (mut deferred, running) = (Deferred(pending, None), self.engine.0.running.token());
         self.background.spawn(async move {
+            // A withdrawal that overtook its claim would find nothing to withdraw.
+            if let Progress::SentBy(task) = unanswered {
+                let _ = task.await;
+            }
             let mut running = Some(running);
-            // Once the store has replied to a withdrawal, a shutdown does not wait for it to be resent.
-            let is_awaited = |state: &State| !state.is_repeated_withdrawal();
             while deferred.0.is_due {
-                running = running.filter(|_| deferred.0.state.as_ref().is_none_or(is_awaited));
-                deferred.1 = deferred.0.drive(|state, _| is_awaited(state)).await.ok();
+                running = running.filter(|_| deferred.0.state.as_ref().is_none_or(State::delays_shutdown));
+                deferred.1 = deferred.0.drive(|state, _| state.delays_shutdown()).await.ok();
             }
         });
     }

@@ -58,18 +58,18 @@ impl Admitted<'_> {
 }
 
 impl Engine {
-    /// Sends `request` once it is admitted. Even if the future is dropped, `is_sent` is set unless nothing was sent.
+    /// Sends `request` once it is admitted. Even if the future is dropped, `progress` shows how far the request got.
     pub(crate) fn request<'a, R: Request>(
         &'a self,
         request: &'a R,
         (identity, priority, limit): (&Identity, Priority, Duration),
         instruments: &'a Arc<Instruments>,
-        is_sent: &'a mut bool,
+        progress: &'a mut Progress<R::Reply>,
     ) -> impl Future<Output = Result<R::Reply, StoreError>> + use<'a, R> {
         let (client, shard) = (self.store(), self.store().store().shard(identity));
         let slot = self.0.admission.try_enter(shard, priority);
         if slot.is_some() || request.is_cached(client.store()) {
-            *is_sent = true;
+            *progress = Progress::Sent;
             return Either::Left(request.send(Admitted { client, instruments, slot }, limit));
         }
         let (turn, has_left) = (self.0.admission.enqueue(shard, priority, instruments), Arc::<AtomicBool>::default());
@@ -83,23 +83,48 @@ impl Engine {
             }
             Box::pin(request.send(Admitted { client: engine.store(), instruments: &of, slot }, limit)).await
         };
-        let mut queued = Queued { task: tokio::spawn(send.in_current_span()), has_left, is_sent };
-        let ended = |_| Err(StoreError::Ambiguous("the request's task has ended".into()));
-        Either::Right(async move { (&mut queued.task).await.unwrap_or_else(ended) })
+        let queued = Queued { task: Some(tokio::spawn(send.in_current_span())), has_left, progress };
+        Either::Right(queued.reply())
     }
 }
 
+/// How far a request has got.
+#[derive(Default)]
+pub(crate) enum Progress<T> {
+    #[default]
+    Unsent,
+    /// The caller has sent the request itself, so dropping its future also ends the retries.
+    Sent,
+    /// A task has sent the request, and keeps waiting and retrying without the caller.
+    SentBy(Task<T>),
+}
+
+type Task<T> = JoinHandle<Result<T, StoreError>>;
+
 /// A request in the queue. Dropping this cancels it, unless it has been sent and so still loads the store.
 struct Queued<'a, T> {
-    task: JoinHandle<T>,
+    /// `None` only during the drop.
+    task: Option<Task<T>>,
     /// Whether the request has left the queue, to be sent or because it was cancelled. The first to set this decides.
     has_left: Arc<AtomicBool>,
-    is_sent: &'a mut bool,
+    progress: &'a mut Progress<T>,
+}
+
+impl<T> Queued<'_, T> {
+    async fn reply(mut self) -> Result<T, StoreError> {
+        let task = self.task.as_mut().expect("only the drop takes the task");
+        task.await.unwrap_or_else(|_| Err(StoreError::Ambiguous("the request's task has ended".into())))
+    }
 }
 
 impl<T> Drop for Queued<'_, T> {
     fn drop(&mut self) {
-        if self.has_left.swap(true, AcqRel) { *self.is_sent = true } else { self.task.abort() }
+        let Some(task) = self.task.take() else { return };
+        if self.has_left.swap(true, AcqRel) {
+            *self.progress = Progress::SentBy(task);
+        } else {
+            task.abort();
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 mod support;
 
 mod amend;
+mod cancellation;
 mod capacity;
 mod choices;
 mod conformance;

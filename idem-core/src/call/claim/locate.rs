@@ -7,7 +7,7 @@ use super::{Claiming, Target, Won};
 use crate::call::locations::{Location, Locations};
 use crate::clock::Instant;
 use crate::engine::admission::Priority;
-use crate::engine::request::Peek;
+use crate::engine::request::{Peek, Progress};
 use crate::error::{Error, Failure};
 use crate::metrics;
 use crate::policy::OnOutage;
@@ -143,7 +143,7 @@ impl Claiming {
         let Target { engine, identity, .. } = self.target(home, &Lookup::ABSENT);
         let request = Peek(Claim { identity: identity.clone(), ..self.claim });
         let terms = (identity, self.nesting.priority(), engine.store().timeout_for(self.policy.max_result));
-        match engine.request(&request, terms, self.span.instruments(), &mut false).await {
+        match engine.request(&request, terms, self.span.instruments(), &mut Progress::Unsent).await {
             Err(error) if error.overload().is_some() => Some(Err(self.failure("inspect", error))),
             reply => reply.ok()?.map(Ok),
         }

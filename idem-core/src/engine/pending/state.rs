@@ -10,6 +10,8 @@ use crate::store::StoreError;
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const FIRST_PAUSE_AFTER_REPLY: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The time for a claim to reach the store after its withdrawal, which may have used another connection.
+const OVERTAKEN_CLAIM: Duration = Duration::from_millis(400);
 /// During a failover, a write and its confirmation can reach different servers for about this long.
 const SETTLING: Duration = Duration::from_secs(3);
 
@@ -111,6 +113,12 @@ impl State {
     pub(super) fn is_repeated_withdrawal(&self) -> bool {
         self.kind == Kind::Withdrawal && self.has_reply
     }
+
+    /// Returns whether a shutdown waits for the next step. A withdrawal is resent throughout the lease, but a shutdown
+    /// waits only for the first resend, and only if the store has not seen the claim.
+    pub(super) fn delays_shutdown(&self) -> bool {
+        !self.is_repeated_withdrawal() || (!self.is_recorded && self.tries <= 1)
+    }
 }
 
 /// Returns the state after `reply`.
@@ -160,7 +168,8 @@ fn pause_after(before: &State, reply: Reply, state: &State, now: Instant) -> Opt
     if state.step == Step::Done {
         None
     } else if state.is_repeated_withdrawal() {
-        (lease_left > LONGEST_PAUSE / 2).then(|| backoff(LONGEST_PAUSE).min(lease_left / 2))
+        let pause = if state.is_recorded || before.has_reply { backoff(LONGEST_PAUSE) } else { OVERTAKEN_CLAIM };
+        (lease_left > LONGEST_PAUSE / 2).then_some(pause.min(lease_left / 2))
     } else if (before.step, state.step) == (Step::Send, Step::Confirm) {
         (!before.has_reply || !lease_left.is_zero()).then_some(Duration::ZERO)
     } else {
