@@ -20,6 +20,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tokio::time::error::Elapsed;
 
 use crate::durability::Durability;
 use crate::identity::Identity;
@@ -233,6 +234,11 @@ impl StoreError {
             (_, Some(Overloaded::Slow(cause))) | (Self::Unavailable(cause), _) => cause.is::<Busy>(),
             _ => false,
         }
+    }
+
+    /// Returns whether the engine stopped waiting for the reply.
+    pub(crate) fn is_timeout(&self) -> bool {
+        matches!(self, Self::Ambiguous(cause) if cause.is::<Elapsed>())
     }
 
     pub(crate) fn overload(&self) -> Option<&Overloaded> {

@@ -79,6 +79,8 @@ struct Shard {
     slow_until: Option<Instant>,
     /// When the first request failed since the last reply.
     failing_since: Option<Instant>,
+    /// Whether a connection has been refused or lost since the last reply. Overload does not explain that.
+    is_disconnected: bool,
 }
 
 #[derive(Default)]
@@ -225,11 +227,14 @@ impl Slot {
         let latency = (now - sent).div_duration_f32(self.admission.timeout);
         shard.base_latency += if self.is_within_base { (latency - shard.base_latency) / 16.0 } else { 0.0 };
         let headroom = 1.0 - latency / (shard.base_latency + TARGET_DELAY).min(MAX_LATENCY);
-        (shard.last_reply, shard.failing_since) = (Some(now), None);
+        (shard.last_reply, shard.failing_since, shard.is_disconnected) = (Some(now), None, false);
         if latency > MAX_LATENCY / 2.0 {
             // Behind a full window, the replies that follow may all be too late to be seen.
             let grace = if shard.load(Owner) > 0.9 { 2 * self.admission.timeout } else { Duration::ZERO };
             shard.slow_until = shard.slow_until.max(Some(now + grace));
+        } else if shard.load(Owner) < 0.5 {
+            // The store has caught up, as it does after a short stall.
+            shard.slow_until = shard.slow_until.min(Some(now));
         }
         // A store may serve outcomes first and large results last, so only the slowest kind shows that it has room.
         let is_mostly_large = f32::from(2 * shard.in_use[Large as usize]) > BASE_SLOTS + shard.growth;
@@ -245,7 +250,11 @@ impl Slot {
     pub(super) fn on_failure(&self, sent: Instant, error: StoreError) -> StoreError {
         let (now, mut shards) = (Instant::now(), self.admission.lock());
         let shard = shards.entry(self.shard).or_default();
-        let is_overloaded = if error.is_busy() { shard.last_reply } else { shard.slow_until } > Some(sent);
+        let has_waited = error.kind() == StoreErrorKind::Unavailable && now - sent >= self.admission.timeout / 3;
+        // The Redis store fails its queued large results when it replaces a slow connection.
+        shard.is_disconnected |= !(error.is_busy() || error.is_timeout() || has_waited || self.priority == Large);
+        let slow_until = if error.is_busy() { shard.last_reply } else { shard.slow_until };
+        let is_overloaded = !shard.is_disconnected && slow_until > Some(sent);
         shard.growth = (shard.growth - f32::from(is_overloaded)).max(MIN_SLOTS - BASE_SLOTS);
         let is_doubtful = error.kind() == StoreErrorKind::Ambiguous && is_runtime_backlogged();
         let since = if is_doubtful { now } else { *shard.failing_since.get_or_insert(now) };
@@ -255,6 +264,11 @@ impl Slot {
             self.admission.dispatch(shards, self.shard, true);
         }
         if is_overloaded && self.priority >= Begun { error.into_overload() } else { error }
+    }
+
+    /// Returns whether a connection to the shard has been refused or lost since its last reply.
+    pub(super) fn is_disconnected(&self) -> bool {
+        self.admission.lock().get(&self.shard).is_some_and(|shard| shard.is_disconnected)
     }
 }
 

@@ -136,7 +136,10 @@ impl Request for Claim {
         let (mut sent, max_wait) = (Instant::now(), via.client.timeout() * MAX_WAIT);
         // Noted before the request, because the host may be suspended until the reply arrives.
         let (mut began, gives_up) = (Moment::known(sent), sent + max_wait);
-        let (mut until, mut pause, mut missing, mut has_timed_out) = (sent + limit, FIRST_PAUSE, None, false);
+        let mut until = sent + limit;
+        let mut pause = FIRST_PAUSE;
+        let mut missing: Option<StoreError> = None;
+        let mut has_timed_out = false;
         loop {
             // Leave time for one retry after a timeout. Further, shorter tries would only add load to a slow link.
             let wait = until.saturating_duration_since(sent) / if has_timed_out { 1 } else { 2 };
@@ -160,6 +163,10 @@ impl Request for Claim {
             // Once a reply is missing, only another reply can show what happened to that request.
             let first = match missing.take() {
                 Some(_) if !error.is_outage() => StoreError::Ambiguous(error.into()),
+                // The earlier try looked like overload, but the store has gone down since.
+                Some(first) if !first.is_outage() && via.slot.as_ref().is_some_and(Slot::is_disconnected) => {
+                    StoreError::Ambiguous(error.into())
+                }
                 first => first.unwrap_or(error),
             };
             if Instant::now() + pause >= until {

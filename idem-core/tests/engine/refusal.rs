@@ -125,6 +125,34 @@ async fn a_timeout_is_no_outage_while_the_store_replies_to_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_outage_after_a_stall_is_not_mistaken_for_overload() {
+    // The store refuses connections from some point after the stall, or falls silent once it has caught up.
+    for (is_silent, silence_millis, delay_millis) in [(false, 0, 20), (false, 300, 20), (true, 0, 1000)] {
+        for migrates in [false, true] {
+            let server = Server::new(1000, 1);
+            let mut builder = Engine::builder(server.clone()).policy(FAILS_OPEN);
+            if migrates {
+                builder = builder.fallback(Fallback::new().store(MemoryStore::new()));
+            }
+            let engine = builder.build().unwrap();
+            let faults = async {
+                sleep(SECOND).await;
+                server.0.millis.store(300, SeqCst);
+                sleep(Duration::from_millis(300)).await;
+                server.0.millis.store(1, SeqCst);
+                sleep(Duration::from_millis(delay_millis)).await;
+                server.0.is_silent.store(true, SeqCst);
+                sleep(Duration::from_millis(silence_millis)).await;
+                server.0.is_down.store(!is_silent, SeqCst);
+            };
+            let (calls, ()) = tokio::join!(offer(1000, 4, |key| call(engine.clone(), key, Duration::ZERO)), faults);
+            let failures = results(calls).await.iter().filter(|result| result.is_err()).count();
+            assert_eq!(failures, 0, "{is_silent}, {silence_millis} ms, {migrates}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn nested_calls_go_before_new_ones() {
     let engine = Engine::builder(Server::new(1, 1)).store_timeout(SECOND / 5).build().unwrap();
     let calls = offer(1000, 4, |key| {

@@ -13,6 +13,7 @@ use crate::metrics;
 use crate::policy::OnOutage;
 use crate::protocol::locate::{Finding, locate};
 use crate::protocol::{Claim, Grant, InspectReply, Inspection, Renew, RenewReply, Replay};
+use crate::store::Overloaded;
 
 /// A call reports a conflict after it has withdrawn this many claims in a row.
 const MAX_WITHDRAWALS: u32 = 4;
@@ -144,7 +145,9 @@ impl Claiming {
         let request = Peek(Claim { identity: identity.clone(), ..self.claim });
         let terms = (identity, self.nesting.priority(), engine.store().timeout_for(self.policy.max_result));
         match engine.request(&request, terms, self.span.instruments(), &mut Progress::Unsent).await {
-            Err(error) if error.overload().is_some() => Some(Err(self.failure("inspect", error))),
+            Err(error) if error.overload().is_some_and(|cause| !matches!(cause, Overloaded::Slow(_))) => {
+                Some(Err(self.failure("inspect", error)))
+            }
             reply => reply.ok()?.map(Ok),
         }
     }

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use tokio::time::error::Elapsed;
-
 use crate::clock::Instant;
 use crate::store::StoreError;
 
@@ -85,7 +83,7 @@ pub(super) struct State {
 impl Reply {
     pub(super) fn of_error(error: &StoreError) -> Self {
         match error {
-            StoreError::Ambiguous(cause) if cause.is::<Elapsed>() => Self::TimedOut,
+            _ if error.is_timeout() => Self::TimedOut,
             StoreError::Ambiguous(_) => Self::Disconnected,
             _ => Self::Failed,
         }
