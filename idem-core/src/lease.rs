@@ -85,16 +85,20 @@ impl Lease {
         self.sure_until().saturating_duration_since(Instant::now()) >= self.length / 3
     }
 
-    /// Returns whether the deadline has passed and the host has been suspended since the caller last checked. `known` is the
-    /// total suspension time that the caller has seen so far. It is updated once the deadline has passed, so that each
-    /// suspension is reported only once.
-    pub(crate) fn was_slept_through(&self, known: &mut Duration) -> bool {
+    /// Returns whether the deadline has passed, once for each deadline and once more after each suspension of the host.
+    /// `reported` remembers the last time that this returned `true`.
+    pub(crate) fn has_newly_expired(&self, reported: &mut Option<Moment>) -> bool {
         if !clock::has_passed(self.sure_until()) {
             return false;
         }
         let suspended = clock::suspended();
-        let is_news = suspended > std::mem::replace(known, suspended);
-        is_news && self.sure_until() <= Instant::now()
+        let deadline = self.sure_until();
+        let is_reported = reported.is_some_and(|reported| reported.at == deadline && reported.suspended == suspended);
+        if is_reported || deadline > Instant::now() {
+            return false;
+        }
+        *reported = Some(Moment { at: deadline, suspended });
+        true
     }
 
     /// Extends the lease from `sent`, the time at which the acknowledged renewal was sent. This can revive an expired lease.
@@ -215,20 +219,24 @@ mod tests {
         assert!(lease.expire(Instant::now()));
     }
 
-    /// When `was_slept_through` returns `true`, the engine pauses the body to check its claim with the store. That must happen
-    /// only after a suspension, and not when the lease expires for lack of renewals.
+    /// Each `true` pauses the body for a request to the store, which must not happen on every poll during an outage.
     #[tokio::test(start_paused = true)]
-    async fn that_a_lease_was_slept_through_is_told_once_for_each_suspension() {
+    async fn an_expiry_is_reported_once_for_each_deadline_and_each_suspension() {
         let lease = Lease::since(Moment::now(), 1000);
-        let mut known = clock::suspended();
+        let mut known = None;
         clock::suspend(Duration::from_millis(500));
-        assert!(!lease.was_slept_through(&mut known), "half of it");
+        assert!(!lease.has_newly_expired(&mut known), "half of it");
         clock::suspend(Duration::from_millis(500));
-        assert!(lease.was_slept_through(&mut known));
-        assert!(!lease.was_slept_through(&mut known));
+        assert!(lease.has_newly_expired(&mut known));
+        assert!(!lease.has_newly_expired(&mut known));
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert!(!lease.was_slept_through(&mut known));
+        assert!(!lease.has_newly_expired(&mut known));
         clock::suspend(Duration::from_millis(10));
-        assert!(lease.was_slept_through(&mut known));
+        assert!(lease.has_newly_expired(&mut known));
+
+        lease.extend(Moment::now());
+        assert!(!lease.has_newly_expired(&mut known));
+        clock::suspend(Duration::from_secs(60));
+        assert!(lease.has_newly_expired(&mut known));
     }
 }

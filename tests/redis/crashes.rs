@@ -1,5 +1,7 @@
 //! Bodies that fail, panic, or whose process is killed.
 
+use std::io::{BufRead as _, BufReader};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use idem::{Attempt, Engine, Error, ErrorKind, Policy, RedisStore};
@@ -57,7 +59,7 @@ async fn a_killed_worker_is_taken_over_when_its_lease_ends() {
     let server = server();
     let engine = engine_with(&server, Policy::new().lease(LEASE));
     let mut child = child("crashes::child_that_claims_and_hangs", CHILD_URL, &server.url()).spawn().unwrap();
-    let lines = std::io::BufRead::lines(std::io::BufReader::new(child.stdout.take().unwrap()));
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let said = lines.map_while(Result::ok).find_map(|line| Some(line.split_once("claimed ")?.1.to_owned()));
     let fence: u64 = said.expect("the child claimed").trim().parse().unwrap();
     child.kill().unwrap();
@@ -217,4 +219,51 @@ async fn a_late_failure_does_not_free_the_claim_of_who_followed() {
     };
     tokio::join!(late, follower);
     assert!(value(&server, "idem:{pay::k}").unwrap().starts_with(b"1C"));
+}
+
+/// Sends `signal` to the process `pid`.
+fn kill(signal: &str, pid: u32) {
+    let status = Command::new("sh").args(["-c", &format!("kill -{signal} {pid}")]).status();
+    assert!(status.expect("a shell").success());
+}
+
+/// The child of the test below. It stops its own process while its body waits, and prints how the call ends.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn child_that_is_stopped_before_it_charges() {
+    let Ok(url) = std::env::var(CHILD_URL) else { return };
+    let policy = Policy::new().lease(LEASE).at_most_once();
+    let engine = Engine::builder(RedisStore::from_url(&url).unwrap()).policy(policy).build().unwrap();
+    let call = engine.operation("charge").key("k").run(async |_| {
+        println!("claimed");
+        kill("STOP", std::process::id());
+        tokio::task::yield_now().await;
+        println!("charged");
+        Ok::<_, Error>(())
+    });
+    println!("{:?}", call.await.map_err(|error| error.kind()));
+}
+
+#[tokio::test]
+async fn a_process_that_was_stopped_past_its_lease_does_not_resume_after_a_recovery() {
+    let server = server();
+    let engine = engine_with(&server, Policy::new().lease(LEASE).at_most_once());
+    let mut child =
+        child("crashes::child_that_is_stopped_before_it_charges", CHILD_URL, &server.url()).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.ends_with("claimed")));
+
+    let recover = async || {
+        let call = engine.operation("charge").key("k").recover(async || Ok(None));
+        call.run(async |_| Ok::<_, Error>(())).await
+    };
+    let mut recovered = recover().await;
+    while recovered.as_ref().is_err_and(Error::is_retryable) {
+        tokio::time::sleep(POLL).await;
+        recovered = recover().await;
+    }
+    kill("CONT", child.id());
+    let rest: Vec<_> = lines.collect();
+    child.wait().unwrap();
+    assert_eq!(recovered, Ok(()));
+    assert_eq!(rest[0], "Err(LeaseLost)");
 }

@@ -115,7 +115,7 @@ impl Run {
         let _running = self.claim.instruments.running();
         let attempt = Attempt::new(Arc::clone(&self.claim));
         let mut loss = pin!(self.loss());
-        let mut waking = Waking::new(&self.claim, &self.claim.engine);
+        let mut waking = Waking::new(&self.claim);
         poll_fn(|cx| {
             let mut polled = Poll::Pending;
             let mut poll = |cx: &mut Context<'_>| {

@@ -1,52 +1,49 @@
-//! Checks with the store before a body resumes after a host suspension, because another call may have taken over.
+//! Checks with the store before a body resumes with an expired lease, because another call may have taken over.
+//!
+//! The renewer cannot do this. If the process was stopped or its host suspended, the body may be polled first.
 
+use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use crate::clock::{Instant, Moment};
-use crate::engine::Engine;
 use crate::engine::owned::OwnedClaim;
 
 /// Decides whether a body may be polled again.
 pub(crate) struct Waking<'a> {
     claim: &'a Arc<OwnedClaim>,
-    engine: &'a Engine,
-    /// The host's total suspension time as of the last check. `None` until the first poll, which needs no check because it
-    /// directly follows the claim.
-    known: Option<Duration>,
-    asking: Option<Pin<Box<dyn Future<Output = ()> + Send + 'a>>>,
+    /// The first poll needs no check, because it directly follows the claim.
+    is_first_poll: bool,
+    /// The last expiry that was checked.
+    checked: Option<Moment>,
+    check: Option<Pin<Box<dyn Future<Output = ()> + Send + 'a>>>,
 }
 
 impl<'a> Waking<'a> {
-    pub(crate) fn new(claim: &'a Arc<OwnedClaim>, engine: &'a Engine) -> Self {
-        Self { claim, engine, known: None, asking: None }
+    pub(crate) fn new(claim: &'a Arc<OwnedClaim>) -> Self {
+        Self { claim, is_first_poll: true, checked: None, check: None }
     }
 
     /// Resolves when the body may be polled. Returns whether the store was queried, in which case the caller must check
     /// for a lost lease.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        let lease = &self.claim.lease;
-        if self.asking.is_none() {
-            let Some(known) = &mut self.known else {
-                self.known = Some(lease.began().suspended);
-                return Poll::Ready(false);
-            };
-            if !self.claim.is_protected() || !lease.was_slept_through(known) {
-                return Poll::Ready(false);
-            }
+        if mem::take(&mut self.is_first_poll) || !self.claim.is_protected() {
+            return Poll::Ready(false);
         }
-        let asking = self.asking.get_or_insert_with(|| Box::pin(ask(self.claim, self.engine)));
-        ready!(asking.as_mut().poll(cx));
-        self.asking = None;
+        if self.check.is_none() && !self.claim.lease.has_newly_expired(&mut self.checked) {
+            return Poll::Ready(false);
+        }
+        let check = self.check.get_or_insert_with(|| Box::pin(check_claim(self.claim)));
+        ready!(check.as_mut().poll(cx));
+        self.check = None;
         Poll::Ready(true)
     }
 }
 
 /// Tries to renew the claim, up to four times within about one store timeout. If no renewal succeeds, the lease is marked as expired.
-async fn ask(claim: &OwnedClaim, engine: &Engine) {
-    let store = engine.store();
+async fn check_claim(claim: &OwnedClaim) {
+    let store = claim.engine.store();
     let limit = store.timeout() / 4;
     for _ in 0..4 {
         if claim.renew(store, Moment::now(), limit, true).await.is_some() {
@@ -63,6 +60,7 @@ async fn ask(claim: &OwnedClaim, engine: &Engine) {
 mod tests {
     use std::cell::Cell;
     use std::sync::atomic::{AtomicBool, Ordering};
+    use std::time::Duration;
 
     use tokio::time::{sleep, timeout};
 
@@ -71,8 +69,6 @@ mod tests {
     use crate::record::Fence;
     use crate::store::{RecordStore, StoreError};
     use crate::{Attempt, Call, Engine, Error, ErrorKind, Identity, Key, Loss, MemoryStore};
-
-    use super::*;
 
     /// Twice the default lease.
     const NIGHT: Duration = Duration::from_secs(60);

@@ -89,7 +89,10 @@ pub(super) fn notice(second: u64) {
 pub(crate) fn has_passed(moment: Instant) -> bool {
     let (start, began) = start();
     let at = moment.into_std().saturating_duration_since(start);
-    host(|host| boot_time().is_some_and(|now| now.saturating_sub(began) >= at + host.known()))
+    match boot_time() {
+        Some(now) => now.saturating_sub(began) >= at + host(Host::known),
+        None => Instant::now() >= moment,
+    }
 }
 
 /// A point in time from which leases are measured. Unlike `Instant`, it accounts for suspensions of the host.
