@@ -3,6 +3,7 @@
 pub(crate) mod attempt;
 pub(crate) mod caller;
 mod claim;
+pub(crate) mod detached;
 pub(crate) mod earlier;
 mod forget;
 mod locations;

@@ -6,10 +6,9 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 
-use tracing::Instrument as _;
-
+use crate::call::detached::spawn;
 use crate::call::run::Run;
-use crate::call::{Call, Operation, attempt};
+use crate::call::{Call, Operation};
 use crate::error::{Error, Failure};
 use crate::store::Transaction;
 
@@ -173,18 +172,7 @@ where
     R: Send + 'static,
     F: Future<Output = R> + Send + 'static,
 {
-    let result = spawn(call).await;
+    let result = spawn(site.name.into(), returns.is_error, call).await;
     caller.on_end();
     result.unwrap_or_else(|| returns.refuse(Error::new(site.name.into(), None, Failure::LeaseLost)))
-}
-
-/// Spawns `call` and propagates its panic. Yields `None` if the runtime shuts down first, which leaves the outcome unknown.
-pub(crate) fn spawn<F: Future<Output: Send> + Send + 'static>(call: F) -> impl Future<Output = Option<F::Output>> {
-    let task = tokio::spawn(attempt::enclosed(None, attempt::enclosing(), carried(call)).in_current_span());
-    async move {
-        match task.await {
-            Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
-            ended => ended.ok(),
-        }
-    }
 }

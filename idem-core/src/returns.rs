@@ -196,6 +196,7 @@ pub struct Returns<R, E> {
     encode: fn(&R, Codec, usize) -> Result<Encoded, &E>,
     decode: fn(Codec, &[u8]) -> Result<R, DecodeError>,
     of_error: fn(E) -> R,
+    pub(crate) is_error: fn(&R) -> bool,
     /// The classification of the operation's errors.
     pub errors: Errors<E>,
     /// Whether `errors` already accounts for `at_most_once`, as it does in idem-http. If so, an error that no predicate selects
@@ -213,6 +214,7 @@ pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
         encode: |reply, codec, max| reply.as_result().map(|value| value.encode(codec, max)),
         decode: |codec, payload| R::Value::decode(codec, payload).map(|value| R::from_result(Ok(value))),
         of_error: |error| R::from_result(Err(error)),
+        is_error: |reply| reply.as_result().is_err(),
         errors: Errors::new(),
         is_exhaustive: false,
     }
@@ -227,6 +229,7 @@ pub const fn returns_mapped<T: Keepable, E>(map_err: fn(Error) -> E) -> Returns<
         encode: |reply, codec, max| reply.as_ref().map(|value| value.encode(codec, max)),
         decode: |codec, payload| T::decode(codec, payload).map(Ok),
         of_error: Err,
+        is_error: Result::is_err,
         errors: Errors::new(),
         is_exhaustive: false,
     }

@@ -40,6 +40,7 @@ pub(crate) struct Warnings {
     pub(crate) unnamed: Once,
     pub(crate) overrides: [Once; 6],
     pub(crate) hung: Throttle,
+    pub(crate) unread_failure: Throttle,
 }
 
 #[derive(Clone)]

@@ -499,6 +499,7 @@ impl IdempotencyLayer {
                 unnamed: Once::new(),
                 overrides: [const { Once::new() }; 6],
                 hung: Throttle::default(),
+                unread_failure: Throttle::default(),
             }),
             policy: engine.policy(),
             storage: None,

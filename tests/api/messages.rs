@@ -149,3 +149,63 @@ async fn an_associated_function_without_a_name_is_reported_once_and_keeps_its_re
     assert!(matches!(warnings[..], [only] if only.contains("api::messages::send")), "{log}");
     assert_eq!(engine.operation("api::messages::send").key(&1).forget().await, Ok(true));
 }
+
+#[idempotent(name = "unread", key = order, engine = engine, skip(engine), detach)]
+async fn fails_if_odd(engine: Engine, order: u8) -> Result<(), Option<Error>> {
+    sleep(Duration::from_secs(2)).await;
+    if order % 2 == 1 { Err(None) } else { Ok(()) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn detached_calls_that_fail_without_a_caller_are_reported_once_a_minute() {
+    let (log, _logging) = Log::start();
+    let engine = Engine::in_memory();
+    let warnings = || log.text().matches("failed after its caller had left").count();
+    fails_if_odd(engine.clone(), 1).await.unwrap_err();
+    for (orders, expected) in [([2, 4], 0), ([3, 5], 1), ([7, 9], 2)] {
+        let calls = join_all(orders.map(|order| fails_if_odd(engine.clone(), order)));
+        timeout(Duration::from_secs(1), calls).await.unwrap_err();
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(warnings(), expected, "{}", log.text());
+    }
+}
+
+#[cfg(feature = "axum")]
+#[tokio::test(start_paused = true)]
+async fn requests_that_fail_without_a_client_are_reported_once_a_minute() {
+    use axum::http::StatusCode;
+    use tower::ServiceExt as _;
+
+    let (log, _logging) = Log::start();
+    let warnings = || log.text().matches("failed after its client had left").count();
+    let handler = async |status: String| {
+        sleep(Duration::from_secs(2)).await;
+        status.parse::<StatusCode>().unwrap()
+    };
+    let layer = idem::http::IdempotencyLayer::shared(&Engine::in_memory()).name("api");
+    let app = axum::Router::new().route("/", axum::routing::post(handler).route_layer(layer));
+    for (status, expected) in [(200, 0), (500, 1), (503, 2)] {
+        for key in 0..4 {
+            let request = axum::http::Request::post("/").header("idempotency-key", format!("{status}-{key:016}"));
+            let sending = app.clone().oneshot(request.body(status.to_string()).unwrap());
+            timeout(Duration::from_secs(1), sending).await.unwrap_err();
+        }
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(warnings(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_a_shutdown_refuses_are_reported_once_a_minute() {
+    let (log, _logging) = Log::start();
+    let engine = Engine::in_memory();
+    let warnings = || log.text().lines().filter(|line| line.contains("WARN") && line.contains("shut down")).count();
+    engine.shutdown(Duration::ZERO).await;
+    for expected in [1, 2] {
+        for key in 0..10 {
+            engine.operation("late").key(&key).run(async |_| Ok::<_, Error>(())).await.unwrap_err();
+        }
+        assert_eq!(warnings(), expected);
+        sleep(Duration::from_secs(60)).await;
+    }
+}

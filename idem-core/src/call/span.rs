@@ -174,6 +174,10 @@ impl CallSpan {
                 let store = error.location();
                 tracing::warn!(parent: &self.span, operation, outcome, store, cause, "{}", error.failure());
             }
+            // An HTTP request without a key is served even if the engine refuses to count it.
+            ErrorKind::ShutDown if self.has_identity() && self.instruments.shutdown_warning.is_due() => {
+                tracing::warn!(parent: &self.span, operation, outcome, "{}", error.failure());
+            }
             _ => tracing::debug!(parent: &self.span, operation, outcome, cause, "{}", error.failure()),
         }
         error

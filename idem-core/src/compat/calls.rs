@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::call::attempt::{Attempt, enclosed, enclosing};
+use crate::call::detached::spawn;
 use crate::call::run::Run;
 use crate::call::{Call, Judged, Recovering};
 use crate::error::{Error, Failure};
-use crate::macros::spawn;
 use crate::outcome::{Answered, Keepable, Outcome};
 use crate::record::Fence;
 use crate::returns::{CarriesIdem, Errors, Reply, Returns, returns};
@@ -176,6 +176,6 @@ where
     let attempt = run.begin();
     let name = attempt.identity().shared_name();
     let body = body(attempt);
-    let ended = spawn(async move { run.run(&returns, pin!(body)).await }).await;
+    let ended = spawn(name.clone(), returns.is_error, async move { run.run(&returns, pin!(body)).await }).await;
     ended.unwrap_or_else(|| returns.refuse(Error::new(name, None, Failure::LeaseLost)))
 }

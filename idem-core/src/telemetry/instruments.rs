@@ -43,6 +43,7 @@ pub(crate) struct Instruments {
     store: Arc<StoreTimes>,
     pub(crate) store_warning: Throttle,
     pub(crate) drop_warning: Throttle,
+    pub(crate) shutdown_warning: Throttle,
     pub(crate) impatience: Impatience,
     /// Ensures that idem warns only once if the operation's policy protects less than the engine's policy does.
     pub(crate) weak_policy: Once,
@@ -141,6 +142,7 @@ impl Instruments {
             store,
             store_warning: Throttle::default(),
             drop_warning: Throttle::default(),
+            shutdown_warning: Throttle::default(),
             impatience: Impatience::default(),
             weak_policy: Once::new(),
             operation,

@@ -81,10 +81,10 @@ async fn only_what_somebody_has_to_look_at_is_loud() {
     for quiet in ["executed", "failed", "retry"] {
         assert_eq!(severest(quiet).await, None, "{quiet}");
     }
-    for quiet in ["replayed", "conflict", "mismatch", "invalid_key", "exhausted", "shut_down", "config"] {
+    for quiet in ["replayed", "conflict", "mismatch", "invalid_key", "exhausted", "config"] {
         assert_eq!(severest(quiet).await, Some(Level::DEBUG), "{quiet}");
     }
-    for warned_of in ["takeover", "lost record", "lease_lost", "unprotected"] {
+    for warned_of in ["takeover", "lost record", "lease_lost", "unprotected", "shut_down"] {
         assert_eq!(severest(warned_of).await, Some(Level::WARN), "{warned_of}");
     }
     for wrong in

@@ -1,0 +1,55 @@
+//! Runs a call in its own task, and reports a failure that its caller no longer waits for.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use futures_util::FutureExt as _;
+use tracing::Instrument as _;
+
+use super::attempt::{enclosed, enclosing};
+use crate::engine::current::carried;
+use crate::telemetry::throttle::Throttle;
+
+/// Spawns `call` and propagates its panic. Yields `None` if the runtime shuts down first, which leaves the outcome
+/// unknown.
+pub(crate) fn spawn<R: Send + 'static>(
+    operation: Cow<'static, str>,
+    is_error: fn(&R) -> bool,
+    call: impl Future<Output = R> + Send + 'static,
+) -> impl Future<Output = Option<R>> {
+    let call = enclosed(None, enclosing(), carried(call)).map(move |result| {
+        let failed = is_error(&result).then_some(operation);
+        (result, UnreadFailure(failed))
+    });
+    let task = tokio::spawn(call.in_current_span());
+    async move {
+        match task.await {
+            Ok((result, mut failure)) => {
+                failure.0 = None;
+                Some(result)
+            }
+            Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
+            Err(_) => None,
+        }
+    }
+}
+
+/// Holds the operation's name if its call has failed, until the caller has the error. Dropping it before logs a warning.
+struct UnreadFailure(Option<Cow<'static, str>>);
+
+impl Drop for UnreadFailure {
+    fn drop(&mut self) {
+        static WARNINGS: Mutex<BTreeMap<Cow<'static, str>, Throttle>> = Mutex::new(BTreeMap::new());
+        let Some(operation) = self.0.take() else { return };
+        let mut warnings = WARNINGS.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = warnings.entry(operation.clone()).or_default().is_due();
+        drop(warnings);
+        if is_due {
+            tracing::warn!(
+                operation = &*operation,
+                "a detached call failed after its caller had left, so nobody received the error; idem does not retry it"
+            );
+        }
+    }
+}
