@@ -1,0 +1,46 @@
+//! The kinds of request that admission control tells apart.
+
+/// The order in which requests get slots. Renewals need none.
+///
+/// `Batch`, `Step` and `New` take turns in order of arrival, and differ only in what may refuse them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Priority {
+    /// The call holds a claim.
+    Owner,
+    /// A large result. These get only part of the slots.
+    Large,
+    /// A write that follows a failure. These have their own slots.
+    Retry,
+    /// An enclosing call holds a claim, or the call's lookups were admitted.
+    Begun,
+    /// An enclosing call holds a claim, but has made so many nested calls that they no longer go first.
+    Batch,
+    /// The enclosing calls hold no claim, so overload may refuse this one.
+    Step,
+    /// A shutdown refuses this one too.
+    New,
+}
+
+impl Priority {
+    pub(super) const COUNT: usize = Self::New as usize + 1;
+
+    /// Returns whether the request's call has yet to get its claim.
+    pub(super) fn precedes_claim(self) -> bool {
+        self >= Self::Begun
+    }
+
+    /// Returns whether the request waits behind those that arrived before it.
+    pub(super) fn waits_its_turn(self) -> bool {
+        self >= Self::Batch
+    }
+
+    /// Returns whether overload may refuse the request, because that wastes no work.
+    pub(super) fn is_refusable(self) -> bool {
+        self >= Self::Step
+    }
+
+    /// Returns the request's place in the order of service. Requests that wait their turn share the last place.
+    pub(super) fn rank(self) -> Self {
+        self.min(Self::Batch)
+    }
+}
