@@ -1,4 +1,4 @@
-//! Decides when so many of an operation's callers give up that its new calls are refused. Decision 0026 gives the reasons.
+//! Decides when so many of an operation's callers give up that its new calls are refused. See decision 0026.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -7,6 +7,18 @@ use crate::clock::Instant;
 
 /// The lowest score at which an operation's new calls are refused.
 const MIN_THRESHOLD: i64 = 24;
+/// This many waiting requests raise the threshold by one, so that a few callers cannot get a large batch refused.
+const WAITERS_PER_POINT: usize = 4;
+/// The score needs at least this many samples to reach the threshold, so that one mass cancellation refuses nothing.
+const MIN_SAMPLES: i64 = 3;
+const SAMPLES_PER_TIMEOUT: u32 = 20;
+/// The points for a caller that gives up, where a finished claim subtracts one.
+const GIVE_UP_POINTS: i64 = 2;
+/// The points for a caller that cancels its call after the claim. The calls that were queued with it are likely to be
+/// cancelled inside their bodies too.
+const CRASH_POINTS: i64 = 6;
+/// Refusals end after this many store timeouts without one.
+const REFUSAL_TIMEOUTS: u32 = 5;
 
 /// A counter of how often an operation's callers give up, relative to how many of its claims finish.
 ///
@@ -27,12 +39,11 @@ impl Impatience {
 
     /// Counts a caller that has stopped waiting for a call that `began` at the given time.
     ///
-    /// The caller counts only if the queue explains at least half of that time. Otherwise its body was too slow, and refusing
-    /// calls would not help. `cancels_work` means that it cancelled its call after the claim. That counts three times as
-    /// much, because the calls that were queued with it are likely to be cancelled inside their bodies too.
+    /// The caller counts only if the queue explains at least half of that time. Otherwise its body was too slow, and
+    /// refusing calls would not help. `cancels_work` means that it cancelled its call after the claim.
     pub(crate) fn on_give_up(&self, began: Instant, cancels_work: bool) {
         if began.elapsed() / 2 <= Duration::from_millis(self.queue_wait.load(Relaxed)) {
-            self.count.fetch_add(if cancels_work { 6 } else { 2 }, Relaxed);
+            self.count.fetch_add(if cancels_work { CRASH_POINTS } else { GIVE_UP_POINTS }, Relaxed);
         }
     }
 }
@@ -46,7 +57,8 @@ pub(crate) struct Pressure {
 }
 
 impl Pressure {
-    /// Moves `impatience` into the score if a sample is due. The shard has `waiting` requests, of which the first arrived at `oldest`.
+    /// Moves `impatience` into the score if a sample is due. The shard has `waiting` requests, of which the first
+    /// arrived at `oldest`.
     pub(crate) fn sample(
         &mut self,
         impatience: &Impatience,
@@ -55,22 +67,26 @@ impl Pressure {
         now: Instant,
         timeout: Duration,
     ) {
-        if self.next_sample <= Some(now) {
-            impatience.queue_wait.store((now - oldest).as_millis().try_into().unwrap_or(u64::MAX), Relaxed);
-            // The threshold grows with the queue, so that a few callers that give up cannot get a large batch refused.
-            let threshold = MIN_THRESHOLD + i64::try_from(waiting / 4).unwrap_or_default();
-            self.next_sample = Some(now + timeout / 20);
-            self.score = (self.score + impatience.count.swap(0, Relaxed).min(threshold / 3 + 1)).max(0);
-            self.refuses_until = self.refuses_until.max((self.score >= threshold).then_some(now));
+        if self.next_sample > Some(now) {
+            return;
+        }
+        self.next_sample = Some(now + timeout / SAMPLES_PER_TIMEOUT);
+        impatience.queue_wait.store((now - oldest).as_millis().try_into().unwrap_or(u64::MAX), Relaxed);
+        let threshold = MIN_THRESHOLD + i64::try_from(waiting / WAITERS_PER_POINT).unwrap_or_default();
+        let points = impatience.count.swap(0, Relaxed).min(threshold / MIN_SAMPLES + 1);
+        self.score = (self.score + points).max(0);
+        if self.score >= threshold {
+            self.refuses_until = self.refuses_until.max(Some(now));
         }
     }
 
-    /// Returns whether to refuse a new call. Refused callers have no chance to give up, so the score cannot show whether the
-    /// overload continues. Each refusal therefore extends the period of refusals to five store timeouts from now.
+    /// Returns whether to refuse a new call. Refused callers have no chance to give up, so the score cannot show
+    /// whether the overload continues. Each refusal therefore extends the period of refusals.
     pub(crate) fn refuses(&mut self, now: Instant, timeout: Duration) -> bool {
         let refuses = self.refuses_until >= Some(now);
         if refuses {
-            (self.score, self.refuses_until) = (0, Some(now + 5 * timeout));
+            self.score = 0;
+            self.refuses_until = Some(now + REFUSAL_TIMEOUTS * timeout);
         }
         refuses
     }

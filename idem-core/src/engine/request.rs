@@ -50,10 +50,25 @@ impl Admitted<'_> {
         limit: Duration,
         reply: Answer<'_, R>,
     ) -> Result<R, StoreError> {
-        match (Client::send(verb, sent, limit, self.instruments.store(), reply).await, &self.slot) {
-            (Err(error), Some(slot)) if error.is_outage() => Err(slot.on_failure(sent, error)),
-            (reply, slot) => reply.inspect(|_| slot.iter().for_each(|slot| slot.on_reply(sent))),
+        let reply = Client::send(verb, sent, limit, self.instruments.store(), reply).await;
+        let Some(slot) = &self.slot else { return reply };
+        match reply {
+            Ok(reply) => {
+                slot.on_reply(sent);
+                Ok(reply)
+            }
+            Err(error) if error.is_outage() => Err(slot.on_failure(sent, error)),
+            Err(error) => Err(error),
         }
+    }
+
+    /// Returns the error of a claim whose `first` try has no reply, and whose `latest` try has failed too.
+    ///
+    /// Only a reply can show what happened to the first try, so the error stays ambiguous. The latest try still decides
+    /// whether it is an outage if it has found another cause, or if the store has gone down after an overload.
+    fn combine(&self, first: StoreError, latest: StoreError) -> StoreError {
+        let has_gone_down = !first.is_outage() && self.slot.as_ref().is_some_and(Slot::is_disconnected);
+        if !latest.is_outage() || has_gone_down { StoreError::Ambiguous(latest.into()) } else { first }
     }
 }
 
@@ -66,25 +81,41 @@ impl Engine {
         instruments: &'a Arc<Instruments>,
         progress: &'a mut Progress<R::Reply>,
     ) -> impl Future<Output = Result<R::Reply, StoreError>> + use<'a, R> {
-        let (client, shard) = (self.store(), self.store().store().shard(identity));
+        let client = self.store();
+        let shard = client.store().shard(identity);
         let slot = self.0.admission.try_enter(shard, priority);
         if slot.is_some() || request.is_cached(client.store()) {
             *progress = Progress::Sent;
             return Either::Left(request.send(Admitted { client, instruments, slot }, limit));
         }
-        let (turn, has_left) = (self.0.admission.enqueue(shard, priority, instruments), Arc::<AtomicBool>::default());
-        let (engine, request, of, leaves) = (self.clone(), request.clone(), instruments.clone(), has_left.clone());
-        // In the caller's future, this would block the queue whenever that is not polled, as in a buffered stream.
+        let has_left = Arc::new(AtomicBool::new(false));
+        let task =
+            self.queue(request.clone(), (shard, priority, limit), Arc::clone(instruments), Arc::clone(&has_left));
+        Either::Right(Queued { task: Some(task), has_left, progress }.reply())
+    }
+
+    /// Queues `request`, and spawns the task that sends it. In the caller's future, it would block the queue whenever
+    /// that future is not polled, as in a buffered stream.
+    fn queue<R: Request>(
+        &self,
+        request: R,
+        (shard, priority, limit): (u64, Priority, Duration),
+        instruments: Arc<Instruments>,
+        has_left: Arc<AtomicBool>,
+    ) -> Task<R::Reply> {
+        let verdict = self.0.admission.enqueue(shard, priority, &instruments);
+        let engine = self.clone();
         let send = async move {
-            let slot = Some(turn.await.expect("the engine keeps each waiter until it has a verdict")?);
-            // Nobody sees the error of a cancelled request.
-            if (priority == Priority::New && engine.is_closed()) || leaves.swap(true, AcqRel) {
+            let slot = verdict.await.expect("the engine keeps each waiter until it has a verdict")?;
+            let is_shut_out = priority == Priority::New && engine.is_closed();
+            // The request may also have been cancelled, in which case nobody sees the error.
+            if is_shut_out || has_left.swap(true, AcqRel) {
                 return Err(Overloaded::ShutDown.into());
             }
-            Box::pin(request.send(Admitted { client: engine.store(), instruments: &of, slot }, limit)).await
+            let via = Admitted { client: engine.store(), instruments: &instruments, slot: Some(slot) };
+            Box::pin(request.send(via, limit)).await
         };
-        let queued = Queued { task: Some(tokio::spawn(send.in_current_span())), has_left, progress };
-        Either::Right(queued.reply())
+        tokio::spawn(send.in_current_span())
     }
 }
 
@@ -133,9 +164,10 @@ impl Request for Claim {
     type Reply = (Moment, ClaimReply);
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Self::Reply, StoreError> {
-        let (mut sent, max_wait) = (Instant::now(), via.client.timeout() * MAX_WAIT);
+        let mut sent = Instant::now();
+        let gives_up = sent + via.client.timeout() * MAX_WAIT;
         // Noted before the request, because the host may be suspended until the reply arrives.
-        let (mut began, gives_up) = (Moment::known(sent), sent + max_wait);
+        let mut began = Moment::known(sent);
         let mut until = sent + limit;
         let mut pause = FIRST_PAUSE;
         let mut missing: Option<StoreError> = None;
@@ -148,33 +180,32 @@ impl Request for Claim {
                 // Nothing was sent, and the store is making progress, so the claim waits for its turn there.
                 Err(error) if missing.is_none() && error.is_busy() && !error.is_outage() && sent < gives_up => {
                     sent = Instant::now();
-                    (began, until) = (Moment::known(sent), sent + 2 * wait);
+                    began = Moment::known(sent);
+                    until = sent + 2 * wait;
                     continue;
                 }
                 Err(error) if missing.is_none() && error.kind() == StoreErrorKind::Unavailable => return Err(error),
                 Err(error) => error,
             };
             if sent.elapsed() >= wait && is_runtime_backlogged() && sent < gives_up {
-                (has_timed_out, until) = (false, Instant::now() + limit);
+                has_timed_out = false;
+                until = Instant::now() + limit;
             } else if sent.elapsed() >= wait && !has_timed_out {
                 // A busy runtime may have noticed the timeout late, which must not cost the retry its time.
-                (has_timed_out, until) = (true, Instant::now() + wait);
+                has_timed_out = true;
+                until = Instant::now() + wait;
             }
-            // Once a reply is missing, only another reply can show what happened to that request.
-            let first = match missing.take() {
-                Some(_) if !error.is_outage() => StoreError::Ambiguous(error.into()),
-                // The earlier try looked like overload, but the store has gone down since.
-                Some(first) if !first.is_outage() && via.slot.as_ref().is_some_and(Slot::is_disconnected) => {
-                    StoreError::Ambiguous(error.into())
-                }
-                first => first.unwrap_or(error),
+            let error = match missing.take() {
+                Some(first) => via.combine(first, error),
+                None => error,
             };
             if Instant::now() + pause >= until {
-                return Err(first);
+                return Err(error);
             }
-            missing = Some(first);
+            missing = Some(error);
             tokio::time::sleep(rand::random_range(pause / 2..=pause)).await;
-            (pause, sent) = ((pause * 2).min(LONGEST_PAUSE), Instant::now());
+            pause = (pause * 2).min(LONGEST_PAUSE);
+            sent = Instant::now();
         }
     }
 
