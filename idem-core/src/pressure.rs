@@ -57,8 +57,12 @@ pub(crate) struct Pressure {
 }
 
 impl Pressure {
-    /// Moves `impatience` into the score if a sample is due. The shard has `waiting` requests, of which the first
-    /// arrived at `oldest`.
+    /// Returns whether it is time for the next sample.
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
+        self.next_sample <= Some(now)
+    }
+
+    /// Moves `impatience` into the score. The shard has `waiting` requests, of which the first arrived at `oldest`.
     pub(crate) fn sample(
         &mut self,
         impatience: &Impatience,
@@ -67,9 +71,6 @@ impl Pressure {
         now: Instant,
         timeout: Duration,
     ) {
-        if self.next_sample > Some(now) {
-            return;
-        }
         self.next_sample = Some(now + timeout / SAMPLES_PER_TIMEOUT);
         impatience.queue_wait.store((now - oldest).as_millis().try_into().unwrap_or(u64::MAX), Relaxed);
         let threshold = MIN_THRESHOLD + i64::try_from(waiting / WAITERS_PER_POINT).unwrap_or_default();

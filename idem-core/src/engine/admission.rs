@@ -101,7 +101,7 @@ impl Admission {
         let runtime = Handle::current().id();
         let mut shards = self.lock();
         let shard = self.shard(&mut shards, shard_id);
-        let oldest = shard.queues.oldest(|queue| queue.runtime == runtime);
+        let oldest = shard.queues.oldest_on(runtime);
         let is_long = oldest.is_some_and(|arrived| now - arrived > self.timeout / LONG_QUEUE_DIVISOR);
         if is_long && self.refuses(shard, priority, instruments, now) {
             drop(verdict.send(Err(Overloaded::Refused.into())));
@@ -115,9 +115,11 @@ impl Admission {
 
     /// Samples an operation's callers while the queue is long, and returns whether to refuse its request.
     fn refuses(&self, shard: &mut Shard, priority: Priority, instruments: &Instruments, now: Instant) -> bool {
-        let oldest = shard.queues.oldest(|_| true).unwrap_or(now);
         let pressure = shard.pressure.entry(instruments.operation().clone()).or_default();
-        pressure.sample(&instruments.impatience, shard.queues.waiting(), oldest, now, self.timeout);
+        if pressure.is_due(now) {
+            let oldest = shard.queues.oldest().unwrap_or(now);
+            pressure.sample(&instruments.impatience, shard.queues.waiting(), oldest, now, self.timeout);
+        }
         priority.is_refusable() && pressure.refuses(now, self.timeout)
     }
 

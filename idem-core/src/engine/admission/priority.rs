@@ -3,7 +3,7 @@
 /// The order in which requests get slots. Renewals need none.
 ///
 /// `Batch`, `Step` and `New` take turns in order of arrival, and differ only in what may refuse them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Priority {
     /// The call holds a claim.
     Owner,
@@ -22,7 +22,9 @@ pub(crate) enum Priority {
 }
 
 impl Priority {
-    pub(super) const COUNT: usize = Self::New as usize + 1;
+    pub(super) const ALL: [Self; 7] =
+        [Self::Owner, Self::Large, Self::Retry, Self::Begun, Self::Batch, Self::Step, Self::New];
+    pub(super) const COUNT: usize = Self::ALL.len();
 
     /// Returns whether the request's call has yet to get its claim.
     pub(super) fn precedes_claim(self) -> bool {

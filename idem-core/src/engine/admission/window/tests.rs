@@ -32,10 +32,11 @@ fn large_results_leave_room_for_claims_and_retries_have_their_own_slots() {
 
 #[test]
 fn the_window_grows_until_it_adds_the_target_delay() {
-    // The store serves 2,000 requests per timeout, so the baseline is 0.032 and a delay of 0.1 is 200 more requests.
-    let mut window = Window { baseline: 0.032, ..Window::default() };
+    // The store serves 2,000 requests per timeout, so a delay of 0.1 is 200 more requests.
+    let mut window = Window::default();
     saturate(&mut window, Priority::New, |in_flight| in_flight / 2000.0);
-    assert_size(&window, 264.0);
+    assert!(window.baseline < 0.05, "{window:?}");
+    assert_size(&window, 2000.0 * window.baseline + 200.0);
 }
 
 #[test]
