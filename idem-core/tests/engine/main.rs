@@ -27,3 +27,4 @@ mod renewer;
 mod states;
 mod traces;
 mod transaction;
+mod workloads;
