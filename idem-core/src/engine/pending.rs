@@ -93,6 +93,8 @@ impl Pending {
             // An earlier try of this claim may have been granted, although its reply was lost. If a duplicate then took it
             // for a crash, the unknown outcome has this claim's fencing token, and the claim must still be withdrawn.
             Ok((_, ClaimReply::Unknown { fence })) => *fence >= claim.proposed,
+            // A reply this late may be to a retry. The try that timed out can still arrive after the key is free again.
+            Ok((sent, ClaimReply::InFlight { .. })) => sent.at.elapsed() >= self.engine.store().timeout() / 2,
             Ok(_) => false,
             Err(error) => is_sent && error.kind() == StoreErrorKind::Ambiguous,
         };

@@ -25,6 +25,16 @@ fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
 }
 
+/// In these services, a claim reaches the store after a failed resend of its withdrawal, or after its own retry.
+#[test]
+fn late_claims_are_withdrawn_before_the_shutdown_ends() {
+    for seed in [1570, 1571] {
+        let service = Service::draw(seed);
+        let broken = checks::broken(&service, &run::simulate(&service));
+        assert!(broken.is_empty(), "{service}{}", broken.join("\n"));
+    }
+}
+
 #[test]
 fn ordinary_services_keep_their_guarantees() {
     let first = variable("PROPTEST_RNG_SEED", DEFAULT_FIRST_SEED);

@@ -56,6 +56,7 @@ pub(crate) enum Reply {
 }
 
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts about the write")]
 pub(super) struct State {
     kind: Kind,
     /// Whether the write must reach a durability level. A withdrawal is never confirmed, so there this says whether the
@@ -74,6 +75,8 @@ pub(super) struct State {
     pub(super) timeouts: u8,
     /// Whether the store has replied to the write.
     pub(super) has_reply: bool,
+    /// Whether the store has also replied to a resend of the write.
+    has_second_reply: bool,
     /// Whether the store holds the write, as far as is known.
     pub(super) is_recorded: bool,
     /// When confirmations started to report that the record no longer holds the write.
@@ -103,6 +106,7 @@ impl State {
             tries: 0,
             timeouts: 0,
             has_reply: false,
+            has_second_reply: false,
             is_recorded: false,
             changed_since: None,
         }
@@ -113,9 +117,9 @@ impl State {
     }
 
     /// Returns whether a shutdown waits for the next step. A withdrawal is resent throughout the lease, but a shutdown
-    /// waits only for the first resend, and only if the store has not seen the claim.
+    /// waits only for the reply to one resend, and only if the store has not seen the claim.
     pub(super) fn delays_shutdown(&self) -> bool {
-        !self.is_repeated_withdrawal() || (!self.is_recorded && self.tries <= 1)
+        !self.is_repeated_withdrawal() || !(self.is_recorded || self.has_second_reply)
     }
 }
 
@@ -134,6 +138,7 @@ pub(super) fn next(before: State, reply: Reply, now: Instant) -> State {
         Reply::TimedOut => state.timeouts = state.timeouts.saturating_add(1),
         _ => {}
     }
+    state.has_second_reply |= before.has_reply && matches!(reply, Reply::Accepted | Reply::Refused);
     if state.has_reply && !before.has_reply {
         state.tries = 0;
     }

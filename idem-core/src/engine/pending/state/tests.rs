@@ -52,6 +52,19 @@ fn finish((mut state, mut now): (State, Instant), reply: impl Fn(Step) -> Reply)
     (now, steps)
 }
 
+#[test]
+fn a_shutdown_waits_until_a_withdrawal_has_found_its_claim_or_missed_it_twice() {
+    let now = Instant::now();
+    let delays_shutdown = |replies: &[Reply]| {
+        let first = State::new(Kind::Withdrawal, true, now, now + LEASE, TTL);
+        replies.iter().fold(first, |state, reply| next(state, *reply, now)).delays_shutdown()
+    };
+    assert!(delays_shutdown(&[Reply::Failed, Reply::Refused]));
+    assert!(delays_shutdown(&[Reply::Refused, Reply::Failed, Reply::TimedOut]));
+    assert!(!delays_shutdown(&[Reply::Refused, Reply::Failed, Reply::Refused]));
+    assert!(!delays_shutdown(&[Reply::Accepted]));
+}
+
 proptest! {
     #[test]
     fn a_failure_never_ends_an_outcome_while_its_record_exists(state in first_state(), events in events()) {
