@@ -158,8 +158,8 @@ impl Kafka {
     /// Unless `config` sets them, `auto.offset.reset` is `earliest`, `fetch.queue.backoff.ms` is 10, `message.timeout.ms`
     /// is 30 seconds, and only the broker limits the size of a dead letter.
     ///
-    /// Unless `config` sets a codec, dead letters and their redriven copies are compressed with lz4. A record that is still too
-    /// large is tried with gzip and zstd, if your build of rdkafka has them.
+    /// Unless `config` sets a codec, dead letters and their redriven copies are not compressed. A record that the
+    /// broker rejects as too large is tried with gzip, lz4 and zstd, in that order, if your build of rdkafka has them.
     ///
     /// # Errors
     ///

@@ -1,6 +1,7 @@
 //! A private Apache Kafka cluster in `KRaft` mode.
 
 mod admin;
+mod segment;
 
 use std::env;
 use std::fs::{self, File};
@@ -19,6 +20,7 @@ use crate::wait::wait_until;
 
 const LOG: &str = "kafka.log";
 const CONFIG: &str = "server.properties";
+const FIRST_SEGMENT: &str = "00000000000000000000.log";
 const LIMIT: Duration = Duration::from_secs(300);
 const CLUSTER_ID: &str = "aWRlbS10ZXN0LWthZmthIQ";
 /// Favors a fast start and a small heap over throughput.
@@ -144,6 +146,12 @@ impl KafkaServer {
         permissions.iter().try_for_each(|permission| admin::allow(self.nodes[0].port, "User:idem", *permission))?;
         // A broker applies changes in order, and reports each just before it has applied it.
         (0..2).try_for_each(|_| self.create_topic(&format!("acl-{}", COUNT.fetch_add(1, Relaxed)), 1, &[]))
+    }
+
+    /// Returns the compression codec of each batch that the first node has stored in a partition's first segment.
+    pub fn batch_codecs(&self, topic: &str, partition: i32) -> Result<Vec<&'static str>, Error> {
+        let dir = self.nodes[0].dir.path().join(format!("data/{topic}-{partition}"));
+        Ok(segment::codecs(&fs::read(dir.join(FIRST_SEGMENT))?))
     }
 
     /// Returns the value for `bootstrap.servers`.

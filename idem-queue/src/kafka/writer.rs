@@ -14,11 +14,11 @@ use super::record::Record;
 use crate::error::QueueError;
 
 const CODEC: &str = "compression.codec";
-/// Every build of librdkafka can read and write this codec.
-const DEFAULT_CODEC: &str = "lz4";
-/// Tried if a record is too large with the default codec, since its original producer may have needed one of these. They are
-/// optional features of librdkafka.
-const STRONGER_CODECS: [&str; 2] = ["gzip", "zstd"];
+/// Tried in order if the broker rejects a record as too large, unless the user has chosen a codec.
+///
+/// The limit applies to a whole batch, so the record may fit uncompressed when it is sent alone. Otherwise, gzip comes
+/// first because some clients read no other codec. Only lz4 is in every build of librdkafka.
+const FALLBACK_CODECS: [&str; 4] = ["none", "gzip", "lz4", "zstd"];
 
 pub(super) struct Writer<C: ClientContext + 'static> {
     config: ClientConfig,
@@ -33,21 +33,21 @@ impl<C: ClientContext + 'static> Writer<C> {
             // Leave the size limit to the broker. A record that the client refuses to dead-letter blocks its partition.
             config.set("message.max.bytes", "1000000000");
         }
-        Ok(Self { publisher: publisher(&config, context, DEFAULT_CODEC)?, config, context: Arc::clone(context) })
+        Ok(Self { publisher: publisher(config.clone(), context)?, config, context: Arc::clone(context) })
     }
 
     /// Writes a record and waits for the confirmation.
     pub(super) async fn write(&self, topic: &str, record: &Record) -> Result<(), QueueError> {
         let records = slice::from_ref(record);
         let mut result = self.publisher.send(topic, records).await;
-        for codec in STRONGER_CODECS {
+        for codec in FALLBACK_CODECS {
             if has_code(&result, RDKafkaErrorCode::MessageSizeTooLarge)
                 && !has_codec(&self.config)
-                && let Ok(stronger) = publisher(&self.config, &self.context, codec)
+                && let Ok(fallback) = self.publisher_with(codec)
             {
-                result = stronger.send(topic, records).await;
+                result = fallback.send(topic, records).await;
                 // Dropping a producer blocks until its threads have exited.
-                drop(detach(move || drop(stronger)));
+                drop(detach(move || drop(fallback)));
             }
         }
         result.map_err(|error| error.about("topic", topic))
@@ -68,18 +68,19 @@ impl<C: ClientContext + 'static> Writer<C> {
         }
         results
     }
+
+    fn publisher_with(&self, codec: &str) -> Result<KafkaPublisher<Context<C>>, QueueError> {
+        let mut config = self.config.clone();
+        config.set(CODEC, codec);
+        publisher(config, &self.context)
+    }
 }
 
-/// Creates a publisher that uses `codec`, unless the user has chosen one.
 fn publisher<C: ClientContext + 'static>(
-    config: &ClientConfig,
+    config: ClientConfig,
     context: &Arc<C>,
-    codec: &str,
 ) -> Result<KafkaPublisher<Context<C>>, QueueError> {
-    let (mut config, context) = (config.clone(), Arc::clone(context));
-    if !has_codec(&config) {
-        config.set(CODEC, codec);
-    }
+    let context = Arc::clone(context);
     KafkaPublisher::replaceable(move || config.create_with_context(Context::new(&context)))
 }
 

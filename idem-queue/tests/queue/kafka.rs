@@ -6,6 +6,7 @@ mod access;
 mod apache;
 mod backlogs;
 mod blockage;
+mod codecs;
 mod faults;
 mod incidents;
 mod outages;
