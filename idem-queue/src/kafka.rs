@@ -109,8 +109,9 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 /// its lag reaches zero.
 ///
 /// Polling continues during slow handlers and retries, so neither exceeds `max.poll.interval.ms`. In addition to
-/// librdkafka's prefetch queue, the adapter buffers about 2 MiB for each partition, and up to 64 MiB more for all of them
-/// together. It pauses a partition that is stuck, or that has two seconds of work buffered.
+/// librdkafka's prefetch queue, the adapter buffers about 2 MiB for each partition, and up to 64 MiB more for all of
+/// them together. It pauses a partition that is stuck, or that has two seconds of work buffered. Paused partitions keep
+/// their records, which can add another 96 MiB.
 ///
 /// # Crashes
 ///

@@ -4,6 +4,9 @@
 //! paused only if it is stuck or has enough work buffered to cover that delay. A partition whose records are handled too
 //! quickly for that keeps fetching, into a memory reserve that all partitions share. When the reserve is used up, the poller
 //! stops reading, and librdkafka stops fetching once its own prefetch queue is full.
+//!
+//! A paused partition keeps its records, but they don't count toward the reserve. Otherwise, the poller would stop for
+//! a busy partition that has no room to buffer enough work for a pause, and the others would wait behind it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,6 +18,9 @@ use super::record::Record;
 /// The number of bytes that a partition may buffer without using the shared reserve.
 const OWN_BYTES: usize = 2 << 20;
 const RESERVE_BYTES: usize = 64 << 20;
+/// Once the paused partitions hold this much beyond their own shares, every partition is paused at its own share. This
+/// exceeds the reserve, so that one stuck partition does not slow down the others.
+const MAX_PAUSED_BYTES: usize = 96 << 20;
 /// A partition is paused when its buffered records would take this long to handle, and resumed at half of that time.
 const MAX_WORK: Duration = Duration::from_secs(2);
 /// A partition is stuck if its first record has not been acknowledged for this long.
@@ -53,9 +59,9 @@ impl Buffer {
     }
 
     /// Decides whether the partition must be paused, and returns the new state if it has changed.
-    pub(super) fn regulate(&mut self) -> Option<bool> {
+    pub(super) fn regulate(&mut self, is_crowded: bool) -> Option<bool> {
         let (bytes, work) = if self.is_paused { (OWN_BYTES / 2, MAX_WORK / 2) } else { (OWN_BYTES, MAX_WORK) };
-        let must_pause = self.bytes >= bytes && self.work() > work;
+        let must_pause = self.bytes >= bytes && (is_crowded || self.work() > work);
         (std::mem::replace(&mut self.is_paused, must_pause) != must_pause).then_some(must_pause)
     }
 
@@ -68,9 +74,18 @@ impl Buffer {
     }
 
     /// Returns whether the poller may read another record, which can belong to any partition that is not paused.
-    pub(super) fn have_room<'a>(buffers: impl Iterator<Item = &'a Self> + Clone) -> bool {
-        buffers.clone().all(|buffer| buffer.is_paused || buffer.bytes < OWN_BYTES)
-            || buffers.map(|buffer| buffer.bytes.saturating_sub(OWN_BYTES)).sum::<usize>() < RESERVE_BYTES
+    pub(super) fn have_room<'a>(buffers: impl Iterator<Item = &'a Self>) -> bool {
+        buffers.filter(|buffer| !buffer.is_paused).map(Self::excess).sum::<usize>() < RESERVE_BYTES
+    }
+
+    /// Returns whether the paused partitions hold so much memory that no partition may use the reserve.
+    pub(super) fn are_crowded<'a>(buffers: impl Iterator<Item = &'a Self>) -> bool {
+        buffers.filter(|buffer| buffer.is_paused).map(Self::excess).sum::<usize>() >= MAX_PAUSED_BYTES
+    }
+
+    /// Returns the number of bytes beyond the partition's own share.
+    fn excess(&self) -> usize {
+        self.bytes.saturating_sub(OWN_BYTES)
     }
 }
 
@@ -86,7 +101,7 @@ mod tests {
         let (record, before) = (Record::from_message(&Message::new(vec![0; 1 << 20])), buffer.records.len());
         while Buffer::have_room([&*buffer, other].into_iter()) {
             buffer.push(0, record.clone());
-            assert_eq!(buffer.regulate(), None);
+            assert_eq!(buffer.regulate(false), None);
         }
         buffer.records.len() - before
     }
@@ -103,12 +118,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stuck_partition_is_paused_so_that_the_others_continue_within_their_own_share() {
+    async fn a_stuck_partition_is_paused_and_leaves_the_reserve_to_the_others() {
         let (mut stuck, mut other) = (Buffer::default(), Buffer::default());
         fill(&mut stuck, &other);
         advance(STUCK_AFTER).await;
-        assert_eq!(stuck.regulate(), Some(true));
-        assert_eq!(fill(&mut other, &stuck), 2);
+        assert_eq!(stuck.regulate(false), Some(true));
+        assert_eq!(fill(&mut other, &stuck), 66);
+        assert!(!Buffer::are_crowded([&stuck, &other].into_iter()));
     }
 
     #[tokio::test(start_paused = true)]
@@ -118,7 +134,7 @@ mod tests {
         while buffer.front().is_some() {
             advance(Duration::from_millis(200)).await;
             buffer.pop();
-            changes.extend(buffer.regulate().map(|is_paused| (is_paused, buffer.records.len())));
+            changes.extend(buffer.regulate(false).map(|is_paused| (is_paused, buffer.records.len())));
         }
         assert!(matches!(changes[..], [(true, 55..), (false, 5)]), "{changes:?}");
     }

@@ -121,12 +121,22 @@ impl Partitions {
 
     /// Returns the partitions that must now be paused (`true`) or resumed (`false`).
     pub(super) fn regulate(&mut self) -> Vec<(PartitionId, bool)> {
-        let changes = self.assigned.iter_mut().filter_map(|(id, partition)| Some((partition.buffer.regulate()?, id)));
-        changes.map(|(must_pause, id)| (id.clone(), must_pause)).collect()
+        let is_crowded = Buffer::are_crowded(self.buffers());
+        let mut changes = Vec::new();
+        for (id, partition) in &mut self.assigned {
+            if let Some(must_pause) = partition.buffer.regulate(is_crowded) {
+                changes.push((id.clone(), must_pause));
+            }
+        }
+        changes
     }
 
     pub(super) fn have_room(&self) -> bool {
-        Buffer::have_room(self.assigned.values().map(|partition| &partition.buffer))
+        Buffer::have_room(self.buffers())
+    }
+
+    fn buffers(&self) -> impl Iterator<Item = &Buffer> {
+        self.assigned.values().map(|partition| &partition.buffer)
     }
 
     /// Returns whether every record that the partition has received is acknowledged.
@@ -228,6 +238,25 @@ mod tests {
 
     fn record(bytes: usize) -> Record {
         Record::from_message(&Message::new(vec![0; bytes]))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn memory_is_bounded_when_partitions_get_stuck_one_after_another() {
+        let mut partitions = Partitions::default();
+        let mebibyte = record(1 << 20);
+        let mut buffered = Vec::new();
+        for index in 0..5 {
+            let mut count = 0;
+            while partitions.have_room() && partitions.regulate().is_empty() {
+                partitions.push(PartitionId::new("q", index), count, mebibyte.clone());
+                count += 1;
+            }
+            buffered.push(count);
+            tokio::time::advance(Duration::from_secs(1)).await;
+            partitions.regulate();
+            assert!(partitions.have_room());
+        }
+        assert_eq!(buffered, [66, 66, 2, 2, 2]);
     }
 
     #[test]

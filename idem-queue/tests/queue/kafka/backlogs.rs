@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use idem_queue::{Consumer, Kafka, KafkaPublisher, Message, Publisher, Rules, Source, json};
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::producer::{FutureProducer, Producer};
+use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use tokio::time::{Instant, sleep};
 
 use super::apache::{Apache, EAGER, PROTOCOLS, SERVER};
@@ -68,6 +68,50 @@ async fn a_stuck_partition_is_paused_and_continues_afterwards() {
         handled.get() == 300
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_quiet_partition_does_not_wait_for_a_busy_one_while_a_third_is_stuck() {
+    const STUCK: u8 = 0;
+    const BUSY: u8 = 1;
+    const QUIET: u8 = 2;
+    const BUSY_RECORDS: usize = 600;
+    let broker = Apache::with(EAGER).impatient();
+    let producer: FutureProducer = broker.config.clone().set("compression.codec", "lz4").create().unwrap();
+    // The records compress so well that one fetch returns all of them.
+    let fill = async |partition: u8, count: usize| {
+        let payload = vec![partition; 100_000];
+        let record = || FutureRecord::<(), _>::to(&broker.topic).partition(partition.into()).payload(&payload);
+        try_join_all((0..count).map(|_| producer.send(record(), ms(120_000)))).await.unwrap();
+    };
+    fill(STUCK, 800).await;
+    let pauses = Arc::new(AtomicU64::new(0));
+    let mut config = broker.config.clone();
+    config.set("debug", "topic").set_log_level(RDKafkaLogLevel::Debug);
+    let mut source = Kafka::with_context(&config, &broker.topic, Pauses(Arc::clone(&pauses))).unwrap();
+    source.start(1).await.unwrap();
+    let _unsettled = next(&source).await;
+    until(async || pauses.load(Relaxed) > 0).await;
+
+    let producing = async {
+        fill(BUSY, BUSY_RECORDS).await;
+        fill(QUIET, 1).await;
+    };
+    let consuming = async {
+        let mut handled = 0;
+        loop {
+            let delivery = next(&source).await;
+            if delivery.message.payload[0] == QUIET {
+                return handled;
+            }
+            // At this pace, a partition's own share of the buffer is too little work to justify a pause.
+            sleep(ms(50)).await;
+            source.ack(&delivery).await.unwrap();
+            handled += 1;
+        }
+    };
+    let ((), handled) = tokio::join!(producing, consuming);
+    assert!(handled < BUSY_RECORDS / 2, "the quiet partition waited for {handled} records");
 }
 
 #[tokio::test]
