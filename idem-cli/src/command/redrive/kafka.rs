@@ -2,6 +2,8 @@
 
 #[cfg(feature = "kafka")]
 mod client;
+#[cfg(feature = "kafka")]
+mod properties;
 
 use std::path::PathBuf;
 

@@ -108,6 +108,52 @@ async fn a_properties_file_logs_in_and_an_unchecked_topic_needs_consent() {
     shell.prints(0, command, "Moved 1");
 }
 
+/// Returns the error for a properties file, after checking that it quotes no password.
+fn rejection(properties: &str) -> String {
+    let shell = Shell::new("");
+    shell.write("client.properties", properties);
+    let text = shell.exits(2, "idem redrive kafka q --group g --broker broker.invalid --config client.properties");
+    assert!(!text.contains("hunter2"), "{text}");
+    text
+}
+
+#[test]
+fn java_settings_are_rejected_with_the_names_of_their_librdkafka_equivalents() {
+    let jaas = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \\\n  \
+                username=\"idem\" \\\n  password=\"hunter2\";\n";
+    let trust_store = "ssl.truststore.location=C:\\\\kafka\\\\trust.jks\nssl.truststore.password=hunter2\n";
+    let login = ["sasl.username", "sasl.password"];
+    for (properties, expected) in [
+        (jaas, &login[..]),
+        ("sasl.jaas.config = \\\n  PlainLoginModule required \\\n  password='hunter2';", &login),
+        ("sasl.jaas.config: PlainLoginModule required password=hunter2;", &login),
+        ("sasl.jaas.config PlainLoginModule required password=hunter2;", &login),
+        (trust_store, &["ssl.ca.location"]),
+        ("ssl.keystore.type=JKS\nssl.keystore.password=hunter2", &["ssl.certificate.location", "ssl.key.location"]),
+        (&format!("{jaas}{trust_store}"), &["sasl.username", "ssl.ca.location"]),
+    ] {
+        for newline in ["\n", "\r\n", "\r"] {
+            let text = rejection(&format!("\u{feff}security.protocol=SASL_SSL\n{properties}").replace('\n', newline));
+            assert!(expected.iter().all(|name| text.contains(name)), "{properties}: {text}");
+        }
+    }
+}
+
+#[test]
+fn a_line_that_may_be_part_of_a_password_is_identified_only_by_its_number() {
+    for (properties, expected) in [
+        ("sasl.password=abc\\\n  hunter2==", "line 2 continues"),
+        ("sasl.password=abc\\\n  jwt.hunter2=", "line 2 continues"),
+        ("sasl.password=abc\\\n  hunter2", "line 2 continues"),
+        ("sasl.password=\nhunter2==", "line 2 is not"),
+        // A backslash at the end of a password is not a continuation, and a comment is not a setting.
+        ("sasl.password=hunter2\\\nacks=1\n# sasl.jaas.config=", "`acks` must be `all`"),
+    ] {
+        let text = rejection(properties);
+        assert!(text.contains(expected), "{properties}: {text}");
+    }
+}
+
 #[tokio::test]
 async fn an_interrupted_redrive_continues_without_duplicates() {
     let (command, shell) = (create("large", "delete") + " --yes", Shell::new(""));

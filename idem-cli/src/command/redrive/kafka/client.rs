@@ -6,25 +6,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{ClientConfig, ClientContext};
 
+use super::properties;
 use crate::error::{Error, Exit};
 use crate::input;
 
 /// Reads the properties file. The other two arguments take precedence over it.
 pub(super) fn config(file: Option<&Path>, servers: Option<&str>, group: Option<&str>) -> Result<ClientConfig, Error> {
     let text = file.map(|path| input::decode("--config", input::file("--config", path)?)).transpose()?;
-    let mut config = ClientConfig::new();
-    for (number, line) in (1..).zip(text.unwrap_or_default().lines().map(str::trim)) {
-        if line.is_empty() || line.starts_with(['#', '!']) {
-            continue;
-        }
-        // The line may be part of a password, so the error does not quote it.
-        let is_name =
-            |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "._".contains(c));
-        let Some((name, value)) = line.split_once('=').filter(|(name, _)| is_name(name.trim())) else {
-            return Err(Exit::Usage.because(format!("--config: line {number} is not of the form name=value")));
-        };
-        config.set(name.trim(), value.trim());
-    }
+    let mut config = properties::parse(&text.unwrap_or_default())?;
     if let Some(servers) = servers {
         config.remove("metadata.broker.list").set("bootstrap.servers", servers);
     }
