@@ -209,6 +209,8 @@ impl RabbitMq {
     ///
     /// AMQP cannot browse a queue, and a requeue counts toward the delivery limit. The dead letters that stay are therefore
     /// replaced with copies in the same order. Even a dry run publishes, and waits for the end of a resource alarm.
+    /// To keep that order, a redrive that has replaced one dead letter also replaces those beyond its limit. To stop at
+    /// the limit instead, return `Break` from [`Redrive::on_progress`].
     ///
     /// An error or an exit of the process can duplicate a message, even in a dry run, but cannot lose one. If the future is
     /// dropped, the current dead letter is settled in the background. If a redrive ends early, the dead letters that it has

@@ -75,17 +75,28 @@ async fn recover_from_a_bad_deploy(mut source: impl Source, shell: &Shell, comma
 }
 
 /// Sends SIGINT to a command once it is under way, and returns how many messages it says it has moved.
-async fn interrupt(shell: &Shell, command: &str, mut is_under_way: impl AsyncFnMut() -> bool) -> usize {
+async fn interrupt(shell: &Shell, command: &str, is_under_way: impl AsyncFnMut() -> bool) -> usize {
+    signal(shell, &format!("exec {command}"), "INT", 1, is_under_way).await
+}
+
+/// Sends a signal to a command once it is under way, checks its exit code, and returns how many messages it has moved.
+async fn signal(
+    shell: &Shell,
+    command: &str,
+    name: &str,
+    code: i32,
+    mut is_under_way: impl AsyncFnMut() -> bool,
+) -> usize {
     let mut child =
-        shell.command(&format!("exec {command} --json")).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        shell.command(&format!("{command} --json")).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     while !is_under_way().await {
         assert!(child.try_wait().unwrap().is_none(), "{command}");
         sleep(Duration::from_millis(5)).await;
     }
-    assert!(Command::new("sh").args(["-c", &format!("kill -INT {}", child.id())]).status().unwrap().success());
+    assert!(Command::new("sh").args(["-c", &format!("kill -{name} {}", child.id())]).status().unwrap().success());
     let mut printed = String::new();
     child.stdout.take().unwrap().read_to_string(&mut printed).unwrap();
-    assert_eq!(child.wait().unwrap().code(), Some(1), "{printed}");
+    assert_eq!(child.wait().unwrap().code(), Some(code), "{printed}");
     serde_json::from_str::<serde_json::Value>(&printed).unwrap()["moved"].as_u64().unwrap().try_into().unwrap()
 }
 

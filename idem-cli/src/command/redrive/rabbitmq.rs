@@ -7,7 +7,7 @@ use crate::output::Output;
 /// Redrive a RabbitMQ queue
 ///
 /// The default report gives only the number of dead letters, because AMQP cannot browse a queue. A redrive replaces the
-/// dead letters that it skips with copies.
+/// dead letters that it skips with copies at the end of the queue, so stopping at --limit changes their order.
 #[derive(clap::Args)]
 pub(super) struct Args {
     /// The queue that the consumers read, without `.dead`

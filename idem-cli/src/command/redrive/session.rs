@@ -66,11 +66,15 @@ impl<'a> Session<'a> {
     ) -> Result<RedriveReport, Error> {
         let (sender, mut counts) = watch::channel((0, 0));
         let (is_interrupted, progress) = (Arc::clone(&self.is_interrupted), sender.clone());
+        let limit = self.options.limit;
         let redrive = self.options.redrive().dry_run(!moves).on_progress(move |report| {
-            progress.send_replace((report.total_selected(), report::total(report)));
-            if is_interrupted.load(Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            let selected = report.total_selected();
+            progress.send_replace((selected, report::total(report) - selected));
+            // Unless it is stopped, a RabbitMQ redrive goes on to copy the rest of the queue, to preserve its order.
+            let must_stop = limit == Some(selected) || is_interrupted.load(Relaxed);
+            if must_stop { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        let style = ProgressStyle::with_template("{spinner} {msg} in {elapsed}")?;
+        let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})")?;
         let bar = ProgressBar::new_spinner().with_style(style).with_finish(ProgressFinish::AndClear);
         let (mut running, mut signals) = (pin!(run(redrive)), signals()?);
         let (mut notes, mut heard_at) = (interval_at(Instant::now() + NOTE_INTERVAL, NOTE_INTERVAL), Instant::now());
@@ -81,8 +85,10 @@ impl<'a> Session<'a> {
                     changed.map_err(|_| self.silence())??;
                     heard_at = Instant::now();
                     bar.set_message(match *counts.borrow() {
-                        (_, 0) => "reading the dead letters".to_owned(),
-                        (selected, total) => format!("selected {selected} of {total} dead letters"),
+                        (0, 0) => "reading the dead letters".to_owned(),
+                        (selected, skipped) => {
+                            format!("selected {} and skipped {skipped} so far", report::dead_letters(selected))
+                        }
                     });
                 }
                 _ = notes.tick(), if bar.is_hidden() && !bar.message().is_empty() => out.remark(&bar.message()),
@@ -120,7 +126,8 @@ fn signals() -> io::Result<mpsc::UnboundedReceiver<()>> {
     #[cfg(unix)]
     let streams = {
         use tokio::signal::unix::{SignalKind, signal};
-        [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal)
+        let hangup = (!is_hangup_ignored()).then(SignalKind::hangup);
+        [SignalKind::interrupt(), SignalKind::terminate()].into_iter().chain(hangup).map(signal)
     };
     #[cfg(windows)]
     let streams = [tokio::signal::windows::ctrl_c()];
@@ -129,4 +136,19 @@ fn signals() -> io::Result<mpsc::UnboundedReceiver<()>> {
         tokio::spawn(async move { while stream.recv().await.is_some() && sender.send(()).is_ok() {} });
     }
     Ok(received)
+}
+
+/// Returns whether the process was started with SIGHUP ignored, as `nohup` does. A handler would undo that.
+#[cfg(unix)]
+fn is_hangup_ignored() -> bool {
+    use std::io::IsTerminal as _;
+
+    const SIGHUP_BIT: u128 = 1;
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    match mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()) {
+        Some(ignored) => ignored & SIGHUP_BIT != 0,
+        // Other systems reveal this only to unsafe code, but `nohup` also redirects the output away from a terminal.
+        None => !io::stdout().is_terminal() && !io::stderr().is_terminal(),
+    }
 }

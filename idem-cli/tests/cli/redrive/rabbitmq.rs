@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use idem::queue::{Publisher, RabbitMq, RabbitMqPublisher};
+use lapin::options::BasicGetOptions;
 use lapin::{Connection, ConnectionProperties};
 use test_support::{Direction, Proxy, RabbitMqServer};
 
@@ -65,4 +66,20 @@ async fn the_default_report_publishes_nothing_and_interruptions_duplicate_nothin
         moved += interrupt(&shell, &format!("{command} {flag}"), async || sent() > before + handshake + 1000).await;
     }
     assert_eq!((moved > 0, source.count_dead_letters().await.unwrap()), (true, 500 - moved));
+}
+
+#[tokio::test]
+async fn the_dead_letters_beyond_the_limit_are_not_read_even_after_one_was_skipped() {
+    let (connection, _source, publisher) = open("limit").await;
+    let shell = Shell::new("");
+    let command = format!("idem redrive rabbitmq limit --newer-than any --limit 2 --broker {}", SERVER.url());
+    let channel = connection.create_channel().await.unwrap();
+    let take = async || channel.basic_get("limit.dead".into(), BasicGetOptions { no_ack: true }).await.unwrap();
+    for flag in ["--yes", "--by-reason"] {
+        publisher.publish("limit.dead", &[letters(1, "mismatch"), letters(10, "crashed")].concat()).await.unwrap();
+        assert_eq!(shell.json(&format!("{command} {flag}"))[0]["selected"]["crashed"], 2);
+        // A dead letter that was read and not moved is now at the end of the queue.
+        assert_eq!(take().await.unwrap().data, b"2", "{flag}");
+        while take().await.is_some() {}
+    }
 }
