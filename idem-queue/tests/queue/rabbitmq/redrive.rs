@@ -166,3 +166,19 @@ async fn an_unknown_age_stays_unknown() {
     source.dead_letter(&next(&source).await, &Reason::unparsable("")).await.unwrap();
     assert_eq!(broker.redrive_with(Redrive::new()).await.too_old, [("unparsable", 1)].into());
 }
+
+#[tokio::test]
+async fn a_length_limited_queue_drops_redriven_messages_unless_it_has_the_setting_from_the_runbook() {
+    assert!(include_str!("../../../../dashboards/runbook.md").contains("`overflow: reject-publish`"));
+    let broker = Rabbit::start().await;
+    let redrive = Redrive::new().reasons(["mismatch"]).newer_than(Duration::MAX);
+    for (overflow, is_reported, remaining) in [("drop-head", false, 0), ("reject-publish", true, 3)] {
+        broker.delete("").await;
+        let limited = table([("x-max-length", AMQPValue::LongInt(2)), ("x-overflow", text(overflow))]);
+        broker.declare_classic("", limited).await;
+        broker.fill_dead_queue(FieldTable::default(), 5).await;
+        let result = broker.open("").await.redrive_with(redrive.clone()).await;
+        assert_eq!(result.is_err(), is_reported, "{overflow}");
+        until(async || broker.ready("").await == 2 && broker.ready(".dead").await == remaining).await;
+    }
+}
