@@ -4,14 +4,13 @@ use super::claim::{Claiming, Prepared};
 use super::locations::{Locations, Parts};
 use super::span::{self, CallSpan};
 use super::{Arguments, Call, attempt, transaction};
-use crate::clock;
 use crate::engine::Engine;
 use crate::error::{Error, Failure};
 use crate::identity::Identity;
 use crate::key::{InvalidKey, Key};
 use crate::policy::{ConfigError, Policy, millis};
 use crate::protocol::{Claim, OnCrash};
-use crate::record::Token;
+use crate::record::{Fence, Token};
 
 impl Call {
     pub(super) fn check(mut self, may_be_unknown: bool, in_tx: bool) -> Result<Box<Claiming>, Error> {
@@ -41,7 +40,8 @@ impl Call {
             identity: Identity::new(self.operation.name, scope.as_ref(), &key),
             fingerprint: fingerprint.map_err(Failure::InvalidArguments)?,
             token: Token::random(),
-            proposed: clock::proposed_fence(),
+            // Each try proposes its own fencing token.
+            proposed: Fence::new(0),
             lease: millis(policy.lease),
             ttl: policy.unfinished_ttl(may_be_unknown || policy.on_crash != OnCrash::Rerun),
             on_crash: policy.on_crash,

@@ -1,6 +1,6 @@
 //! Records the body's outcome: stores a result or final error, and otherwise releases the claim.
 
-use std::future::Future;
+use std::future::{Future, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -88,11 +88,12 @@ impl Run {
 
     /// Stores a result. Fails if another call has taken over, or if the policy requires a write that did not succeed.
     fn complete(&mut self, ending: Ending, encoded: Encoded) -> Boxed<'_, Result<Stored, Error>> {
+        if self.claim.lease.loss() == Some(Loss::Lost) {
+            return Box::pin(ready(Err(self.lost(Loss::Lost))));
+        }
+        let kept = self.kept(encoded);
         Box::pin(async move {
-            if self.claim.lease.loss() == Some(Loss::Lost) {
-                return Err(self.lost(Loss::Lost));
-            }
-            let (claim, kept) = (Arc::clone(&self.claim), self.kept(encoded));
+            let claim = Arc::clone(&self.claim);
             let reply = match self.send(Write::Complete { claim, ending, kept: kept.clone(), is_retry: false }).await {
                 Ok(Reply::Accepted) => self.span.inside(pin!(self.pending.confirm())).await,
                 Ok(Reply::Superseded) => return Err(self.lost(Loss::Lost)),

@@ -196,7 +196,7 @@ impl Slot {
     /// Notes the reply to a request that was `sent` at the given time.
     pub(super) fn on_reply(&self, sent: Instant) {
         let now = Instant::now();
-        let latency = (now - sent).div_duration_f32(self.admission.timeout);
+        let latency = (now - sent).as_secs_f32() / self.admission.timeout.as_secs_f32();
         let mut shards = self.admission.lock();
         let shard = self.admission.shard(&mut shards, self.shard_id);
         shard.health.on_reply(latency, shard.window.load(), now);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::AcqRel};
 use std::time::Duration;
 
-use futures_util::future::Either;
+use futures_util::future::{Either, FutureExt as _};
 use tokio::task::JoinHandle;
 use tracing::Instrument as _;
 
@@ -43,14 +43,18 @@ pub(crate) struct Admitted<'a> {
 
 impl Admitted<'_> {
     /// Waits up to `limit` for the reply to one try, which is `sent` now.
-    pub(super) async fn reply<R>(
+    pub(super) fn reply<R>(
         &self,
         verb: &'static str,
         sent: Instant,
         limit: Duration,
         reply: Answer<'_, R>,
-    ) -> Result<R, StoreError> {
-        let reply = Client::send(verb, sent, limit, self.instruments.store(), reply).await;
+    ) -> impl Future<Output = Result<R, StoreError>> {
+        Client::send(verb, sent, limit, self.instruments.store(), reply).map(move |reply| self.report(sent, reply))
+    }
+
+    /// Reports the end of a try to admission control, which may find that its error is due to overload.
+    fn report<R>(&self, sent: Instant, reply: Result<R, StoreError>) -> Result<R, StoreError> {
         let Some(slot) = &self.slot else { return reply };
         match reply {
             Ok(reply) => {

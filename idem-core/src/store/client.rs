@@ -3,6 +3,8 @@
 use std::future::Future;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+
 use crate::clock::Instant;
 use crate::telemetry::instruments::{Instruments, StoreTimes};
 
@@ -55,7 +57,6 @@ impl Client {
 
     /// Waits up to `limit` for a reply, and records its latency. The caller passes the current time as `sent`, because
     /// reading the clock again would be a significant part of the cost of an in-memory call.
-    #[expect(clippy::manual_async_fn, reason = "the future of an async function would hold its arguments twice")]
     pub(crate) fn send<R>(
         verb: &'static str,
         sent: Instant,
@@ -63,11 +64,10 @@ impl Client {
         times: &StoreTimes,
         answer: impl Future<Output = Result<R, StoreError>>,
     ) -> impl Future<Output = Result<R, StoreError>> {
-        async move {
-            let answer = tokio::time::timeout_at(sent + limit, answer).await;
+        tokio::time::timeout_at(sent + limit, answer).map(move |answer| {
             times.took(verb, sent.elapsed());
             answer.unwrap_or_else(|elapsed| Err(StoreError::Ambiguous(elapsed.into())))
-        }
+        })
     }
 }
 
