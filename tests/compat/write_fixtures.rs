@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use compat::fixture::{Fixture, Server};
 use compat::states::{self, Failure};
-use compat::{actix, detached, discarded, downstream, options, payments, redrive, webhooks};
+use compat::{actix, detached, discarded, downstream, options, payments, provider_keys, redrive, tombstones, webhooks};
 use idem::call::Key;
 use idem::store::Store;
 use idem::store::protocol::{AmendReply, Expected, InspectReply};
@@ -155,6 +155,15 @@ async fn play<S: Store>(server: &impl Server, store: impl Fn() -> S, cases: Vec<
     fixtures
 }
 
+async fn play_tombstones<S: Store>(server: &impl Server, store: impl Fn() -> S) -> Vec<Fixture> {
+    let engine = engine(store(), Codec::Json);
+    let mut fixtures = play(server, store, tombstones::histories()).await;
+    for fixture in &mut fixtures {
+        fixture.expected = tombstones::probe(server, &engine, &fixture.case, &fixture.records).await;
+    }
+    fixtures
+}
+
 /// Makes `calls` twice: once to write their records, and once to observe the duplicates.
 async fn record(server: &impl Server, case: &str, calls: impl AsyncFn() -> Vec<String>) -> Fixture {
     server.load(&[]).await;
@@ -206,6 +215,8 @@ async fn main() {
     save(&out, "detached.jsonl", &[record(&redis, "detached", calls).await]);
     let engines = from_fn(|_| crate::engine(store(), Codec::Json));
     save(&out, "payments.jsonl", &payments::write(&redis, &engines).await);
+    save(&out, "provider-keys.jsonl", &provider_keys::write(&redis, &crate::engine(store(), Codec::Json)).await);
+    save(&out, "tombstones.jsonl", &play_tombstones(&redis, store).await);
 
     let write = |name: &str, text: &str| std::fs::write(out.join(name), text).expect("a writable directory");
     write("downstream.txt", &downstream::derive_all().await);
@@ -226,6 +237,8 @@ async fn main() {
     save(&out, "postgres-discarded.jsonl", &[record(&pool, "discarded", calls).await]);
     let engines = from_fn(|_| crate::engine(store(), Codec::Json));
     save(&out, "postgres-payments.jsonl", &payments::write(&pool, &engines).await);
+    save(&out, "postgres-provider-keys.jsonl", &provider_keys::write(&pool, &on_postgres).await);
+    save(&out, "postgres-tombstones.jsonl", &play_tombstones(&pool, store).await);
     let calls = async || compat::postgres::call_all(&engine, &pool, &postgres.url()).await;
     save(&out, "postgres-tx.jsonl", &[record(&pool, "tx", calls).await]);
     sqlx::raw_sql(idem::queue::outbox::SCHEMA).execute(&pool).await.expect("a valid schema");

@@ -10,7 +10,7 @@ use crate::suite::FEATURES;
 use crate::{conda, readme};
 
 /// The latest release, and its libraries.
-const BASELINE: &str = "0060c40";
+const BASELINE: &str = "99ffc32";
 const LIBRARIES: [&str; 7] =
     ["idem-core", "idem-http", "idem-postgres", "idem-queue", "idem-redis", "idem-rs", "idem-testing"];
 

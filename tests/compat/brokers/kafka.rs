@@ -160,3 +160,42 @@ async fn redrive_markers_and_dead_letter_times_of_0060c40_are_read_and_written()
     client.assign(&written).unwrap();
     assert_eq!((0..1200).find_map(|_| client.poll(ms(100))).unwrap().unwrap().key(), Some(&b"g.redrive/2"[..]));
 }
+
+#[tokio::test]
+async fn first_failures_and_lz4_dead_letters_of_99ffc32_are_read_and_written() {
+    let cluster = MockCluster::new(1).unwrap();
+    cluster.create_topic("q", 1, 1).unwrap();
+    cluster.create_topic("q.dead", 1, 1).unwrap();
+    let mut config = ClientConfig::new();
+    config.set("bootstrap.servers", cluster.bootstrap_servers()).set("group.id", "g");
+    let now = UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let hours_ago = |hours: u128| (now - hours * 3_600_000).to_string();
+    let letter = |reason, first_failure: String| {
+        // The payload must be compressible, or librdkafka sends it uncompressed.
+        let message = Message::new("5".repeat(1000)).with_id(reason).with_header("idem-dead-group", "g");
+        message.with_header("idem-dead-reason", reason).with_header("idem-first-failure", first_failure)
+    };
+    let letters =
+        [letter("permanent", hours_ago(13)), letter("crashed", "0".to_owned()), letter("unparsable", hours_ago(11))];
+    let producer = config.clone().set("compression.codec", "lz4").create().unwrap();
+    KafkaPublisher::new(producer).publish("q.dead", &letters).await.unwrap();
+
+    let mut source = Kafka::new(&config, "q").unwrap();
+    let report = source.redrive_with(Redrive::new()).await.unwrap();
+    assert_eq!(report.selected, [("unparsable", 1)].into());
+    assert_eq!(report.too_old, [("crashed", 1), ("permanent", 1)].into());
+
+    cluster.create_topic("again.dead", 1, 1).unwrap();
+    source = source.dead_letter_topic("again.dead");
+    source.start(1).await.unwrap();
+    let delivery = next(&source).await;
+    assert_eq!(delivery.message.header("idem-first-failure"), None);
+    source.dead_letter(&delivery, &Reason::unparsable("detail")).await.unwrap();
+    source.close().await.unwrap();
+
+    let client: BaseConsumer = config.set("enable.auto.commit", "false").create().unwrap();
+    for topic in ["q", "again.dead"] {
+        let headers = headers_at(&client, topic, 0);
+        assert!(headers.contains(&format!("idem-first-failure={}", hours_ago(11))), "{topic}: {headers:?}");
+    }
+}

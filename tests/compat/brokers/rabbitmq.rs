@@ -172,3 +172,38 @@ async fn dead_letter_times_of_0060c40_are_read_and_written() {
     assert!(times[0].unwrap() <= before - 13 * 3_600_000 && times[1].is_none(), "{times:?}");
     assert!((before..=now()).contains(&times[2].unwrap()), "{times:?}");
 }
+
+#[tokio::test]
+async fn first_failures_of_99ffc32_are_read_and_written() {
+    let now = UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let hours_ago = |hours: u128| (now - hours * 3_600_000).to_string();
+    let connect = || async { Connection::connect(&SERVER.url(), ConnectionProperties::default()).await };
+    let mut source = RabbitMq::connect(connect, "released-99ffc32").await.unwrap();
+    let letter = |reason, first_failure: String| {
+        let message = Message::new("5").with_id("id").with_key("customer").with_header("idem-dead-reason", reason);
+        message.with_header("idem-dead-time", hours_ago(1)).with_header("idem-first-failure", first_failure)
+    };
+    let letters =
+        [letter("permanent", hours_ago(13)), letter("crashed", "0".to_owned()), letter("unparsable", hours_ago(11))];
+    RabbitMqPublisher::connect(connect, "").await.unwrap().publish("released-99ffc32.dead", &letters).await.unwrap();
+
+    let existing = RabbitMq::existing(connect().await.unwrap(), "released-99ffc32").await.unwrap();
+    until(async || existing.count_dead_letters().await.unwrap() == 3).await;
+    let report = existing.redrive_with(Redrive::new()).await.unwrap();
+    assert_eq!(report.selected, [("unparsable", 1)].into());
+    assert_eq!(report.too_old, [("crashed", 1), ("permanent", 1)].into());
+
+    source.start(1).await.unwrap();
+    let delivery = next(&source).await;
+    assert_eq!(delivery.message.header("idem-first-failure"), None);
+    source.dead_letter(&delivery, &Reason::unparsable("detail")).await.unwrap();
+    source.ack(&delivery).await.unwrap();
+    source.close().await.unwrap();
+
+    let connection = connect().await.unwrap();
+    let channel = connection.create_channel().await.unwrap();
+    for first_failure in [hours_ago(13), "0".to_owned(), hours_ago(11)] {
+        let headers = take(&channel, "released-99ffc32.dead").await;
+        assert_eq!(headers.inner()["idem-first-failure"], text(&first_failure));
+    }
+}

@@ -47,13 +47,16 @@ fn migrate(entry: Entry, migration: Migration) {
     let (mut old, mut overlap) = (fleet.previous(Before), fleet.current(Overlap));
     fleet.side_by_side(&mut old, &mut overlap);
     fleet.side_by_side(&mut fleet.current(Before), &mut overlap);
+    fleet.side_by_side(&mut fleet.released("0060c40", Before), &mut overlap);
     fleet.replay(&mut fleet.previous(Before));
+    fleet.replay(&mut fleet.released("0060c40", Before));
 
     let mut switched = fleet.current(Switched);
     // A rollback leaves no record, so nothing tells the retry which name the failed attempt used.
     fleet.checks_downstream_keys = entry != Tx;
     // A retry can arrive two deploys after the failure.
     fleet.retry(&mut old, &mut switched);
+    fleet.retry(&mut fleet.released("0060c40", Before), &mut switched);
     drop(old);
     fleet.side_by_side(&mut overlap, &mut switched);
     fleet.replay(&mut switched);
@@ -96,6 +99,19 @@ tests! {
     both_releases_share_uncompared_uploads: upgrade(Http(Layers::Uncompared), Rename, Before);
     uncompared_uploads_share_the_records_of_3193f33: upgrade_from("3193f33", Http(Layers::Uncompared), Rename, Before);
     uncompared_uploads_share_the_records_of_37d4830: upgrade_from("37d4830", Http(Layers::Uncompared), Rename, Before);
+
+    release_0060c40_shares_functions_on_redis: upgrade_from("0060c40", Function, Rename, Before);
+    release_0060c40_shares_functions_on_postgres: upgrade_from("0060c40", Function, Move, After);
+    release_0060c40_shares_a_fallback: upgrade_from("0060c40", Function, Rename, Switched);
+    release_0060c40_shares_transactions: upgrade_from("0060c40", Tx, Rename, Before);
+    release_0060c40_shares_transactions_with_a_fallback: upgrade_from("0060c40", Tx, Rename, Switched);
+    release_0060c40_shares_a_stream: upgrade_from("0060c40", Streams, Rename, Before);
+    release_0060c40_shares_http_routes: upgrade_from("0060c40", Http(Layers::Routed), Rename, Before);
+    release_0060c40_shares_http_without_a_route: upgrade_from("0060c40", Http(Layers::Unrouted), Rename, Before);
+    release_0060c40_shares_http_with_nested_scopes: upgrade_from("0060c40", Http(Layers::UserInTenant), Rename, Before);
+    release_0060c40_shares_http_with_an_inner_policy:
+        upgrade_from("0060c40", Http(Layers::CloneWithPolicy), Rename, Before);
+    release_0060c40_shares_uncompared_uploads: upgrade_from("0060c40", Http(Layers::Uncompared), Rename, Before);
 
     orders_run_once_in_every_phase_of_a_rename: migrate(Function, Rename);
     orders_run_once_in_every_phase_of_a_move: migrate(Function, Move);

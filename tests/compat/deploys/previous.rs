@@ -6,10 +6,10 @@ use std::sync::OnceLock;
 use std::{env, fs};
 
 /// The commit of the previous release.
-pub(crate) const PREVIOUS: &str = "0060c40";
+pub(crate) const PREVIOUS: &str = "99ffc32";
 
 /// The releases that a test can run.
-static RELEASES: [Release; 3] = [
+static RELEASES: [Release; 4] = [
     Release::new(
         "3193f33",
         "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
@@ -22,6 +22,11 @@ static RELEASES: [Release; 3] = [
     ),
     Release::new(
         "0060c40",
+        "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
+         redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic actix-web",
+    ),
+    Release::new(
+        "99ffc32",
         "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
          redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic actix-web",
     ),
@@ -103,6 +108,8 @@ fn build(tree: &Path, example: &str, features: &str, target: &Path) -> PathBuf {
     cargo.args(["build", "--workspace", "--example", example, "--message-format=json-render-diagnostics"]);
     cargo.args(features.split(' ').map(|feature| format!("--features=idem-rs/{feature}")));
     cargo.arg("--target-dir").arg(target).env("CARGO_INCREMENTAL", "0").current_dir(tree);
+    // This only affects the release's own crates, because the dependencies have no debug info anyway.
+    cargo.env("CARGO_PROFILE_DEV_DEBUG", "false");
     // Some build scripts rerun when these variables change.
     for (name, _) in env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {

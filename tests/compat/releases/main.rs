@@ -7,6 +7,7 @@ mod program_0060c40;
 mod program_3193f33;
 mod program_37d4830;
 mod program_70c77ef;
+mod program_99ffc32;
 mod program_c11a728;
 mod queues;
 mod records;

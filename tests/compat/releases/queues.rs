@@ -57,6 +57,8 @@ async fn check_stream_fields(release: &str) {
         for ((_, old), (_, new)) in entries.iter().zip(&new.streams[key]) {
             for (name, value) in old {
                 let varies = ["idem-dead-fence", "idem-dead-error", "idem-dead-origin"].contains(&name.as_str());
+                // `redrives.rs` checks the value of this time.
+                let varies = varies || name == "idem-first-failure";
                 assert!(new.iter().any(|field| field.0 == *name && (varies || field.1 == *value)), "{name}: {new:?}");
             }
         }
@@ -114,6 +116,11 @@ async fn stream_entries_of_0060c40_are_retried_delivered_and_redriven() {
 }
 
 #[tokio::test]
+async fn stream_entries_of_99ffc32_are_retried_delivered_and_redriven() {
+    check_stream_entries("99ffc32").await;
+}
+
+#[tokio::test]
 async fn stream_keys_and_fields_of_3193f33_are_still_written() {
     check_stream_fields("3193f33").await;
 }
@@ -129,6 +136,11 @@ async fn stream_keys_and_fields_of_0060c40_are_still_written() {
 }
 
 #[tokio::test]
+async fn stream_keys_and_fields_of_99ffc32_are_still_written() {
+    check_stream_fields("99ffc32").await;
+}
+
+#[tokio::test]
 async fn the_outbox_of_3193f33_works_before_and_after_the_schema_upgrade() {
     check_outbox("3193f33").await;
 }
@@ -141,4 +153,9 @@ async fn the_outbox_of_37d4830_works_before_and_after_the_schema_upgrade() {
 #[tokio::test]
 async fn the_outbox_of_0060c40_works_before_and_after_the_schema_upgrade() {
     check_outbox("0060c40").await;
+}
+
+#[tokio::test]
+async fn the_outbox_of_99ffc32_works_before_and_after_the_schema_upgrade() {
+    check_outbox("99ffc32").await;
 }

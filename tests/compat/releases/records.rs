@@ -4,14 +4,14 @@ use std::time::{Duration, SystemTime};
 
 use compat::fixture::{Fixture, Row, Server};
 use compat::{
-    actix, compressed, detached, discarded, downstream, http, keys, layers, lists, options, payments, postgres, states,
-    webhooks,
+    actix, compressed, detached, discarded, downstream, http, keys, layers, lists, options, payments, postgres,
+    provider_keys, states, tombstones, webhooks,
 };
 use idem::postgres::PostgresStore;
 use idem::redis::RedisStoreBuilder;
 use idem::store::Store;
 use idem::store::protocol::ResolveReply;
-use idem::store::record::Record;
+use idem::store::record::{Record, State};
 use idem::{Engine, Fallback, MemoryStore, RedisStore, with_engine};
 use test_support::{Postgres, RedisServer};
 
@@ -57,6 +57,31 @@ async fn check_payments<S: Store>(server: &impl Server, store: impl Fn() -> S, f
     let engines = std::array::from_fn(|_| engine(store(), None));
     for Fixture { case, records, expected } in read(file) {
         assert_eq!(payments::probe(server, &engines, &records).await, expected, "{file}: {case}");
+    }
+}
+
+/// Also checks that the current code writes the same counters, which the release must be able to read.
+async fn check_provider_keys(server: &impl Server, engine: &Engine, file: &str) {
+    let counters = |rows: &[Row]| {
+        let describe = |row: &Row| {
+            let record = Record::from_bytes(&row.bytes().into()).expect(&row.value);
+            let State::Completed(kept) = record.state else { panic!("the counter is not completed") };
+            let counter: serde_json::Value = serde_json::from_slice(&kept.payload).expect("JSON");
+            (row.key.clone(), counter["number"].as_u64(), counter["fence"].is_u64())
+        };
+        rows.iter().filter(|row| provider_keys::is_counter(row)).map(describe).collect::<Vec<_>>()
+    };
+    let written = provider_keys::write(server, engine).await;
+    for Fixture { case, records, expected } in read(file) {
+        assert_eq!(provider_keys::probe(server, engine, &records).await, expected, "{file}: {case}");
+        let current = written.iter().find(|fixture| fixture.case == case).expect(&case);
+        assert_eq!(counters(&current.records), counters(&records), "{file}: {case}");
+    }
+}
+
+async fn check_tombstones(server: &impl Server, engine: &Engine, file: &str) {
+    for Fixture { case, records, expected } in read(file) {
+        assert_eq!(tombstones::probe(server, engine, &case, &records).await, expected, "{file}: {case}");
     }
 }
 
@@ -350,4 +375,121 @@ async fn payments_of_0060c40_keep_their_meaning() {
 #[tokio::test]
 async fn downstream_keys_of_0060c40_are_still_derived() {
     assert_eq!(downstream::derive_all().await, include_str!("../fixtures/0060c40/downstream.txt"));
+}
+
+#[tokio::test]
+async fn records_of_99ffc32_keep_their_meaning() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_states(&redis, &engine, read("99ffc32/states")).await;
+        check_calls(&redis, "99ffc32/keys", async || with_engine(engine.clone(), keys::call_all()).await).await;
+        check_calls(&redis, "99ffc32/lists", async || with_engine(engine.clone(), lists::call_all()).await).await;
+        check_calls(&redis, "99ffc32/compressed", async || compressed::call_all(&engine).await).await;
+        let calls = async || with_engine(engine.clone(), detached::call_all()).await;
+        check_calls(&redis, "99ffc32/detached", calls).await;
+    }
+}
+
+#[tokio::test]
+async fn amended_and_discarded_records_of_99ffc32_keep_their_meaning() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_states(&redis, &engine, read("99ffc32/amended")).await;
+        check_calls(&redis, "99ffc32/discarded", async || discarded::call_all(&engine).await).await;
+    }
+}
+
+#[tokio::test]
+async fn http_records_of_99ffc32_replay() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_calls(&redis, "99ffc32/http", async || http::call_all(&engine).await).await;
+        check_calls(&redis, "99ffc32/layers", async || layers::call_all(&engine).await).await;
+        check_calls(&redis, "99ffc32/options", async || options::call_all(&engine).await).await;
+    }
+}
+
+#[tokio::test]
+async fn webhook_and_actix_records_of_99ffc32_replay() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_calls(&redis, "99ffc32/webhooks", async || webhooks::call_all(&engine).await).await;
+        check_calls(&redis, "99ffc32/actix", async || actix::call_all(&engine).await).await;
+    }
+}
+
+#[test]
+fn records_of_99ffc32_are_still_written_with_the_same_bytes() {
+    let files = ["states", "amended", "discarded", "compressed", "http", "layers", "options", "webhooks", "actix"];
+    let files = files.into_iter().chain(["detached", "payments", "provider-keys", "tombstones"]);
+    for row in files.flat_map(|file| read(&format!("99ffc32/{file}"))).flat_map(|fixture| fixture.records) {
+        assert_eq!(Record::from_bytes(&row.bytes().into()).expect(&row.value).to_bytes(), row.bytes());
+    }
+}
+
+#[tokio::test]
+async fn postgres_rows_of_99ffc32_keep_their_meaning_before_and_after_the_schema_upgrade() {
+    let Some(server) = Postgres::start_or_skip(&["fsync=off"]) else { return };
+    for (schema, is_upgrade) in
+        [(include_str!("../fixtures/99ffc32/schema.sql"), false), (idem::postgres::SCHEMA, true)]
+    {
+        let pool = sqlx::PgPool::connect(&server.url()).await.expect("a connection");
+        sqlx::raw_sql(schema).execute(&pool).await.expect("a valid schema");
+        let engine = engine(PostgresStore::new(&pool), None);
+        let calls = async || postgres::call_all(&engine, &pool, &server.url()).await;
+        if is_upgrade {
+            assert_eq!(calls().await, read("99ffc32/postgres-tx")[0].expected, "rows survive the upgrade");
+        }
+        check_states(&pool, &engine, read("99ffc32/postgres-states")).await;
+        check_states(&pool, &engine, read("99ffc32/postgres-amended")).await;
+        check_payments(&pool, || PostgresStore::new(&pool), "99ffc32/postgres-payments").await;
+        check_provider_keys(&pool, &engine, "99ffc32/postgres-provider-keys").await;
+        check_tombstones(&pool, &engine, "99ffc32/postgres-tombstones").await;
+        check_calls(&pool, "99ffc32/postgres-discarded", async || discarded::call_all(&engine).await).await;
+        check_calls(&pool, "99ffc32/postgres-tx", calls).await;
+    }
+}
+
+#[tokio::test]
+async fn payments_of_99ffc32_keep_their_meaning() {
+    let redis = RedisServer::start().expect("redis-server");
+    for index in 0..2 {
+        check_payments(&redis, || stores(&redis).into_iter().nth(index).expect("a store"), "99ffc32/payments").await;
+    }
+}
+
+#[tokio::test]
+async fn downstream_keys_of_99ffc32_are_still_derived() {
+    assert_eq!(downstream::derive_all().await, include_str!("../fixtures/99ffc32/downstream.txt"));
+}
+
+#[tokio::test]
+async fn provider_keys_of_99ffc32_continue_from_their_counters() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_provider_keys(&redis, &engine, "99ffc32/provider-keys").await;
+    }
+}
+
+#[tokio::test]
+async fn tombstones_of_99ffc32_keep_their_meaning() {
+    let redis = RedisServer::start().expect("redis-server");
+    for engine in stores(&redis).map(|store| engine(store, None)) {
+        check_tombstones(&redis, &engine, "99ffc32/tombstones").await;
+    }
+}
+
+#[tokio::test]
+async fn forget_still_writes_the_tombstone_of_99ffc32() {
+    let redis = RedisServer::start().expect("redis-server");
+    let [engine, _] = stores(&redis).map(|store| engine(store, None));
+    let records_of = |file, case| read(file).into_iter().find(|fixture| fixture.case == case).expect(case).records;
+    let describe = |rows: Vec<Row>| {
+        let record = Record::from_bytes(&rows[0].bytes().into()).expect("a record");
+        let State::Released(owner) = record.state else { panic!("the record is not released") };
+        (rows[0].key.clone(), record.fingerprint, record.attempt, owner.floor, owner.origin)
+    };
+    redis.load(&records_of("99ffc32/states", "ok")).await;
+    assert_eq!(engine.operation("pay").key("k").forget().await, Ok(true));
+    assert_eq!(describe(redis.dump().await), describe(records_of("99ffc32/tombstones", "ok forget")));
 }

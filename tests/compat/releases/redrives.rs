@@ -4,7 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use compat::queue::{Fields, connect, message, next};
 use compat::redrive::{self, Group, HISTORY};
-use idem::queue::{RedisStreams, Redrive, Source};
+use idem::queue::{Reason, RedisStreams, Redrive, Source};
 use test_support::RedisServer;
 
 use crate::queues::{assert_carries, read};
@@ -112,6 +112,11 @@ async fn a_redrive_of_0060c40_is_finished() {
 }
 
 #[tokio::test]
+async fn a_redrive_of_99ffc32_is_finished() {
+    check_redrive("99ffc32").await;
+}
+
+#[tokio::test]
 async fn redrive_keys_and_fields_of_37d4830_are_still_written() {
     check_fields("37d4830").await;
 }
@@ -119,6 +124,11 @@ async fn redrive_keys_and_fields_of_37d4830_are_still_written() {
 #[tokio::test]
 async fn redrive_keys_and_fields_of_0060c40_are_still_written() {
     check_fields("0060c40").await;
+}
+
+#[tokio::test]
+async fn redrive_keys_and_fields_of_99ffc32_are_still_written() {
+    check_fields("99ffc32").await;
 }
 
 #[tokio::test]
@@ -144,4 +154,36 @@ async fn a_deleted_group_of_0060c40_is_created_again_only_if_its_entries_are_gon
     redis.command(&["DEL", "orders"]).unwrap();
     redis.command(&["XADD", "orders", "99999999999999-0", "body", "later"]).unwrap();
     join().await.unwrap();
+}
+
+#[tokio::test]
+async fn first_failures_of_99ffc32_select_dead_letters_and_outlast_a_redrive() {
+    const DEAD: &str = "orders:billing:dead";
+    const FIRST_FAILURE: &str = "idem-first-failure";
+    let now = UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let hours_ago = |hours: u128| (now - hours * 3_600_000).to_string();
+    let mut group = released("99ffc32");
+    for (index, (id, fields)) in group.streams.get_mut(DEAD).unwrap().iter_mut().enumerate() {
+        *id = format!("{}-{index}", hours_ago(1));
+        let (_, time) = fields.iter_mut().find(|(name, _)| name == FIRST_FAILURE).unwrap();
+        *time = hours_ago([11, 13][index]);
+    }
+    let redis = RedisServer::start().expect("redis-server");
+    load(&redis, &group).await;
+
+    let source = redrive::source(&redis).await;
+    for _ in 0..3 {
+        source.ack(&next(&source).await).await.unwrap();
+    }
+    let report = source.redrive_with(Redrive::new()).await.unwrap();
+    assert_eq!(report.selected, [("unparsable", 1)].into());
+    assert_eq!(report.too_old, [("unparsable", 1)].into());
+
+    let delivery = next(&source).await;
+    assert_eq!(delivery.message.header(FIRST_FAILURE), None);
+    source.dead_letter(&delivery, &Reason::unparsable("detail")).await.unwrap();
+    let letters: Vec<(String, Fields)> =
+        redis::cmd("XRANGE").arg((DEAD, "-", "+")).query_async(&mut connect(&redis).await).await.unwrap();
+    let (_, newest) = letters.last().unwrap();
+    assert!(newest.contains(&(FIRST_FAILURE.to_owned(), hours_ago(11))), "{newest:?}");
 }
