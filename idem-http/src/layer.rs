@@ -214,6 +214,9 @@ impl IdempotencyLayer {
     /// The endpoint is part of the stored key. If you add this preset to a deployed layer or change the URL, redeliveries of earlier
     /// messages therefore run again. The host is ignored, so if it selects the endpoint, make it the scope.
     ///
+    /// To handle a message again, forget the key that [`webhook_key`](crate::webhook_key) returns, or pass its ID to
+    /// `idem forget`.
+    ///
     /// # Signatures
     ///
     /// Verify the sender's signature outside the layer. A signature usually does not cover the URL, so reject unexpected queries there

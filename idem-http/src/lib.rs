@@ -271,3 +271,4 @@ pub use self::problem::Problem;
 pub use self::response::KeptResponse;
 pub use self::service::Idempotency;
 pub use self::verdict::Verdict;
+pub use self::webhook::webhook_key;

@@ -17,6 +17,30 @@ pub(crate) fn policy(engine: &Engine, own: Option<Policy>) -> Policy {
     own.unwrap_or(Policy::inherit()).or_retention(RETENTION.max(engine.policy().get_retention()))
 }
 
+/// Returns the key under which the [`webhook`](crate::IdempotencyLayer::webhook) preset stores the message `id`.
+///
+/// The key is `<id>@<digest>`, where the digest covers the path and query of `endpoint`. Pass them exactly as your
+/// server receives them, including the prefix of a nested router. The scheme and host are ignored.
+///
+/// Use the key to [forget](idem_core::Call::forget) a message, so that its next delivery runs the handler again:
+///
+/// ```
+/// use http::Uri;
+/// use idem::http::webhook_key;
+///
+/// # async fn forget(engine: &idem::Engine) -> Result<(), idem::Error> {
+/// let key = webhook_key("evt_1", &Uri::from_static("/webhooks/billing"));
+/// let was_stored = engine.operation("webhooks.billing").key(&key).forget().await?;
+/// # Ok(()) }
+/// ```
+///
+/// The operation is the layer's [`name`](crate::IdempotencyLayer::name), and needs the layer's scope if it has one.
+/// If an outer idempotency layer also found a key in the request, the record has a nested scope, so use `idem forget`.
+#[must_use]
+pub fn webhook_key(id: &str, endpoint: &Uri) -> String {
+    delivery(id.to_owned(), endpoint)
+}
+
 /// Returns the key of one message at one endpoint. Its format is stored, and therefore frozen.
 ///
 /// The endpoint is hashed because its URL may contain a secret.

@@ -6,12 +6,12 @@ use axum::Router;
 use axum::routing::post;
 use http::request::Builder;
 use http::{HeaderName, Request};
-use idem::http::IdempotencyLayer;
-use idem::{Engine, OnCrash, Policy};
+use idem::http::{IdempotencyLayer, webhook_key};
+use idem::{Engine, Fallback, MemoryStore, OnCrash, Policy, RedisStore};
 use tokio::time::sleep;
 
 use crate::direct::{KEY, call, counter, shared};
-use crate::support::{engine, redis};
+use crate::support::{LONG, engine, redis};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -58,7 +58,7 @@ async fn each_endpoint_handles_a_message_once() {
 #[tokio::test(start_paused = true)]
 async fn only_an_explicit_retention_shortens_the_preset() {
     let (refusing, week) = (Policy::new().on_crash(OnCrash::Refuse), Policy::inherit().retention(7 * DAY));
-    let lasting = Engine::builder(idem::MemoryStore::new()).policy(Policy::new().retention(90 * DAY)).build().unwrap();
+    let lasting = Engine::builder(MemoryStore::new()).policy(Policy::new().retention(90 * DAY)).build().unwrap();
     for (layer, days) in [
         (shared().webhook(), 30),
         (shared().webhook().policy(refusing), 30),
@@ -103,4 +103,40 @@ async fn the_stored_key_is_frozen_and_hides_the_url() {
     call(&app, delivery("/hooks?token=secret"), "").await;
     let key = server.command(&["RANDOMKEY"]).unwrap().text().unwrap();
     assert_eq!(key, "idem:{hooks::msg_1@bcbcdd7e15a0e522adba63aceff28a0c}");
+}
+
+#[tokio::test]
+async fn a_message_is_forgotten_by_its_id_at_one_endpoint() {
+    let server = redis();
+    for engine in [engine(&server, Policy::new()), Engine::in_memory()] {
+        let hooks = counter().layer(IdempotencyLayer::shared(&engine).name("hooks").webhook());
+        let app = Router::new().nest_service("/v1", hooks);
+        // The second ID is long enough for its identity to be hashed.
+        for id in ["msg:1@a", &"x".repeat(255)] {
+            let is_replay = async |uri| call(&app, Request::post(uri).header("webhook-id", id), "").await.is_replay();
+            assert!(!is_replay("/v1/a?shop=1").await);
+            assert!(!is_replay("/v1/a?shop=2").await);
+
+            let key = webhook_key(id, &"https://example.com/v1/a?shop=1".parse().unwrap());
+            assert_eq!(engine.operation("hooks").key(&key).forget().await, Ok(true));
+            assert!(!is_replay("/v1/a?shop=1").await);
+            assert!(is_replay("/v1/a?shop=2").await);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_message_is_forgotten_by_its_id_during_a_migration() {
+    let server = redis();
+    let old = counter().layer(IdempotencyLayer::shared(&engine(&server, Policy::new())).name("old").webhook());
+    call(&old, delivery("/a"), "").await;
+
+    let fallback = Fallback::new().store(RedisStore::from_url(&server.url()).unwrap()).renamed("old", "hooks");
+    let engine = Engine::builder(MemoryStore::new()).store_timeout(LONG).fallback(fallback).build().unwrap();
+    let app = counter().layer(IdempotencyLayer::shared(&engine).name("hooks").webhook());
+    assert!(call(&app, delivery("/a"), "").await.is_replay());
+
+    let key = webhook_key("msg_1", &"/a".parse().unwrap());
+    assert_eq!(engine.operation("hooks").key(&key).forget().await, Ok(true));
+    assert!(!call(&app, delivery("/a"), "").await.is_replay());
 }
