@@ -24,12 +24,12 @@ pub(crate) struct Lookup {
     operation: Option<String>,
     /// The scope as the caller passed it, if there is one. Repeat it for each part of a tuple
     #[arg(long, requires = "key", allow_negative_numbers = true)]
-    scope: Vec<String>,
+    pub(crate) scope: Vec<String>,
     /// The key as the caller passed it. Repeat it for each part of a tuple
     ///
     /// Write --key=-x if the value starts with a dash.
     #[arg(long, requires = "operation", allow_negative_numbers = true)]
-    key: Vec<String>,
+    pub(crate) key: Vec<String>,
 }
 
 impl Lookup {

@@ -14,6 +14,7 @@ mod json;
 mod lookup;
 mod outcome;
 mod output;
+mod parts;
 mod plan;
 mod result;
 mod scan;

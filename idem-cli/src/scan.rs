@@ -10,23 +10,29 @@ use idem::store::protocol::{Found, InspectReply, Status};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 
 use crate::backend::Backend;
-use crate::error::Error;
+use crate::error::{Error, Exit};
 use crate::lookup::{self, records};
 use crate::output::Output;
-use crate::{id, summary};
+use crate::{id, parts, summary};
 
 const PROGRESS_DELAY: Duration = Duration::from_millis(500);
 
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct Filter {
     /// Only records of this operation
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     operation: Option<String>,
-    /// Only records with this scope, as the caller passed it. Repeat it for each part of a tuple
+    /// Only records with exactly this scope, as the caller passed it. Repeat it for each part of a tuple
     ///
     /// The records of a nested HTTP layer match the scope of the outermost layer that has one.
     #[arg(long, allow_negative_numbers = true)]
     scope: Vec<String>,
+    /// Only records whose scope starts with this whole part. Repeat it for more parts
+    ///
+    /// For example, acme finds the scopes "acme" and ("acme", user), but neither "acme2" nor ("eu", "acme"). The scope
+    /// of a nested HTTP layer continues the scopes of the layers around it.
+    #[arg(long, value_name = "SCOPE", conflicts_with = "scope", allow_negative_numbers = true)]
+    within_scope: Vec<String>,
     /// Only records with this key, as the caller passed it. Repeat it for each part of a tuple
     ///
     /// An ID over 200 bytes is hashed, so only its exact scope and key find it. Other filters on the scope or key
@@ -59,20 +65,46 @@ pub(crate) struct Tally {
     matched: usize,
     /// Records that may match, but whose ID hides their scope and key.
     hashed: usize,
+    longer_scopes: usize,
+    longer_keys: usize,
+}
+
+impl Tally {
+    fn add(&mut self, comparison: Comparison) {
+        self.seen += 1;
+        match comparison {
+            Comparison::Matches => self.matched += 1,
+            Comparison::Hashed => self.hashed += 1,
+            Comparison::LongerScope => self.longer_scopes += 1,
+            Comparison::LongerKey => self.longer_keys += 1,
+            Comparison::Differs => {}
+        }
+    }
+}
+
+/// How a record compares with a filter.
+#[derive(Clone, Copy, PartialEq)]
+enum Comparison {
+    Matches,
+    Differs,
+    /// The ID is a digest, which hides whether the scope and key match.
+    Hashed,
+    /// The scope starts with `--scope`, but has more parts.
+    LongerScope,
+    /// The key starts with `--key`, but has more parts or a webhook's endpoint.
+    LongerKey,
 }
 
 pub(crate) const STATUSES: [&str; 7] =
     ["in_flight", "crashed", "unknown", "released", "completed", "failed", "corrupt"];
 
-/// Returns whether `scope` is that of an inner HTTP layer whose outermost scope is `outer`. Layers without a scope leave empty parts.
-fn is_nested_in(scope: &[String], outer: &[String]) -> bool {
-    let [marker, layers @ ..] = scope else { return false };
-    let outermost = layers.iter().find(|layer| !layer.is_empty());
-    marker == "nested" && Key::of(outer).is_ok_and(|outer| outermost.is_some_and(|text| text == outer.as_str()))
-}
-
 impl Filter {
-    fn matches(&self, reply: &InspectReply) -> bool {
+    /// Selects the records of `operation` with `scope`, or with any scope if that is empty.
+    pub(crate) fn of(operation: &str, scope: &[String]) -> Self {
+        Self { operation: Some(operation.to_owned()), scope: scope.to_vec(), ..Self::default() }
+    }
+
+    fn matches_status_and_age(&self, reply: &InspectReply) -> bool {
         let wants = |status| self.status.is_empty() || self.status.iter().any(|wanted| wanted == status);
         match reply {
             InspectReply::Known(known) => {
@@ -86,19 +118,41 @@ impl Filter {
         }
     }
 
-    /// Returns whether the scope and key match, or `None` if the ID is a digest that does not tell.
-    fn matches_key(&self, identity: &Identity) -> Option<bool> {
-        if self.scope.is_empty() && self.key.is_empty() && self.key_prefix.is_none() {
-            return Some(true);
+    fn compare(&self, Found { identity, reply }: &Found) -> Comparison {
+        if !self.matches_status_and_age(reply) {
+            return Comparison::Differs;
+        }
+        if self.scope_parts().is_empty() && self.key.is_empty() && self.key_prefix.is_none() {
+            return Comparison::Matches;
         }
         let Some((scope, key)) = identity.scope_parts().zip(identity.key_parts()) else {
-            let is_same = lookup::identity(identity.name(), &self.scope, &self.key).ok()? == *identity;
-            return (is_same || !self.scope.is_empty()).then_some(is_same);
+            return self.compare_hashed(identity);
         };
-        let is = |wanted: &[String], parts: &[String]| wanted.is_empty() || wanted == parts;
         let has_prefix = |prefix: &str| key.iter().any(|part| part.starts_with(prefix));
-        let has_scope = is(&self.scope, &scope) || is_nested_in(&scope, &self.scope);
-        Some(has_scope && is(&self.key, &key) && self.key_prefix.as_deref().is_none_or(has_prefix))
+        let starts_with_key = key.starts_with(&self.key) || parts::is_webhook(&key, &self.key);
+        if !starts_with_key || !self.key_prefix.as_deref().is_none_or(has_prefix) {
+            return Comparison::Differs;
+        }
+        if !parts::is_within(&scope, self.scope_parts()) {
+            return Comparison::Differs;
+        }
+        if !self.scope.is_empty() && !parts::is_scope(&scope, &self.scope) {
+            return Comparison::LongerScope;
+        }
+        if self.key.is_empty() || self.key == key { Comparison::Matches } else { Comparison::LongerKey }
+    }
+
+    fn compare_hashed(&self, identity: &Identity) -> Comparison {
+        match lookup::identity(identity.name(), self.scope_parts(), &self.key) {
+            Ok(exact) if exact == *identity => Comparison::Matches,
+            Ok(_) if !self.scope.is_empty() => Comparison::Differs,
+            _ => Comparison::Hashed,
+        }
+    }
+
+    /// Returns the values of `--scope` or `--within-scope`, which exclude each other.
+    fn scope_parts(&self) -> &[String] {
+        if self.scope.is_empty() { &self.within_scope } else { &self.scope }
     }
 
     /// Returns the operations to scan. The name may have been copied from an ID, where it is escaped.
@@ -114,6 +168,9 @@ impl Filter {
         backend: &Backend,
         mut visit: impl FnMut(&[Found], &ProgressBar) -> Result<ControlFlow<()>, Error>,
     ) -> Result<Tally, Error> {
+        if !self.within_scope.is_empty() && Key::of(&self.within_scope).is_err() {
+            return Err(Exit::Usage.because("--within-scope must not be blank"));
+        }
         let style = ProgressStyle::with_template("{spinner} {human_pos} records scanned in {elapsed}")?;
         let progress = ProgressBar::hidden().with_style(style).with_finish(ProgressFinish::AndClear);
         let mut tally = Tally::default();
@@ -124,14 +181,11 @@ impl Filter {
                     progress.set_draw_target(ProgressDrawTarget::stderr());
                 }
                 progress.inc(page.len() as u64);
-                tally.seen += page.len();
                 page.retain(|found| {
-                    let matches =
-                        if self.matches(&found.reply) { self.matches_key(&found.identity) } else { Some(false) };
-                    tally.hashed += usize::from(matches.is_none());
-                    matches == Some(true)
+                    let comparison = self.compare(found);
+                    tally.add(comparison);
+                    comparison == Comparison::Matches
                 });
-                tally.matched += page.len();
                 if !page.is_empty() && visit(&page, &progress)?.is_break() {
                     return Ok(tally);
                 }
@@ -143,11 +197,14 @@ impl Filter {
     /// Prints what the scan could not see and, if nothing matched, where it looked.
     pub(crate) async fn explain(&self, tally: &Tally, backend: &Backend, out: &Output) -> Result<(), Error> {
         backend.warn_of_replica(out).await?;
-        if tally.hashed > 0 {
-            out.remark(&format!(
-                "Skipped {} with a hashed ID. Only the exact --scope and --key can find those.",
-                records(tally.hashed)
-            ));
+        for (count, reason) in [
+            (tally.hashed, "a hashed ID. Only the exact --scope and --key can find those"),
+            (tally.longer_scopes, "a longer scope. To include those, use --within-scope instead of --scope"),
+            (tally.longer_keys, "a longer key, such as a tuple or a webhook's ID@digest. --key-prefix finds those"),
+        ] {
+            if count > 0 {
+                out.remark(&format!("Skipped {} with {reason}.", records(count)));
+            }
         }
         if tally.matched > 0 {
             return Ok(());
@@ -158,7 +215,7 @@ impl Filter {
             None => format!("saw {}", records(tally.seen)),
         };
         out.remark(&format!("No matching records in {}: {seen}.", backend.location));
-        let exact = self.operation.as_ref().and_then(|name| lookup::identity(name, &self.scope, &self.key).ok());
+        let exact = self.operation.as_ref().and_then(|name| lookup::identity(name, self.scope_parts(), &self.key).ok());
         match exact {
             Some(identity) if summary::is_held(&backend.engine.read(&identity).await?) => {
                 out.remark(&format!("However, {}.", summary::HELD));

@@ -5,6 +5,7 @@ mod batches;
 mod changes;
 mod connection;
 mod editing;
+mod erasure;
 mod finding;
 mod incident;
 mod mistakes;
