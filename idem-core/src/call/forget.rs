@@ -16,6 +16,8 @@ impl Call {
     /// Frees this key and deletes any stored result, so that the next call runs, with any arguments. Returns `false` if
     /// there was nothing to forget. This looks the record up, and then does what [`Amending::forget`](crate::Amending::forget) does.
     ///
+    /// The key's text stays in the store, in a tombstone, until the record would have expired.
+    ///
     /// The next call derives the same [downstream key](crate::Attempt::downstream_key), so a provider that deduplicates
     /// would skip the new charge. A late duplicate of the old request also runs again. To avoid both, prefer a generation
     /// in the key, such as `key = (order, revision)`, which needs no deletion.
