@@ -41,29 +41,29 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         return Ok(serve(listener, service, &engine).await?);
     }
 
-    let client = async |what: &str, path: &str, tenant: &str, key: Option<&str>, cents: u64| {
-        let answer = post(&service, path, tenant, key, cents).await?;
+    let client = async |what: &str, path: &str, tenant: &str, key: Option<&str>, grams: u64| {
+        let answer = post(&service, path, tenant, key, grams).await?;
         println!("{what}: {answer}");
         Ok::<_, Box<dyn Error + Send + Sync>>(())
     };
 
-    for path in ["/orders", "/charges"] {
+    for path in ["/orders", "/pickups"] {
         println!("POST {path}");
         client("  a first request", path, "acme", Some("k-1"), 4200).await?;
         client("  its repeat", path, "acme", Some("k-1"), 4200).await?;
-        client("  the same key, another amount", path, "acme", Some("k-1"), 9900).await?;
+        client("  the same key, another weight", path, "acme", Some("k-1"), 9900).await?;
         client("  the same key, another tenant", path, "globex", Some("k-1"), 9900).await?;
         client("  without a key", path, "acme", None, 4200).await?;
     }
 
-    // Both at once, and the gateway never answers: one call runs into its time-out, the other meets it in flight.
-    let charge = || post(&service, "/charges", "acme", Some("k-2"), HANGS);
-    let (one, other) = tokio::join!(charge(), charge());
+    // Both at once, and the courier never responds: one call times out, and the other finds it in flight.
+    let book = || post(&service, "/pickups", "acme", Some("k-2"), HANGS);
+    let (one, other) = tokio::join!(book(), book());
     let mut answers = [one?, other?];
     answers.sort();
     println!("two at once, the first: {}", answers[1]);
     println!("two at once, the second: {}", answers[0]);
-    client("a repeat after the time-out", "/charges", "acme", Some("k-2"), HANGS).await
+    client("a repeat after the time-out", "/pickups", "acme", Some("k-2"), HANGS).await
 }
 
 /// The answer to one request, in a line.
@@ -72,7 +72,7 @@ async fn post(
     path: &str,
     tenant: &str,
     key: Option<&str>,
-    cents: u64,
+    grams: u64,
 ) -> Result<String, Box<dyn Error + Send + Sync>> {
     let mut request = Request::post(path)
         .header(header::AUTHORIZATION, format!("Bearer token-of-{tenant}"))
@@ -80,7 +80,7 @@ async fn post(
     if let Some(key) = key {
         request = request.header("idempotency-key", key);
     }
-    let request = request.body(Body::from(format!(r#"{{"cents":{cents}}}"#)))?;
+    let request = request.body(Body::from(format!(r#"{{"grams":{grams}}}"#)))?;
     let response = service.clone().oneshot(request).await?;
 
     let mut answer = response.status().as_u16().to_string();

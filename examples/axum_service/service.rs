@@ -1,4 +1,4 @@
-//! Two ways to make a route safe to repeat. `POST /orders` has the layer: its handler runs once per `Idempotency-Key`. `POST /charges`
+//! Two ways to make a route safe to repeat. `POST /orders` has the layer: its handler runs once per `Idempotency-Key`. `POST /pickups`
 //! calls an annotated function: only that step runs once, and the handler runs for each request.
 
 use std::sync::Arc;
@@ -17,23 +17,23 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::time::{error::Elapsed, sleep, timeout};
 
-/// The amount that this gateway does not answer to.
+/// The weight for which the courier never responds.
 pub(crate) const HANGS: u64 = 1300;
 
-/// How long the shop takes to place an order or to charge.
+/// How long the shop takes to place an order or to book a courier.
 const LATENCY: Duration = Duration::from_millis(100);
 
 /// What happens outside of idem.
 #[derive(Debug, Default)]
 pub(crate) struct Shop {
     orders: AtomicU64,
-    charges: AtomicU64,
+    pickups: AtomicU64,
 }
 
 impl Shop {
-    async fn charge(&self, cents: u64) -> u64 {
-        let number = self.charges.fetch_add(1, SeqCst) + 1;
-        sleep(if cents == HANGS { Duration::from_secs(3600) } else { LATENCY }).await;
+    async fn call_courier(&self, grams: u64) -> u64 {
+        let number = self.pickups.fetch_add(1, SeqCst) + 1;
+        sleep(if grams == HANGS { Duration::from_secs(3600) } else { LATENCY }).await;
         number
     }
 }
@@ -45,7 +45,7 @@ pub(crate) fn router(engine: &Engine, shop: Arc<Shop>) -> Router {
     let idempotency = IdempotencyLayer::new(engine, |request| Some(request.extensions.get::<Tenant>()?.0.clone()));
     Router::new()
         .route("/orders", post(place_order).layer(idempotency.name("orders.place").required()))
-        .route("/charges", post(post_charge))
+        .route("/pickups", post(post_pickup))
         .route_layer(from_fn(authenticate))
         .with_state(shop)
 }
@@ -69,70 +69,64 @@ async fn authenticate(mut request: Request, next: Next) -> Response {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Amount {
-    cents: u64,
+struct Parcel {
+    grams: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Receipt {
     number: u64,
-    cents: u64,
+    grams: u64,
 }
 
 async fn place_order(
     State(shop): State<Arc<Shop>>,
-    Json(Amount { cents }): Json<Amount>,
+    Json(Parcel { grams }): Json<Parcel>,
 ) -> (StatusCode, Json<Receipt>) {
     sleep(LATENCY).await;
-    (StatusCode::CREATED, Json(Receipt { number: shop.orders.fetch_add(1, SeqCst) + 1, cents }))
+    (StatusCode::CREATED, Json(Receipt { number: shop.orders.fetch_add(1, SeqCst) + 1, grams }))
 }
 
 #[derive(Debug, thiserror::Error)]
-enum ChargeError {
-    #[error("the gateway did not answer")]
+enum BookingError {
+    #[error("the courier did not respond")]
     Timeout(#[from] Elapsed),
     #[error("{0}")]
     Idem(#[from] idem::Error),
 }
 
-impl ChargeError {
-    /// After these nobody knows whether the gateway charged. Where it can be asked, write `recover` as well.
-    fn is_unknown(&self) -> bool {
-        matches!(self, Self::Timeout(_))
-    }
-}
-
-// Detached, since axum drops the handler of a client that hangs up. The charge goes on, and the client's next try gets its
-// receipt. That is why the arguments are owned.
+// After a timeout or a crash, the courier may have the booking, so `at_most_once` blocks the key. If the courier can be
+// queried, add `recover`. axum drops the handler of a client that disconnects, so `detach` finishes the booking, and the
+// client's retry gets its receipt.
 #[idempotent(
-    name = "payments.charge",
+    name = "pickups.book",
     scope = tenant,
     key = idempotency_key,
     skip(shop),
-    unknown = ChargeError::is_unknown,
+    at_most_once,
     detach,
 )]
-async fn charge(
+async fn book_pickup(
     shop: Arc<Shop>,
     tenant: String,
     idempotency_key: Option<String>,
-    amount: Amount,
-) -> Result<Outcome<Receipt>, ChargeError> {
-    let number = timeout(Duration::from_secs(1), shop.charge(amount.cents)).await?;
-    Ok(Receipt { number, cents: amount.cents }.into())
+    parcel: Parcel,
+) -> Result<Outcome<Receipt>, BookingError> {
+    let number = timeout(Duration::from_secs(1), shop.call_courier(parcel.grams)).await?;
+    Ok(Receipt { number, grams: parcel.grams }.into())
 }
 
-async fn post_charge(
+async fn post_pickup(
     State(shop): State<Arc<Shop>>,
     Extension(Tenant(tenant)): Extension<Tenant>,
     KeyHeader(key): KeyHeader,
-    Json(amount): Json<Amount>,
-) -> Result<(Replayed, Json<Receipt>), ChargeError> {
-    let receipt = charge(shop, tenant, key, amount).await?;
+    Json(parcel): Json<Parcel>,
+) -> Result<(Replayed, Json<Receipt>), BookingError> {
+    let receipt = book_pickup(shop, tenant, key, parcel).await?;
     Ok((Replayed(receipt.is_replayed()), Json(receipt.into_inner())))
 }
 
-impl IntoResponse for ChargeError {
+impl IntoResponse for BookingError {
     fn into_response(self) -> Response {
         match self {
             Self::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, self.to_string()).into_response(),

@@ -15,52 +15,60 @@ use idem::queue::{Disposition, History, Reason, Rules};
 use idem::{Engine, IdempotencyKey, RedisStore, idempotent};
 use serde::Deserialize;
 
-/// One payout for an employee and a month.
+/// One courier pickup for a warehouse and a day.
 #[derive(Debug, Deserialize, IdempotencyKey)]
-struct Payout {
+struct Pickup {
     #[idem(key)]
-    employee: u64,
+    warehouse: u64,
     #[idem(key)]
-    month: String,
-    /// Compared: another amount for this employee and month is refused.
-    cents: u64,
+    day: String,
+    /// Compared, so a different number for this warehouse and day fails with `Mismatch`.
+    parcels: u64,
     /// Another one with each delivery, so no part of the intent.
     #[idem(skip)]
     delivery: u32,
 }
 
 #[derive(Debug, Default)]
-struct Bank {
+struct Courier {
     is_closed: AtomicBool,
-    paid_cents: AtomicU64,
+    booked_parcels: AtomicU64,
 }
 
 #[derive(Debug, thiserror::Error)]
-enum PayoutError {
-    #[error("the bank is closed")]
-    BankIsClosed,
+enum BookingError {
+    #[error("the courier is closed")]
+    Closed,
     #[error("{0}")]
     Idem(#[from] idem::Error),
 }
 
-#[idempotent(name = "payouts.pay", key = payout, skip(bank))]
-async fn pay(bank: &Bank, payout: &Payout) -> Result<(), PayoutError> {
-    if bank.is_closed.load(SeqCst) {
-        return Err(PayoutError::BankIsClosed); // not kept: the next delivery runs
+// A second booking would send a second van, so `at_most_once` blocks the key after a crash. A closed courier has booked
+// nothing, so `reject` lets the next delivery run.
+#[idempotent(
+    name = "pickups.book",
+    key = pickup,
+    skip(courier),
+    at_most_once,
+    reject = |error| matches!(error, BookingError::Closed),
+)]
+async fn book(courier: &Courier, pickup: &Pickup) -> Result<(), BookingError> {
+    if courier.is_closed.load(SeqCst) {
+        return Err(BookingError::Closed);
     }
     tokio::time::sleep(Duration::from_millis(300)).await;
-    bank.paid_cents.fetch_add(payout.cents, SeqCst);
-    println!("  {} cents are paid, by delivery {}", payout.cents, payout.delivery);
+    courier.booked_parcels.fetch_add(pickup.parcels, SeqCst);
+    println!("  {} parcels are booked, by delivery {}", pickup.parcels, pickup.delivery);
     Ok(())
 }
 
 /// Handles one delivery, and returns what to tell the broker.
-async fn consume(bank: &Bank, payload: &str) -> String {
+async fn consume(courier: &Courier, payload: &str) -> String {
     // A real loop stores the history with each retry, and restores it with `History::parse`.
     let mut history = History::default();
-    let rules = Rules::new().transient(|error| matches!(error, PayoutError::BankIsClosed));
+    let rules = Rules::new().transient(|error| matches!(error, BookingError::Closed));
     let disposition = match serde_json::from_str(payload) {
-        Ok(payout) => rules.decide(&pay(bank, &payout).await, &mut history),
+        Ok(pickup) => rules.decide(&book(courier, &pickup).await, &mut history),
         Err(error) => Disposition::DeadLetter(Reason::unparsable(error)),
     };
     match disposition {
@@ -77,24 +85,24 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         Ok(url) => Engine::new(RedisStore::from_url(&url)?),
         Err(_) => Engine::in_memory(),
     })?;
-    let bank = Bank::default();
-    let deliver = async |what: &str, message: &str| println!("{what}: {}", consume(&bank, message).await);
+    let courier = Courier::default();
+    let deliver = async |what: &str, message: &str| println!("{what}: {}", consume(&courier, message).await);
 
-    deliver("a message", r#"{"employee":7,"month":"2026-11","cents":5000,"delivery":1}"#).await;
-    deliver("delivered again", r#"{"employee":7,"month":"2026-11","cents":5000,"delivery":2}"#).await;
-    deliver("with another amount", r#"{"employee":7,"month":"2026-11","cents":9900,"delivery":1}"#).await;
-    deliver("of another month", r#"{"employee":7,"month":"2026-12","cents":5000,"delivery":1}"#).await;
-    deliver("without a month", r#"{"employee":7,"cents":5000,"delivery":1}"#).await;
+    deliver("a message", r#"{"warehouse":7,"day":"2026-11-02","parcels":50,"delivery":1}"#).await;
+    deliver("delivered again", r#"{"warehouse":7,"day":"2026-11-02","parcels":50,"delivery":2}"#).await;
+    deliver("with more parcels", r#"{"warehouse":7,"day":"2026-11-02","parcels":99,"delivery":1}"#).await;
+    deliver("of another day", r#"{"warehouse":7,"day":"2026-11-03","parcels":50,"delivery":1}"#).await;
+    deliver("without a day", r#"{"warehouse":7,"parcels":50,"delivery":1}"#).await;
 
-    bank.is_closed.store(true, SeqCst);
-    let message = r#"{"employee":8,"month":"2026-11","cents":6000,"delivery":1}"#;
-    deliver("while the bank is closed", message).await;
-    bank.is_closed.store(false, SeqCst);
+    courier.is_closed.store(true, SeqCst);
+    let message = r#"{"warehouse":8,"day":"2026-11-02","parcels":60,"delivery":1}"#;
+    deliver("while the courier is closed", message).await;
+    courier.is_closed.store(false, SeqCst);
     deliver("delivered again when it is open", message).await;
 
-    let message = r#"{"employee":9,"month":"2026-11","cents":7000,"delivery":1}"#;
-    let (one, other) = tokio::join!(consume(&bank, message), consume(&bank, message));
+    let message = r#"{"warehouse":9,"day":"2026-11-02","parcels":70,"delivery":1}"#;
+    let (one, other) = tokio::join!(consume(&courier, message), consume(&courier, message));
     println!("to two consumers at once: {} and {}", (&one).min(&other), (&one).max(&other));
-    println!("paid: {} cents", bank.paid_cents.load(SeqCst));
+    println!("booked: {} parcels", courier.booked_parcels.load(SeqCst));
     Ok(())
 }

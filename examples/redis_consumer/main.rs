@@ -18,20 +18,20 @@ struct Payment {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum PayError {
-    #[error("the amount must be positive")]
-    InvalidAmount,
+enum ReceiptError {
+    #[error("the amount is zero")]
+    NoAmount,
     #[error(transparent)]
     Idem(#[from] idem::Error),
 }
 
-#[idempotent(name = "payments.capture", key = payment.id)]
-async fn capture(payment: Payment) -> Result<(), PayError> {
+#[idempotent(name = "mail.receipt", key = payment.id)]
+async fn send_receipt(payment: Payment) -> Result<(), ReceiptError> {
     if payment.cents == 0 {
-        return Err(PayError::InvalidAmount);
+        return Err(ReceiptError::NoAmount);
     }
-    println!("capturing {} cents", payment.cents);
-    tokio::time::sleep(Duration::from_millis(20)).await; // stands in for the payment provider
+    println!("mailing a receipt for {} cents", payment.cents);
+    tokio::time::sleep(Duration::from_millis(20)).await; // stands in for the mail server
     Ok(())
 }
 
@@ -47,8 +47,8 @@ async fn main() -> anyhow::Result<()> {
     };
 
     let result = Consumer::new(RedisStreams::connect(connect, "payments", "billing").await?)
-        .rules(Rules::new().permanent(|error| matches!(error, PayError::InvalidAmount)))
-        .run(json(capture), idem::shutdown_signal()?)
+        .rules(Rules::new().permanent(|error| matches!(error, ReceiptError::NoAmount)))
+        .run(json(send_receipt), idem::shutdown_signal()?)
         .await;
     engine.shutdown(Duration::from_secs(5)).await;
     Ok(result?)

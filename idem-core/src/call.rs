@@ -196,15 +196,15 @@ impl Call {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {
     /// # let engine = idem::Engine::in_memory();
     /// # let (order, cents) = ("order-1", 4200_u64);
-    /// let receipt = engine
-    ///     .operation("payments.charge")
+    /// let invoice = engine
+    ///     .operation("invoices.create")
     ///     .key(order)
     ///     .fingerprint(&(order, cents))
     ///     .run(async |attempt| -> Result<String, idem::Error> {
-    ///         Ok(format!("charged in attempt {}", attempt.number()))
+    ///         Ok(format!("created in attempt {}", attempt.number()))
     ///     })
     ///     .await?;
-    /// assert_eq!(receipt, "charged in attempt 1");
+    /// assert_eq!(invoice, "created in attempt 1");
     /// # Ok(()) }
     /// ```
     ///
@@ -285,15 +285,15 @@ impl<E> Judged<E> {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {
     /// # let engine = idem::Engine::in_memory();
     /// # async fn look_up(order: &str) -> Result<Option<String>, idem::Error> { Ok(None) }
-    /// # async fn charge(order: &str) -> Result<String, idem::Error> { Ok("receipt-1".to_owned()) }
+    /// # async fn book_courier(order: &str) -> Result<String, idem::Error> { Ok("booking-1".to_owned()) }
     /// # let order = "order-1";
-    /// let receipt = engine
-    ///     .operation("payments.charge")
+    /// let booking = engine
+    ///     .operation("pickups.book")
     ///     .key(order)
     ///     .fingerprint(&order)
     ///     .at_most_once()
     ///     .recover(async || look_up(order).await)
-    ///     .run(async |_| charge(order).await)
+    ///     .run(async |_| book_courier(order).await)
     ///     .await?;
     /// # Ok(()) }
     /// ```

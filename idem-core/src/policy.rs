@@ -27,7 +27,7 @@ use crate::protocol::{OnCrash, UNKNOWN_TTL};
 /// use idem::Policy;
 /// use std::time::Duration;
 ///
-/// const CHARGES: Policy =
+/// const REPORTS: Policy =
 ///     Policy::inherit().lease(Duration::from_secs(10)).retention(Duration::from_secs(7 * 86_400)).valid();
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -80,9 +80,9 @@ impl<E: From<Error>> CarriesIdem for E {
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
-/// enum PayError {
-///     #[error("the card was declined")]
-///     Declined,
+/// enum BookingError {
+///     #[error("the address is invalid")]
+///     Invalid,
 ///     #[error("the account is closed")]
 ///     Closed,
 ///     #[error("{0}")]
@@ -92,14 +92,14 @@ impl<E: From<Error>> CarriesIdem for E {
 ///
 /// # #[tokio::main(flavor = "current_thread")] async fn main() {
 /// # let engine = idem::Engine::in_memory();
-/// const ERRORS: Errors<PayError> = Errors::new()
-///     .reject(|error| matches!(error, PayError::Declined))
-///     .keep(|error| matches!(error, PayError::Closed));
+/// const ERRORS: Errors<BookingError> = Errors::new()
+///     .reject(|error| matches!(error, BookingError::Invalid))
+///     .keep(|error| matches!(error, BookingError::Closed));
 ///
-/// let charge = || engine.operation("payments.charge").key("order-1").at_most_once().errors(ERRORS);
-/// charge().run(async |_| Err::<u32, _>(PayError::Closed)).await.unwrap_err();
-/// let again = charge().run(async |_| Ok(1)).await;
-/// assert!(matches!(again, Err(PayError::Closed)), "replayed");
+/// let book = || engine.operation("pickups.book").key("order-1").at_most_once().errors(ERRORS);
+/// book().run(async |_| Err::<u32, _>(BookingError::Closed)).await.unwrap_err();
+/// let again = book().run(async |_| Ok(1)).await;
+/// assert!(matches!(again, Err(BookingError::Closed)), "replayed");
 /// # }
 /// ```
 pub struct Errors<E> {

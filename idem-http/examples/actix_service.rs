@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run -p idem-http --example actix_service
-//! curl -i localhost:8080/charges -H 'authorization: Bearer token-of-acme' -H 'idempotency-key: order-1' --json 4200
+//! curl -i localhost:8080/invoices -H 'authorization: Bearer token-of-acme' -H 'idempotency-key: order-1' --json 4200
 //! ```
 //!
 //! Set `REDIS_URL` to store the records in Redis, and pass an address to listen on another port.
@@ -26,47 +26,47 @@ fn account(request: &HttpRequest) -> Option<Account> {
     Some(Account(token.strip_prefix("Bearer token-of-")?.to_owned()))
 }
 
-/// Stands in for a request to the payment provider.
-async fn call_provider() -> Uuid {
+/// Stands in for a request to the mail service, which returns the message's ID.
+async fn send_mail() -> Uuid {
     tokio::time::sleep(Duration::from_millis(100)).await;
     Uuid::new_v4()
 }
 
-async fn post_charge(cents: web::Json<u64>) -> HttpResponse {
-    HttpResponse::Created().body(format!("receipt {} for {cents} cents", call_provider().await))
+async fn post_invoice(cents: web::Json<u64>) -> HttpResponse {
+    HttpResponse::Created().body(format!("invoice {} for {cents} cents", send_mail().await))
 }
 
-// With `detach`, the refund finishes even if the handler is dropped.
-#[idempotent(name = "payments.refund", engine = engine, scope = account, key = key, skip(engine), detach)]
-async fn refund(engine: Engine, account: String, key: Option<String>, cents: u64) -> Result<Outcome<String>, Problem> {
-    Ok(format!("refund {} of {cents} cents", call_provider().await).into())
+// With `detach`, the reminder is sent even if the handler is dropped.
+#[idempotent(name = "invoices.remind", engine = engine, scope = account, key = key, skip(engine), detach)]
+async fn remind(engine: Engine, account: String, key: Option<String>, cents: u64) -> Result<Outcome<String>, Problem> {
+    Ok(format!("reminder {} for {cents} cents", send_mail().await).into())
 }
 
-async fn post_refund(
+async fn post_reminder(
     request: HttpRequest,
     engine: web::Data<Engine>,
     cents: web::Json<u64>,
 ) -> actix_web::Result<HttpResponse> {
     let Account(account) = account(&request).ok_or_else(|| ErrorUnauthorized("invalid credentials"))?;
     let key = parse_key(request.headers().get_all("idempotency-key"))?;
-    let receipt = refund(Engine::clone(&engine), account, key, *cents).await?;
+    let reminder = remind(Engine::clone(&engine), account, key, *cents).await?;
     let mut response = HttpResponse::Created();
-    if receipt.is_replayed() {
+    if reminder.is_replayed() {
         response.insert_header(("idempotent-replayed", "true"));
     }
-    Ok(response.body(receipt.into_inner()))
+    Ok(response.body(reminder.into_inner()))
 }
 
 pub(crate) fn routes(config: &mut web::ServiceConfig, engine: &Engine) {
     let idempotency = IdempotencyLayer::new(engine, |request| Some(request.extensions.get::<Account>()?.0.clone()))
-        .name("payments.charge")
+        .name("invoices.send")
         .required()
         .for_actix()
         .extension(|request| account(request.request()));
     config
         .app_data(web::Data::new(engine.clone()))
-        .service(web::resource("/charges").wrap(idempotency).post(post_charge))
-        .route("/refunds", web::post().to(post_refund));
+        .service(web::resource("/invoices").wrap(idempotency).post(post_invoice))
+        .route("/reminders", web::post().to(post_reminder));
 }
 
 #[tokio::main]

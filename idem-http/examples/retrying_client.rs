@@ -56,7 +56,7 @@ pub(crate) fn client() -> ClientWithMiddleware {
 #[tokio::main]
 #[allow(clippy::print_stdout, reason = "the response is the example's output")]
 async fn main() -> Result<()> {
-    let request = client().post("http://127.0.0.1:8080/charges").bearer_auth("token-of-acme");
+    let request = client().post("http://127.0.0.1:8080/invoices").bearer_auth("token-of-acme");
     let response = request.header(header::CONTENT_TYPE, "application/json").body("4200").send().await?;
     println!("{}: {}", response.status(), response.text().await?);
     Ok(())

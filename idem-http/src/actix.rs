@@ -79,7 +79,7 @@ impl IdempotencyLayer {
 ///         App::new()
 ///             .wrap(idempotency.clone())
 ///             .wrap(from_fn(authenticate)) // the last `wrap` is the outermost, so this runs first
-///             .route("/charges", web::post().to(async || "charged"))
+///             .route("/notes", web::post().to(async || "noted"))
 ///     });
 ///     let shutdown = idem::shutdown_signal()?;
 ///     let server = server.shutdown_signal(async move {

@@ -40,21 +40,21 @@ impl IdempotencyLayer {
 /// #[derive(Clone)]
 /// struct Account(u64); // inserted by authentication middleware
 ///
-/// #[idempotent(name = "payments.charge", scope = account, key = key, detach)]
-/// async fn charge(account: u64, key: Option<String>, cents: u64) -> Result<Outcome<String>, Error> {
-///     Ok(format!("charged {cents} cents").into())
+/// #[idempotent(name = "reports.build", scope = account, key = key, detach)]
+/// async fn build(account: u64, key: Option<String>, year: u16) -> Result<Outcome<String>, Error> {
+///     Ok(format!("report for {year}").into())
 /// }
 ///
-/// async fn post_charge(
+/// async fn post_report(
 ///     Extension(Account(account)): Extension<Account>,
 ///     KeyHeader(key): KeyHeader,
-///     Json(cents): Json<u64>,
+///     Json(year): Json<u16>,
 /// ) -> Result<(Replayed, String), Problem> {
-///     let receipt = charge(account, key, cents).await?;
-///     Ok((Replayed(receipt.is_replayed()), receipt.into_inner()))
+///     let report = build(account, key, year).await?;
+///     Ok((Replayed(report.is_replayed()), report.into_inner()))
 /// }
 ///
-/// let app: Router = Router::new().route("/charges", post(post_charge));
+/// let app: Router = Router::new().route("/reports", post(post_report));
 /// ```
 #[derive(Debug, Clone)]
 pub struct KeyHeader(pub Option<String>);

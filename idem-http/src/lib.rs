@@ -14,7 +14,7 @@
 //! fn app(engine: &Engine) -> Router {
 //!     let idempotency = IdempotencyLayer::new(engine, |request| Some(request.extensions.get::<Tenant>()?.0.clone()));
 //!     Router::new()
-//!         .route("/charges", post(async || "charged").route_layer(idempotency.clone().name("charge").required()))
+//!         .route("/invites", post(async || "invited").route_layer(idempotency.clone().name("invite").required()))
 //!         .route("/notes", post(async || "noted").route_layer(idempotency.name("note")))
 //!         .route_layer(from_fn(authenticate)) // added last, so it runs first
 //! }
@@ -85,14 +85,17 @@
 //! use axum::Extension;
 //! use idem::Attempt;
 //!
-//! async fn charge(Extension(attempt): Extension<Attempt>) {
-//!     let key = attempt.downstream_key("provider");
-//!     // Send `key` to the payment provider as its idempotency key.
+//! async fn invite(Extension(attempt): Extension<Attempt>) {
+//!     let key = attempt.downstream_key("mailer");
+//!     // Send `key` to the mail service as its idempotency key.
 //! }
 //! ```
 //!
 //! The downstream key stays the same when a client corrects a rejected request. An annotated function that uses it must therefore
 //! `reject` the errors that the client may correct, or the corrected call fails with `Mismatch`.
+//!
+//! For payments, use [`Attempt::with_provider_key`](idem_core::Attempt::with_provider_key) instead, because a payment provider
+//! repeats a decline for as long as the key stays the same.
 //!
 //! A request that has a protected method but no key gets an unprotected `Attempt`, until the engine shuts down. A request with any
 //! other method gets none.

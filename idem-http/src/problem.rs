@@ -25,13 +25,13 @@ use crate::verdict::{FromProblem, Verdict};
 /// ```
 /// use idem::{Error, http::Problem, idempotent};
 ///
-/// #[idempotent(name = "payments.charge", key = order)]
-/// async fn charge(order: &str) -> Result<String, Error> {
-///     Ok("receipt".to_owned())
+/// #[idempotent(name = "invoices.create", key = order)]
+/// async fn create_invoice(order: &str) -> Result<String, Error> {
+///     Ok("invoice-1".to_owned())
 /// }
 ///
-/// async fn post_charge(order: String) -> Result<String, Problem> {
-///     Ok(charge(&order).await?)
+/// async fn post_invoice(order: String) -> Result<String, Problem> {
+///     Ok(create_invoice(&order).await?)
 /// }
 /// ```
 ///

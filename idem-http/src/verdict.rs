@@ -26,8 +26,8 @@ use http::StatusCode;
 /// use axum::http::StatusCode;
 /// use idem::http::Verdict;
 ///
-/// async fn charge() -> (StatusCode, Extension<Verdict>, &'static str) {
-///     (StatusCode::BAD_GATEWAY, Extension(Verdict::Keep), "the card was charged, but no receipt was sent")
+/// async fn publish() -> (StatusCode, Extension<Verdict>, &'static str) {
+///     (StatusCode::BAD_GATEWAY, Extension(Verdict::Keep), "the post was published, but not indexed")
 /// }
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

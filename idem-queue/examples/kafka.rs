@@ -1,4 +1,4 @@
-//! Publishes a duplicate payment to Kafka and captures it once.
+//! Publishes a duplicate message to Kafka and mails one receipt for it.
 //!
 //! ```text
 //! cargo run -p idem-queue --features rdkafka --example kafka
@@ -7,7 +7,7 @@
 //! Pass bootstrap servers to use your own cluster, which needs the topics `idem-example` and `idem-example.dead`.
 //! Otherwise the example starts a mock cluster.
 
-mod payments;
+mod receipts;
 
 // An application imports these from `idem::queue`.
 use idem_queue::{Kafka, KafkaPublisher, Publisher};
@@ -23,6 +23,6 @@ async fn main() -> anyhow::Result<()> {
     };
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", servers);
-    KafkaPublisher::connect(&config)?.publish("idem-example", &payments::samples()).await?;
-    payments::consume(Kafka::new(config.set("group.id", "idem-example"), "idem-example")?).await
+    KafkaPublisher::connect(&config)?.publish("idem-example", &receipts::samples()).await?;
+    receipts::consume(Kafka::new(config.set("group.id", "idem-example"), "idem-example")?).await
 }

@@ -1,4 +1,4 @@
-//! Publishes a duplicate payment to RabbitMQ and captures it once.
+//! Publishes a duplicate message to RabbitMQ and mails one receipt for it.
 //!
 //! ```text
 //! cargo run -p idem-queue --features lapin --example rabbitmq
@@ -6,7 +6,7 @@
 //!
 //! Pass an `amqp://` URL to use your own broker. Otherwise the example starts the one in `IDEM_RABBITMQ`.
 
-mod payments;
+mod receipts;
 
 // An application imports these from `idem::queue`.
 use idem_queue::{Publisher, RabbitMq, RabbitMqPublisher};
@@ -24,6 +24,6 @@ async fn main() -> anyhow::Result<()> {
         async move { Connection::connect(&url, ConnectionProperties::default()).await }
     };
     let source = RabbitMq::connect(connect.clone(), "idem-example").await?;
-    RabbitMqPublisher::connect(connect, "").await?.publish("idem-example", &payments::samples()).await?;
-    payments::consume(source).await
+    RabbitMqPublisher::connect(connect, "").await?.publish("idem-example", &receipts::samples()).await?;
+    receipts::consume(source).await
 }

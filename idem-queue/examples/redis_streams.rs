@@ -1,4 +1,4 @@
-//! Publishes a duplicate payment to a Redis stream and captures it once.
+//! Publishes a duplicate message to a Redis stream and mails one receipt for it.
 //!
 //! ```text
 //! cargo run -p idem-queue --features redis-streams --example redis_streams
@@ -6,7 +6,7 @@
 //!
 //! Pass a `redis://` URL to use your own server. Otherwise the example starts a private one.
 
-mod payments;
+mod receipts;
 
 // An application imports these from `idem::queue`.
 use idem_queue::{Publisher, RedisStreams, RedisStreamsPublisher};
@@ -23,6 +23,6 @@ async fn main() -> anyhow::Result<()> {
         let client = client.clone();
         async move { client.get_multiplexed_async_connection().await }
     };
-    RedisStreamsPublisher::connect(connect.clone()).await?.publish("idem-example", &payments::samples()).await?;
-    payments::consume(RedisStreams::connect(connect, "idem-example", "billing").await?).await
+    RedisStreamsPublisher::connect(connect.clone()).await?.publish("idem-example", &receipts::samples()).await?;
+    receipts::consume(RedisStreams::connect(connect, "idem-example", "billing").await?).await
 }

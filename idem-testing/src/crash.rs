@@ -16,6 +16,8 @@ impl<S> Simulation<'_, S> {
     /// suspended or all tasks are waiting, and after the call has returned. Unlike in a real crash, destructors run.
     /// Each [`error_point`](crate::error_point) also fails once, followed by a restart and the retry.
     ///
+    /// This charge is unprotected, so the test catches a double charge:
+    ///
     /// ```
     /// use std::cell::Cell;
     ///

@@ -29,19 +29,19 @@ impl<S> Simulation<'_, S> {
     ///
     /// use idem::{Error, idempotent, testing::Simulation};
     ///
-    /// #[idempotent(name = "deposit", key = id, skip(balance))]
-    /// async fn deposit(balance: &Cell<u32>, id: u32, cents: u32) -> Result<(), Error> {
-    ///     balance.set(balance.get() + cents);
+    /// #[idempotent(name = "likes.add", key = id, skip(total))]
+    /// async fn add_likes(total: &Cell<u32>, id: u32, likes: u32) -> Result<(), Error> {
+    ///     total.set(total.get() + likes);
     ///     Ok(())
     /// }
     ///
-    /// let balance = Simulation::new(|_| Cell::new(0)).duplicates(
+    /// let total = Simulation::new(|_| Cell::new(0)).duplicates(
     ///     7,
     ///     &[(1, 40), (2, 2)],
-    ///     async |balance, &(id, cents)| deposit(balance, id, cents).await,
-    ///     async |balance| balance.get(),
+    ///     async |total, &(id, likes)| add_likes(total, id, likes).await,
+    ///     async |total| total.get(),
     /// )?;
-    /// assert_eq!(balance, 42);
+    /// assert_eq!(total, 42);
     /// # Ok::<_, idem::testing::Failure>(())
     /// ```
     ///

@@ -36,16 +36,16 @@ impl<S> Simulation<'_, S> {
     /// use idem::testing::{Simulation, error_point};
     /// use idem::{Attempt, idempotent};
     ///
-    /// #[idempotent(name = "pay", key = order, skip(charges))]
-    /// async fn pay(charges: &RefCell<HashSet<String>>, order: u32) -> Result<(), Box<dyn std::error::Error>> {
-    ///     error_point("charging").await?;
-    ///     charges.borrow_mut().insert(Attempt::current().downstream_key("bank"));
-    ///     Ok(error_point("charged").await?)
+    /// #[idempotent(name = "mail", key = order, skip(sent))]
+    /// async fn mail(sent: &RefCell<HashSet<String>>, order: u32) -> Result<(), Box<dyn std::error::Error>> {
+    ///     error_point("sending").await?;
+    ///     sent.borrow_mut().insert(Attempt::current().downstream_key("mailer"));
+    ///     Ok(error_point("sent").await?)
     /// }
     ///
     /// Simulation::new(|_| RefCell::default()).explore(
-    ///     async |charges| pay(charges, 7).await,
-    ///     async |charges, ()| assert_eq!(charges.borrow().len(), 1),
+    ///     async |sent| mail(sent, 7).await,
+    ///     async |sent, ()| assert_eq!(sent.borrow().len(), 1),
     /// )?;
     /// # Ok::<_, idem::testing::Failure>(())
     /// ```

@@ -29,10 +29,10 @@ thread_local! {
 /// ```
 /// use idem::testing::crash_point;
 ///
-/// async fn charge(charges: &std::cell::Cell<u32>) {
-///     crash_point("charging").await;
-///     charges.set(charges.get() + 1);
-///     crash_point("charged").await;
+/// async fn send(mails: &std::cell::Cell<u32>) {
+///     crash_point("sending").await;
+///     mails.set(mails.get() + 1);
+///     crash_point("sent").await;
 /// }
 /// ```
 #[track_caller]

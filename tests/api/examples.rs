@@ -56,16 +56,16 @@ fn the_axum_service_answers_repeats_conflicts_and_mismatches_by_status() {
             "An earlier request for this operation had different parameters",
             "The key that identifies the request is missing or not valid",
         );
-        for (path, status, (mismatch, missing)) in [("/orders", 201, layer), ("/charges", 200, function)] {
-            let answer = |number: u8, cents: u32, is_replay: bool| {
+        for (path, status, (mismatch, missing)) in [("/orders", 201, layer), ("/pickups", 200, function)] {
+            let answer = |number: u8, grams: u32, is_replay: bool| {
                 let replayed = if is_replay { " (idempotent-replayed: true)" } else { "" };
-                format!(r#"{status}{replayed} {{"number":{number},"cents":{cents}}}"#)
+                format!(r#"{status}{replayed} {{"number":{number},"grams":{grams}}}"#)
             };
             lines.extend([
                 format!("POST {path}"),
                 format!("  a first request: {}", answer(1, 4200, is_known)),
                 format!("  its repeat: {}", answer(1, 4200, true)),
-                format!("  the same key, another amount: 422 {mismatch}"),
+                format!("  the same key, another weight: 422 {mismatch}"),
                 format!("  the same key, another tenant: {}", answer(2, 9900, is_known)),
                 format!("  without a key: 400 {missing}"),
             ]);
@@ -76,7 +76,7 @@ fn the_axum_service_answers_repeats_conflicts_and_mismatches_by_status() {
         lines
     };
     let in_flight = "409 (retry-after: 1) The request is still being processed";
-    let fresh = answers(false, "504 the gateway did not answer", in_flight);
+    let fresh = answers(false, "504 the courier did not respond", in_flight);
     let known = answers(true, unknown, unknown);
     let [fresh, known] = [&fresh, &known].map(|lines| lines.iter().map(String::as_str).collect::<Vec<_>>());
     check("axum_service", &fresh, &known);
@@ -112,35 +112,35 @@ fn the_repository_tells_errors_of_its_driver_from_those_of_idem() {
 #[cfg(feature = "queue")]
 #[test]
 fn the_queue_consumer_acknowledges_repeats_and_sets_mismatches_aside() {
-    let mismatch = "with another amount: dead letter (mismatch)";
-    let unreadable = "without a month: dead letter (unparsable)";
+    let mismatch = "with more parcels: dead letter (mismatch)";
+    let unreadable = "without a day: dead letter (unparsable)";
     check(
         "queue_consumer",
         &[
-            "  5000 cents are paid, by delivery 1",
+            "  50 parcels are booked, by delivery 1",
             "a message: ack",
             "delivered again: ack",
             mismatch,
-            "  5000 cents are paid, by delivery 1",
-            "of another month: ack",
+            "  50 parcels are booked, by delivery 1",
+            "of another day: ack",
             unreadable,
-            "while the bank is closed: retry",
-            "  6000 cents are paid, by delivery 1",
+            "while the courier is closed: retry",
+            "  60 parcels are booked, by delivery 1",
             "delivered again when it is open: ack",
-            "  7000 cents are paid, by delivery 1",
+            "  70 parcels are booked, by delivery 1",
             "to two consumers at once: ack and retry",
-            "paid: 23000 cents",
+            "booked: 230 parcels",
         ],
         &[
             "a message: ack",
             "delivered again: ack",
             mismatch,
-            "of another month: ack",
+            "of another day: ack",
             unreadable,
-            "while the bank is closed: ack",
+            "while the courier is closed: ack",
             "delivered again when it is open: ack",
             "to two consumers at once: ack and ack",
-            "paid: 0 cents",
+            "booked: 0 parcels",
         ],
     );
 }

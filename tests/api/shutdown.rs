@@ -28,12 +28,12 @@ fn every_snippet_handles_the_signals_as_the_tested_examples_do() {
 
 #[cfg(all(feature = "macros", feature = "redis", feature = "redis-streams"))]
 #[test]
-fn four_deploys_of_the_manuals_consumer_repeat_none_of_500_charges() {
+fn four_deploys_of_the_manuals_consumer_repeat_none_of_500_receipts() {
     use test_support::{Example, RedisServer, Reply, Signal};
 
     let redis = RedisServer::start().expect("a Redis");
     let mut client = redis.client().expect("a connection");
-    let (mut charges, mut expected) = (Vec::new(), Vec::new());
+    let (mut receipts, mut expected) = (Vec::new(), Vec::new());
     for (deploy, signal) in
         [Signal::TERM, Signal::TERM, Signal::TERM, Signal::TERM, Signal::INT].into_iter().enumerate()
     {
@@ -41,21 +41,21 @@ fn four_deploys_of_the_manuals_consumer_repeat_none_of_500_charges() {
         for cents in (1..=100).map(|number| deploy * 100 + number) {
             let payment = format!(r#"{{"id": "p{cents}", "cents": {cents}}}"#);
             client.call(&["XADD", "payments", "*", "payload", &payment]).expect("an entry");
-            expected.push(format!("capturing {cents} cents"));
+            expected.push(format!("mailing a receipt for {cents} cents"));
         }
         let consumer = Example::start("redis_consumer", &[], &redis).expect("the example starts");
-        consumer.lines(if signal == Signal::TERM { 40 } else { 500 - charges.len() }).expect("charges");
-        charges.extend(consumer.stop(signal).expect("a graceful shutdown"));
+        consumer.lines(if signal == Signal::TERM { 40 } else { 500 - receipts.len() }).expect("receipts");
+        receipts.extend(consumer.stop(signal).expect("a graceful shutdown"));
         let pending = client.call(&["XPENDING", "payments", "billing", "-", "+", "500"]).expect("a reply");
         assert_eq!(pending, Reply::Array(Vec::new()), "these entries would be redelivered");
     }
-    charges.sort();
+    receipts.sort();
     expected.sort();
-    assert_eq!(charges, expected);
+    assert_eq!(receipts, expected);
 }
 
 #[cfg(all(feature = "axum", feature = "macros", feature = "redis"))]
 #[tokio::test]
 async fn the_axum_example_finishes_its_requests_on_sigterm() {
-    service::check_deploys("axum_service", ["/orders", "/charges"], r#"{"cents": 4200}"#).await;
+    service::check_deploys("axum_service", ["/orders", "/pickups"], r#"{"grams": 4200}"#).await;
 }

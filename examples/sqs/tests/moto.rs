@@ -19,11 +19,11 @@ const VISIBILITY: Duration = Duration::from_secs(3);
 
 static RUNS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-#[idempotent(name = "payments.capture", key = payment)]
-async fn capture(payment: String) -> Result<(), Box<dyn Error + Send + Sync>> {
-    RUNS.lock().unwrap().push(payment.clone());
-    match payment.as_str() {
-        "poison" => return Err("cannot be captured".into()),
+#[idempotent(name = "invoices.send", key = invoice)]
+async fn send_invoice(invoice: String) -> Result<(), Box<dyn Error + Send + Sync>> {
+    RUNS.lock().unwrap().push(invoice.clone());
+    match invoice.as_str() {
+        "poison" => return Err("cannot be sent".into()),
         "slow" => sleep(VISIBILITY * 2).await,
         _ => {}
     }
@@ -64,16 +64,16 @@ async fn duplicate_slow_abandoned_and_poison_messages_are_all_settled() {
     idem::test_engine!();
     let (_moto, client) = start_moto().await;
     let create = async |name| client.create_queue().queue_name(name).send().await.unwrap().queue_url.unwrap();
-    let (queue, dead) = (create("payments").await, create("payments-dead").await);
+    let (queue, dead) = (create("invoices").await, create("invoices-dead").await);
     let source = |url: &str| Sqs::new(client.clone(), url.to_owned(), dead.clone(), VISIBILITY);
-    for payment in ["abandoned", "duplicate", "duplicate", "slow", "poison"] {
-        let id = MessageAttributeValue::builder().data_type("String").string_value(payment).build().unwrap();
+    for invoice in ["abandoned", "duplicate", "duplicate", "slow", "poison"] {
+        let id = MessageAttributeValue::builder().data_type("String").string_value(invoice).build().unwrap();
         let request = client.send_message().queue_url(&queue).message_attributes("idem-id", id);
-        request.message_body(format!("{payment:?}")).send().await.unwrap();
+        request.message_body(format!("{invoice:?}")).send().await.unwrap();
     }
     // A worker handles the first message and exits before the ack.
     let abandoned = source(&queue).receive(1).await.unwrap().remove(0);
-    capture(abandoned.message.id.unwrap()).await.unwrap();
+    send_invoice(abandoned.message.id.unwrap()).await.unwrap();
 
     let drained = until(async || {
         let request = client.get_queue_attributes().queue_url(&queue).attribute_names(QueueAttributeName::All);
@@ -82,9 +82,9 @@ async fn duplicate_slow_abandoned_and_poison_messages_are_all_settled() {
             && attributes[&QueueAttributeName::ApproximateNumberOfMessagesNotVisible] == "0"
     });
     let mut slow_deliveries = 0;
-    let handler = json(|payment: String| {
-        slow_deliveries += u32::from(payment == "slow");
-        capture(payment)
+    let handler = json(|invoice: String| {
+        slow_deliveries += u32::from(invoice == "slow");
+        send_invoice(invoice)
     });
     Consumer::new(source(&queue)).rules(Rules::new().max_failures(2)).run(handler, drained).await.unwrap();
 

@@ -60,7 +60,7 @@ fn the_actix_example_replays_and_reports_problems() {
     actix_web::rt::System::new().block_on(async {
         let engine = Engine::in_memory();
         let app = init_service(actix_web::App::new().configure(|config| actix_service::routes(config, &engine))).await;
-        for path in ["/charges", "/refunds"] {
+        for path in ["/invoices", "/reminders"] {
             let send = async |account: &str, key: &str, cents: u64| {
                 let request = TestRequest::post().uri(path).insert_header(("idempotency-key", key)).set_json(cents);
                 let request = request.insert_header(("authorization", format!("Bearer token-of-{account}")));
@@ -82,7 +82,7 @@ fn the_actix_example_replays_and_reports_problems() {
 
 #[tokio::test]
 async fn the_actix_example_finishes_its_requests_on_sigterm() {
-    service::check_deploys("actix_service", ["/charges", "/refunds"], "4200").await;
+    service::check_deploys("actix_service", ["/invoices", "/reminders"], "4200").await;
 }
 
 #[tokio::test]

@@ -15,20 +15,20 @@ struct Payment {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum PayError {
-    #[error("the amount must be positive")]
-    InvalidAmount,
+enum ReceiptError {
+    #[error("the amount is zero")]
+    NoAmount,
     #[error("{0}")]
     Idem(#[from] idem::Error),
 }
 
-#[idempotent(name = "payments.capture", key = payment.id)]
-async fn capture(payment: Payment) -> Result<(), PayError> {
+#[idempotent(name = "mail.receipt", key = payment.id)]
+async fn send_receipt(payment: Payment) -> Result<(), ReceiptError> {
     if payment.cents == 0 {
         println!("rejected {}", payment.id);
-        return Err(PayError::InvalidAmount);
+        return Err(ReceiptError::NoAmount);
     }
-    println!("captured {} cents for {}", payment.cents, payment.id);
+    println!("mailed a receipt for {} cents of {}", payment.cents, payment.id);
     Ok(())
 }
 
@@ -46,8 +46,8 @@ pub(crate) async fn consume(source: impl Source) -> anyhow::Result<()> {
     let shutdown = tokio::time::timeout(Duration::from_secs(10), idem::shutdown_signal()?);
     println!("consuming for 10 seconds, or until SIGTERM or Ctrl-C");
     let result = Consumer::new(source)
-        .rules(Rules::new().permanent(|error| matches!(error, PayError::InvalidAmount)))
-        .run(json(capture), shutdown)
+        .rules(Rules::new().permanent(|error| matches!(error, ReceiptError::NoAmount)))
+        .run(json(send_receipt), shutdown)
         .await;
     engine.shutdown(Duration::from_secs(5)).await;
     Ok(result?)
