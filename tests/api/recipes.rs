@@ -1,22 +1,13 @@
 //! Runs the recipes of `docs/recipes.md` that call the reader's own code. `documents.rs` checks that the page has the same text.
-#![cfg(all(
-    feature = "axum",
-    feature = "chrono",
-    feature = "conformance",
-    feature = "macros",
-    feature = "redis",
-    feature = "redis-streams"
-))]
+#![cfg(all(feature = "axum", feature = "chrono", feature = "macros", feature = "redis", feature = "redis-streams"))]
 #![allow(clippy::unused_async, reason = "the stubs stand in for async code")]
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "the recipes print their reports")]
+#![allow(clippy::print_stderr, reason = "the recipes print their errors")]
 
 mod batch;
-mod cancel;
 mod daily;
 mod exclusive;
 mod form;
-mod provider;
+mod long_job;
 mod queued_webhook;
 mod replacing;
-mod settle;
 mod webhook;

@@ -1,9 +1,7 @@
 //! A batch worker.
 
-use std::time::Duration;
-
 use futures_util::{StreamExt as _, stream};
-use idem::{Engine, idempotent};
+use idem::idempotent;
 
 #[idempotent(name = "invoices.send", key = invoice, retention = "30d")]
 async fn send_invoice(invoice: u64) -> anyhow::Result<()> {
@@ -17,13 +15,14 @@ async fn run_batch(invoices: Vec<u64>, shutdown: impl Future) {
         }
     };
     stream::iter(invoices).take_until(shutdown).for_each_concurrent(20, send).await;
-    Engine::current().shutdown(Duration::from_secs(20)).await;
 }
 
 // The rest tests the recipe.
 
 use std::sync::Mutex;
+use std::time::Duration;
 
+use idem::Engine;
 use idem::admin::{InspectReply, Status};
 use tokio::time::sleep;
 
@@ -47,10 +46,23 @@ async fn an_interrupted_batch_leaves_nothing_to_repeat() {
             }
         };
         idem::with_engine(engine.clone(), Box::pin(run_batch(invoices.clone(), shutdown))).await;
+        engine.shutdown(Duration::from_secs(20)).await;
         let records = engine.list(None).next_page().await.unwrap().unwrap();
         let is_completed = |reply| matches!(reply, InspectReply::Known(known) if known.status == Status::Completed);
         assert!(!records.is_empty() && records.iter().all(|found| is_completed(found.reply)));
     }
     SENT.lock().unwrap().sort_unstable();
     assert_eq!(*SENT.lock().unwrap(), invoices);
+}
+
+#[idempotent(name = "invoices.preview", key = invoice)]
+async fn preview(invoice: u64) -> Result<u64, idem::Error> {
+    Ok(invoice)
+}
+
+#[tokio::test]
+async fn the_engine_still_serves_calls_after_a_batch() {
+    idem::test_engine!();
+    Box::pin(run_batch(Vec::new(), std::future::pending::<()>())).await;
+    assert_eq!(preview(7).await.unwrap(), 7);
 }

@@ -1,11 +1,27 @@
 //! A webhook that is acknowledged at once.
 
-use axum::{extract::State, http::StatusCode};
-use idem::idempotent;
-use redis::aio::MultiplexedConnection;
+use std::{collections::HashMap, sync::Arc};
 
-async fn receive(State(mut redis): State<MultiplexedConnection>, body: String) -> StatusCode {
-    match redis::cmd("XADD").arg(&["billing-events", "*", "payload", &body]).exec_async(&mut redis).await {
+use axum::{body::Bytes, extract::State, http::StatusCode};
+use idem::idempotent;
+use idem::queue::{Message, Publisher as _, RedisStreamsPublisher};
+use redis::{Client, Value, aio::MultiplexedConnection, cmd};
+
+const STREAM: &str = "billing-events";
+
+type Events = Arc<RedisStreamsPublisher<MultiplexedConnection>>;
+
+async fn open_events(client: Client) -> anyhow::Result<Events> {
+    let connect = move || {
+        let client = client.clone();
+        async move { client.get_multiplexed_async_connection().await }
+    };
+    let publisher = RedisStreamsPublisher::connect(connect).await?;
+    Ok(Arc::new(publisher))
+}
+
+async fn receive(State(events): State<Events>, body: Bytes) -> StatusCode {
+    match events.publish(STREAM, &[Message::new(body)]).await {
         Ok(()) => StatusCode::NO_CONTENT,
         Err(_) => StatusCode::SERVICE_UNAVAILABLE, // the sender retries
     }
@@ -16,11 +32,32 @@ async fn process(event: Event) -> anyhow::Result<()> {
     apply_event(event).await // your code
 }
 
+async fn trim(client: &Client) -> anyhow::Result<()> {
+    let mut redis = client.get_multiplexed_async_connection().await?;
+
+    // Read the group's position first, or an event delivered in between could be lost.
+    let groups: Vec<HashMap<String, Option<String>>> =
+        cmd("XINFO").arg(("GROUPS", STREAM)).query_async(&mut redis).await?;
+    anyhow::ensure!(groups.len() == 1, "{STREAM} must have one consumer group");
+    let group = &groups[0];
+    let last_delivered = group["last-delivered-id"].clone();
+    let (_, oldest_pending, _, _): (Value, Option<String>, Value, Value) =
+        cmd("XPENDING").arg((STREAM, &group["name"])).query_async(&mut redis).await?;
+
+    let keep_from = oldest_pending.or(last_delivered);
+    cmd("XTRIM").arg((STREAM, "MINID", keep_from)).exec_async(&mut redis).await?;
+    Ok(())
+}
+
 // The rest tests the recipe.
 
 use std::time::Duration;
 
 use idem::queue::{Consumer, RedisStreams, json};
+use test_support::{RedisServer, Reply};
+use tokio::time::{sleep, timeout};
+
+const LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(serde::Deserialize)]
 struct Event {
@@ -34,25 +71,96 @@ async fn apply_event(event: Event) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Retries an event until it is acknowledged, as a sender does.
+async fn deliver(events: &Events, id: &str) {
+    let body = Bytes::from(format!(r#"{{"id": "{id}"}}"#));
+    let retrying = Box::pin(async {
+        while receive(State(events.clone()), body.clone()).await != StatusCode::NO_CONTENT {
+            sleep(Duration::from_millis(10)).await;
+        }
+    });
+    timeout(LIMIT, retrying).await.expect("an acknowledgement");
+}
+
+fn run(server: &RedisServer, command: &str) {
+    let words: Vec<_> = command.split(' ').collect();
+    server.accepts(&words).expect("a valid command");
+}
+
+fn stream_length(server: &RedisServer) -> i64 {
+    match server.command(&["XLEN", STREAM]).expect("a reply") {
+        Reply::Int(length) => length,
+        other => panic!("not a length: {other:?}"),
+    }
+}
+
 #[tokio::test]
 async fn an_event_that_is_delivered_twice_is_processed_once() {
     idem::test_engine!();
-    let server = test_support::RedisServer::start().unwrap();
-    let client = redis::Client::open(server.url()).unwrap();
-    let connect = async || client.get_multiplexed_async_connection().await.unwrap();
-    let redis = connect().await;
+    let server = RedisServer::start().unwrap();
+    let client = Client::open(server.url()).unwrap();
+    let events = open_events(client.clone()).await.unwrap();
     for id in ["a", "a", "b"] {
-        assert_eq!(receive(State(redis.clone()), format!(r#"{{"id": "{id}"}}"#)).await, StatusCode::NO_CONTENT);
+        deliver(&events, id).await;
     }
-    let source = RedisStreams::new(connect().await, "billing-events", "billing").await.unwrap();
+    let connection = client.get_multiplexed_async_connection().await.unwrap();
+    let source = RedisStreams::new(connection, STREAM, "billing").await.unwrap();
     let is_done = async {
         while !APPLIED.lock().unwrap().contains(&"b".to_owned()) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            sleep(Duration::from_millis(10)).await;
         }
     };
     let consuming = Box::pin(Consumer::new(source).concurrency(1).run(json(process), is_done));
-    tokio::time::timeout(Duration::from_secs(60), consuming).await.unwrap().unwrap();
+    timeout(LIMIT, consuming).await.unwrap().unwrap();
     assert_eq!(*APPLIED.lock().unwrap(), ["a", "b"]);
+}
+
+#[tokio::test]
+async fn events_are_refused_during_an_outage_and_accepted_after_a_restart() {
+    let server = RedisServer::start().unwrap();
+    let client = Client::open(server.url()).unwrap();
+    let events = open_events(client).await.unwrap();
+    deliver(&events, "a").await;
+
     server.kill().unwrap();
-    assert_eq!(receive(State(redis), String::new()).await, StatusCode::SERVICE_UNAVAILABLE);
+    let response = receive(State(events.clone()), Bytes::new()).await;
+    assert_eq!(response, StatusCode::SERVICE_UNAVAILABLE);
+
+    server.restart().unwrap();
+    deliver(&events, "b").await;
+    assert!(stream_length(&server) > 0);
+}
+
+#[tokio::test]
+async fn trimming_keeps_pending_and_undelivered_events() {
+    let server = RedisServer::start().unwrap();
+    let client = Client::open(server.url()).unwrap();
+    for id in 1..=5 {
+        run(&server, &format!("XADD {STREAM} {id}-0 payload event"));
+    }
+    run(&server, &format!("XGROUP CREATE {STREAM} billing 0"));
+    trim(&client).await.unwrap();
+    assert_eq!(stream_length(&server), 5, "nothing was delivered");
+
+    run(&server, &format!("XREADGROUP GROUP billing worker COUNT 3 STREAMS {STREAM} >"));
+    run(&server, &format!("XACK {STREAM} billing 1-0 3-0"));
+    trim(&client).await.unwrap();
+    assert_eq!(stream_length(&server), 4, "the second event is pending");
+
+    run(&server, &format!("XACK {STREAM} billing 2-0"));
+    trim(&client).await.unwrap();
+    assert_eq!(stream_length(&server), 3, "the last delivered event and two undelivered ones remain");
+}
+
+#[tokio::test]
+async fn a_stream_with_a_second_group_is_not_trimmed() {
+    let server = RedisServer::start().unwrap();
+    let client = Client::open(server.url()).unwrap();
+    for id in 1..=2 {
+        run(&server, &format!("XADD {STREAM} {id}-0 payload event"));
+    }
+    run(&server, &format!("XGROUP CREATE {STREAM} billing $"));
+    run(&server, &format!("XGROUP CREATE {STREAM} reports 0"));
+    trim(&client).await.unwrap_err();
+    assert_eq!(stream_length(&server), 2);
 }

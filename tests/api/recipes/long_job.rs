@@ -1,0 +1,198 @@
+//! A long job with a status endpoint.
+
+use axum::{Extension, Json, Router, extract::Path, http::StatusCode, routing::post};
+use idem::admin::{InspectReply, Key, State, Status};
+use idem::{Engine, ErrorKind, Identity, idempotent};
+use tokio::sync::oneshot;
+
+#[derive(Clone)]
+struct Tenant(u64); // inserted by your authentication layer
+
+#[derive(serde::Serialize)]
+#[serde(tag = "status", rename_all = "snake_case")]
+enum Job {
+    Running,
+    Done { url: String },
+    Failed,
+}
+
+fn exports() -> Router {
+    Router::new().route("/exports/{key}", post(start).get(status))
+}
+
+#[idempotent(
+    name = "exports.build",
+    scope = tenant,
+    key = key,
+    skip(started),
+    retention = "7d",
+)]
+async fn export(tenant: u64, key: String, query: String, started: oneshot::Sender<()>) -> anyhow::Result<String> {
+    let _ = started.send(()); // the client may have disconnected
+    let url = build_export(tenant, &query).await; // your code
+    url.inspect_err(|error| eprintln!("export {key:?} failed: {error}"))
+}
+
+async fn start(Extension(Tenant(tenant)): Extension<Tenant>, Path(key): Path<String>, query: String) -> StatusCode {
+    let (started, has_started) = oneshot::channel();
+    let call = tokio::spawn(export(tenant, key, query, started));
+    if has_started.await.is_ok() {
+        return StatusCode::ACCEPTED;
+    }
+    // The call has ended without running the job.
+    match call.await {
+        Ok(Ok(_)) => StatusCode::ACCEPTED, // a duplicate of a finished job
+        Ok(Err(error)) => match error.downcast_ref().map(idem::Error::kind) {
+            Some(ErrorKind::InFlight) => StatusCode::ACCEPTED,
+            Some(ErrorKind::Mismatch) => StatusCode::UNPROCESSABLE_ENTITY,
+            Some(ErrorKind::InvalidKey) => StatusCode::BAD_REQUEST,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        },
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+async fn status(
+    Extension(Tenant(tenant)): Extension<Tenant>,
+    Path(key): Path<String>,
+) -> Result<Json<Job>, StatusCode> {
+    match find_job(tenant, &key).await {
+        Ok(Some(job)) => Ok(Json(job)),
+        Ok(None) => Err(StatusCode::NOT_FOUND),
+        Err(_) => Err(StatusCode::SERVICE_UNAVAILABLE),
+    }
+}
+
+async fn find_job(tenant: u64, key: &str) -> anyhow::Result<Option<Job>> {
+    let scope = Key::of(&tenant)?;
+    let Ok(key) = Key::of(key) else { return Ok(None) };
+    let identity = Identity::new("exports.build", Some(&scope), &key);
+    let reading = Engine::current().read(&identity).await?;
+    let InspectReply::Known(known) = reading.reply else { return Ok(None) };
+    let state = reading.record.map(|record| record.state);
+    let job = match (known.status, state) {
+        (Status::InFlight { .. }, _) => Job::Running,
+        (_, Some(State::Completed(result))) => Job::Done { url: result.decode()? },
+        _ => Job::Failed, // it returned an error or crashed
+    };
+    Ok(Some(job))
+}
+
+// The rest tests the recipe.
+
+use std::time::Duration;
+
+use axum::body::to_bytes;
+use axum::http::{Method, Request};
+use axum::response::Response;
+use idem::Attempt;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use tower::ServiceExt as _;
+
+/// Takes ten minutes, and returns a URL that names the attempt. The query `flaky` fails once.
+async fn build_export(tenant: u64, query: &str) -> anyhow::Result<String> {
+    let attempt = Attempt::current().number();
+    sleep(Duration::from_secs(600)).await;
+    anyhow::ensure!(query != "flaky" || attempt > 1, "the disk is full");
+    Ok(format!("/{tenant}/{query}/{attempt}"))
+}
+
+async fn send(method: Method, tenant: u64, query: &str) -> Response {
+    let builder = Request::builder().method(method).uri("/exports/a").extension(Tenant(tenant));
+    let request = builder.body(query.to_owned()).expect("a request");
+    exports().oneshot(request).await.expect("a response")
+}
+
+async fn submit(tenant: u64, query: &str) -> StatusCode {
+    send(Method::POST, tenant, query).await.status()
+}
+
+async fn poll(tenant: u64) -> Value {
+    let response = send(Method::GET, tenant, "").await;
+    assert_eq!(response.status(), StatusCode::OK);
+    let body = to_bytes(response.into_body(), usize::MAX).await.expect("a body");
+    serde_json::from_slice(&body).expect("JSON")
+}
+
+async fn final_status(tenant: u64) -> Value {
+    for _ in 0..1000 {
+        let job = poll(tenant).await;
+        if job["status"] != "running" {
+            return job;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    panic!("the job is still running");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_is_running_as_soon_as_it_is_accepted() {
+    idem::test_engine!();
+    assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
+    assert_eq!(poll(7).await, json!({"status": "running"}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_duplicate_is_accepted_and_starts_no_second_job() {
+    idem::test_engine!();
+    for _ in 0..2 {
+        assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
+    }
+    let done = json!({"status": "done", "url": "/7/orders/1"});
+    assert_eq!(final_status(7).await, done);
+    assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
+    assert_eq!(poll(7).await, done);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_cannot_be_reused_for_another_query() {
+    idem::test_engine!();
+    assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
+    assert_eq!(submit(7, "users").await, StatusCode::UNPROCESSABLE_ENTITY);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_job_is_reported_and_can_be_restarted() {
+    idem::test_engine!();
+    assert_eq!(submit(7, "flaky").await, StatusCode::ACCEPTED);
+    assert_eq!(final_status(7).await, json!({"status": "failed"}));
+    assert_eq!(submit(7, "flaky").await, StatusCode::ACCEPTED);
+    assert_eq!(final_status(7).await, json!({"status": "done", "url": "/7/flaky/2"}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crashed_job_is_reported_as_failed_and_can_be_restarted() {
+    idem::test_engine!();
+    let (started, has_started) = oneshot::channel();
+    let worker = tokio::spawn(export(7, "a".to_owned(), "orders".to_owned(), started));
+    has_started.await.unwrap();
+    // Like a crash, this stops renewing the lease and records no outcome.
+    worker.abort();
+
+    assert_eq!(final_status(7).await, json!({"status": "failed"}));
+    assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
+    assert_eq!(final_status(7).await, json!({"status": "done", "url": "/7/orders/2"}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_key_is_not_found() {
+    idem::test_engine!();
+    assert_eq!(send(Method::GET, 7, "").await.status(), StatusCode::NOT_FOUND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tenants_do_not_share_jobs() {
+    idem::test_engine!();
+    assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
+    assert_eq!(send(Method::GET, 8, "").await.status(), StatusCode::NOT_FOUND);
+    assert_eq!(submit(8, "users").await, StatusCode::ACCEPTED);
+    assert_eq!(final_status(8).await, json!({"status": "done", "url": "/8/users/1"}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_is_not_accepted_during_a_shutdown() {
+    idem::test_engine!();
+    Engine::current().shutdown(Duration::from_secs(1)).await;
+    assert_eq!(submit(7, "orders").await, StatusCode::SERVICE_UNAVAILABLE);
+}
