@@ -18,12 +18,13 @@ mod signal;
 /// | Find unknown outcomes | [`Engine::unresolved`] | [`Identity`], [`Inspection`] |
 /// | Record what happened | [`Engine::resolve`] | [`Resolving`](admin::Resolving), [`ResolveReply`](admin::ResolveReply) |
 /// | Look up a status | [`Engine::inspect`] | [`InspectReply`](admin::InspectReply), [`Status`](admin::Status) |
+/// | Find the key that a provider received | [`Engine::provider_key`] | [`Identity`] |
 /// | Read a stored result | [`Engine::read`] | [`Reading`](admin::Reading), [`Record`](admin::Record), [`Kept`](admin::Kept) |
 /// | List all records | [`Engine::list`] | [`Listing`](admin::Listing), [`Found`](admin::Found) |
 /// | Correct, erase or delete a record | [`Engine::amend`] | [`Expected`](admin::Expected), [`Amending`](admin::Amending), [`AmendReply`](admin::AmendReply) |
 /// | Export gauges | [`Engine::sample`] | [`Sampler`] |
 ///
-/// The manual has a [recipe](crate::manual::recipes#settling-payments-that-nobody-retries) that resolves unknown outcomes.
+/// The manual has a [job](crate::manual::payments#refunds-and-other-single-requests) that resolves unknown outcomes.
 pub mod admin {
     pub use idem_core::protocol::{
         AmendReply, Expected, Found, InspectReply, Inspection, Reading, ResolveReply, Status,

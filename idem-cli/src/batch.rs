@@ -172,11 +172,13 @@ fn outcome(name: &str, value: &RawValue) -> Result<Change, Error> {
             Outcome::http(http.status, &http.headers, body)?
         }
         "run_again" => return flag(Change::RunAgain),
+        "rejected" => return flag(Change::Rejected),
         "erase" => return flag(Change::Erase),
         "unknown" => return flag(Change::Unknown),
         _ => {
             return Err(invalid_line(format!(
-                "unknown field \"{name}\"; the outcomes are completed, failed, http, run_again, erase and unknown"
+                "unknown field \"{name}\"; the outcomes are completed, failed, http, rejected, run_again, erase and \
+                 unknown"
             )));
         }
     };

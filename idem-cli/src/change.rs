@@ -37,6 +37,7 @@ pub(crate) enum Change {
     Erase,
     Unknown,
     RunAgain,
+    Rejected,
     Forget,
 }
 
@@ -47,7 +48,7 @@ impl Change {
             Self::Store(_) => &[Expect::Unknown],
             Self::Erase => &[Expect::Completed, Expect::Failed],
             Self::Unknown => &[Expect::Released],
-            Self::RunAgain | Self::Forget => &[Expect::Unknown, Expect::Released],
+            Self::RunAgain | Self::Rejected | Self::Forget => &[Expect::Unknown, Expect::Released],
         }
     }
 
@@ -55,6 +56,7 @@ impl Change {
     pub(crate) fn refusal(&self, status: &str) -> String {
         let usual = match self {
             Self::RunAgain => return format!("the status is {status}, and only an unknown outcome can run again"),
+            Self::Rejected => return format!("the status is {status}, and only an unfinished attempt can be rejected"),
             Self::Store(_) => "only an unknown outcome is resolved",
             Self::Erase => "only a result is erased",
             Self::Unknown => "only a released key is blocked",
@@ -70,8 +72,13 @@ impl Change {
             Self::Erase => record.state.kept().is_some_and(|(_, kept)| *kept == Kept::nothing()),
             Self::Unknown => matches!(record.state, State::Unknown(_)),
             Self::RunAgain => matches!(record.state, State::Released(_)) && record.attempt == 0,
-            Self::Forget => Self::RunAgain.is_made(record) && record.fingerprint.is_none(),
+            Self::Rejected | Self::Forget => Self::RunAgain.is_made(record) && record.fingerprint.is_none(),
         }
+    }
+
+    /// Returns by how much the change raises the fencing token if it is an amendment. A rejection makes two.
+    pub(crate) fn fence_step(&self) -> u64 {
+        if matches!(self, Self::Rejected) { 2 } else { 1 }
     }
 
     pub(crate) fn is_same(&self, other: &Self) -> bool {
@@ -93,7 +100,7 @@ impl Change {
             (Self::Store(_) | Self::Erase, _) => "completed",
             (Self::Unknown, _) => "unknown",
             (Self::Forget, Expect::Completed | Expect::Failed) => "deleted",
-            (Self::RunAgain | Self::Forget, _) => "released",
+            (Self::RunAgain | Self::Rejected | Self::Forget, _) => "released",
         }
     }
 
@@ -118,6 +125,11 @@ impl Change {
             Self::Forget => (
                 "Free the key, and forget its attempts and arguments.",
                 "Runs the operation with any arguments. If the side effect did happen, it is repeated.",
+            ),
+            Self::Rejected => (
+                "Record that nothing happened, and free the key.",
+                "Runs the operation with any arguments and a new provider key. If the side effect did happen, it is \
+                 repeated.",
             ),
             Self::RunAgain => (
                 "Free the key and reset its attempts.",

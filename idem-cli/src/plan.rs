@@ -75,6 +75,8 @@ impl Plan {
         let is_absent = self.expect.contains(&Expect::Absent);
         let is_json = matches!(*self.change, Change::Store(Outcome { value: Value::Json(_), .. }));
         let is_unfinished = |status: &Expect| matches!(status, Expect::Unknown | Expect::Released);
+        let is_rejection = matches!(*self.change, Change::Rejected);
+        let has_options = self.options.retention.is_some() || self.options.durability != Durability::Acknowledged;
         let problem = if is_absent && (self.expect.len() > 1 || self.fence.is_some()) {
             "an absent record has neither a fencing token nor another status"
         } else if !is_absent && self.fence.is_none() {
@@ -83,6 +85,10 @@ impl Plan {
             "only an unknown or released attempt can run again; `idem forget` deletes a result"
         } else if matches!(*self.change, Change::RunAgain) && self.options.durability != Durability::Acknowledged {
             "--durability does not apply to an attempt that runs again"
+        } else if is_rejection && !self.expect.iter().all(is_unfinished) {
+            "only an unknown or released attempt can be rejected; `idem forget` deletes a result"
+        } else if is_rejection && has_options {
+            "--retention and --durability do not apply to a rejected attempt"
         } else if is_absent && matches!(*self.change, Change::Forget) {
             "an absent record cannot be forgotten"
         } else if is_absent && self.options.retention.is_none() {
@@ -114,9 +120,9 @@ impl Plan {
         };
         let (status, is_made) = (Expect::of(known.status), self.change.is_made(record));
         if self.fence != Some(known.fence) {
-            // An amendment raises the fencing token by one, and binds a missing record to no arguments.
+            // An amendment raises the fencing token, and binds a missing record to no arguments.
             let is_amended = match self.fence {
-                Some(fence) => fence.get().checked_add(1) == Some(known.fence.get()),
+                Some(fence) => fence.get().checked_add(self.change.fence_step()) == Some(known.fence.get()),
                 None => record.fingerprint == Some(Fingerprint::ANY),
             };
             return match self.fence {
@@ -134,7 +140,7 @@ impl Plan {
         let is_plain = match *self.change {
             Change::Store(_) => is_made || status == Expect::Unknown,
             Change::RunAgain => matches!(status, Expect::Unknown | Expect::Released),
-            Change::Erase | Change::Unknown | Change::Forget => false,
+            Change::Erase | Change::Unknown | Change::Rejected | Change::Forget => false,
         };
         let is_repeat = is_made && is_plain;
         if is_repeat || self.expect.contains(&status) {
@@ -185,6 +191,10 @@ impl Plan {
         value: &impl Keepable,
     ) -> Result<AmendReply, idem::Error> {
         let Options { retention, durability } = self.options;
+        if let (Change::Rejected, Some(fence)) = (&*self.change, self.fence) {
+            let reply = engine.resolve(&self.id, fence).rejected().await?;
+            return Ok(as_amendment(reply, Fence::new(fence.get().saturating_add(self.change.fence_step()))));
+        }
         if let Some(fence) = checked.resolves {
             let resolving = engine.resolve(&self.id, fence).durability(durability);
             let resolving = retention.into_iter().fold(resolving, Resolving::retention);
@@ -193,13 +203,7 @@ impl Plan {
                 Change::Store(_) => resolving.failed(value).await?,
                 _ => resolving.run_again().await?,
             };
-            return Ok(match reply {
-                ResolveReply::Resolved => AmendReply::Amended(fence),
-                ResolveReply::Running => AmendReply::Running,
-                ResolveReply::Absent => AmendReply::Absent,
-                ResolveReply::Corrupt(corrupt) => AmendReply::Corrupt(corrupt),
-                _ => AmendReply::Changed,
-            });
+            return Ok(as_amendment(reply, fence));
         }
         let amending = engine.amend(&self.id, self.expected(checked.status));
         if matches!(*self.change, Change::Forget) {
@@ -255,6 +259,17 @@ impl Plan {
         }
         let token = if Some(fence) == self.fence { String::new() } else { format!(", with fencing token {fence}") };
         out.line(format_args!("{} is now {status}{token}.", id::quote(&self.id)))
+    }
+}
+
+/// Converts the reply to a resolution that leaves its record with `fence`.
+fn as_amendment(reply: ResolveReply, fence: Fence) -> AmendReply {
+    match reply {
+        ResolveReply::Resolved => AmendReply::Amended(fence),
+        ResolveReply::Running => AmendReply::Running,
+        ResolveReply::Absent => AmendReply::Absent,
+        ResolveReply::Corrupt(corrupt) => AmendReply::Corrupt(corrupt),
+        _ => AmendReply::Changed,
     }
 }
 

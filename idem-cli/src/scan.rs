@@ -166,7 +166,7 @@ impl Filter {
     pub(crate) async fn scan(
         &self,
         backend: &Backend,
-        mut visit: impl FnMut(&[Found], &ProgressBar) -> Result<ControlFlow<()>, Error>,
+        mut visit: impl AsyncFnMut(&[Found], &ProgressBar) -> Result<ControlFlow<()>, Error>,
     ) -> Result<Tally, Error> {
         if !self.within_scope.is_empty() && Key::of(&self.within_scope).is_err() {
             return Err(Exit::Usage.because("--within-scope must not be blank"));
@@ -186,7 +186,7 @@ impl Filter {
                     tally.add(comparison);
                     comparison == Comparison::Matches
                 });
-                if !page.is_empty() && visit(&page, &progress)?.is_break() {
+                if !page.is_empty() && visit(&page, &progress).await?.is_break() {
                     return Ok(tally);
                 }
             }

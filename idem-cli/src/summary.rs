@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use idem::store::protocol::{InspectReply, Inspection, Reading, Status};
-use idem::{Fence, Identity};
+use idem::{Engine, Fence, Identity};
 
 use crate::{id, output, text};
 
@@ -27,7 +27,7 @@ pub(crate) struct Summary<'a> {
 }
 
 impl<'a> Summary<'a> {
-    pub(crate) fn new(identity: &'a Identity, reply: &InspectReply, downstream: Option<&str>) -> Self {
+    pub(crate) fn new(identity: &'a Identity, reply: &InspectReply, downstream_key: Option<String>) -> Self {
         let known = known(reply);
         Self {
             id: identity.text(),
@@ -40,9 +40,19 @@ impl<'a> Summary<'a> {
             started_at: known.and_then(|known| started_at(known.fence)),
             age_seconds: known.map(|known| known.age().as_secs()),
             ttl_seconds: known.and_then(|known| known.expires_in).map(|ttl| ttl.as_secs()),
-            downstream_key: downstream.map(|downstream| identity.downstream_key(downstream)),
+            downstream_key,
         }
     }
+}
+
+/// Returns the latest key that the record's body has derived for `label`, if there is a label.
+pub(crate) async fn downstream_key(
+    engine: &Engine,
+    identity: &Identity,
+    label: Option<&str>,
+) -> Result<Option<String>, idem::Error> {
+    let Some(label) = label else { return Ok(None) };
+    engine.provider_key(identity, label).await.map(Some)
 }
 
 pub(crate) fn known(reply: &InspectReply) -> Option<&Inspection> {

@@ -10,6 +10,7 @@ pub(crate) mod nesting;
 pub(crate) mod owned;
 pub(crate) mod pending;
 mod places;
+mod reject;
 pub(crate) mod renewer;
 pub(crate) mod request;
 
@@ -283,6 +284,7 @@ pub(crate) mod resolve;
 
 pub(crate) mod amend;
 pub(crate) mod listing;
+pub(crate) mod provider_keys;
 pub(crate) mod sample;
 
 impl Inner {

@@ -6,6 +6,7 @@ mod customer;
 mod payments;
 mod provider;
 mod provider_keys;
+mod rejections;
 
 use std::time::Duration;
 

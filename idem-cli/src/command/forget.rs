@@ -74,7 +74,7 @@ async fn find_webhook(lookup: &Lookup, operation: &str, fence: Fence, backend: &
         has_fence && found.identity.key_parts().is_some_and(|key| parts::is_webhook(&key, &lookup.key))
     };
     let mut webhook = None;
-    let visit = |page: &[Found], _: &ProgressBar| {
+    let visit = async |page: &[Found], _: &ProgressBar| {
         webhook = page.iter().find(is_wanted).map(|found| found.identity.clone());
         Ok(if webhook.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     };

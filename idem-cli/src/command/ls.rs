@@ -23,9 +23,10 @@ use crate::{id, text};
 pub(crate) struct Args {
     #[command(flatten)]
     filter: Filter,
-    /// Also print the key that each body derives with `downstream_key(NAME)`
+    /// Also print the latest key that `downstream_key(NAME)` or `with_provider_key(NAME, …)` has derived
     ///
-    /// Search for it in the provider's records to find out whether the side effect happened.
+    /// Search for it in the provider's records to find out whether the side effect happened. This takes one more
+    /// request to the store for each record.
     #[arg(long, value_name = "NAME")]
     downstream: Option<String>,
 }
@@ -33,7 +34,11 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Result<(), Error> {
     let mut needs_header = !out.is_json;
     let downstream = args.downstream.as_deref();
-    let print_page = |page: &[Found], progress: &ProgressBar| {
+    let print_page = async |page: &[Found], progress: &ProgressBar| {
+        let mut keys = Vec::new();
+        for found in page {
+            keys.push(summary::downstream_key(&backend.engine, &found.identity, downstream).await?);
+        }
         progress.suspend(|| {
             if std::mem::take(&mut needs_header) {
                 print_row(
@@ -42,7 +47,7 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
                     out,
                 )?;
             }
-            page.iter().try_for_each(|found| print_record(found, downstream, out))?;
+            page.iter().zip(keys).try_for_each(|(found, key)| print_record(found, key, out))?;
             out.flush()?;
             Ok(if out.is_closed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })
@@ -51,9 +56,9 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     args.filter.explain(&tally, backend, out).await
 }
 
-fn print_record(Found { identity, reply }: &Found, downstream: Option<&str>, out: &mut Output) -> Result<(), Error> {
+fn print_record(Found { identity, reply }: &Found, key: Option<String>, out: &mut Output) -> Result<(), Error> {
     if out.is_json {
-        return out.json(&Summary::new(identity, reply, downstream));
+        return out.json(&Summary::new(identity, reply, key));
     }
     let [age, ttl, attempt, fence] = match summary::known(reply) {
         Some(known) => {
@@ -61,7 +66,6 @@ fn print_record(Found { identity, reply }: &Found, downstream: Option<&str>, out
         }
         None => ["-"; 4].map(String::from),
     };
-    let key = downstream.map(|downstream| identity.downstream_key(downstream));
     print_row([summary::status(reply), &age, &ttl, &attempt, &fence, &id::quote(identity)], key.as_deref(), out)
 }
 

@@ -21,18 +21,18 @@ const AFTER_HELP: &str = r#"JSON and BODY can be given inline, as @FILE, or as @
 Examples:
   idem resolve pay::order-7 --fence 1764505936123456 --completed @receipt.json
   idem resolve pay::order-7 --fence 1764505936123456 --failed '"Declined"'
-  idem resolve pay::order-7 --fence 1764505936123456 --run-again
+  idem resolve pay::order-7 --fence 1764505936123456 --rejected
   idem resolve POST/pay::k7 --fence 1764505936123456 --http 201 --body '{"id":7}'
   idem resolve pay::order-7 --fence 1764505936123456 --expect completed --completed 4200
   idem resolve --operation pay --key order-8 --expect absent --completed 4200 --retention 30d
   idem ls --status unknown --json | idem resolve --from - --run-again --dry-run"#;
 
-const NOT_HTTP: [&str; 5] = ["completed", "failed", "run_again", "erase", "unknown"];
+const NOT_HTTP: [&str; 6] = ["completed", "failed", "rejected", "run_again", "erase", "unknown"];
 
 /// Record what happened to an attempt, or correct its record
 ///
-/// Give one outcome: --completed, --failed, --http, --run-again, --unknown or --erase. Each applies to certain statuses
-/// by default. To correct a record with another status, name that status with --expect.
+/// Give one outcome: --completed, --failed, --http, --rejected, --run-again, --unknown or --erase. Each applies to
+/// certain statuses by default. To correct a record with another status, name that status with --expect.
 ///
 /// A corrected record gets a new fencing token. Services with a `CachedStore` can replay its old result for up to
 /// `max_age`. A missing or rejected record has no fingerprint, so duplicates with any arguments get its new result. On
@@ -58,7 +58,13 @@ pub(crate) struct Args {
     /// By default, this applies to crashed and unknown records.
     #[arg(long, group = "outcome", value_name = "JSON", allow_negative_numbers = true)]
     failed: Option<String>,
-    /// The side effect did not happen: the next call runs
+    /// The side effect did not happen: the next call runs with any arguments and a new provider key
+    ///
+    /// This applies to crashed, unknown and released records. Services on idem 0.1.5 or earlier keep the old provider
+    /// key, so finish the upgrade first.
+    #[arg(long, group = "outcome")]
+    rejected: bool,
+    /// The side effect is safe to repeat: the next call runs with the same arguments and provider key
     ///
     /// This applies to crashed, unknown and released records. To delete a result, use `idem forget`.
     #[arg(long, group = "outcome")]
@@ -106,8 +112,8 @@ pub(crate) struct Args {
     /// Resolve the records in a file of `idem ls --json` lines, or - for standard input
     ///
     /// Give one outcome as an option, or add one to each entry: `"completed": VALUE`, `"failed": VALUE`,
-    /// `"http": {"status": 201, "headers": ["name: value"], "body": VALUE}`, or true for `"run_again"`, `"unknown"` or
-    /// `"erase"`. Standard input requires --yes or --dry-run, because the prompt would read it too.
+    /// `"http": {"status": 201, "headers": ["name: value"], "body": VALUE}`, or true for `"rejected"`, `"run_again"`,
+    /// `"unknown"` or `"erase"`. Standard input requires --yes or --dry-run, because the prompt would read it too.
     ///
     /// The command prints one line per record and a summary. It skips records whose status or fencing token differs
     /// from their entry (exit code 4), and stops at the first failure of the store (exit code 1). Repeating it is safe.
@@ -133,7 +139,7 @@ pub(crate) struct Args {
     ///
     /// It shows the first 200 characters of each result, or all of it with --json. Check these values:
     /// `"completed": false` marks the record as completed, with the result false. If the side effect did not happen,
-    /// write `"run_again": true`.
+    /// write `"rejected": true`.
     #[arg(long)]
     dry_run: bool,
 }
@@ -165,7 +171,8 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         return Err(Exit::Usage.because("--dry-run requires --from; without --yes, one change is shown and confirmed"));
     }
     let change = change.ok_or_else(|| {
-        Exit::Usage.because("one of --completed, --failed, --http, --run-again, --erase and --unknown is required")
+        Exit::Usage
+            .because("one of --completed, --failed, --http, --rejected, --run-again, --erase and --unknown is required")
     })?;
     let expect = if target.expect.is_empty() { change.usual_statuses() } else { &target.expect }.to_vec();
     let plan = Plan { id: target.lookup.identity()?, fence: target.fence, expect, change, options };
@@ -186,7 +193,12 @@ fn change(args: &Args) -> Result<Option<Change>, Error> {
         });
         Outcome::http(status, &args.header, body)?
     } else {
-        let flags = [(args.run_again, Change::RunAgain), (args.erase, Change::Erase), (args.unknown, Change::Unknown)];
+        let flags = [
+            (args.rejected, Change::Rejected),
+            (args.run_again, Change::RunAgain),
+            (args.erase, Change::Erase),
+            (args.unknown, Change::Unknown),
+        ];
         return Ok(flags.into_iter().find_map(|(is_set, change)| is_set.then_some(change)));
     };
     Ok(Some(Change::Store(outcome)))

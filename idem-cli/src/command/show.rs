@@ -29,10 +29,10 @@ pub(crate) struct Args {
     /// JSON, MessagePack and HTTP responses are decoded, even if they are compressed.
     #[arg(long)]
     result: bool,
-    /// Also print the key that the body derives with `downstream_key(NAME)`
+    /// Also print the latest key that `downstream_key(NAME)` or `with_provider_key(NAME, …)` has derived
     ///
-    /// Search for it in the provider's records to find out whether the side effect happened. `with_provider_key` sends
-    /// the same key, followed by -1, -2 and so on after a decline.
+    /// Search for it in the provider's records to find out whether the side effect happened. If it ends in -1, -2 and
+    /// so on, the earlier keys were declined or had no effect.
     #[arg(long, value_name = "NAME")]
     downstream: Option<String>,
 }
@@ -70,9 +70,10 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         Some(kept) if args.result => Some(StoredResult::decode(kept).await),
         _ => None,
     };
+    let downstream_key = summary::downstream_key(&backend.engine, &id, args.downstream.as_deref()).await?;
     if out.is_json {
         let reply = if is_held { InspectReply::Absent } else { reading.reply };
-        let mut summary = Summary::new(&id, &reply, args.downstream.as_deref());
+        let mut summary = Summary::new(&id, &reply, downstream_key);
         if is_held {
             summary.status = "in_flight";
         }
@@ -80,7 +81,7 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     }
     let hint = if args.result { "" } else { " (print it with --result)" };
     let size = result_bytes.map_or_else(|| "none".to_owned(), |bytes| format!("{bytes} bytes{hint}"));
-    let sent_as = args.downstream.as_ref().map(|name| format!("{} to {name}", id.downstream_key(name)));
+    let sent_as = downstream_key.zip(args.downstream.as_ref()).map(|(key, name)| format!("{key} to {name}"));
     let arguments = match summary::known(&reading.reply).map(|known| known.status) {
         _ if !bound_to_arguments => "not bound: any arguments are accepted",
         Some(Status::Released) => "bound: different arguments fail with Mismatch, until you run `idem forget`",
@@ -102,7 +103,7 @@ fn next_call(status: Status, state: &State) -> &'static str {
         Status::InFlight { .. } => "Fails with InFlight, or waits under OnConflict::Wait.",
         Status::Crashed if !was_recovering => {
             "Takes over and runs the operation again by default. Runs `recover` first if there is one. Fails with \
-             UnknownOutcome under OnCrash::Refuse."
+             UnknownOutcome under `at_most_once` or OnCrash::Refuse."
         }
         Status::Crashed | Status::Unknown => {
             "Runs `recover` if there is one. Otherwise fails with UnknownOutcome until the record is resolved or expires."

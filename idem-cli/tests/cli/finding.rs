@@ -110,3 +110,42 @@ async fn a_scope_finds_the_records_of_nested_layers() {
     keys.sort();
     assert_eq!(keys, [r#""a""#, r#""b""#, r#""c""#]);
 }
+
+#[tokio::test]
+async fn an_operator_finds_the_key_in_doubt_and_rejects_its_attempt() {
+    on_every_store(async |shop, shell| {
+        // Makes a request that is declined or times out, and returns its provider key.
+        let send = async |cents: u32, is_declined: bool| {
+            let mut sent = String::new();
+            let errors = idem::call::Errors::new().unknown(Option::<Error>::is_none);
+            let call = shop.engine.operation("pay").key("a").fingerprint(&cents);
+            let call = call.errors(if is_declined { idem::call::Errors::new() } else { errors });
+            let body = async |attempt: idem::Attempt| {
+                let request = |key| {
+                    sent = key;
+                    async { Err::<u32, Option<Error>>(None) }
+                };
+                attempt.with_provider_key("stripe", request, |_| is_declined).await
+            };
+            assert_eq!(call.run(body).await, Err(None));
+            sent
+        };
+        let declined = send(4200, true).await;
+        let in_doubt = send(4200, false).await;
+        assert_eq!(in_doubt, format!("{declined}-1"));
+        shell.prints(0, "idem show pay::a --downstream stripe", &format!("{in_doubt} to stripe"));
+        assert_eq!(shell.json("idem ls --operation pay --downstream stripe")[0]["downstream_key"], in_doubt);
+
+        let reject = format!("idem resolve {} --rejected --yes", shell.target("pay::a"));
+        shell.exits(2, &format!("{reject} --retention 1d"));
+        for _ in 0..2 {
+            shell.prints(0, &reject, "is now released");
+        }
+        assert_eq!(send(3900, false).await, format!("{declined}-2"));
+        shell.exits(4, &reject);
+
+        shell.exits(0, "idem ls --status unknown --json | idem resolve --from - --rejected --yes");
+        assert_eq!(shop.pay("a").await, Ok(1));
+    })
+    .await;
+}

@@ -224,7 +224,7 @@ impl Options {
 }
 
 /// A pending resolution, created by [`Engine::resolve`].
-#[must_use = "call `completed`, `failed` or `run_again` to resolve the outcome"]
+#[must_use = "call `completed`, `failed`, `rejected` or `run_again` to resolve the outcome"]
 #[derive(Debug)]
 pub struct Resolving<'a> {
     engine: &'a Engine,
@@ -270,7 +270,27 @@ impl Resolving<'_> {
         self.finished(Ending::Failed, error).await
     }
 
-    /// Lets the next call run as attempt 1. Use this if the side effect did not happen or is safe to repeat.
+    /// Records that the side effect did not happen and will not happen. The next call runs as attempt 1, with any
+    /// arguments, and gets a new key from [`with_provider_key`](crate::Attempt::with_provider_key) for every label.
+    ///
+    /// Unlike the other resolutions, this also applies to an attempt that returned an ordinary error, and it raises the
+    /// record's fencing token. If it fails partway, the outcome is left unknown, so look the record up again.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails. Fails with
+    /// [`Config`](crate::ErrorKind::Config) if a retention or durability level was set, or if a custom store does not
+    /// implement `read` and `amend`.
+    pub async fn rejected(self) -> Result<ResolveReply, Error> {
+        if self.options != Options::default() {
+            let cause = "`rejected` takes neither a retention nor a durability level";
+            return Err(failed(self.identity, Failure::Setup(StoreError::Config(cause.into()))));
+        }
+        self.engine.reject(self.identity, self.fence).await
+    }
+
+    /// Lets the next call run as attempt 1, with the same arguments and the same provider key. Use this if the side
+    /// effect is safe to repeat, and [`rejected`](Self::rejected) if it did not happen.
     ///
     /// # Errors
     ///

@@ -1,0 +1,109 @@
+//! The records behind provider keys.
+//!
+//! The keys of one request are numbered, and a *counter* record holds the current number. A *finding* record says that
+//! an operator or a job has found that a call's earlier attempts had no side effect.
+
+use serde::{Deserialize, Serialize};
+
+use super::Engine;
+use crate::clock;
+use crate::codec::Codec;
+use crate::error::{Error, Failure};
+use crate::identity::Identity;
+use crate::key::Key;
+use crate::protocol::{Amend, AmendReply, Amendment, Expected, InspectReply};
+use crate::record::{Ending, Fence, Kept};
+use crate::telemetry::instruments::Instruments;
+
+/// The operation name of counters and findings.
+const NAME: &str = "idem.provider_key";
+
+/// The value of a counter or a finding. This format is stored, and therefore frozen.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Generation {
+    /// The number of the current key. A finding does not use it.
+    pub(crate) number: u32,
+    /// The fencing token of the latest attempt or finding that advanced `number`, or that of the finding.
+    pub(crate) fence: u64,
+}
+
+/// Returns the identity of the counter for the keys that start with `first`.
+pub(crate) fn counter(first: &str) -> Identity {
+    Identity::new(NAME, None, &Key::of(first).expect("a downstream key is not blank"))
+}
+
+/// Returns the identity of the finding about the call `identity`.
+pub(crate) fn finding(identity: &Identity) -> Identity {
+    let key = Key::of(&("finding", identity.downstream_key(NAME)));
+    Identity::new(NAME, None, &key.expect("the key is not blank"))
+}
+
+/// Returns the key with the given `number` among those that start with `first`.
+pub(crate) fn numbered(first: &str, number: u32) -> String {
+    if number == 0 { first.to_owned() } else { format!("{first}-{number}") }
+}
+
+/// # Administration: provider keys
+impl Engine {
+    /// Returns the latest key that [`with_provider_key`](crate::Attempt::with_provider_key) has derived for `identity`
+    /// and `label`. If the outcome is unknown, this is the key to search for in the provider's records.
+    ///
+    /// The result equals [`Identity::downstream_key`] until the key first changes.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
+    pub async fn provider_key(&self, identity: &Identity, label: &str) -> Result<String, Error> {
+        let first = identity.downstream_key(label);
+        let counter = counter(&first);
+        let instruments = self.instrumentation().of(identity.shared_name());
+        let mut number = 0;
+        for store in self.stores() {
+            let reading = store.read_generation(&counter, &instruments).await;
+            let failed = |failure| Error::new(identity.shared_name(), Some(identity.clone()), failure);
+            number = number.max(reading.map_err(failed)?.1.number);
+        }
+        Ok(numbered(&first, number))
+    }
+
+    /// Reads a counter or a finding from this engine's own store.
+    pub(crate) async fn read_generation(
+        &self,
+        identity: &Identity,
+        instruments: &Instruments,
+    ) -> Result<(Expected, Generation), Failure> {
+        let store = self.store();
+        let reading = store.ask("inspect", 2, store.timeout(), instruments, |store| store.read(identity));
+        let reading = reading.await.map_err(Failure::NoAnswer)?;
+        let known = match reading.reply {
+            InspectReply::Absent => return Ok((Expected::Absent, Generation::default())),
+            InspectReply::Known(known) => known,
+            InspectReply::Corrupt(corrupt) => return Err(Failure::Corrupt(corrupt)),
+        };
+        // If an operator has erased the value, numbering restarts as if the record had been lost.
+        let kept = reading.record.as_ref().and_then(|record| record.state.kept());
+        let generation = kept.and_then(|(_, kept)| Codec::Json.decode(&kept.payload).ok());
+        Ok((Expected::of(&known), generation.unwrap_or_default()))
+    }
+
+    /// Writes a counter or a finding, and returns the record's fencing token. Returns `None` if the record is no longer
+    /// in the `expected` state.
+    pub(crate) async fn write_generation(
+        &self,
+        identity: &Identity,
+        expected: Expected,
+        generation: Generation,
+        ttl: u64,
+        instruments: &Instruments,
+    ) -> Result<Option<Fence>, Failure> {
+        let payload = Codec::Json.encode(&generation, usize::MAX).expect("two integers are serializable");
+        let amendment = Amendment::Finished(Ending::Completed, Kept::new(Codec::Json, payload));
+        let request = Amend::new(identity.clone(), expected, amendment, clock::proposed_fence(), ttl);
+        let store = self.store();
+        let reply = store.ask("resolve", 2, store.timeout(), instruments, |store| store.amend(&request)).await;
+        Ok(match reply.map_err(Failure::NoAnswer)? {
+            AmendReply::Amended(fence) => Some(fence),
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,69 @@
+//! Records the finding that an attempt had no side effect.
+//!
+//! This takes three writes. The key is blocked first, so that no call can send a request under the old provider key
+//! once the finding is stored. If a later write fails, the key stays blocked and the next lookup finds it again.
+
+use super::Engine;
+use super::provider_keys::{Generation, finding};
+use crate::error::{Error, Failure};
+use crate::identity::Identity;
+use crate::policy::millis;
+use crate::protocol::{AmendReply, Expected, InspectReply, Inspection, ResolveReply, Status, UNKNOWN_TTL};
+use crate::record::Fence;
+
+impl Engine {
+    pub(super) async fn reject(&self, identity: &Identity, fence: Fence) -> Result<ResolveReply, Error> {
+        let record = match self.inspect(identity).await? {
+            InspectReply::Known(record) => record,
+            InspectReply::Absent => return Ok(ResolveReply::Absent),
+            InspectReply::Corrupt(corrupt) => return Ok(ResolveReply::Corrupt(corrupt)),
+        };
+        if is_rejected(&record, fence) {
+            return Ok(ResolveReply::Resolved);
+        }
+        if record.fence != fence || matches!(record.status, Status::Completed | Status::Failed) {
+            return Ok(ResolveReply::Changed);
+        }
+
+        let blocked = match self.amend(identity, Expected::of(&record)).unknown().await? {
+            AmendReply::Amended(blocked) => blocked,
+            other => return Ok(reply(other)),
+        };
+        let ttl = UNKNOWN_TTL + record.expires_in.map_or(0, millis);
+        let stored = self.store_finding(identity, blocked, ttl).await;
+        if !stored.map_err(|failure| Error::new(identity.shared_name(), Some(identity.clone()), failure))? {
+            return Ok(ResolveReply::Changed);
+        }
+        Ok(reply(self.amend(identity, Expected::Unknown(blocked)).forget().await?))
+    }
+
+    /// Stores the finding wherever the next call may claim. Returns `false` if another resolution got in between.
+    async fn store_finding(&self, identity: &Identity, fence: Fence, ttl: u64) -> Result<bool, Failure> {
+        let instruments = self.instrumentation().of(identity.shared_name());
+        let generation = Generation { number: 0, fence: fence.get() };
+        for (holder, stored) in self.records_of(identity) {
+            let finding = finding(&stored);
+            let (expected, _) = holder.read_generation(&finding, &instruments).await?;
+            if holder.write_generation(&finding, expected, generation, ttl, &instruments).await?.is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Returns whether `record` is what rejecting the attempt with `fence` leaves. Each of the two amendments adds one.
+fn is_rejected(record: &Inspection, fence: Fence) -> bool {
+    let is_free = record.status == Status::Released && record.attempt == 0 && !record.is_bound;
+    is_free && fence.get().checked_add(2) == Some(record.fence.get())
+}
+
+fn reply(amended: AmendReply) -> ResolveReply {
+    match amended {
+        AmendReply::Amended(_) => ResolveReply::Resolved,
+        AmendReply::Running => ResolveReply::Running,
+        AmendReply::Changed => ResolveReply::Changed,
+        AmendReply::Absent => ResolveReply::Absent,
+        AmendReply::Corrupt(corrupt) => ResolveReply::Corrupt(corrupt),
+    }
+}
