@@ -14,7 +14,9 @@ fn saturate(window: &mut Window, priority: Priority, latency: impl Fn(f32) -> f3
         window.give_back(oldest);
         flights.extend(fill(window, priority));
     }
-    flights.into_iter().for_each(|flight| window.give_back(flight));
+    for flight in flights {
+        window.give_back(flight);
+    }
 }
 
 fn assert_size(window: &Window, expected: f32) {
