@@ -27,6 +27,7 @@ page!(concepts, "concepts.md", images: [
 page!(keys, "keys.md");
 page!(errors, "errors.md");
 page!(recovery, "recovery.md");
+page!(payments, "payments.md");
 page!(recipes, "recipes.md");
 page!(http, "http.md", features: ["axum"]);
 page!(postgres, "postgres.md", features: ["postgres"]);

@@ -7,6 +7,7 @@ mod payments;
 mod provider;
 mod provider_keys;
 mod rejections;
+mod shop;
 
 use std::time::Duration;
 

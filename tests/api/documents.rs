@@ -197,10 +197,6 @@ fn the_manuals_payments_are_the_ones_that_are_tested() {
     let payment = "#[idempotent(name=\"payments.charge\"key=orderskip(card)";
     for (page, start, end) in [
         ("README.md", payment, ")]"),
-        ("docs/recovery.md", payment, ")]"),
-        ("docs/recovery.md", "asyncfnfind_charge", "self.search(order).await}"),
-        ("docs/recipes.md", payment, ")]"),
-        ("docs/recipes.md", ".with_provider_key(", ".await"),
         ("docs/http.md", "fnfor_payments", "}"),
         ("docs/http.md", "implIntoResponseforPayError", "}}}"),
         ("docs/queues.md", "Rules::new().permanent(|error|matches!(errorPayError::Declined", "Unreachable"),
@@ -208,5 +204,17 @@ fn the_manuals_payments_are_the_ones_that_are_tested() {
         let text = normalized(&read(page));
         let shown = text.find(start).and_then(|at| text[at..].split_inclusive(end).next());
         assert!(shown.is_some_and(|shown| tested.contains(shown)), "{page}: {shown:?}");
+    }
+}
+
+#[test]
+fn the_payments_page_quotes_the_checkout_example() {
+    let example = ["shop", "refunds"].map(|file| normalized(&read(format!("examples/checkout/{file}.rs"))));
+    let page = read("docs/payments.md");
+    let listings: Vec<_> = page.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    assert!(!listings.is_empty());
+    // A listing can quote several functions, which blank lines separate.
+    for quote in listings.iter().flat_map(|listing| listing.split("\n\n")) {
+        assert!(example.iter().any(|file| file.contains(&normalized(quote))), "{quote}");
     }
 }

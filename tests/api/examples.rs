@@ -207,3 +207,27 @@ fn the_postgres_example_books_one_payment_for_four_deliveries() {
     ];
     assert_eq!(printed_with("postgres_tx", "DATABASE_URL", Some(server.url())).lines().collect::<Vec<_>>(), expected);
 }
+
+#[cfg(feature = "axum")]
+#[test]
+fn the_checkout_charges_each_order_once() {
+    let lines = [
+        "A challenge, another card, and then the challenge is approved",
+        "  pay with challenge: 202 approve the payment at /mock/approve/1",
+        "  pay with visa: 200 4200 cents",
+        "  pay with visa: 200 4200 cents",
+        "A 500 without a charge, and then a coupon",
+        "  pay with visa: 502 the provider failed or timed out",
+        "  pay with visa: 200 3900 cents",
+        "A timeout after the charge, and the customer never returns",
+        "  pay with visa: 502 the provider failed or timed out",
+        "  the job marks 4200 cents as paid",
+        "A refund meets a 500, which the provider saves",
+        "  refund 1000 cents: 502 the provider failed or timed out",
+        "  refund 1000 cents: 409 The outcome of the original request is unknown",
+        "  the job finds no refund",
+        "  refund 1200 cents: 200 1200 cents",
+        "3 charges, 1 refund, 3 receipts, 97 in stock",
+    ];
+    check("checkout", &lines, &lines);
+}

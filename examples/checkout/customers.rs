@@ -1,0 +1,111 @@
+//! Plays some unlucky customers through the shop's routes, and prints what they see.
+
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::http::{Method, Request, header};
+use serde_json::{Value, json};
+use tower::ServiceExt as _;
+
+use super::routes::{HOLD, router};
+use super::shop::Shop;
+
+pub(crate) async fn play(shop: &Shop) -> anyhow::Result<()> {
+    println!("A challenge, another card, and then the challenge is approved");
+    let order = Customer::order(shop).await?;
+    order.pay("challenge").await?;
+    order.pay("visa").await?;
+    send(shop, Method::POST, "/mock/approve/1", json!({})).await?;
+    order.pay("visa").await?;
+
+    println!("A 500 without a charge, and then a coupon");
+    let order = Customer::order(shop).await?;
+    send(shop, Method::POST, "/mock/faults", json!(["Confirm", "ServerError"])).await?;
+    order.pay("visa").await?;
+    order.send(Method::PUT, "total", json!({ "cents": 3900 })).await?;
+    order.pay("visa").await?;
+
+    println!("A timeout after the charge, and the customer never returns");
+    let order = Customer::order(shop).await?;
+    send(shop, Method::POST, "/mock/faults", json!(["Confirm", "LateTimeout"])).await?;
+    order.pay("visa").await?;
+    shop.settle_orders(HOLD).await?;
+    let paid = shop.db.order(&order.order).await?.paid_cents.unwrap_or_default();
+    println!("  the job marks {paid} cents as paid");
+
+    println!("A refund meets a 500, which the provider saves");
+    send(shop, Method::POST, "/mock/faults", json!(["Refund", "ServerError"])).await?;
+    order.refund(1000).await?;
+    order.refund(1000).await?;
+    // The mock has no requests in flight, so the job need not wait.
+    shop.settle_refunds(Duration::ZERO).await?;
+    println!("  the job finds no refund");
+    order.refund(1200).await?;
+
+    let charges = shop.provider.account().charges().count();
+    let refunds = shop.provider.account().refunds.len();
+    let receipts = shop.mailer.count().await;
+    let stock = shop.db.stock().await;
+    println!(
+        "{charges} charges, {refunds} refund, {receipts} receipts, {stock} in stock"
+    );
+    Ok(())
+}
+
+struct Customer<'a> {
+    shop: &'a Shop,
+    order: String,
+}
+
+impl<'a> Customer<'a> {
+    async fn order(shop: &'a Shop) -> anyhow::Result<Self> {
+        let total = json!({ "cents": 4200 });
+        let (_, order) = send(shop, Method::POST, "/orders", total).await?;
+        Ok(Self { shop, order })
+    }
+
+    async fn pay(&self, card: &str) -> anyhow::Result<()> {
+        let response =
+            self.send(Method::POST, "checkout", json!({ "card": card })).await?;
+        println!("  pay with {card}: {response}");
+        Ok(())
+    }
+
+    async fn refund(&self, cents: u64) -> anyhow::Result<()> {
+        let response =
+            self.send(Method::PUT, "refunds/1", json!({ "cents": cents })).await?;
+        println!("  refund {cents} cents: {response}");
+        Ok(())
+    }
+
+    /// Sends a request about the order, and summarizes the response.
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Value,
+    ) -> anyhow::Result<String> {
+        let path = format!("/orders/{}/{path}", self.order);
+        let (status, text) = send(self.shop, method, &path, body).await?;
+        let json: Value = serde_json::from_str(&text).unwrap_or_default();
+        Ok(match (json["cents"].as_u64(), json["title"].as_str()) {
+            (Some(cents), _) => format!("{status} {cents} cents"),
+            (None, title) => format!("{status} {}", title.unwrap_or(&text)),
+        })
+    }
+}
+
+async fn send(
+    shop: &Shop,
+    method: Method,
+    path: &str,
+    body: Value,
+) -> anyhow::Result<(u16, String)> {
+    let request = Request::builder().method(method).uri(path);
+    let request = request.header(header::CONTENT_TYPE, "application/json");
+    let request = request.body(Body::from(body.to_string()))?;
+    let response = router(shop.clone()).oneshot(request).await?;
+    let status = response.status().as_u16();
+    let body = to_bytes(response.into_body(), usize::MAX).await?;
+    Ok((status, String::from_utf8_lossy(&body).into_owned()))
+}

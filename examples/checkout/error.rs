@@ -1,0 +1,49 @@
+//! The shop's errors, and their responses.
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use idem::http::Problem;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ShopError {
+    #[error("not found")]
+    NotFound,
+    #[error("out of stock")]
+    OutOfStock,
+    #[error("the order has changed; try again")]
+    Conflict,
+    #[error("the card was declined")]
+    Declined,
+    #[error("approve the payment at {0}")]
+    NeedsApproval(String),
+    #[error("the payment is being processed")]
+    Processing,
+    /// A final refusal of a refund. An error about the idempotency key is `Provider`.
+    #[error("the provider refused the refund")]
+    Refused,
+    /// No connection was made, so nothing was sent.
+    #[error("could not connect to the provider")]
+    Unreachable,
+    /// The request may or may not have had its effect.
+    #[error("the provider failed or timed out")]
+    Provider,
+    #[error("the mail was not sent")]
+    Mail,
+    #[error(transparent)]
+    Idem(#[from] idem::Error),
+}
+
+impl IntoResponse for ShopError {
+    fn into_response(self) -> Response {
+        let status = match self {
+            Self::NeedsApproval(_) | Self::Processing => StatusCode::ACCEPTED,
+            Self::Declined => StatusCode::PAYMENT_REQUIRED,
+            Self::NotFound => StatusCode::NOT_FOUND,
+            Self::OutOfStock | Self::Conflict => StatusCode::CONFLICT,
+            Self::Refused => StatusCode::UNPROCESSABLE_ENTITY,
+            Self::Unreachable | Self::Provider | Self::Mail => StatusCode::BAD_GATEWAY,
+            Self::Idem(error) => return Problem::from(error).into_response(),
+        };
+        (status, self.to_string()).into_response()
+    }
+}

@@ -1,0 +1,275 @@
+//! Stands in for a payment provider's client, with the rules that Stripe documents.
+//!
+//! - A payment succeeds at most once. Confirming it again replaces a pending challenge.
+//! - An open payment can be cancelled, after which it cannot succeed.
+//! - The first reply to an idempotency key is saved for 24 hours, even if it is an error.
+//!
+//! The card `declined` is declined, `challenge` needs approval, and `debit` stays
+//! in processing until it is approved. Any other card pays.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::error::ShopError;
+
+const LATENCY: Duration = Duration::from_millis(20);
+pub(crate) const KEY_TTL: Duration = Duration::from_secs(24 * 3600);
+
+#[derive(Debug, Clone)]
+pub(crate) struct Payment {
+    pub(crate) id: String,
+    pub(crate) cents: u64,
+    pub(crate) status: Status,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Status {
+    /// The payment is new, or its last card was declined.
+    NeedsCard,
+    /// The customer must approve the payment at this URL, as with 3-D Secure.
+    NeedsApproval(String),
+    Processing,
+    Succeeded,
+    Cancelled,
+}
+
+impl Payment {
+    /// Returns whether the payment can still be confirmed or cancelled.
+    pub(crate) fn is_open(&self) -> bool {
+        matches!(self.status, Status::NeedsCard | Status::NeedsApproval(_))
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Refund {
+    pub(crate) number: u32,
+    pub(crate) cents: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Deserialize)]
+pub(crate) enum Endpoint {
+    Create,
+    Read,
+    Confirm,
+    Cancel,
+    Refund,
+}
+
+/// What goes wrong with one request. The `Late` faults happen after its effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+pub(crate) enum Fault {
+    Unreachable,
+    Timeout,
+    LateTimeout,
+    /// A 500, which is saved under the request's idempotency key.
+    ServerError,
+    LateServerError,
+    /// A panic, which idem treats like a crash of the process.
+    Crash,
+    LateCrash,
+}
+
+#[derive(Default)]
+pub(crate) struct Provider(Mutex<Account>);
+
+#[derive(Default)]
+pub(crate) struct Account {
+    pub(crate) payments: Vec<Payment>,
+    /// Each refund, with the ID of its payment.
+    pub(crate) refunds: Vec<(String, Refund)>,
+    pub(crate) saved: BTreeMap<String, Saved>,
+    /// The next request to each of these endpoints has a fault.
+    pub(crate) faults: HashMap<Endpoint, Fault>,
+    challenges: u32,
+}
+
+/// The first request with an idempotency key, and its reply.
+#[derive(Debug, Clone)]
+pub(crate) struct Saved {
+    at: Instant,
+    pub(crate) cents: u64,
+    pub(crate) reply: Reply,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Reply {
+    Refunded,
+    Refused,
+    ServerError,
+}
+
+impl Provider {
+    pub(crate) async fn create_payment(&self, cents: u64) -> Result<Payment, ShopError> {
+        let create = |account: &mut Account| {
+            let id = format!("pay_{:016x}", rand::random::<u64>());
+            let payment = Payment { id, cents, status: Status::NeedsCard };
+            account.payments.push(payment.clone());
+            Ok(payment)
+        };
+        self.send(Endpoint::Create, None, create).await
+    }
+
+    /// Reads a payment by its ID. Unlike a search, this never lags behind a write.
+    pub(crate) async fn payment(&self, id: &str) -> Result<Payment, ShopError> {
+        self.send(Endpoint::Read, None, |account| account.payment(id).cloned()).await
+    }
+
+    /// Charges `card` if the payment is open, and returns the payment in any case.
+    pub(crate) async fn confirm(
+        &self,
+        id: &str,
+        card: &str,
+    ) -> Result<Payment, ShopError> {
+        self.send(Endpoint::Confirm, None, |account| account.confirm(id, card)).await
+    }
+
+    /// Cancels the payment if it is open, and returns it in any case.
+    pub(crate) async fn cancel(&self, id: &str) -> Result<Payment, ShopError> {
+        self.send(Endpoint::Cancel, None, |account| account.cancel(id)).await
+    }
+
+    /// Sends `key` as the `Idempotency-Key`, and `number` as metadata.
+    pub(crate) async fn refund(
+        &self,
+        key: String,
+        payment: &str,
+        number: u32,
+        cents: u64,
+    ) -> Result<Refund, ShopError> {
+        let refund = Refund { number, cents };
+        let saved = self.account().saved.get(&key).cloned();
+        if let Some(saved) = saved.filter(|saved| saved.at.elapsed() < KEY_TTL) {
+            return match saved.reply {
+                Reply::Refunded if saved.cents == cents => Ok(refund),
+                Reply::Refused if saved.cents == cents => Err(ShopError::Refused),
+                // A saved 500, or the complaint that the key had other parameters.
+                _ => Err(ShopError::Provider),
+            };
+        }
+        let keyed = Some((key, cents));
+        self.send(Endpoint::Refund, keyed, |account| account.refund(payment, refund))
+            .await
+    }
+
+    /// Lists the refunds of a payment, which does not lag either.
+    pub(crate) async fn find_refund(
+        &self,
+        payment: &str,
+        number: u32,
+    ) -> Result<Option<Refund>, ShopError> {
+        let find = |account: &mut Account| {
+            Ok(account.refunds_of(payment).find(|it| it.number == number).cloned())
+        };
+        self.send(Endpoint::Read, None, find).await
+    }
+
+    /// Gives the provider's own side, which a real client does not have.
+    pub(crate) fn account(&self) -> MutexGuard<'_, Account> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Applies a request, with any fault. `keyed` has its idempotency key and amount.
+    async fn send<T>(
+        &self,
+        endpoint: Endpoint,
+        keyed: Option<(String, u64)>,
+        apply: impl FnOnce(&mut Account) -> Result<T, ShopError>,
+    ) -> Result<T, ShopError> {
+        sleep(LATENCY).await;
+        let mut account = self.account();
+        let fault = account.faults.remove(&endpoint);
+        let mut result = match fault {
+            Some(Fault::Unreachable) => return Err(ShopError::Unreachable),
+            Some(Fault::Timeout) => return Err(ShopError::Provider),
+            Some(Fault::Crash) => crash(),
+            Some(Fault::ServerError) => Err(ShopError::Provider),
+            _ => apply(&mut account),
+        };
+        if fault == Some(Fault::LateServerError) {
+            result = Err(ShopError::Provider);
+        }
+        if let Some((key, cents)) = keyed {
+            let reply = match result {
+                Ok(_) => Reply::Refunded,
+                Err(ShopError::Refused) => Reply::Refused,
+                Err(_) => Reply::ServerError,
+            };
+            account.saved.insert(key, Saved { at: Instant::now(), cents, reply });
+        }
+        match fault {
+            Some(Fault::LateTimeout) => Err(ShopError::Provider),
+            Some(Fault::LateCrash) => crash(),
+            _ => result,
+        }
+    }
+}
+
+fn crash() -> ! {
+    std::panic::resume_unwind(Box::new("crashed"))
+}
+
+impl Account {
+    /// Approves a pending challenge by its URL, or a processing payment by its ID.
+    pub(crate) fn approve(&mut self, reference: &str) {
+        for payment in &mut self.payments {
+            let is_approved = match &payment.status {
+                Status::NeedsApproval(url) => url == reference,
+                Status::Processing => payment.id == reference,
+                _ => false,
+            };
+            if is_approved {
+                payment.status = Status::Succeeded;
+            }
+        }
+    }
+
+    pub(crate) fn confirm(&mut self, id: &str, card: &str) -> Result<Payment, ShopError> {
+        self.challenges += 1;
+        let url = format!("/mock/approve/{}", self.challenges);
+        let payment = self.payment(id)?;
+        if payment.is_open() {
+            payment.status = match card {
+                "declined" => Status::NeedsCard,
+                "challenge" => Status::NeedsApproval(url),
+                "debit" => Status::Processing,
+                _ => Status::Succeeded,
+            };
+        }
+        Ok(payment.clone())
+    }
+
+    pub(crate) fn charges(&self) -> impl Iterator<Item = &Payment> {
+        self.payments.iter().filter(|payment| payment.status == Status::Succeeded)
+    }
+
+    fn cancel(&mut self, id: &str) -> Result<Payment, ShopError> {
+        let payment = self.payment(id)?;
+        if payment.is_open() {
+            payment.status = Status::Cancelled;
+        }
+        Ok(payment.clone())
+    }
+
+    fn refund(&mut self, id: &str, refund: Refund) -> Result<Refund, ShopError> {
+        let charged = self.charges().find(|it| it.id == id).map_or(0, |it| it.cents);
+        let refunded: u64 = self.refunds_of(id).map(|refund| refund.cents).sum();
+        if refund.cents > charged - refunded {
+            return Err(ShopError::Refused);
+        }
+        self.refunds.push((id.to_owned(), refund.clone()));
+        Ok(refund)
+    }
+
+    fn refunds_of(&self, id: &str) -> impl Iterator<Item = &Refund> {
+        let refunds = self.refunds.iter().filter(move |(payment, _)| payment == id);
+        refunds.map(|(_, refund)| refund)
+    }
+
+    fn payment(&mut self, id: &str) -> Result<&mut Payment, ShopError> {
+        self.payments.iter_mut().find(|it| it.id == id).ok_or(ShopError::NotFound)
+    }
+}

@@ -1,0 +1,125 @@
+//! Pays an order: reserves its stock, charges the card, marks it and mails a receipt.
+//!
+//! An order has at most one payment object at the provider, which succeeds at most once.
+//! The payment is replaced, and its stock released, only after the provider has
+//! cancelled it. Every step reads the current state first, so it is safe to repeat.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use idem::{Attempt, idempotent};
+use serde::{Deserialize, Serialize};
+
+use super::db::Db;
+use super::error::ShopError;
+use super::mailer::Mailer;
+use super::provider::{Payment, Provider, Status};
+
+#[derive(Clone, Default)]
+pub(crate) struct Shop {
+    pub(crate) db: Arc<Db>,
+    pub(crate) provider: Arc<Provider>,
+    pub(crate) mailer: Arc<Mailer>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Receipt {
+    payment: String,
+    cents: u64,
+}
+
+impl Shop {
+    #[idempotent(
+        name = "orders.checkout",
+        key = order,
+        skip(card), // a retry may use another card
+        retention = "30d",
+        wait = "20s", // a double click waits for the first click
+        detach, // finish even if the customer hangs up
+    )]
+    pub(crate) async fn checkout(
+        &self,
+        order: &str,
+        card: &str,
+    ) -> Result<Receipt, ShopError> {
+        let mut payment = self.prepare_payment(order).await?;
+        if payment.is_open() {
+            payment = self.provider.confirm(&payment.id, card).await?;
+        }
+        self.record(order, &payment).await?;
+        // Only `Ok` is stored, so everything short of a charge is an error.
+        let Payment { id, cents, status } = payment;
+        match status {
+            Status::Succeeded => Ok(Receipt { payment: id, cents }),
+            Status::NeedsCard => Err(ShopError::Declined),
+            Status::NeedsApproval(url) => Err(ShopError::NeedsApproval(url)),
+            Status::Processing => Err(ShopError::Processing),
+            Status::Cancelled => Err(ShopError::Conflict),
+        }
+    }
+
+    /// Returns the order's payment. Creates one and reserves the stock if necessary.
+    async fn prepare_payment(&self, order: &str) -> Result<Payment, ShopError> {
+        let row = self.db.order(order).await?;
+        if let Some(id) = &row.payment {
+            let mut payment = self.provider.payment(id).await?;
+            if payment.is_open() && payment.cents != row.cents {
+                payment = self.provider.cancel(id).await?;
+            }
+            if payment.status != Status::Cancelled {
+                return Ok(payment);
+            }
+            self.db.release(order, id).await?;
+        }
+        // This moves no money, so a crash here only leaves an unused object.
+        let payment = self.provider.create_payment(row.cents).await?;
+        self.db.reserve(order, &payment.id).await?;
+        Ok(payment)
+    }
+
+    /// Updates the order from its payment.
+    async fn record(&self, order: &str, payment: &Payment) -> Result<(), ShopError> {
+        if payment.status == Status::Cancelled {
+            self.db.release(order, &payment.id).await?;
+        }
+        if payment.status == Status::Succeeded {
+            self.db.mark_paid(order, payment.cents).await?;
+            if let Err(error) = self.mail_receipt(order).await {
+                tracing::warn!(%error, "the settling job will mail the receipt");
+            }
+        }
+        Ok(())
+    }
+
+    #[idempotent(name = "orders.receipt", key = order, retention = "30d")]
+    async fn mail_receipt(&self, order: &str) -> Result<(), ShopError> {
+        let key = Attempt::current().downstream_key("mailer");
+        self.mailer.send_receipt(key, order).await?;
+        self.db.mark_mailed(order).await
+    }
+
+    /// Catches up with the order's payment, and cancels it if it is open after `hold`.
+    pub(crate) async fn settle(
+        &self,
+        order: &str,
+        hold: Duration,
+    ) -> Result<(), ShopError> {
+        let row = self.db.order(order).await?;
+        let Some(id) = &row.payment else { return Ok(()) };
+        let mut payment = self.provider.payment(id).await?;
+        if payment.is_open() && row.reserved_at.elapsed() >= hold {
+            payment = self.provider.cancel(id).await?;
+        }
+        self.record(order, &payment).await
+    }
+
+    /// Settles each order that has a payment but no receipt yet.
+    pub(crate) async fn settle_orders(&self, hold: Duration) -> Result<(), ShopError> {
+        for order in self.db.unsettled_orders().await? {
+            if let Err(error) = self.settle(&order, hold).await {
+                tracing::warn!(%error, "an order is left for the next run");
+            }
+        }
+        Ok(())
+    }
+}
