@@ -1,4 +1,4 @@
-//! The manual's payments, and some ways to get them wrong. `documents.rs` checks that the manual has the same options.
+//! README's payment, its variants and some mistakes. `documents.rs` checks that the manual has the same options.
 
 use std::sync::Arc;
 use std::time::Duration;
