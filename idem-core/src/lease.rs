@@ -22,6 +22,8 @@ pub(crate) struct Lease {
     loss: AtomicU8,
     /// Whether the store lost the claim's record, which was then written again.
     pub(crate) restored: AtomicBool,
+    /// Whether renewals were still being tried in the second half of the lease, so that an outage explains its expiry.
+    is_failing: AtomicBool,
     changed: Notify,
 }
 
@@ -51,6 +53,7 @@ impl Lease {
             sure_for,
             loss: AtomicU8::new(SURE),
             restored: false.into(),
+            is_failing: AtomicBool::new(false),
             changed: Notify::new(),
         }
     }
@@ -85,16 +88,25 @@ impl Lease {
         self.sure_until().saturating_duration_since(Instant::now()) >= self.length / 3
     }
 
-    /// Returns whether the deadline has passed, once for each deadline and once more after each suspension of the host.
-    /// `reported` remembers the last time that this returned `true`.
-    pub(crate) fn has_newly_expired(&self, reported: &mut Option<Moment>) -> bool {
+    /// Notes a renewal that is being `sent`.
+    pub(crate) fn on_renewal(&self, sent: Instant) {
+        let left = self.sure_until().saturating_duration_since(sent);
+        if !left.is_zero() && left < self.length / 2 {
+            self.is_failing.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether the deadline has passed while the process was not running, once for each deadline and once more
+    /// after each suspension of the host. `reported` remembers the last time that this returned `true`.
+    pub(crate) fn was_slept_through(&self, reported: &mut Option<Moment>) -> bool {
         if !clock::has_passed(self.sure_until()) {
             return false;
         }
         let suspended = clock::suspended();
         let deadline = self.sure_until();
         let is_reported = reported.is_some_and(|reported| reported.at == deadline && reported.suspended == suspended);
-        if is_reported || deadline > Instant::now() {
+        let is_outage = self.is_failing.load(Ordering::Relaxed) && suspended == self.began.suspended;
+        if is_reported || is_outage || deadline > Instant::now() {
             return false;
         }
         *reported = Some(Moment { at: deadline, suspended });
@@ -105,6 +117,7 @@ impl Lease {
     pub(crate) fn extend(&self, sent: Moment) {
         let until = sent.since(&self.began) + sure_part(self.length);
         self.sure_for.fetch_max(micros(until), Ordering::AcqRel);
+        self.is_failing.store(false, Ordering::Relaxed);
         if self.sure_until() > Instant::now() {
             let _ = self.loss.compare_exchange(EXPIRED, SURE, Ordering::AcqRel, Ordering::Relaxed);
         }
@@ -225,18 +238,18 @@ mod tests {
         let lease = Lease::since(Moment::now(), 1000);
         let mut known = None;
         clock::suspend(Duration::from_millis(500));
-        assert!(!lease.has_newly_expired(&mut known), "half of it");
+        assert!(!lease.was_slept_through(&mut known), "half of it");
         clock::suspend(Duration::from_millis(500));
-        assert!(lease.has_newly_expired(&mut known));
-        assert!(!lease.has_newly_expired(&mut known));
+        assert!(lease.was_slept_through(&mut known));
+        assert!(!lease.was_slept_through(&mut known));
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert!(!lease.has_newly_expired(&mut known));
+        assert!(!lease.was_slept_through(&mut known));
         clock::suspend(Duration::from_millis(10));
-        assert!(lease.has_newly_expired(&mut known));
+        assert!(lease.was_slept_through(&mut known));
 
         lease.extend(Moment::now());
-        assert!(!lease.has_newly_expired(&mut known));
+        assert!(!lease.was_slept_through(&mut known));
         clock::suspend(Duration::from_secs(60));
-        assert!(lease.has_newly_expired(&mut known));
+        assert!(lease.was_slept_through(&mut known));
     }
 }

@@ -136,9 +136,9 @@ impl Policy {
     /// On a multi-thread runtime, renewals have their own thread. On a current-thread runtime, a body that blocks also
     /// stops its renewals, so move blocking work to `spawn_blocking`.
     ///
-    /// If the lease expires under a running body, for example because the process was stopped, idem checks with the
-    /// store that the call still owns its key before it polls the body again. That delays the body by up to about one
-    /// `store_timeout`. On Linux, time during which the host was suspended also counts against the lease.
+    /// If the lease expires while the process is stopped or blocked, idem checks with the store that the call still
+    /// owns its key before it polls the body again. If the store does not reply within four times `store_timeout`, the
+    /// body continues. On Linux, time during which the host was suspended also counts against the lease.
     #[must_use]
     pub const fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;

@@ -26,7 +26,10 @@ struct Context {
 pub(crate) fn enclosing() -> Nesting {
     let inherited = CURRENT.try_with(|context| match (&context.nesting, &context.attempt) {
         (Some(nesting), _) => Nesting::clone(nesting),
-        (None, Some(Attempt(claim))) => claim.nesting.inherit(claim.nested_calls.fetch_add(1, Ordering::Relaxed)),
+        (None, Some(Attempt(claim))) => {
+            claim.instruments.has_steps.store(true, Ordering::Relaxed);
+            claim.nesting.inherit()
+        }
         (None, None) => Nesting::default(),
     });
     inherited.unwrap_or_default()

@@ -7,7 +7,7 @@ mod waiting;
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -202,7 +202,6 @@ impl Claiming {
             is_ending: AtomicBool::new(false),
             found_nothing: AtomicBool::new(false),
             nesting,
-            nested_calls: AtomicUsize::new(0),
         };
         Ok(Box::new(Run::new(owned, span, pending, running)))
     }

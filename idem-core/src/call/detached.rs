@@ -35,7 +35,7 @@ pub(crate) fn spawn<R: Send + 'static>(
     }
 }
 
-/// Holds the operation's name if its call has failed, until the caller has the error. Dropping it before logs a warning.
+/// Holds the name of a failed call's operation until the caller has the error. Dropping it sooner logs a warning.
 struct UnreadFailure(Option<Cow<'static, str>>);
 
 impl Drop for UnreadFailure {

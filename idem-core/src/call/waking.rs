@@ -1,6 +1,7 @@
 //! Checks with the store before a body resumes with an expired lease, because another call may have taken over.
 //!
-//! The renewer cannot do this. If the process was stopped or its host suspended, the body may be polled first.
+//! The renewer cannot do this. If the process was stopped or its host suspended, the body may be polled first. A lease
+//! that expires during an outage is not checked, because that would only make the body miss its own timeouts.
 
 use std::mem;
 use std::pin::Pin;
@@ -9,6 +10,12 @@ use std::task::{Context, Poll, ready};
 
 use crate::clock::{Instant, Moment};
 use crate::engine::owned::OwnedClaim;
+use crate::lease::Loss;
+
+/// All the bodies of a process resume together, so the store may need several timeouts to reply to their checks.
+const MAX_TRIES: u32 = 4;
+/// The pause between tries is `store_timeout` divided by this.
+const PAUSE_DIVISOR: u32 = 32;
 
 /// Decides whether a body may be polled again.
 pub(crate) struct Waking<'a> {
@@ -31,7 +38,7 @@ impl<'a> Waking<'a> {
         if mem::take(&mut self.is_first_poll) || !self.claim.is_protected() {
             return Poll::Ready(false);
         }
-        if self.check.is_none() && !self.claim.lease.has_newly_expired(&mut self.checked) {
+        if self.check.is_none() && !self.claim.lease.was_slept_through(&mut self.checked) {
             return Poll::Ready(false);
         }
         let check = self.check.get_or_insert_with(|| Box::pin(check_claim(self.claim)));
@@ -41,15 +48,15 @@ impl<'a> Waking<'a> {
     }
 }
 
-/// Tries to renew the claim, up to four times within about one store timeout. If no renewal succeeds, the lease is marked as expired.
+/// Tries to renew the claim until the store replies. If no renewal succeeds, the lease is marked as expired.
 async fn check_claim(claim: &OwnedClaim) {
     let store = claim.engine.store();
-    let limit = store.timeout() / 4;
-    for _ in 0..4 {
-        if claim.renew(store, Moment::now(), limit, true).await.is_some() {
+    for _ in 0..MAX_TRIES {
+        let reply = claim.renew(store, Moment::now(), store.timeout(), true).await;
+        if reply.is_some() || claim.lease.loss() == Some(Loss::Lost) {
             break;
         }
-        tokio::time::sleep(limit / 8).await;
+        tokio::time::sleep(store.timeout() / PAUSE_DIVISOR).await;
     }
     if claim.lease.expire(Instant::now()) {
         claim.warn_of_expiry();

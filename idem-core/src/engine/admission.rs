@@ -107,7 +107,8 @@ impl Admission {
             drop(verdict.send(Err(Overloaded::Refused.into())));
         } else {
             let waiter = Waiter { instruments: Arc::clone(instruments), verdict };
-            shard.queues.push(QueueId { priority, runtime }, now, waiter);
+            let queue = QueueId::new(runtime, priority, Arc::as_ptr(instruments).addr());
+            shard.queues.push(queue, now, waiter);
             self.dispatch(shards, shard_id, false);
         }
         receiver
@@ -171,7 +172,8 @@ impl Admission {
             return Some(Err(Overloaded::Queue.into()));
         }
         let has_room = shard.window.has_room(queue.priority) || shard.queues.has_reserved_slot(queue);
-        (has_room && !shard.queues.is_held_back(queue)).then_some(Ok(()))
+        let is_held_back = shard.queues.is_held_back(queue, instruments.has_steps.load(Relaxed));
+        (has_room && !is_held_back).then_some(Ok(()))
     }
 
     fn is_over_budget(&self) -> bool {

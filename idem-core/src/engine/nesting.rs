@@ -1,14 +1,15 @@
 //! Tracks the calls that enclose a call, so that neither a shutdown nor overload refuses the nested calls of a running body.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use super::Engine;
 use super::admission::Priority;
 use crate::outcome::Answered;
 
-/// How many of a call's nested calls go ahead of new calls. Without a limit, a job that runs a batch of nested calls
-/// would starve every other operation until it ends.
-const STEPS: usize = 16;
+/// How many of the calls inside a call, at any depth, go ahead of new calls. A request should finish within this limit.
+/// Without it, a job that runs a batch of nested calls would starve every other operation until it ends.
+const STEPS: usize = 256;
 
 /// A callback that is notified when a call ends.
 pub(crate) type Listener = Arc<dyn Fn(Option<Answered>) + Send + Sync>;
@@ -23,15 +24,18 @@ pub(crate) struct Nesting {
     pub(crate) is_step: bool,
     /// Whether an enclosing call holds a claim, on any engine.
     pub(crate) is_under_claim: bool,
-    /// Whether this call or an enclosing one comes after the first [`STEPS`] nested calls of its caller.
+    /// Counts the calls inside the outermost call. It is allocated for the first of them.
+    nested_calls: OnceLock<Arc<AtomicUsize>>,
+    /// Whether this call comes after the first [`STEPS`] of those.
     is_in_batch: bool,
     pub(crate) listener: Option<Listener>,
 }
 
 impl Nesting {
-    /// Returns what a nested call inherits if `earlier` nested calls have preceded it.
-    pub(crate) fn inherit(&self, earlier: usize) -> Self {
-        Self { is_in_batch: self.is_in_batch || earlier >= STEPS, ..self.clone() }
+    /// Counts a nested call, and returns what it inherits.
+    pub(crate) fn inherit(&self) -> Self {
+        let earlier = self.nested_calls.get_or_init(Arc::default).fetch_add(1, Ordering::Relaxed);
+        Self { is_in_batch: earlier >= STEPS, ..self.clone() }
     }
 
     /// Returns the nesting of a call on `engine` inside this one.

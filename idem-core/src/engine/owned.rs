@@ -1,7 +1,7 @@
 //! The state of an owned claim, shared by the body, the renewer and the write that records the outcome.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tracing::Id;
@@ -37,8 +37,6 @@ pub(crate) struct OwnedClaim {
     /// Whether `recover` has found that the earlier attempts had no side effect.
     pub(crate) found_nothing: AtomicBool,
     pub(crate) nesting: Nesting,
-    /// How many calls the body has made.
-    pub(crate) nested_calls: AtomicUsize,
 }
 
 impl OwnedClaim {
@@ -63,7 +61,9 @@ impl OwnedClaim {
         let extends = self.is_renewed(sent.at);
         let restore = restore && extends && !self.lease.remaining().is_zero();
         let mut request = Renew::of(self.claim.clone(), self.grant, restore);
-        if !extends {
+        if extends {
+            self.lease.on_renewal(sent.at);
+        } else {
             request.ttl = 0;
         }
         let limit = limit.min(store.timeout());

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Once, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ pub(crate) struct Instruments {
     pub(crate) drop_warning: Throttle,
     pub(crate) shutdown_warning: Throttle,
     pub(crate) impatience: Impatience,
+    /// Whether calls of this operation go on to claim ahead of new calls, in a nested call or after their lookups.
+    pub(crate) has_steps: AtomicBool,
     /// Ensures that idem warns only once if the operation's policy protects less than the engine's policy does.
     pub(crate) weak_policy: Once,
 }
@@ -144,6 +147,7 @@ impl Instruments {
             drop_warning: Throttle::default(),
             shutdown_warning: Throttle::default(),
             impatience: Impatience::default(),
+            has_steps: AtomicBool::new(false),
             weak_policy: Once::new(),
             operation,
         }

@@ -33,6 +33,12 @@ async fn failures_of_a_batch(engine: &Engine) -> usize {
     calls.buffer_unordered(500).filter(|result| std::future::ready(!ran_once(result))).count().await
 }
 
+/// Makes a call for each key, concurrently and in the current task.
+async fn all_run_once(engine: &Engine, keys: std::ops::Range<usize>) -> bool {
+    let calls = keys.map(|key| call(engine.clone(), key, Duration::ZERO));
+    futures_util::future::join_all(calls).await.iter().all(ran_once)
+}
+
 /// Offers 1.5 times the capacity, with a deadline of 3 s and a body of 1 s, and checks the last four seconds.
 async fn assert_callers_with_deadlines_are_served(engine: &Engine) {
     let unfinished = Arc::new(AtomicUsize::new(0));
@@ -202,11 +208,27 @@ async fn a_batch_of_nested_calls_does_not_starve_another_operation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_step_of_a_long_job_does_not_wait_for_a_burst() {
+async fn a_burst_of_calls_with_steps_does_not_starve_another_operation() {
+    let engine = Server::new(1, 2).engine(Policy::new());
+    let order = |number: usize| {
+        let inner = engine.clone();
+        let body = async move |_| Ok::<_, Error>(all_run_once(&inner, 3 * number..3 * number + 3).await);
+        tokio::spawn(engine.operation("order").key(&number).run(body))
+    };
+    let orders = (0..500).map(order).collect();
+    let requests =
+        offer(20, 6, |key| timeout(3 * SECOND, engine.operation("web").key(&key).run(async |_| Ok::<_, Error>(()))));
+    assert!(results(requests.await).await.iter().all(|result| matches!(result, Ok(Ok(())))));
+    assert!(results(orders).await.into_iter().all(Result::unwrap));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_with_many_steps_and_a_long_job_do_not_wait_for_a_burst() {
     let engine = Server::new(1, 2).engine(Policy::new());
     let job = engine.operation("import").key("k").run(async |_| {
         let _waiting = burst(&engine, 0..5000, Duration::ZERO);
-        for key in 10_000..10_030 {
+        assert!(timeout(2 * SECOND, all_run_once(&engine, 20_000..20_250)).await.unwrap());
+        for key in 10_000..10_020 {
             assert!(ran_once(&timeout(SECOND, call(engine.clone(), key, Duration::ZERO)).await.unwrap()));
         }
         Ok::<_, Error>(())

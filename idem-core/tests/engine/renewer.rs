@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::support::server::{SECOND, Server};
 use crate::support::watched::{LEASE, PERIOD, POLICY, TOGETHER, Trouble, Watched, job, trouble};
 use futures_util::future::join_all;
 use idem_core::metrics::LEASES_LOST;
@@ -242,4 +243,21 @@ async fn a_renewer_ends_with_its_engine() {
     drop(other);
     tokio::task::yield_now().await;
     assert_eq!(tasks(), 0);
+}
+
+/// This needs the real clock, which is what tells the engine that the process may have been stopped.
+#[tokio::test]
+async fn a_body_is_not_paused_when_its_lease_expires_during_an_outage() {
+    let server = Server::new(1, 1);
+    // A check of the claim would pause the body for four timeouts.
+    let engine = Engine::builder(server.clone()).store_timeout(15 * SECOND).build().unwrap();
+    let policy = Policy::new().lease(3 * SECOND);
+    let call = engine.operation("job").policy(policy).key("k").run(async |attempt| {
+        server.0.is_silent.store(true, Ordering::SeqCst);
+        attempt.lost().await;
+        tokio::task::yield_now().await;
+        server.0.is_silent.store(false, Ordering::SeqCst);
+        Ok::<_, Error>(())
+    });
+    timeout(14 * SECOND, call).await.expect("the body was paused").unwrap();
 }

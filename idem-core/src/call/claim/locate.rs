@@ -1,5 +1,7 @@
 //! Chooses where to claim when a call's record may be in several locations. `protocol/locate.rs` defines the rule.
 
+use std::sync::atomic::Ordering;
+
 use futures_util::future::{join, join_all};
 
 use super::waiting::FIRST_PAUSE;
@@ -50,6 +52,7 @@ impl Claiming {
     /// Claims in the location that decides the key, and returns its index with the result.
     pub(super) async fn locate_and_claim(&self, locations: &Locations) -> (usize, Result<Won, Failure>) {
         let (mut lookups, home) = (locations.all.iter().map(|_| Lookup::ABSENT).collect::<Vec<_>>(), locations.home);
+        self.span.instruments().has_steps.store(true, Ordering::Relaxed);
         let mut withdrawals = 0;
         while withdrawals < MAX_WITHDRAWALS {
             let began = Instant::now();

@@ -2,7 +2,7 @@
 
 /// The order in which requests get slots. Renewals need none.
 ///
-/// `Batch`, `Step` and `New` take turns in order of arrival, and differ only in what may refuse them.
+/// `Batch`, `Step` and `New` take turns with each other, and differ only in what may refuse them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Priority {
     /// The call holds a claim.

@@ -1,22 +1,37 @@
 //! The requests that wait for a slot of one shard, and the order in which they are served.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use tokio::runtime::Id;
 
 use super::priority::Priority;
 use crate::clock::Instant;
 
-/// Each queue always gets this many slots, because a blocked runtime or an unpolled caller may hold all the others.
+/// Each priority always gets this many slots on each runtime, because a blocked runtime or an unpolled caller may hold
+/// all the others.
 const RESERVED_SLOTS: u16 = 8;
+/// An operation that holds fewer slots than this goes ahead of the others, so that their batches cannot starve it.
+const OPERATION_SLOTS: u16 = 8;
 /// New calls get no slot while more large results than this wait on their runtime.
 const MAX_LARGE_BACKLOG: usize = 1024;
 
-/// There is one queue for each priority and runtime.
+/// There is one queue for each runtime and priority. Requests that wait their turn have one for each operation too.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct QueueId {
+    runtime: Id,
     pub(super) priority: Priority,
-    pub(super) runtime: Id,
+    operation: usize,
+}
+
+impl QueueId {
+    /// `operation` is any number that tells the engine's operations apart.
+    pub(super) fn new(runtime: Id, priority: Priority, operation: usize) -> Self {
+        Self { runtime, priority, operation: if priority.waits_its_turn() { operation } else { 0 } }
+    }
+
+    fn key(self) -> (Priority, usize) {
+        (self.priority, self.operation)
+    }
 }
 
 /// There are so few runtimes that a linear search is fastest.
@@ -24,10 +39,16 @@ pub(super) struct Queues<T>(Vec<RuntimeQueues<T>>);
 
 struct RuntimeQueues<T> {
     runtime: Id,
-    /// The waiters with their times of arrival, by priority.
-    waiters: [VecDeque<(Instant, T)>; Priority::COUNT],
-    /// The slots that are held by requests from these queues, by priority.
+    queues: BTreeMap<(Priority, usize), Queue<T>>,
+    /// The sums of the queues' `in_use`, by priority.
     in_use: [u16; Priority::COUNT],
+}
+
+struct Queue<T> {
+    /// The waiters, with their times of arrival.
+    waiters: VecDeque<(Instant, T)>,
+    /// The slots that are held by requests from this queue.
+    in_use: u16,
 }
 
 impl<T> Queues<T> {
@@ -37,34 +58,41 @@ impl<T> Queues<T> {
 
     pub(super) fn push(&mut self, id: QueueId, arrived: Instant, waiter: T) {
         if self.of(id.runtime).is_none() {
-            self.0.push(RuntimeQueues { runtime: id.runtime, waiters: Default::default(), in_use: Default::default() });
+            self.0.push(RuntimeQueues { runtime: id.runtime, queues: BTreeMap::new(), in_use: [0; Priority::COUNT] });
         }
-        let queues = self.of_mut(id.runtime).expect("they were just added");
-        queues.waiters[id.priority as usize].push_back((arrived, waiter));
+        let runtime = self.of_mut(id.runtime).expect("it was just added");
+        let queue = runtime.queues.entry(id.key()).or_insert_with(|| Queue { waiters: VecDeque::new(), in_use: 0 });
+        queue.waiters.push_back((arrived, waiter));
     }
 
     /// Returns the first waiter of a queue, and when it arrived.
     pub(super) fn first(&self, id: QueueId) -> Option<&(Instant, T)> {
-        self.of(id.runtime)?.waiters[id.priority as usize].front()
+        self.of(id.runtime)?.queues.get(&id.key())?.waiters.front()
     }
 
     /// Removes the first waiter of a queue. If it `gets_slot`, that slot counts until [`on_end`](Self::on_end).
     pub(super) fn pop(&mut self, id: QueueId, gets_slot: bool) -> Option<(Instant, T)> {
-        let queues = self.of_mut(id.runtime)?;
-        queues.in_use[id.priority as usize] += u16::from(gets_slot);
-        queues.waiters[id.priority as usize].pop_front()
+        let runtime = self.of_mut(id.runtime)?;
+        let queue = runtime.queues.get_mut(&id.key())?;
+        queue.in_use += u16::from(gets_slot);
+        runtime.in_use[id.priority as usize] += u16::from(gets_slot);
+        queue.waiters.pop_front()
     }
 
     /// Notes that a request from the queue `id` has returned its slot.
     pub(super) fn on_end(&mut self, id: QueueId) {
-        if let Some(queues) = self.of_mut(id.runtime) {
-            queues.in_use[id.priority as usize] -= 1;
-        }
+        let Some(runtime) = self.of_mut(id.runtime) else { return };
+        let Some(queue) = runtime.queues.get_mut(&id.key()) else { return };
+        queue.in_use -= 1;
+        runtime.in_use[id.priority as usize] -= 1;
     }
 
-    /// Removes the runtimes that have no waiters and hold no slots.
+    /// Removes the queues that have no waiters and hold no slots.
     pub(super) fn remove_idle(&mut self) {
-        self.0.retain(|queues| queues.in_use != [0; Priority::COUNT] || queues.waiting() > 0);
+        for runtime in &mut self.0 {
+            runtime.queues.retain(|_, queue| queue.in_use > 0 || !queue.waiters.is_empty());
+        }
+        self.0.retain(|runtime| !runtime.queues.is_empty());
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -73,7 +101,7 @@ impl<T> Queues<T> {
 
     /// Returns the number of waiters.
     pub(super) fn waiting(&self) -> usize {
-        self.0.iter().map(RuntimeQueues::waiting).sum()
+        self.0.iter().flat_map(|runtime| runtime.queues.values()).map(|queue| queue.waiters.len()).sum()
     }
 
     /// Returns when the oldest waiter arrived.
@@ -87,14 +115,15 @@ impl<T> Queues<T> {
     }
 
     /// Returns the queues that have waiters, in the order of service. Within a rank, the runtime that holds the fewest
-    /// slots goes first, and then the request that has waited longest.
+    /// slots goes first, then the operations that lack their share, and then the request that has waited longest.
     pub(super) fn order(&self) -> impl Iterator<Item = QueueId> + use<T> {
         let mut order = Vec::new();
-        for queues in &self.0 {
-            for priority in Priority::ALL {
-                if let Some((arrived, _)) = queues.waiters[priority as usize].front() {
-                    let place = (priority.rank(), queues.in_use_at(priority.rank()), *arrived);
-                    order.push((place, QueueId { priority, runtime: queues.runtime }));
+        for runtime in &self.0 {
+            for (&(priority, operation), queue) in &runtime.queues {
+                if let Some((arrived, _)) = queue.waiters.front() {
+                    let has_share = queue.in_use >= OPERATION_SLOTS;
+                    let place = (priority.rank(), runtime.in_use_at(priority.rank()), has_share, *arrived);
+                    order.push((place, QueueId { runtime: runtime.runtime, priority, operation }));
                 }
             }
         }
@@ -104,30 +133,30 @@ impl<T> Queues<T> {
 
     /// Returns whether a queue may take a slot although the window is full.
     pub(super) fn has_reserved_slot(&self, id: QueueId) -> bool {
-        self.of(id.runtime).is_none_or(|queues| queues.in_use[id.priority as usize] < RESERVED_SLOTS)
+        self.of(id.runtime).is_none_or(|runtime| runtime.in_use[id.priority as usize] < RESERVED_SLOTS)
     }
 
     /// Returns whether a queue must wait for work that has begun on its runtime, even if it has a reserved slot.
-    pub(super) fn is_held_back(&self, id: QueueId) -> bool {
-        id.priority.waits_its_turn() && self.of(id.runtime).is_some_and(RuntimeQueues::has_backlog)
+    /// Waiting steps hold back only an operation that `has_steps` itself, because any other adds nothing to them.
+    pub(super) fn is_held_back(&self, id: QueueId, has_steps: bool) -> bool {
+        let Some(runtime) = self.of(id.runtime).filter(|_| id.priority.waits_its_turn()) else { return false };
+        runtime.backlog(Priority::Owner) > 0
+            || runtime.backlog(Priority::Large) > MAX_LARGE_BACKLOG
+            || (has_steps && runtime.backlog(Priority::Begun) > 0)
     }
 
-    fn of(&self, runtime: Id) -> Option<&RuntimeQueues<T>> {
-        self.0.iter().find(|queues| queues.runtime == runtime)
+    fn of(&self, id: Id) -> Option<&RuntimeQueues<T>> {
+        self.0.iter().find(|runtime| runtime.runtime == id)
     }
 
-    fn of_mut(&mut self, runtime: Id) -> Option<&mut RuntimeQueues<T>> {
-        self.0.iter_mut().find(|queues| queues.runtime == runtime)
+    fn of_mut(&mut self, id: Id) -> Option<&mut RuntimeQueues<T>> {
+        self.0.iter_mut().find(|runtime| runtime.runtime == id)
     }
 }
 
 impl<T> RuntimeQueues<T> {
-    fn waiting(&self) -> usize {
-        self.waiters.iter().map(VecDeque::len).sum()
-    }
-
     fn oldest(&self) -> Option<Instant> {
-        self.waiters.iter().filter_map(VecDeque::front).map(|(arrived, _)| *arrived).min()
+        self.queues.values().filter_map(|queue| queue.waiters.front()).map(|(arrived, _)| *arrived).min()
     }
 
     fn in_use_at(&self, rank: Priority) -> u16 {
@@ -135,8 +164,8 @@ impl<T> RuntimeQueues<T> {
         priorities.map(|priority| self.in_use[priority as usize]).sum()
     }
 
-    fn has_backlog(&self) -> bool {
-        let backlog = |priority: Priority| self.waiters[priority as usize].len();
-        backlog(Priority::Owner) > 0 || backlog(Priority::Begun) > 0 || backlog(Priority::Large) > MAX_LARGE_BACKLOG
+    /// Returns the number of waiters with a `priority` that does not wait its turn.
+    fn backlog(&self, priority: Priority) -> usize {
+        self.queues.get(&(priority, 0)).map_or(0, |queue| queue.waiters.len())
     }
 }
