@@ -102,6 +102,12 @@ impl Db {
         Ok(())
     }
 
+    /// Gives the customer the whole hold again, for example to approve a challenge.
+    pub(crate) async fn extend_hold(&self, id: &str) -> Result<(), ShopError> {
+        self.0.lock().await.order(id)?.reserved_at = Instant::now();
+        Ok(())
+    }
+
     pub(crate) async fn mark_paid(&self, id: &str, cents: u64) -> Result<(), ShopError> {
         self.0.lock().await.order(id)?.paid_cents = Some(cents);
         Ok(())

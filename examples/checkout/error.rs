@@ -21,7 +21,8 @@ pub(crate) enum ShopError {
     /// A final refusal of a refund. An error about the idempotency key is `Provider`.
     #[error("the provider refused the refund")]
     Refused,
-    /// No connection was made, so nothing was sent.
+    /// Nothing was sent to the provider. Give your database's errors another variant,
+    /// because they can also occur after a refund.
     #[error("could not connect to the provider")]
     Unreachable,
     /// The request may or may not have had its effect.

@@ -103,9 +103,14 @@ pub(crate) enum Reply {
 }
 
 impl Provider {
-    pub(crate) async fn create_payment(&self, cents: u64) -> Result<Payment, ShopError> {
+    /// Sends `order` as metadata, which the provider's webhooks include.
+    pub(crate) async fn create_payment(
+        &self,
+        order: &str,
+        cents: u64,
+    ) -> Result<Payment, ShopError> {
         let create = |account: &mut Account| {
-            let id = format!("pay_{:016x}", rand::random::<u64>());
+            let id = format!("pay_{order}_{}", account.payments.len());
             let payment = Payment { id, cents, status: Status::NeedsCard };
             account.payments.push(payment.clone());
             Ok(payment)

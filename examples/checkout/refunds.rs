@@ -26,14 +26,27 @@ impl Shop {
         number: u32,
         cents: u64,
     ) -> Result<Refund, ShopError> {
+        // This finds an earlier refund even if the store has lost its record.
+        let earlier = self.provider.find_refund(payment, number).await;
+        let refund = match earlier.map_err(|_| ShopError::Unreachable)? {
+            Some(refund) => refund,
+            None => self.send_refund(payment, number, cents).await?,
+        };
+        self.db.record_refund(payment, number, refund.cents).await?;
+        Ok(refund)
+    }
+
+    async fn send_refund(
+        &self,
+        payment: &str,
+        number: u32,
+        cents: u64,
+    ) -> Result<Refund, ShopError> {
         let request = |key| self.provider.refund(key, payment, number, cents);
         // Only the provider's own refusal proves that a key has moved no money.
         let is_refused = |error: &ShopError| matches!(error, ShopError::Refused);
-        let refund = Attempt::current()
-            .with_provider_key("production/refund", request, is_refused)
-            .await?;
-        self.db.record_refund(payment, number, refund.cents).await?;
-        Ok(refund)
+        let attempt = Attempt::current();
+        attempt.with_provider_key("production/refund", request, is_refused).await
     }
 
     /// Resolves the refunds whose outcome is unknown and that are at least `age` old.

@@ -34,7 +34,8 @@ impl Shop {
         key = order,
         skip(card), // a retry may use another card
         retention = "30d",
-        wait = "20s", // a double click waits for the first click
+        lease = "10s",
+        wait = "20s",  // for the first click of a double click, or for a crashed call
         detach, // finish even if the customer hangs up
     )]
     pub(crate) async fn checkout(
@@ -44,6 +45,7 @@ impl Shop {
     ) -> Result<Receipt, ShopError> {
         let mut payment = self.prepare_payment(order).await?;
         if payment.is_open() {
+            self.db.extend_hold(order).await?;
             payment = self.provider.confirm(&payment.id, card).await?;
         }
         self.record(order, &payment).await?;
@@ -72,7 +74,7 @@ impl Shop {
             self.db.release(order, id).await?;
         }
         // This moves no money, so a crash here only leaves an unused object.
-        let payment = self.provider.create_payment(row.cents).await?;
+        let payment = self.provider.create_payment(order, row.cents).await?;
         self.db.reserve(order, &payment.id).await?;
         Ok(payment)
     }

@@ -60,11 +60,14 @@ pub(crate) struct Args {
     failed: Option<String>,
     /// The side effect did not happen: the next call runs with any arguments and a new provider key
     ///
+    /// First wait until no request of the attempt can still take effect. Every request of the body gets a new key, so
+    /// none of them may have succeeded. --unknown does not bring the old keys back.
+    ///
     /// This applies to crashed, unknown and released records. Services on idem 0.1.5 or earlier keep the old provider
     /// key, so finish the upgrade first.
     #[arg(long, group = "outcome")]
     rejected: bool,
-    /// The side effect is safe to repeat: the next call runs with the same arguments and provider key
+    /// The side effect is safe to repeat: the next call runs with the same arguments
     ///
     /// This applies to crashed, unknown and released records. To delete a result, use `idem forget`.
     #[arg(long, group = "outcome")]

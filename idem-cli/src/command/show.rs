@@ -32,7 +32,7 @@ pub(crate) struct Args {
     /// Also print the latest key that `downstream_key(NAME)` or `with_provider_key(NAME, …)` has derived
     ///
     /// Search for it in the provider's records to find out whether the side effect happened. If it ends in -1, -2 and
-    /// so on, the earlier keys were declined or had no effect.
+    /// so on, the earlier keys were declined or had no effect. NAME is not checked, so copy it exactly from the code.
     #[arg(long, value_name = "NAME")]
     downstream: Option<String>,
 }
@@ -81,6 +81,9 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     }
     let hint = if args.result { "" } else { " (print it with --result)" };
     let size = result_bytes.map_or_else(|| "none".to_owned(), |bytes| format!("{bytes} bytes{hint}"));
+    // A key that has changed after a decline may not have been sent yet.
+    let is_first_key = downstream_key == args.downstream.as_ref().map(|name| id.downstream_key(name));
+    let key_title = if is_first_key { "Sent as" } else { "Latest key" };
     let sent_as = downstream_key.zip(args.downstream.as_ref()).map(|(key, name)| format!("{key} to {name}"));
     let arguments = match summary::known(&reading.reply).map(|known| known.status) {
         _ if !bound_to_arguments => "not bound: any arguments are accepted",
@@ -91,7 +94,7 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     if reading.record.is_some() && !is_held {
         more.insert(0, ["Arguments", arguments]);
     }
-    more.extend(sent_as.as_deref().map(|key| ["Sent as", key]));
+    more.extend(sent_as.as_deref().map(|key| [key_title, key]));
     out.line(summary::describe(&id, &reading, &more))?;
     result.map_or(Ok(()), |result| out.line(format_args!("\n{result}")))
 }

@@ -60,8 +60,8 @@ impl Attempt {
     /// the label too, because their orders may have equal keys.
     ///
     /// The first key is `downstream_key(label)`, so you can switch from that method in a rolling deploy. **Never change
-    /// a label that is in use**, because a request that is in doubt would get a second key. Later keys append `-1`, `-2`
-    /// and so on. Inside `recover`, `request` receives the key of the attempt in question.
+    /// a label that is in use**, because a request in doubt would get a second key. Later keys append `-1`, `-2` and so
+    /// on. Inside `recover`, `request` receives the key of the attempt in question.
     ///
     /// # Storage
     ///

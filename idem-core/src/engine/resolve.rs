@@ -289,8 +289,8 @@ impl Resolving<'_> {
         self.engine.reject(self.identity, self.fence).await
     }
 
-    /// Lets the next call run as attempt 1, with the same arguments and the same provider key. Use this if the side
-    /// effect is safe to repeat, and [`rejected`](Self::rejected) if it did not happen.
+    /// Lets the next call run as attempt 1, with the same arguments. This does not change the provider key. Use it if
+    /// the side effect is safe to repeat, and [`rejected`](Self::rejected) if it did not happen.
     ///
     /// # Errors
     ///

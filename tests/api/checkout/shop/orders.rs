@@ -191,3 +191,15 @@ impl Orders {
         assert_eq!(self.shop.db.stock().await + u32::from(row.payment.is_some()), INITIAL_STOCK);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_job_does_not_cancel_a_challenge_that_has_just_begun() {
+    let hold = Duration::from_secs(1800);
+    let mut world = Orders::new().await;
+    world.apply(Event::Pay("declined")).await;
+    tokio::time::sleep(hold).await;
+    world.apply(Event::Pay("challenge")).await;
+    world.run_job(hold).await;
+    world.apply(Event::Approve).await;
+    assert_eq!(world.charges(), 1);
+}

@@ -145,6 +145,16 @@ impl Refunds {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refund_under_a_later_key_is_not_repeated_after_the_store_is_lost() {
+    let mut world = Refunds::new().await;
+    for event in [Event::RefundWithFault(Fault::Timeout), Event::Job, Event::Refund] {
+        world.apply(event).await;
+    }
+    world.engine = Engine::in_memory();
+    world.finish(true).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_job_leaves_a_refund_that_may_still_be_in_flight() {
     let mut world = Refunds::new().await;
     world.apply(Event::RefundWithFault(Fault::Timeout)).await;
