@@ -1,5 +1,5 @@
-//! Two ways to make a route safe to repeat. `POST /orders` has the layer: its handler runs once per `Idempotency-Key`. `POST /pickups`
-//! calls an annotated function: only that step runs once, and the handler runs for each request.
+//! Two ways to make a route safe to repeat. `POST /orders` has the layer: its handler runs once per `Idempotency-Key`.
+//! `POST /pickups` calls an annotated function: only that step runs once, and the handler runs for each request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};

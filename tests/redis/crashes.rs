@@ -221,6 +221,9 @@ async fn a_late_failure_does_not_free_the_claim_of_who_followed() {
     assert!(value(&server, "idem:{pay::k}").unwrap().starts_with(b"1C"));
 }
 
+/// Long enough for a busy machine to stop the child before its renewals can fail, which would look like an outage.
+const STOPPED_LEASE: Duration = Duration::from_secs(3);
+
 /// Sends `signal` to the process `pid`.
 fn kill(signal: &str, pid: u32) {
     let status = Command::new("sh").args(["-c", &format!("kill -{signal} {pid}")]).status();
@@ -231,7 +234,7 @@ fn kill(signal: &str, pid: u32) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_that_is_stopped_before_it_charges() {
     let Ok(url) = std::env::var(CHILD_URL) else { return };
-    let policy = Policy::new().lease(LEASE).at_most_once();
+    let policy = Policy::new().lease(STOPPED_LEASE).at_most_once();
     let engine = Engine::builder(RedisStore::from_url(&url).unwrap()).policy(policy).build().unwrap();
     let call = engine.operation("charge").key("k").run(async |_| {
         println!("claimed");
@@ -246,7 +249,7 @@ async fn child_that_is_stopped_before_it_charges() {
 #[tokio::test]
 async fn a_process_that_was_stopped_past_its_lease_does_not_resume_after_a_recovery() {
     let server = server();
-    let engine = engine_with(&server, Policy::new().lease(LEASE).at_most_once());
+    let engine = engine_with(&server, Policy::new().lease(STOPPED_LEASE).at_most_once());
     let mut child =
         child("crashes::child_that_is_stopped_before_it_charges", CHILD_URL, &server.url()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
