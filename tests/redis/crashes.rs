@@ -1,7 +1,7 @@
 //! Bodies that fail, panic, or whose process is killed.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use idem::{Attempt, Engine, Error, ErrorKind, Policy, RedisStore};
@@ -230,7 +230,7 @@ fn kill(signal: &str, pid: u32) {
     assert!(status.expect("a shell").success());
 }
 
-/// The child of the test below. It stops its own process while its body waits, and prints how the call ends.
+/// The child of the test below. It charges once its standard input is closed, and prints how the call ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_that_is_stopped_before_it_charges() {
     let Ok(url) = std::env::var(CHILD_URL) else { return };
@@ -238,8 +238,7 @@ async fn child_that_is_stopped_before_it_charges() {
     let engine = Engine::builder(RedisStore::from_url(&url).unwrap()).policy(policy).build().unwrap();
     let call = engine.operation("charge").key("k").run(async |_| {
         println!("claimed");
-        kill("STOP", std::process::id());
-        tokio::task::yield_now().await;
+        tokio::task::spawn_blocking(|| std::io::stdin().lines().count()).await.unwrap();
         println!("charged");
         Ok::<_, Error>(())
     });
@@ -250,10 +249,11 @@ async fn child_that_is_stopped_before_it_charges() {
 async fn a_process_that_was_stopped_past_its_lease_does_not_resume_after_a_recovery() {
     let server = server();
     let engine = engine_with(&server, Policy::new().lease(STOPPED_LEASE).at_most_once());
-    let mut child =
-        child("crashes::child_that_is_stopped_before_it_charges", CHILD_URL, &server.url()).spawn().unwrap();
+    let mut command = child("crashes::child_that_is_stopped_before_it_charges", CHILD_URL, &server.url());
+    let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
     assert!(lines.any(|line| line.ends_with("claimed")));
+    kill("STOP", child.id());
 
     let recover = async || {
         let call = engine.operation("charge").key("k").recover(async || Ok(None));
@@ -264,6 +264,7 @@ async fn a_process_that_was_stopped_past_its_lease_does_not_resume_after_a_recov
         tokio::time::sleep(POLL).await;
         recovered = recover().await;
     }
+    drop(child.stdin.take());
     kill("CONT", child.id());
     let rest: Vec<_> = lines.collect();
     child.wait().unwrap();
