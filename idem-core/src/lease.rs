@@ -24,6 +24,8 @@ pub(crate) struct Lease {
     pub(crate) restored: AtomicBool,
     /// Whether renewals were still being tried in the second half of the lease, so that an outage explains its expiry.
     is_failing: AtomicBool,
+    /// Identifies the last expiry that [`was_slept_through`](Self::was_slept_through) has reported.
+    reported: AtomicU64,
     changed: Notify,
 }
 
@@ -54,6 +56,7 @@ impl Lease {
             loss: AtomicU8::new(SURE),
             restored: false.into(),
             is_failing: AtomicBool::new(false),
+            reported: AtomicU64::new(0),
             changed: Notify::new(),
         }
     }
@@ -97,20 +100,19 @@ impl Lease {
     }
 
     /// Returns whether the deadline has passed while the process was not running, once for each deadline and once more
-    /// after each suspension of the host. `reported` remembers the last time that this returned `true`.
-    pub(crate) fn was_slept_through(&self, reported: &mut Option<Moment>) -> bool {
+    /// after each suspension of the host.
+    pub(crate) fn was_slept_through(&self) -> bool {
         if !clock::has_passed(self.sure_until()) {
             return false;
         }
         let suspended = clock::suspended();
-        let deadline = self.sure_until();
-        let is_reported = reported.is_some_and(|reported| reported.at == deadline && reported.suspended == suspended);
         let is_outage = self.is_failing.load(Ordering::Relaxed) && suspended == self.began.suspended;
-        if is_reported || is_outage || deadline > Instant::now() {
+        if is_outage || self.sure_until() > Instant::now() {
             return false;
         }
-        *reported = Some(Moment { at: deadline, suspended });
-        true
+        // Both terms only grow, so the sum changes with each renewal and each suspension.
+        let expiry = self.sure_for.load(Ordering::Acquire).saturating_add(micros(suspended));
+        self.reported.swap(expiry, Ordering::Relaxed) != expiry
     }
 
     /// Extends the lease from `sent`, the time at which the acknowledged renewal was sent. This can revive an expired lease.
@@ -236,20 +238,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_expiry_is_reported_once_for_each_deadline_and_each_suspension() {
         let lease = Lease::since(Moment::now(), 1000);
-        let mut known = None;
         clock::suspend(Duration::from_millis(500));
-        assert!(!lease.was_slept_through(&mut known), "half of it");
+        assert!(!lease.was_slept_through(), "half of it");
         clock::suspend(Duration::from_millis(500));
-        assert!(lease.was_slept_through(&mut known));
-        assert!(!lease.was_slept_through(&mut known));
+        assert!(lease.was_slept_through());
+        assert!(!lease.was_slept_through());
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert!(!lease.was_slept_through(&mut known));
+        assert!(!lease.was_slept_through());
         clock::suspend(Duration::from_millis(10));
-        assert!(lease.was_slept_through(&mut known));
+        assert!(lease.was_slept_through());
 
         lease.extend(Moment::now());
-        assert!(!lease.was_slept_through(&mut known));
+        assert!(!lease.was_slept_through());
         clock::suspend(Duration::from_secs(60));
-        assert!(lease.was_slept_through(&mut known));
+        assert!(lease.was_slept_through());
     }
 }

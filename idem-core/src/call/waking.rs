@@ -22,14 +22,12 @@ pub(crate) struct Waking<'a> {
     claim: &'a Arc<OwnedClaim>,
     /// The first poll needs no check, because it directly follows the claim.
     is_first_poll: bool,
-    /// The last expiry that was checked.
-    checked: Option<Moment>,
     check: Option<Pin<Box<dyn Future<Output = ()> + Send + 'a>>>,
 }
 
 impl<'a> Waking<'a> {
     pub(crate) fn new(claim: &'a Arc<OwnedClaim>) -> Self {
-        Self { claim, is_first_poll: true, checked: None, check: None }
+        Self { claim, is_first_poll: true, check: None }
     }
 
     /// Resolves when the body may be polled. Returns whether the store was queried, in which case the caller must check
@@ -38,7 +36,7 @@ impl<'a> Waking<'a> {
         if mem::take(&mut self.is_first_poll) || !self.claim.is_protected() {
             return Poll::Ready(false);
         }
-        if self.check.is_none() && !self.claim.lease.was_slept_through(&mut self.checked) {
+        if self.check.is_none() && !self.claim.lease.was_slept_through() {
             return Poll::Ready(false);
         }
         let check = self.check.get_or_insert_with(|| Box::pin(check_claim(self.claim)));
