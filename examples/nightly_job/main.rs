@@ -105,7 +105,8 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     })?;
     let bank = Arc::new(Bank::default());
     let first = NaiveDate::from_ymd_opt(2026, 11, 1).ok_or("no such day")?;
-    let (second, third) = (first + Days::new(1), first + Days::new(2));
+    let second = first + Days::new(1);
+    let third = first + Days::new(2);
 
     let (one, other) = tokio::join!(run(&bank, first), run(&bank, first));
     println!("two schedulers at once: file {} and file {}", one?, other?);

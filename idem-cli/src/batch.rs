@@ -38,7 +38,9 @@ struct Http {
 
 /// Returns a plan and its line number for each record, or prints every invalid line and fails.
 pub(crate) fn parse(text: &str, defaults: &Defaults<'_>, out: &Output) -> Result<Vec<(usize, Plan)>, Error> {
-    let (mut plans, mut by_id, mut invalid) = (Vec::<(usize, Plan)>::new(), HashMap::new(), 0);
+    let mut plans = Vec::<(usize, Plan)>::new();
+    let mut by_id = HashMap::new();
+    let mut invalid = 0;
     entries::split(text, |line, object| {
         let added = object.and_then(|object| plan(object, defaults)).and_then(|plan| {
             let at = *by_id.entry(plan.id.clone()).or_insert(plans.len());
@@ -78,8 +80,10 @@ fn plan(object: &RawValue, defaults: &Defaults<'_>) -> Result<Plan, Error> {
     let Ok(Fields(fields)) = serde_json::from_str(object.get()) else {
         return Err(invalid_line(entries::EXPECTED));
     };
-    let (mut id, mut fence, mut status, mut change) =
-        (None::<String>, None::<u64>, None::<String>, defaults.change.clone());
+    let mut id = None::<String>;
+    let mut fence = None::<u64>;
+    let mut status = None::<String>;
+    let mut change = defaults.change.clone();
     for (at, &(ref name, value)) in fields.iter().enumerate() {
         if fields[..at].iter().any(|(earlier, _)| earlier == name) {
             return Err(invalid_line(format!("\"{name}\" appears twice")));

@@ -51,7 +51,8 @@ pub(crate) async fn run(
         out.remark("The input has no records.");
         return Ok(());
     }
-    let (mut checks, progress) = (Vec::new(), progress_bar("checked", plans.len())?);
+    let mut checks = Vec::new();
+    let progress = progress_bar("checked", plans.len())?;
     for (_, plan) in plans {
         checks.push(plan.check(&backend.engine.read(&plan.id).await?));
         progress.inc(1);
@@ -62,7 +63,8 @@ pub(crate) async fn run(
         confirm(plans, &checks, backend, out).await?;
     }
 
-    let (mut counts, mut failure) = (Counts::default(), None);
+    let mut counts = Counts::default();
+    let mut failure = None;
     let progress = progress_bar("resolved", plans.len())?;
     for ((line, plan), check) in plans.iter().zip(checks) {
         let result = match check {
@@ -129,10 +131,12 @@ fn print(
         Err(error) => (None, None, error.message.clone()),
     };
     if out.is_json {
-        let (id, fence) = (plan.id.text(), fence.map(Fence::get));
+        let id = plan.id.text();
+        let fence = fence.map(Fence::get);
         out.json(&Report { fence, id, line, message: &message, outcome, status, result: stored })?;
     } else {
-        let (id, message) = (id::quote(&plan.id), text::escape(&message));
+        let id = id::quote(&plan.id);
+        let message = text::escape(&message);
         let preview = stored.map(|stored| format!(" Result: {}", stored.preview())).unwrap_or_default();
         out.line(format_args!("{outcome:<8}  line {line}  {id}  {message}{preview}"))?;
     }

@@ -109,7 +109,8 @@ impl Change {
         let has_result = matches!(before, Expect::Completed | Expect::Failed);
         let (change, next) = match self {
             Self::Store(outcome) => {
-                let (status, size) = (self.status_after(before), outcome.kept.payload.len());
+                let status = self.status_after(before);
+                let size = outcome.kept.payload.len();
                 let verb = if has_result { "replace" } else { "store" };
                 return (format!("Mark as {status} and {verb} the result ({size} bytes)."), next_call(outcome));
             }

@@ -13,7 +13,8 @@ pub(crate) const EXPECTED: &str = "expected an object as `idem ls --json` prints
 /// An entry may span lines, and an array stands for its items.
 pub(crate) fn split(text: &str, mut visit: impl FnMut(usize, Result<&RawValue, Error>)) {
     let offset_of = |part: &str| part.as_ptr().addr() - text.as_ptr().addr();
-    let (mut line, mut counted) = (1, 0);
+    let mut line = 1;
+    let mut counted = 0;
     let mut line_at = |offset: usize| {
         line += text[counted..offset].matches('\n').count();
         counted = offset;

@@ -70,7 +70,9 @@ pub(crate) async fn not_found(backend: &Backend, identity: &Identity) -> Error {
 
 /// Counts records, which tells a wrong store or operation name from a key that was never used.
 pub(crate) async fn census(backend: &Backend, operation: &str) -> String {
-    let (mut listing, mut all, mut own) = (backend.engine.list(None), 0, 0);
+    let mut listing = backend.engine.list(None);
+    let mut all = 0;
+    let mut own = 0;
     for _ in 0..CENSUS_PAGES {
         match listing.next_page().await {
             Ok(Some(page)) => {

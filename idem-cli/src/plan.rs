@@ -118,7 +118,8 @@ impl Plan {
             }
             _ => return Err(Exit::NotFound.because("there is no such record")),
         };
-        let (status, is_made) = (Expect::of(known.status), self.change.is_made(record));
+        let status = Expect::of(known.status);
+        let is_made = self.change.is_made(record);
         if self.fence != Some(known.fence) {
             // An amendment raises the fencing token, and binds a missing record to no arguments.
             let is_amended = match self.fence {
@@ -252,7 +253,8 @@ impl Plan {
                 output::confirm().await?;
             }
         }
-        let (fence, status) = (self.write(&backend.engine, checked).await?, self.change.status_after(checked.status));
+        let fence = self.write(&backend.engine, checked).await?;
+        let status = self.change.status_after(checked.status);
         let fence = self.fence.filter(|_| status == "deleted").unwrap_or(fence);
         if out.is_json {
             return out.json(&serde_json::json!({ "id": self.id.text(), "fence": fence.get(), "status": status }));

@@ -89,7 +89,8 @@ pub(crate) fn describe(identity: &Identity, reading: &Reading, more: &[[&str; 2]
     for (label, parts) in [("Scope", identity.scope_parts()), ("Key", identity.key_parts())] {
         rows.extend(parts.into_iter().flatten().map(|part| (label, part)));
     }
-    let (reply, is_held) = (&reading.reply, is_held(reading));
+    let reply = &reading.reply;
+    let is_held = is_held(reading);
     rows.push((
         "Status",
         if is_held { format!("in_flight: {HELD}") } else { format!("{}: {}", status(reply), meaning(reply)) },

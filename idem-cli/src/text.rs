@@ -71,7 +71,8 @@ pub(crate) fn shorten(text: impl IntoIterator<Item = char>) -> String {
 
 /// Removes the whitespace between the tokens of valid JSON.
 pub(crate) fn compact_json(json: &str) -> impl Iterator<Item = char> {
-    let (mut is_string, mut is_escaped) = (false, false);
+    let mut is_string = false;
+    let mut is_escaped = false;
     json.chars().filter(move |&c| {
         is_string ^= c == '"' && !is_escaped;
         is_escaped = c == '\\' && !is_escaped;

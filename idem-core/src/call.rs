@@ -195,7 +195,8 @@ impl Call {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {
     /// # let engine = idem::Engine::in_memory();
-    /// # let (order, cents) = ("order-1", 4200_u64);
+    /// # let order = "order-1";
+    /// # let cents = 4200_u64;
     /// let invoice = engine
     ///     .operation("invoices.create")
     ///     .key(order)

@@ -187,7 +187,9 @@ impl FingerprintBuilder {
         if self.first_release {
             return write(self);
         }
-        let (start, end, groups) = (self.canon.bytes.len(), self.end, self.groups);
+        let start = self.canon.bytes.len();
+        let end = self.end;
+        let groups = self.groups;
         self.canon.open_group(groups);
         let mut inner = write(Self { end: 0, groups: 0, ..self });
         if inner.end == 0 {

@@ -154,7 +154,8 @@ const DIGEST_MARK: &str = "%~";
 fn bounded(name: &str, rest: &[&str]) -> Arc<str> {
     let parts = || [name, ":"].into_iter().chain(rest.iter().copied());
     // The stack buffer saves an allocation on every call.
-    let (mut buffer, mut length) = ([0; Identity::MAX_TEXT], 0);
+    let mut buffer = [0; Identity::MAX_TEXT];
+    let mut length = 0;
     for part in parts() {
         let Some(room) = buffer.get_mut(length..length + part.len()) else {
             let mut text = format!("{name}{SEPARATOR}");
@@ -196,8 +197,10 @@ mod tests {
 
     #[test]
     fn long_identities_keep_the_name_and_end_in_a_digest() {
-        let (a, b) = (text("n", "", &"x".repeat(198)), text("n", "", &"x".repeat(199)));
-        let (c, whole) = (text("n", "", &"x".repeat(197)), text("n", "", &"x".repeat(1 << 20)));
+        let a = text("n", "", &"x".repeat(198));
+        let b = text("n", "", &"x".repeat(199));
+        let c = text("n", "", &"x".repeat(197));
+        let whole = text("n", "", &"x".repeat(1 << 20));
         assert_eq!(c.len(), Identity::MAX_TEXT);
         for long in [&a, &b, &whole] {
             assert!(long.starts_with("n:%~"), "{long}");
@@ -245,7 +248,8 @@ mod tests {
         const LETTERS: [char; 9] = ['a', ':', ',', '{', '}', '%', '\\', '\0', 'é'];
         let part = || (0..draw(0, 3)).map(|_| LETTERS[draw(0, 8)]).collect();
         let parts = |least, most| -> Vec<String> { (0..draw(least, most)).map(|_| part()).collect() };
-        let (mut seen, mut repeats) = (HashMap::new(), 0);
+        let mut seen = HashMap::new();
+        let mut repeats = 0;
         for _ in 0..100_000 {
             let drawn = (parts(1, 1).remove(0), parts(0, 2), parts(1, 3));
             let (name, scope, key) = &drawn;

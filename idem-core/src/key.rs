@@ -126,7 +126,8 @@ impl KeyWriter {
             return inner.write_key(self);
         }
         self.begin_part();
-        let (start, parts) = (self.text.len(), mem::take(&mut self.parts));
+        let start = self.text.len();
+        let parts = mem::take(&mut self.parts);
         inner.write_key(self);
         // A single part that is already bracketed is bracketed again, so that `[["a", "b"]]` differs from `["a", "b"]`.
         if self.parts != 1 || self.text[start..].starts_with(OPEN) {
@@ -251,7 +252,8 @@ pub(crate) fn unescaped(escaped: &str) -> Option<String> {
 
 /// The ASCII bytes that need no escaping.
 const IS_PLAIN: [bool; 256] = {
-    let (mut is_plain, mut byte) = ([false; 256], b'!');
+    let mut is_plain = [false; 256];
+    let mut byte = b'!';
     while byte <= b'~' {
         is_plain[byte as usize] = !matches!(byte, b':' | b'{' | b'}' | b'%');
         byte += 1;

@@ -235,7 +235,8 @@ mod tests {
         let unknown = engine.operation("print").key("k").errors(Errors::new().unknown(|_: &Option<Error>| true));
         unknown.run(async |_| Err::<Page, _>(None)).await.expect_err("nobody knows");
         let error = print(&engine, "k", "one").await.expect_err("nobody knows");
-        let (identity, fence) = (error.identity().expect("a record"), error.fence().expect("an attempt"));
+        let identity = error.identity().expect("a record");
+        let fence = error.fence().expect("an attempt");
         let resolved = engine.resolve(identity, fence).completed(&Page("two")).await;
         assert_eq!(resolved.expect("an answer"), ResolveReply::Resolved);
         assert_eq!(print(&engine, "k", "one").await.expect("a page").into_inner(), Page("two"));

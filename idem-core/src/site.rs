@@ -28,7 +28,8 @@ impl Site {
     #[must_use]
     #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        let (location, known_to) = (Location::caller(), AtomicU64::new(0));
+        let location = Location::caller();
+        let known_to = AtomicU64::new(0);
         Self { name, path: None, retention: None, lease: None, wait: None, location, known_to }
     }
 

@@ -14,7 +14,8 @@ fn a_call_allocates_no_more_often_than_before() {
     };
     call("registers the operation");
     let allocations = |key| measure(|| call(key)).count_total;
-    let (first, replay) = (allocations("k"), allocations("k"));
+    let first = allocations("k");
+    let replay = allocations("k");
     assert!(first <= 16 && replay <= 8, "{first} of a first call, {replay} of a replay");
 }
 

@@ -79,7 +79,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let listener = std::net::TcpListener::bind(std::env::args().nth(1).as_deref().unwrap_or("127.0.0.1:8080"))?;
     println!("listening on {}", listener.local_addr()?);
 
-    let (shutdown, draining) = (idem::shutdown_signal()?, engine.clone());
+    let shutdown = idem::shutdown_signal()?;
+    let draining = engine.clone();
     let server = HttpServer::new(move || App::new().configure(|config| routes(config, &engine)))
         // A worker that stops cancels the calls whose clients have disconnected, so shut down the engine first.
         .shutdown_signal(async move {

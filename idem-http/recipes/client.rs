@@ -10,7 +10,8 @@ async fn send(request: RequestBuilder, budget: &TpsBudget) -> reqwest::Result<(S
     // Generate the key outside the loop, because a new key would make a retry a new request.
     let request = request.header("idempotency-key", uuid::Uuid::new_v4().to_string());
     budget.deposit();
-    let (mut tries, mut longest) = (0, Duration::from_millis(100));
+    let mut tries = 0;
+    let mut longest = Duration::from_millis(100);
     loop {
         tries += 1;
         let sent = send_once(request.try_clone().expect("the body is no stream")).await;

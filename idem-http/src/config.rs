@@ -85,7 +85,8 @@ pub(crate) struct Storage {
 
 impl Config {
     pub(crate) fn resolve_policy(&mut self) {
-        let (base, own) = (self.engine.policy(), self.storage.as_ref().and_then(|storage| storage.policy));
+        let base = self.engine.policy();
+        let own = self.storage.as_ref().and_then(|storage| storage.policy);
         self.policy = own.map_or(base, |own| own.inherit_from(base));
     }
 

@@ -28,7 +28,8 @@ pub(crate) struct Admitted {
 }
 
 pub(crate) fn decide(config: &Config, parts: &Parts) -> Path {
-    let (is_listed, outer) = (config.methods.contains(&parts.method), Protection::of(parts));
+    let is_listed = config.methods.contains(&parts.method);
+    let outer = Protection::of(parts);
     let key = if is_listed { read_key(config, parts, outer).map_err(Refusal::from).transpose() } else { None };
     let Admission(key) = match &config.admit {
         Some(admit) => admit(parts, Admission(key)),
@@ -52,7 +53,8 @@ pub(crate) fn decide(config: &Config, parts: &Parts) -> Path {
 fn read_key(config: &Config, parts: &Parts, outer: Option<&Arc<Protection>>) -> Result<Option<String>, Problem> {
     let may_be_short = config.is_webhook || config.scope.is_some() || outer.is_some_and(|outer| outer.is_scoped());
     let mut headers = config.headers().iter().filter_map(|name| parse_key(parts.headers.get_all(name)).transpose());
-    let (key, other) = (headers.next().transpose()?, headers.next().transpose()?);
+    let key = headers.next().transpose()?;
+    let other = headers.next().transpose()?;
     let detail = match key {
         // Reject conflicting ID headers, because a webhook's signature covers only one of them.
         _ if other.is_some() && other != key => "The request must have only one message ID.",

@@ -108,7 +108,9 @@ pub(crate) struct StatusReader {
 impl StatusReader {
     /// Returns `None` unless these are the headers of a gRPC reply.
     pub(crate) fn new(headers: &HeaderMap) -> Option<Self> {
-        let (protocol, digits, frame) = (Protocol::of(headers)?, Vec::new(), Vec::new());
+        let protocol = Protocol::of(headers)?;
+        let digits = Vec::new();
+        let frame = Vec::new();
         let mut reader = Self {
             protocol,
             code: None,
@@ -131,7 +133,8 @@ impl StatusReader {
 
     fn trailer(&mut self, name: &str, value: &str) {
         if name.eq_ignore_ascii_case(PROBLEM) {
-            (self.is_problem, self.is_conflict) = (true, value.trim() == ErrorKind::InFlight.as_str());
+            self.is_problem = true;
+            self.is_conflict = value.trim() == ErrorKind::InFlight.as_str();
         }
         if name.eq_ignore_ascii_case(STATUS) {
             self.code = value.trim().parse().ok();
@@ -167,7 +170,8 @@ impl StatusReader {
             // If a frame header is complete and the highest bit of its flags is clear, a message follows, which is skipped. A
             // frame with that bit set holds the trailers, and accumulates in `frame`.
             if let Ok([0..=0x7f, length @ ..]) = <[u8; FRAME_HEADER]>::try_from(&self.frame[..]) {
-                (self.has_message, self.skip) = (true, u32::from_be_bytes(length) as usize);
+                self.has_message = true;
+                self.skip = u32::from_be_bytes(length) as usize;
                 self.frame.clear();
             }
         }

@@ -67,7 +67,8 @@ fn parameter_value(text: &str) -> Option<(String, &str)> {
         let is_plain = value.bytes().all(|byte| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\\'));
         return is_plain.then(|| (value.to_owned(), rest));
     };
-    let (mut value, mut chars) = (String::new(), quoted.chars());
+    let mut value = String::new();
+    let mut chars = quoted.chars();
     loop {
         match chars.next()? {
             '"' => return Some((value, chars.as_str())),

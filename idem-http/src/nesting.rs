@@ -101,7 +101,8 @@ impl Protection {
         prepared: &mut Prepared,
     ) -> Result<Option<Box<Inner>>, Problem> {
         let Prepared { address, request, .. } = prepared;
-        let (mut scopes, scope) = (self.scopes(), scope_of(address));
+        let mut scopes = self.scopes();
+        let scope = scope_of(address);
         let has_key = self.address.key == address.key || !(own.derives_key() || self.config.derives_key());
         // Compare the resulting scopes as well as the scope functions, because middleware between the layers can make the same
         // function return a different scope.

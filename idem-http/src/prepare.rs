@@ -37,7 +37,8 @@ pub(crate) async fn prepare(
     body: Body,
 ) -> Result<Prepared, (Refusal, Box<Parts>)> {
     let received = async {
-        let (key, operation) = (key?, scoped(&config, &parts).await?);
+        let key = key?;
+        let operation = scoped(&config, &parts).await?;
         Ok((key, operation, receive(&config, &parts, body).await?))
     };
     let (key, operation, (body, streamed)) = match received.await {

@@ -291,7 +291,8 @@ impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         // This conversion is for errors of annotated functions, whose key can come from any part of the request. Replace the
         // layer's texts, which refer to the `Idempotency-Key` header.
-        let (kind, problem) = (error.kind(), Self::of_layer(error));
+        let kind = error.kind();
+        let problem = Self::of_layer(error);
         let (title, detail) = match kind {
             ErrorKind::Mismatch => (
                 "An earlier request for this operation had different parameters",

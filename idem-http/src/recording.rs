@@ -97,7 +97,8 @@ pub(crate) async fn record(
         }
     }
     let (parts, body) = response.into_parts();
-    let (exact, max) = (body.size_hint().exact(), config.policy.get_max_result());
+    let exact = body.size_hint().exact();
+    let max = config.policy.get_max_result();
     let length = exact.or_else(|| parts.headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok());
     let mut reader = Reader { body, length, max, status, ..Reader::default() };
     let mut end = reader.read_ready().await;

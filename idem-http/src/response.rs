@@ -161,7 +161,8 @@ fn read_lines(mut payload: &[u8]) -> Option<(HeaderMap, &[u8])> {
             break;
         }
         let colon = header.iter().position(|&byte| byte == b':')?;
-        let (name, value) = (&header[..colon], header.get(colon + 2..)?);
+        let name = &header[..colon];
+        let value = header.get(colon + 2..)?;
         headers.append(HeaderName::from_bytes(name).ok()?, HeaderValue::from_bytes(value).ok()?);
     }
     Some((headers, payload))

@@ -48,7 +48,8 @@ pub(crate) fn run<E: Send + 'static>(
         let executing = match prepared.address.call(&prepared.request).claim(&endings()).await {
             Ok(claimed) => Box::pin(execute(claimed, prepared, inner, handler)),
             Err(ended) => {
-                let (config, parts) = (&prepared.request.config, &prepared.request.parts);
+                let config = &prepared.request.config;
+                let parts = &prepared.request.parts;
                 return Client::new(config, parts).deliver(config, ended, Relay::default());
             }
         };
@@ -67,7 +68,8 @@ fn execute<E: Send + 'static>(
     let protection = Protection::new(config, claimed.attempt(), address, inner, task);
     request.extensions_mut().insert(Arc::clone(&protection));
     async move {
-        let (config, mut relay) = (&*protection.config, Relay::default());
+        let config = &*protection.config;
+        let mut relay = Relay::default();
         let (parts, body) = request.into_parts();
         let client = Client::outliving(config, &parts);
         let ended = {

@@ -49,7 +49,9 @@ pub(crate) async fn receive(
 ) -> Result<(Option<Whole>, Option<Streamed>), Problem> {
     let max = config.max_request.unwrap_or(MAX_BUFFERED);
     let mut upload = Upload { missing: body.size_hint().lower(), body, idle: None, lingers: false };
-    let (mut buffer, mut excess, mut trailers) = (BytesMut::new(), Bytes::new(), None);
+    let mut buffer = BytesMut::new();
+    let mut excess = Bytes::new();
+    let mut trailers = None;
     while upload.missing <= max as u64 && excess.is_empty() {
         let frame = upload.frame().await.transpose().map_err(Problem::unreadable)?;
         match frame.map(Frame::into_data) {

@@ -94,13 +94,15 @@ impl Boxed {
         let head = body.parse()?;
         let (argument, block);
         parenthesized!(argument in body);
-        let (asyncness, movement) = (argument.parse::<Token![async]>()?, argument.parse::<Token![move]>()?);
+        let asyncness = argument.parse::<Token![async]>()?;
+        let movement = argument.parse::<Token![move]>()?;
         let braces = braced!(block in argument);
         // Drops the `if let` that fixes the return type, because the expansion has its own.
         if block.peek(Token![if]) {
             block.parse::<ExprIf>()?;
         }
-        let (mut unnamed, mut unpacked) = (TokenStream::new(), Vec::new());
+        let mut unnamed = TokenStream::new();
+        let mut unpacked = Vec::new();
         while block.peek(Token![let]) && block.fork().parse::<Unpacked>().is_ok() {
             let one: Unpacked = block.parse()?;
             if one.argument == "self" || one.is_plain() && is_unnamed(&one.argument) {
@@ -109,7 +111,8 @@ impl Boxed {
                 unpacked.push(one);
             }
         }
-        let (future, body_span) = (quote!(#asyncness #movement), braces.span.join());
+        let future = quote!(#asyncness #movement);
+        let body_span = braces.span.join();
         Ok(Self { head, future, output, unnamed, unpacked, body: block.parse()?, body_span })
     }
 }

@@ -80,9 +80,11 @@ impl Detach {
 
     /// Wraps the `statements` of a call in a task.
     pub(crate) fn expand(&self, krate: &Path, mut statements: TokenStream) -> TokenStream {
-        let (mut copies, mut borrows) = (TokenStream::new(), TokenStream::new());
+        let mut copies = TokenStream::new();
+        let mut borrows = TokenStream::new();
         if let Some(span) = self.receiver {
-            let (receiver, renamed) = (Ident::new("self", span), Ident::new(RENAMED_SELF, span));
+            let receiver = Ident::new("self", span);
+            let renamed = Ident::new(RENAMED_SELF, span);
             copies.extend(quote!(let #renamed = #krate::__private::copy(#receiver);));
             borrows.extend(quote!(let #renamed = #renamed.get();));
             statements = rename_self(statements);
@@ -190,7 +192,8 @@ const RENAMED_SELF: &str = "__self";
 /// tracing's macros keep their names.
 fn rename_self(tokens: TokenStream) -> TokenStream {
     let trees: Vec<TokenTree> = tokens.into_iter().collect();
-    let (mut renamed, mut in_item) = (TokenStream::new(), false);
+    let mut renamed = TokenStream::new();
+    let mut in_item = false;
     for (at, tree) in trees.iter().enumerate() {
         let starts_argument = trees[..at].last().is_none_or(|before| is_punct(before, ','));
         let tree = match &trees[at..] {

@@ -60,9 +60,13 @@ use crate::operation::{Argument, Name, Operation};
 /// Generates the annotated function, with its body wrapped in an idempotent call.
 pub(crate) fn expand(operation: &Operation) -> TokenStream {
     let function = &operation.function;
-    let (attrs, vis, sig) = (&function.attrs, &function.vis, &function.sig);
+    let attrs = &function.attrs;
+    let vis = &function.vis;
+    let sig = &function.sig;
     let here = Span::mixed_site();
-    let (site, call, returns) = (site(operation), call(operation), returns(operation));
+    let site = site(operation);
+    let call = call(operation);
+    let returns = returns(operation);
     let recover = operation.options.recover.as_ref().map(recover);
     let body = body(operation);
     let run = if let Some(tx) = &operation.options.tx {
@@ -191,7 +195,8 @@ fn key(operation: &Operation) -> TokenStream {
     if !operation.compares_key() {
         return step("key_only", &operation.key);
     }
-    let (here, krate) = (Span::mixed_site(), &operation.krate);
+    let here = Span::mixed_site();
+    let krate = &operation.krate;
     let key = borrowed(&operation.key, &|element, borrowed| {
         if operation.is_compared(element) {
             borrowed
@@ -291,7 +296,8 @@ fn run_in(tx: &Ident, is_shared: bool, body: &TokenStream) -> TokenStream {
     // For a `&T` argument, `Transaction` is implemented for `&T` rather than `T`, so borrow a copy of the reference mutably.
     let borrow = |span| if is_shared { quote_spanned!(span=> &mut { #tx }) } else { quote_spanned!(span=> &mut *#tx) };
     let at_name = tx.span().resolved_at(Span::mixed_site());
-    let (claiming, recording) = (borrow(at_name), borrow(Span::mixed_site()));
+    let claiming = borrow(at_name);
+    let recording = borrow(Span::mixed_site());
     let lent = if is_shared { tx.to_token_stream() } else { recording.clone() };
     // Located at the argument's name, so that the diagnostic for an unsupported transaction type points there.
     let claimed = quote_spanned!(at_name=> call.claim_in(&returns, #claiming).await);

@@ -44,7 +44,8 @@ impl Words {
     fn read(&mut self, tokens: TokenStream, in_macro: bool) {
         let trees: Vec<TokenTree> = tokens.into_iter().collect();
         for (at, tree) in trees.iter().enumerate() {
-            let (before, after) = (&trees[..at], &trees[at + 1..]);
+            let before = &trees[..at];
+            let after = &trees[at + 1..];
             match tree {
                 TokenTree::Group(group) => {
                     let is_input = matches!(before, [.., TokenTree::Ident(_), bang] if is_punct(bang, '!'));

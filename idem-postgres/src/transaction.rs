@@ -165,7 +165,8 @@ pub async fn enter_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Res
 
 /// Closes the guard of a call without a key.
 pub async fn finish_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<(), StoreError> {
-    let (own, nested) = (guard(depth), guard(depth + 1));
+    let own = guard(depth);
+    let nested = guard(depth + 1);
     let open = tx.query(OPEN_GUARDS, &[own.as_bytes(), nested.as_bytes()]).await.map_err(PostgresError::uncommitted)?;
     if open != [own.as_bytes()] {
         return Err(StoreError::Unavailable(BROKEN_GUARD.into()));
@@ -205,7 +206,9 @@ async fn decide<V, A: Adapter<V>>(
 ) -> Result<(ClaimReply, Option<Row>), StoreError> {
     let rows = tx.query(CLAIM, &[request.identity.text().as_bytes(), guard.as_bytes()]).await;
     let mut fields = Fields::first(rows.map_err(PostgresError::uncommitted)?);
-    let (is_current, is_guard_open, has_lock) = (fields.flag()?, fields.flag()?, fields.flag()?);
+    let is_current = fields.flag()?;
+    let is_guard_open = fields.flag()?;
+    let has_lock = fields.flag()?;
     if !is_current {
         warn_of_old_schema();
     }
@@ -247,7 +250,8 @@ async fn insert<V, A: Adapter<V>>(
     own: &str,
     nested: &str,
 ) -> Result<CompleteReply, StoreError> {
-    let (record, ttl) = (request.finished().to_bytes(), request.retention.to_string());
+    let record = request.finished().to_bytes();
+    let ttl = request.retention.to_string();
     let params = [request.identity.text().as_bytes(), &record, ttl.as_bytes(), own.as_bytes(), nested.as_bytes()];
     for statement in COMPLETE {
         match tx.query(statement, &params).await {

@@ -229,8 +229,10 @@ impl<S: Source, E> Consumer<S, E> {
         let mut next_probe = pin!(Fuse::terminated());
         let mut deadline = pin!(Fuse::terminated());
         let mut next_report = pin!(sleep(REPORT_INTERVAL));
-        let (mut admission, mut extended_at) = (Admission::new(self.concurrency), Instant::now());
-        let (mut state, mut paused) = (processor.flow().state(), None);
+        let mut admission = Admission::new(self.concurrency);
+        let mut extended_at = Instant::now();
+        let mut state = processor.flow().state();
+        let mut paused = None;
         let probe_interval = self.rules.backoff.initial.min(MAX_PROBE_INTERVAL);
         let mut exit = Exit::default();
         loop {

@@ -175,7 +175,8 @@ impl<C: ClientContext + 'static> Kafka<C> {
     /// Like [`new`](Kafka::new), but sends logs, statistics, errors and OAuth token requests to `context`.
     pub fn with_context(config: &ClientConfig, topic: &str, context: C) -> Result<Self, QueueError> {
         check_topic(topic)?;
-        let (config, context) = (settings::for_source(config)?, Arc::new(context));
+        let config = settings::for_source(config)?;
+        let context = Arc::new(context);
         let writer = Writer::new(&config, &context)?;
         let route = Route {
             group: config.get("group.id").unwrap_or_default().to_owned(),

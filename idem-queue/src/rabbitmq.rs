@@ -250,7 +250,9 @@ impl RabbitMq {
     }
 
     fn resubscribe(&self, was_cancelled: bool, is_fatal: fn(&QueueError) -> bool) -> Subscription {
-        let (broker, prefetch, mut pending) = (Arc::clone(&self.broker), self.prefetch, JoinSet::new());
+        let broker = Arc::clone(&self.broker);
+        let prefetch = self.prefetch;
+        let mut pending = JoinSet::new();
         pending.spawn(async move { persist(|| broker.subscribe(prefetch, was_cancelled), is_fatal).await });
         Subscription { pending, ..Subscription::default() }
     }
@@ -299,7 +301,8 @@ impl RabbitMq {
     async fn unsubscribe(&self, mut subscriber: Subscriber) -> lapin::Result<()> {
         let Subscriber { channel, consumer } = &mut subscriber;
         channel.basic_cancel(consumer.tag(), BasicCancelOptions::default()).await?;
-        let (mut held, now) = (mem::take(&mut *self.held()), Instant::now());
+        let mut held = mem::take(&mut *self.held());
+        let now = Instant::now();
         while let Some(delivery) = consumer.next().await {
             held.push(Held { due: now, delivery: convert(delivery?) });
         }
@@ -319,7 +322,8 @@ impl RabbitMq {
 fn convert(mut delivery: lapin::message::Delivery) -> Delivery<Receipt> {
     let payload = mem::take(&mut delivery.data);
     let (message, history) = properties::decode(&delivery, payload);
-    let (crashes, is_first) = (properties::crashes(&delivery), properties::is_first(&delivery));
+    let crashes = properties::crashes(&delivery);
+    let is_first = properties::is_first(&delivery);
     let receipt = Receipt { inner: Arc::new(delivery), received_at: Instant::now() };
     Delivery { crashes, is_first, ..Delivery::new(message, history, receipt) }
 }

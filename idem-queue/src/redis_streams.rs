@@ -262,7 +262,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
 
     /// Takes over retries that are due, redriven messages and the entries of crashed consumers.
     async fn claim(&self, polling: &mut Polling, max: usize) -> Result<Vec<Entry>, Failure> {
-        let (lane, trusts_idle_times) = (polling.lane, polling.membership.trusts_idle_times(self.group.visibility));
+        let lane = polling.lane;
+        let trusts_idle_times = polling.membership.trusts_idle_times(self.group.visibility);
         let (cursor, entries, trimmed, has_redriven): (String, Value, u64, bool) =
             self.group.script(lane, "claim", (&polling.cursor, max, trusts_idle_times)).await?;
         if trimmed > 0 {
@@ -326,7 +327,9 @@ impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
         // claim its own entries again.
         let is_new = |entry: &Entry| lock(&self.in_flight)[entry.lane as usize].insert(entry.id.clone());
         let deliveries = entries.into_iter().filter(is_new).map(|mut entry| {
-            let (message, history, crashes) = (entry.message(&self.payload_field), entry.history.take(), entry.crashes);
+            let message = entry.message(&self.payload_field);
+            let history = entry.history.take();
+            let crashes = entry.crashes;
             let is_claimed = history.is_some();
             let is_first = !is_claimed && is_joined && polling.membership.remembers(&entry.id);
             let receipt = Receipt { entry, is_claimed, requested_at, in_flight: Arc::clone(&self.in_flight) };

@@ -79,7 +79,8 @@ pub(crate) async fn conflict(
 pub(crate) async fn complete(route: &mut Route<'_>, key: &str, request: &Complete) -> Result<bool, RequestError> {
     let command = || {
         // Encoded here so that no copy of a large result stays allocated while the command is in flight.
-        let (claimed, finished) = (request.record.to_bytes(), request.finished().to_bytes());
+        let claimed = request.record.to_bytes();
+        let finished = request.finished().to_bytes();
         let mut command = Cmd::with_capacity(7, key.len() + claimed.len() + finished.len() + 32);
         command.arg("SET").arg(key).arg(&finished[..]).arg("IFEQ").arg(&claimed[..]).arg("PX").arg(request.retention);
         command

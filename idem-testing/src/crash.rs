@@ -94,7 +94,8 @@ impl<S> Simulation<'_, S> {
         plan: Plan,
         finish: impl Fn(Run<S>) -> Result<(), Failure>,
     ) -> Result<usize, Failure> {
-        let (mut tested, mut crashes) = (Position::default(), 0);
+        let mut tested = Position::default();
+        let mut crashes = 0;
         loop {
             let plan = Plan { crash_after: Some(tested), ..plan };
             let (run, mut trace, _) = self.first_call(call, plan)?;
@@ -103,7 +104,8 @@ impl<S> Simulation<'_, S> {
                 // Simulating the crash by unwinding may have poisoned a lock, which a real crash would not do. Repeat the run
                 // without unwinding, and report only a failure of that run.
                 let (run, without_unwinding, _) = self.call_as_planned(call, plan)?;
-                (finished, trace) = (finish(run), without_unwinding);
+                finished = finish(run);
+                trace = without_unwinding;
             }
             finished.map_err(|failure| failure.context(&trace))?;
             crashes += 1;

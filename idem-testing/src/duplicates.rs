@@ -96,7 +96,8 @@ struct Delivery {
 impl Schedule {
     fn random(messages: usize, rng: &mut Xoshiro256PlusPlus) -> Self {
         // Each delivery is paired with the index of the first delivery that it follows.
-        let (mut first, mut late) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut late = Vec::new();
         for message in 0..messages {
             let mut copies = 1;
             for _ in 0..rng.random_range(0..=2) {

@@ -84,7 +84,8 @@ impl<S> Simulation<'_, S> {
         // effect and never awaits it has no points either, and a failure caused by that bug is the more useful report.
         let has_points = require_points(&rehearsal, self.clock);
         // Every branch order runs without a fault first, so that a race is not blamed on a crash.
-        let (mut runs, mut reordered) = (1, Vec::new());
+        let mut runs = 1;
+        let mut reordered = Vec::new();
         let stride = rehearsal.named_points().count().div_ceil(MAX_SLOW_POINTS).max(1);
         for (number, point) in rehearsal.named_points().enumerate().step_by(stride) {
             let plan = Plan { slow: Some(number), ..Plan::default() };

@@ -161,11 +161,14 @@ impl Tracker {
         self.marks += 1;
         self.record(point);
         let (Point::Named { can_fail, .. }, false) = (point, self.trace.crashed()) else { return (None, false) };
-        let (number, index) = (Some(self.named), self.trace.visits.len() - 1);
+        let number = Some(self.named);
+        let index = self.trace.visits.len() - 1;
         self.named += 1;
-        let (is_slow, fails) = (self.plan.slow == number, can_fail && self.plan.error == number);
+        let is_slow = self.plan.slow == number;
+        let fails = can_fail && self.plan.error == number;
         if is_slow {
-            (self.trace.slow, self.is_delaying) = (Some(index), true);
+            self.trace.slow = Some(index);
+            self.is_delaying = true;
         }
         if fails {
             self.trace.interruption = Interruption::Error(index);
@@ -208,7 +211,8 @@ impl Drop for Tracking {
 /// Runs `call` according to `plan`. Returns its trace, and its result unless the process crashed.
 pub(crate) async fn track<F: Future>(call: F, plan: Plan, clock: Clock) -> (Trace, Option<F::Output>) {
     let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
-    let (started, trace) = (Instant::now(), Trace::default());
+    let started = Instant::now();
+    let trace = Trace::default();
     TRACKER.set(Some(Tracker { clock, plan, started, marks: 0, named: 0, is_delaying: false, trace, waker }));
     let _tracking = Tracking;
     let mut call = Box::pin(call);

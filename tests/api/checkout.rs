@@ -37,7 +37,8 @@ const MANUAL: [(Form, Protection); 8] = [
 /// An event has no effect if its request never reaches the provider, so one sequence stands for all that differ only in it.
 /// A 503 returns the same error as a timeout before the charge, so the same goes for what follows those two.
 async fn explore((form, protection): (Form, Protection), length: usize) -> Result<usize, (Violation, Vec<Step>)> {
-    let (mut prefixes, mut played) = (vec![Vec::new()], 0);
+    let mut prefixes = vec![Vec::new()];
+    let mut played = 0;
     let mut engine = Engine::in_memory();
     while let Some(prefix) = prefixes.pop() {
         for card in [Card::Same, Card::Another].into_iter().take(prefix.len() + 1) {

@@ -163,7 +163,9 @@ fn the_guides_table_of_errors_is_true() {
     for kind in kinds {
         let name = format!("{kind:?}");
         let name = name.split('(').next().unwrap_or_default();
-        let (status, retry, ran) = (kind.status(), yes(kind.is_retryable()), yes(kind.may_have_run()));
+        let status = kind.status();
+        let retry = yes(kind.is_retryable());
+        let ran = yes(kind.may_have_run());
         let row = format!("| `{name}` | {status} | {retry} | {ran} |");
         assert!(guide.contains(&row), "{row}");
     }

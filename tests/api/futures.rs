@@ -24,7 +24,8 @@ async fn detached(id: u64) -> Result<u64, Error> {
 
 #[test]
 fn a_future_holds_its_body_once_and_little_more() {
-    let (large, small) = (size_of_val(&with_a_large_local(1)), size_of_val(&with_nothing(1)));
+    let large = size_of_val(&with_a_large_local(1));
+    let small = size_of_val(&with_nothing(1));
     println!(
         "4 KiB across an await: {large} bytes; an empty body: {small} bytes; detached: {}",
         size_of_val(&detached(1))

@@ -98,7 +98,8 @@ impl Log {
 #[tokio::test(start_paused = true)]
 async fn dropped_bodies_are_reported_once_a_minute() {
     const SECOND: Duration = Duration::from_secs(1);
-    let ((log, _logging), engine) = (Log::start(), Engine::in_memory());
+    let (log, _logging) = Log::start();
+    let engine = Engine::in_memory();
     let warnings = || log.text().lines().filter(|line| line.contains("WARN") && line.contains("`detach`")).count();
     let call = |item: u8| {
         engine.operation("batch").key(&item).run(async |_| {

@@ -144,7 +144,8 @@ async fn a_call_at_most_once_never_runs_unprotected() {
 
 #[tokio::test]
 async fn a_policy_that_contradicts_at_most_once_is_an_error() {
-    let (engine, own) = (Engine::in_memory(), Policy::inherit());
+    let engine = Engine::in_memory();
+    let own = Policy::inherit();
     let call = async |policy| {
         engine.operation("charge").policy(policy).key("a").at_most_once().run(async |_| Ok::<_, PayError>(())).await
     };
@@ -255,7 +256,8 @@ fn an_engine_that_contradicts_at_most_once_is_not_built() {
 async fn at_most_once_runs_keyless_calls_only_on_request() {
     let engine = Engine::builder(idem::MemoryStore::new()).policy(Policy::new().run_without_key()).build().unwrap();
     let call = |policy, key: Option<u8>| engine.operation("charge").policy(policy).key(&key).at_most_once();
-    let (once, fail) = (Policy::inherit().at_most_once(), async |_: Attempt| Err::<(), _>(PayError::Timeout));
+    let once = Policy::inherit().at_most_once();
+    let fail = async |_: Attempt| Err::<(), _>(PayError::Timeout);
     assert_eq!(kind(call(once, None).run(fail).await), ErrorKind::InvalidKey);
     for key in [None, None, Some(1)] {
         assert_eq!(call(once.run_without_key(), key).run(fail).await, Err(PayError::Timeout));

@@ -33,7 +33,8 @@ fn four_deploys_of_the_manuals_consumer_repeat_none_of_500_receipts() {
 
     let redis = RedisServer::start().expect("a Redis");
     let mut client = redis.client().expect("a connection");
-    let (mut receipts, mut expected) = (Vec::new(), Vec::new());
+    let mut receipts = Vec::new();
+    let mut expected = Vec::new();
     for (deploy, signal) in
         [Signal::TERM, Signal::TERM, Signal::TERM, Signal::TERM, Signal::INT].into_iter().enumerate()
     {

@@ -69,7 +69,8 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
             }
             Action::Amend { seen, status, amendment, is_ttl_exact, resets } => {
                 let mut request = self.new_amend(&seen, status, amendment, before.as_ref());
-                (request.is_ttl_exact, request.resets) = (is_ttl_exact, resets);
+                request.is_ttl_exact = is_ttl_exact;
+                request.resets = resets;
                 // The second request is the retry after a lost reply.
                 self.amend(&request, before.as_ref());
                 let between = self.place.read();
@@ -94,8 +95,10 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
     fn new_claim(&self, claiming: &Claiming) -> Claim {
         let intent = if claiming.other_arguments { self.intent.with_other_arguments() } else { self.intent.clone() };
         let mut claim = intent.claim_from(Fence::new(claiming.proposed));
-        (claim.lease, claim.ttl) = (claiming.lease, claiming.ttl);
-        (claim.on_crash, claim.max_attempts) = (claiming.on_crash, claiming.max_attempts);
+        claim.lease = claiming.lease;
+        claim.ttl = claiming.ttl;
+        claim.on_crash = claiming.on_crash;
+        claim.max_attempts = claiming.max_attempts;
         if claim.on_crash == protocol::OnCrash::Recover {
             claim.ttl = claim.ttl.max(protocol::UNKNOWN_TTL);
         }
@@ -124,7 +127,8 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
     fn complete(&mut self, of: usize, restore: bool, result: &action::Result, before: Option<&Held>) {
         let Some((claim, grant)) = self.won(of) else { return };
         let mut request = self.intent.complete(&claim, grant, result.payload, restore);
-        (request.ending, request.retention) = (result.ending, RETENTION);
+        request.ending = result.ending;
+        request.retention = RETENTION;
         let reply = self.runtime.block_on(self.store.complete(&request)).expect("an answer");
         self.agree("complete", before, reply, CompleteReply::Lost, CompleteReply::Corrupt, |stored| {
             protocol::complete(stored, &request)
@@ -134,7 +138,8 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
     fn release(&mut self, of: usize, answered: bool, given_up: GivenUp, before: Option<&Held>) {
         let Some((claim, grant)) = self.nth(of) else { return };
         let mut request = self.intent.release(&claim, grant.filter(|_| answered));
-        (request.given_up, request.ttl) = (given_up, request.ttl.max(RETENTION));
+        request.given_up = given_up;
+        request.ttl = request.ttl.max(RETENTION);
         let reply = self.runtime.block_on(self.store.release(&request)).expect("an answer");
         self.agree("release", before, reply, ReleaseReply::Unchanged, ReleaseReply::Corrupt, |stored| {
             protocol::release(stored, &request)
@@ -152,7 +157,8 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
             Resolved::ForgetRunning => Resolution::ForgetRunning,
         };
         let mut request = self.intent.resolve(self.fence(seen, before), resolution);
-        (request.ttl, request.is_ttl_exact) = (RETENTION, is_ttl_exact);
+        request.ttl = RETENTION;
+        request.is_ttl_exact = is_ttl_exact;
         let reply = self.runtime.block_on(self.store.resolve(&request)).expect("an answer");
         let corrupt = ResolveReply::Corrupt;
         self.agree("resolve", before, reply, corrupt(Corrupt::UnknownVersion), corrupt, |stored| {
@@ -225,7 +231,8 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
             Some(Err(why)) => Step { reply: corrupt(*why), write: Write::Nothing },
         };
         self.met.insert(format!("{verb} {}", reply.word()));
-        let ((reply, told), (right_reply, right)) = (reply.untimed(), step.reply.untimed());
+        let (reply, told) = reply.untimed();
+        let (right_reply, right) = step.reply.untimed();
         assert_eq!(reply, right_reply, "{verb} of {before:?}");
         for (told, right) in told.iter().zip(&right) {
             assert!(told.abs_diff(*right).as_secs() < 5, "{verb} told {told:?}, not {right:?}, of {before:?}");

@@ -137,7 +137,8 @@ async fn engine_wide_defaults_do_not_reject_a_transaction() {
         .on_conflict(idem::OnConflict::Wait(Duration::from_secs(3600)))
         .on_crash(idem::OnCrash::Recover);
     let engine = Engine::builder(idem::MemoryStore::new()).policy(policy).build().unwrap();
-    let (mut first, mut second) = (db.pool.begin().await.unwrap(), db.pool.begin().await.unwrap());
+    let mut first = db.pool.begin().await.unwrap();
+    let mut second = db.pool.begin().await.unwrap();
     ship_in(&engine, &mut first, "order").await.unwrap();
     assert_eq!(ship_in(&engine, &mut second, "order").await.unwrap_err().kind(), ErrorKind::InFlight);
 }

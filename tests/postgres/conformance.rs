@@ -46,7 +46,9 @@ async fn a_long_list_has_pages() {
     let insert =
         "INSERT INTO idem_records SELECT 'n::' || g, 'x', now() + interval '1 day' FROM generate_series(1, 20000) g";
     sqlx::query(insert).execute(&pool).await.unwrap();
-    let (mut found, mut pages, mut list) = (HashSet::new(), 0, List::first(Some("n".into())));
+    let mut found = HashSet::new();
+    let mut pages = 0;
+    let mut list = List::first(Some("n".into()));
     loop {
         let page = store.list(&list).await.unwrap();
         pages += 1;

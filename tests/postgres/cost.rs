@@ -55,7 +55,8 @@ async fn no_store_request_reads_the_whole_table() {
 #[tokio::test]
 async fn calls_send_a_fixed_number_of_requests_without_keys_in_their_text() {
     let Some(db) = Db::start(&["log_statement=all", "log_parameter_max_length=0"]).await else { return };
-    let (engine, mut tx) = (engine(&db.pool), db.pool.begin().await.unwrap());
+    let engine = engine(&db.pool);
+    let mut tx = db.pool.begin().await.unwrap();
     let requests = || {
         let log = db.server.log().unwrap();
         assert!(!log.contains("secret"));

@@ -38,7 +38,8 @@ macro_rules! atomicity_test {
 
             // Spawning also checks that the function's future is `Send`.
             let orders = tokio::spawn(async move {
-                let (mut client, mut orders) = ($connect(&url).await, 0);
+                let mut client = $connect(&url).await;
+                let mut orders = 0;
                 for (fails, then) in
                     [false, true].map(|fails| ["commit", "rollback", "retry"].map(|then| (fails, then))).concat()
                 {
@@ -88,11 +89,13 @@ macro_rules! waiting_test {
                 server.psql(idem::postgres::SCHEMA).unwrap();
                 let policy = Policy::inherit().on_conflict(OnConflict::Wait(Duration::from_secs(60)));
                 let operation = Engine::transactions_only().build().unwrap().operation("book").policy(policy);
-                let (mut first, mut second) = ($connect(&server.url()).await, $connect(&server.url()).await);
+                let mut first = $connect(&server.url()).await;
+                let mut second = $connect(&server.url()).await;
 
                 let mut $tx = first.$begin().await.unwrap();
                 operation.clone().key("a").run_in($lend, async |_, _| Ok::<u8, Error>(1)).await.unwrap();
-                let (first, mut $tx) = ($tx, second.$begin().await.unwrap());
+                let first = $tx;
+                let mut $tx = second.$begin().await.unwrap();
                 // This call takes the snapshot before the first transaction commits.
                 operation.clone().key("b").run_in($lend, async |_, _| Ok::<u8, Error>(1)).await.unwrap();
                 let commit = async {

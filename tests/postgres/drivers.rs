@@ -24,7 +24,8 @@ async fn refund(tx: &mut Transaction<'_>, order: &str, cents: i64) -> Result<Out
 #[tokio::test]
 async fn a_call_runs_in_a_transaction_of_tokio_postgres() {
     let Some(db) = Db::start(&[]).await else { return };
-    let (mut first, mut second) = (connect(&db.server.url()).await, connect(&db.server.url()).await);
+    let mut first = connect(&db.server.url()).await;
+    let mut second = connect(&db.server.url()).await;
     let mut running = first.transaction().await.unwrap();
     assert!(!refund(&mut running, "order", 5).await.unwrap().is_replayed());
 

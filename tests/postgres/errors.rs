@@ -43,7 +43,8 @@ async fn a_key_outside_the_database_encoding_is_not_retryable() {
     db.run("CREATE DATABASE postgres_latin ENCODING LATIN1 TEMPLATE template0").await;
     let pool = pool(&format!("{}_latin", db.server.url()));
     pool.execute(SCHEMA).await.unwrap();
-    let (engine, mut tx) = (engine(&pool), pool.begin().await.unwrap());
+    let engine = engine(&pool);
+    let mut tx = pool.begin().await.unwrap();
     ship(&engine, "é").await.unwrap();
     assert!(ship_in(&engine, &mut tx, "é").await.unwrap().is_replayed());
     assert_config(&ship(&engine, "€").await.unwrap_err(), "UTF8");
@@ -88,7 +89,8 @@ async fn ready_checks_the_server_the_schema_and_the_grants() {
 #[tokio::test]
 async fn a_serialization_failure_exposes_its_sqlstate_but_no_key() {
     let Some(db) = Db::start(&["default_transaction_isolation=serializable"]).await else { return };
-    let (engine, mut tx) = (engine(&db.pool), db.pool.begin().await.unwrap());
+    let engine = engine(&db.pool);
+    let mut tx = db.pool.begin().await.unwrap();
     tx.execute("SELECT FROM payments").await.unwrap();
     ship(&engine, "secret").await.unwrap();
     let error = ship_in(&engine, &mut tx, "secret").await.unwrap_err();

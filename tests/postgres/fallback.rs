@@ -60,7 +60,8 @@ async fn a_failed_call_keeps_the_crash_recorded_under_its_old_name() {
 async fn a_duplicate_in_the_same_transaction_does_not_conflict_with_its_own_lookup() {
     let Some(db) = Db::start(&[]).await else { return };
     call(&engine(&db.pool), "order").run(async |_| Err::<u32, BoxError>("declined".into())).await.unwrap_err();
-    let (engine, mut tx) = (with(&db, Fallback::new().before_tx()), db.pool.begin().await.unwrap());
+    let engine = with(&db, Fallback::new().before_tx());
+    let mut tx = db.pool.begin().await.unwrap();
     for is_replayed in [false, true] {
         assert_eq!(ship_in(&engine, &mut tx, "order").await.unwrap().is_replayed(), is_replayed);
     }
@@ -70,14 +71,16 @@ async fn a_duplicate_in_the_same_transaction_does_not_conflict_with_its_own_look
 async fn a_snapshot_does_not_hide_a_result_under_the_other_name() {
     let Some(db) = Db::start(&[]).await else { return };
     let renamed = || Fallback::new().renamed("ship", "orders.ship");
-    let (overlapping, switched) = (with(&db, renamed().overlap()), with(&db, renamed()));
+    let overlapping = with(&db, renamed().overlap());
+    let switched = with(&db, renamed());
     let begin = async || {
         let mut tx = db.pool.begin_with("BEGIN ISOLATION LEVEL REPEATABLE READ").await.unwrap();
         sqlx::query("SELECT 1").execute(&mut *tx).await.unwrap();
         tx
     };
     for (order, first, second) in [("a", &overlapping, &switched), ("b", &switched, &overlapping)] {
-        let (mut winner, mut stale) = (begin().await, begin().await);
+        let mut winner = begin().await;
+        let mut stale = begin().await;
         assert!(!ship_in(first, &mut winner, order).await.unwrap().is_replayed());
         assert_eq!(ship_in(second, &mut stale, order).await.unwrap_err().kind(), idem::ErrorKind::InFlight);
         winner.commit().await.unwrap();

@@ -32,7 +32,8 @@ async fn the_statements_of_schema_1_work_on_the_current_schema() {
     let Some(db) = Db::start(&[]).await else { return };
     let engine = engine(&db.pool);
     ship(&engine, "new").await.unwrap();
-    let (mut old, mut new) = (db.pool.begin().await.unwrap(), db.pool.begin().await.unwrap());
+    let mut old = db.pool.begin().await.unwrap();
+    let mut new = db.pool.begin().await.unwrap();
     let claim =
         |identity: &'static str| sqlx::query_as::<_, (Option<Vec<u8>>, Option<i64>, bool)>(CLAIM).bind(identity);
     let (record, ttl, _) = claim("orders.ship::new").fetch_one(&mut *old).await.unwrap();

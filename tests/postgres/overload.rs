@@ -31,7 +31,8 @@ async fn overload_delays_claims_and_no_live_body_loses_its_lease() {
     let proxy = Proxy::start(db.server.port()).unwrap();
     proxy.delay(Direction::ToClient, Duration::from_millis(20));
     let engine = Engine::new(PostgresStore::new(&pool(&url(proxy.port()))));
-    let (succeeded, shed) = (Cell::new(0), Cell::new(0));
+    let succeeded = Cell::new(0);
+    let shed = Cell::new(0);
     let callers = (0..400).map(|_| async {
         loop {
             match ship(&engine, &rand::random::<u64>().to_string()).await.map_err(|error| error.kind()) {

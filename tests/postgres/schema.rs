@@ -77,7 +77,8 @@ async fn the_documented_grants_suffice() {
 async fn tenant_schemas_do_not_share_locks() {
     let Some(db) = Db::start(&[]).await else { return };
     db.run(&format!("CREATE SCHEMA tenant; SET LOCAL search_path = tenant, public; {SCHEMA}")).await;
-    let (mut first, mut second) = (db.pool.begin().await.unwrap(), db.pool.begin().await.unwrap());
+    let mut first = db.pool.begin().await.unwrap();
+    let mut second = db.pool.begin().await.unwrap();
     second.execute("SET LOCAL search_path = tenant, public").await.unwrap();
     capture(&mut first, "order", 1).await.unwrap();
     assert!(!capture(&mut second, "order", 1).await.unwrap().is_replayed());
@@ -96,7 +97,9 @@ async fn the_sweep_keeps_the_live_rows_of_a_partitioned_table() {
 async fn a_listing_covers_every_partition() {
     let Some(db) = Db::start(&[]).await else { return };
     db.run(PARTITION).await;
-    let (store, mut list, mut found) = (idem::postgres::PostgresStore::new(&db.pool), List::first(None), 0);
+    let store = idem::postgres::PostgresStore::new(&db.pool);
+    let mut list = List::first(None);
+    let mut found = 0;
     loop {
         let page = store.list(&list).await.unwrap();
         found += page.found.len();
@@ -129,7 +132,8 @@ async fn the_sweep_ends_while_records_keep_expiring() {
 async fn a_claim_does_not_wait_for_a_sweep_batch() {
     let Some(db) = Db::start(&[]).await else { return };
     db.run("INSERT INTO idem_records VALUES ('orders.ship::order', '', now())").await;
-    let (mut sweep, mut tx) = (db.pool.begin().await.unwrap(), db.pool.begin().await.unwrap());
+    let mut sweep = db.pool.begin().await.unwrap();
+    let mut tx = db.pool.begin().await.unwrap();
     sweep.execute("DELETE FROM idem_records").await.unwrap();
     let body = async |_: &mut PgConnection, _| Ok::<_, crate::support::BoxError>(sweep.commit().await?);
     let call = engine(&db.pool).operation("orders.ship").key("order").run_in(&mut *tx, body);

@@ -58,7 +58,8 @@ async fn an_unknown_outcome_can_be_resolved() {
         let refused = charge("order").await.unwrap_err();
         let unknown = Error::find(&*refused).expect("idem's own");
         assert_eq!(unknown.kind(), ErrorKind::UnknownOutcome);
-        let (identity, fence) = (unknown.identity().unwrap(), unknown.fence().unwrap());
+        let identity = unknown.identity().unwrap();
+        let fence = unknown.fence().unwrap();
         engine.resolve(identity, fence).completed(&"receipt".to_owned()).await.unwrap();
         assert_eq!(charge("order").await.unwrap(), "receipt");
     })

@@ -74,7 +74,8 @@ async fn a_waiter_runs_after_a_rollback_or_a_crash_at_every_isolation_level() {
     for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
         for crashes in [false, true] {
             let order = format!("{level}-{crashes}");
-            let (mut first, mut second) = (begin(&db, level).await, begin(&db, level).await);
+            let mut first = begin(&db, level).await;
+            let mut second = begin(&db, level).await;
             let pid: i32 = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut *first).await.unwrap();
             shop.ship(&mut first, &order).await.unwrap();
             let ends = async {
@@ -97,8 +98,9 @@ async fn a_snapshot_that_hides_the_result_never_lets_the_body_run() {
     let Some(db) = Db::start(&[]).await else { return };
     for level in ["REPEATABLE READ", "SERIALIZABLE"] {
         let shop = Shop::new(engine(&db.pool));
-        let (mut first, mut second, mut late) =
-            (begin(&db, level).await, begin(&db, level).await, begin(&db, level).await);
+        let mut first = begin(&db, level).await;
+        let mut second = begin(&db, level).await;
+        let mut late = begin(&db, level).await;
         shop.ship(&mut first, level).await.unwrap();
         let waited = waits_for(shop.ship(&mut second, level), async { first.commit().await.unwrap() }).await;
         second.commit().await.expect("no guard is left open");
@@ -119,7 +121,8 @@ async fn a_snapshot_that_still_shows_an_expired_result_never_lets_the_body_run()
     let shop = Shop::new(engine(&db.pool));
     ship(&shop.engine, "order").await.unwrap();
     db.run("UPDATE idem_records SET expires_at = now() - interval '1 second'").await;
-    let (mut first, mut second) = (begin(&db, "REPEATABLE READ").await, begin(&db, "REPEATABLE READ").await);
+    let mut first = begin(&db, "REPEATABLE READ").await;
+    let mut second = begin(&db, "REPEATABLE READ").await;
     shop.ship(&mut first, "order").await.unwrap();
     let error = waits_for(shop.ship(&mut second, "order"), async { first.commit().await.unwrap() }).await.unwrap_err();
     assert_eq!((error.is_retryable(), PostgresError::find(&error).unwrap().sqlstate()), (true, Some("40001")));
@@ -130,7 +133,8 @@ async fn a_snapshot_that_still_shows_an_expired_result_never_lets_the_body_run()
 async fn transactions_that_wait_for_each_other_fail_at_the_limit_and_can_commit() {
     let Some(db) = Db::start(&[]).await else { return };
     let shop = Shop { limit: BRIEFLY, ..Shop::new(engine(&db.pool)) };
-    let (mut first, mut second) = (db.pool.begin().await.unwrap(), db.pool.begin().await.unwrap());
+    let mut first = db.pool.begin().await.unwrap();
+    let mut second = db.pool.begin().await.unwrap();
     shop.ship(&mut first, "a").await.unwrap();
     shop.ship(&mut second, "b").await.unwrap();
     let (b, a) = tokio::join!(shop.ship(&mut first, "b"), shop.ship(&mut second, "a"));
@@ -144,7 +148,8 @@ async fn transactions_that_wait_for_each_other_fail_at_the_limit_and_can_commit(
 async fn a_cancelled_wait_leaves_the_transaction_usable() {
     let Some(db) = Db::start(&[]).await else { return };
     let shop = Shop::new(engine(&db.pool));
-    let (mut first, mut second) = (db.pool.begin().await.unwrap(), db.pool.begin().await.unwrap());
+    let mut first = db.pool.begin().await.unwrap();
+    let mut second = db.pool.begin().await.unwrap();
     shop.ship(&mut first, "order").await.unwrap();
     shop.ship(&mut second, "earlier").await.unwrap();
     timeout(BRIEFLY, shop.ship(&mut second, "order")).await.unwrap_err();
@@ -181,9 +186,11 @@ async fn a_waiter_finds_the_result_under_the_other_name_of_a_migration() {
         Engine::builder(PostgresStore::new(&db.pool)).store_timeout(LIMIT).fallback(fallback).build().unwrap()
     };
     let renamed = || Fallback::new().renamed("ship", "orders.ship");
-    let (overlapping, shop) = (with(renamed().overlap()), Shop::new(with(renamed())));
+    let overlapping = with(renamed().overlap());
+    let shop = Shop::new(with(renamed()));
     for level in ["READ COMMITTED", "REPEATABLE READ"] {
-        let (mut first, mut second) = (begin(&db, level).await, begin(&db, level).await);
+        let mut first = begin(&db, level).await;
+        let mut second = begin(&db, level).await;
         ship_in(&overlapping, &mut first, level).await.unwrap();
         match waits_for(shop.ship(&mut second, level), async { first.commit().await.unwrap() }).await {
             Ok(result) => assert_eq!((level, *result), ("READ COMMITTED", 8)),
@@ -198,7 +205,9 @@ async fn a_waiter_replays_a_call_without_a_transaction_in_the_same_or_an_old_sto
     let Some(db) = Db::start(&[]).await else { return };
     let old = Engine::builder(idem::MemoryStore::new()).fallback(Fallback::new().before_tx()).build().unwrap();
     for (order, engine) in [("same", engine(&db.pool)), ("old", old)] {
-        let (shop, started, gate) = (Shop::new(engine), Notify::new(), Notify::new());
+        let shop = Shop::new(engine);
+        let started = Notify::new();
+        let gate = Notify::new();
         let first = shop.engine.operation("orders.ship").key(order).run(async |_| {
             started.notify_one();
             gate.notified().await;

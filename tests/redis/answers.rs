@@ -109,7 +109,8 @@ async fn no_body_begins_with_less_than_a_third_of_its_lease() {
 #[tokio::test]
 async fn no_conflict_tells_to_wait_longer_than_a_lease_of_the_callers_own() {
     let server = server();
-    let (a, b) = (engine_with(&server, Policy::new().lease(Duration::from_secs(60))), engine(&server));
+    let a = engine_with(&server, Policy::new().lease(Duration::from_secs(60)));
+    let b = engine(&server);
     let wait = async || {
         let error = job(&b).run(async |_| Ok::<_, Error>(2)).await.expect_err("in flight");
         assert_eq!(error.kind(), ErrorKind::InFlight);
@@ -129,7 +130,8 @@ async fn no_conflict_tells_to_wait_longer_than_a_lease_of_the_callers_own() {
 #[tokio::test]
 async fn a_record_that_changed_between_two_looks_is_no_conflict() {
     let server = server();
-    let (a, b) = (Remote::bounded(&server, short(), Duration::from_secs(10)), engine(&server));
+    let a = Remote::bounded(&server, short(), Duration::from_secs(10));
+    let b = engine(&server);
     connected(&a).await;
     dies_in_its_body(&b).await;
     a.proxy.hold(Direction::ToClient, true);

@@ -27,14 +27,16 @@ async fn of_two_racing_payloads_one_runs_and_the_other_mismatches() {
     for round in 0..100 {
         let barrier = Arc::new(Barrier::new(2));
         let racer = |payload: u32| {
-            let (engine, barrier) = (engines[payload as usize].clone(), Arc::clone(&barrier));
+            let engine = engines[payload as usize].clone();
+            let barrier = Arc::clone(&barrier);
             tokio::spawn(async move {
                 barrier.wait().await;
                 call(&engine, &format!("race {round}"), payload, Duration::from_millis(5)).await
             })
         };
         let (a, b) = tokio::join!(racer(0), racer(1));
-        let (a, b) = (a.expect("no panic"), b.expect("no panic"));
+        let a = a.expect("no panic");
+        let b = b.expect("no panic");
         let refused = if a.is_ok() { b } else { a };
         assert_eq!(kind(refused), ErrorKind::Mismatch);
     }

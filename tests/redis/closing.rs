@@ -132,7 +132,8 @@ fn child_that_ends() {
 fn ends_well(variant: &str, url: &str) -> Instant {
     let mut child = child("closing::child_that_ends", CHILD, &format!("{variant}|{url}"));
     let child = child.stderr(Stdio::piped()).output().expect("the child starts");
-    let (said, complained) = (String::from_utf8_lossy(&child.stdout), String::from_utf8_lossy(&child.stderr));
+    let said = String::from_utf8_lossy(&child.stdout);
+    let complained = String::from_utf8_lossy(&child.stderr);
     assert!(child.status.success() && said.contains("ended"), "{variant}: {}\n{said}\n{complained}", child.status);
     assert!(!complained.contains("panicked"), "{variant}: {complained}");
     Instant::now()

@@ -48,7 +48,8 @@ mod enabled {
 
     #[tokio::test]
     async fn only_results_above_the_threshold_that_shrink_are_compressed() {
-        let (server, long) = (server(), "a".repeat(600));
+        let server = server();
+        let long = "a".repeat(600);
         for (threshold, result, letter) in [(601, &*long, b'x'), (602, &long, b'j'), (0, "Zq8-x1LmP0", b'j')] {
             server.accepts(&["FLUSHALL"]).unwrap();
             export(&engine_with(&server, Policy::new().compress_above(threshold)), result).await.unwrap();

@@ -93,7 +93,8 @@ async fn a_server_that_refuses_is_not_met_by_a_connection_a_call() {
     let _primary = demote(&server);
     let engine = engine_at(&server.url(), LONG_LEASE);
     let before = connections_made(&server);
-    let (began, mut refused) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut refused = 0;
     while began.elapsed() < Duration::from_secs(1) {
         assert_eq!(trouble(call(&engine, "k", &Runs::default()).await).0, "unavailable");
         refused += 1;
@@ -105,13 +106,15 @@ async fn a_server_that_refuses_is_not_met_by_a_connection_a_call() {
 /// A primary that was cut off from its replicas and replaced does not know it: it says that it lacks replicas.
 #[tokio::test]
 async fn a_primary_without_replicas_is_left_for_one_that_took_its_place() {
-    let (old, new) = (server(), server());
+    let old = server();
+    let new = server();
     let proxy = Proxy::start(old.port()).expect("a proxy");
     let engine = engine_at(&proxy.url(), LONG_LEASE);
     warm(&engine).await;
     configure(&old, "min-replicas-to-write", "1");
     proxy.retarget(new.port());
-    let (runs, began) = (Runs::default(), Instant::now());
+    let runs = Runs::default();
+    let began = Instant::now();
     while call(&engine, "k", &runs).await.is_err() {
         assert!(began.elapsed() < AMPLE, "it stays where it is");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -130,7 +133,8 @@ async fn impatient_callers_cost_no_connection() {
     let before = proxy.connections();
     for burst in 0..5 {
         let calls = (0..50).map(|number| {
-            let (engine, key) = (engine.clone(), format!("{burst} {number}"));
+            let engine = engine.clone();
+            let key = format!("{burst} {number}");
             async move {
                 let runs = Runs::default();
                 let _ = tokio::time::timeout(Duration::from_millis(20), call(&engine, &key, &runs)).await;

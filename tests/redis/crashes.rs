@@ -191,7 +191,8 @@ async fn a_takeover_is_not_forgotten_by_a_failure_after_it() {
 async fn a_late_failure_does_not_free_the_claim_of_who_followed() {
     let server = server();
     // Never renewed, so that another call can follow while the body still runs.
-    let (a, b) = (engine_with(&server, unrenewed()), engine(&server));
+    let a = engine_with(&server, unrenewed());
+    let b = engine(&server);
     let operation = |engine: &Engine| engine.operation("pay").key("k").fingerprint(&());
     let (started, running) = tokio::sync::oneshot::channel();
     let (follows_now, end) = tokio::sync::oneshot::channel();

@@ -59,7 +59,8 @@ async fn a_body_that_ran_into_a_time_limit_is_renewed_no_more() {
     let mut in_flight = InFlight::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
     let server = server();
-    let (a, b) = (engine(&server), engine(&server));
+    let a = engine(&server);
+    let b = engine(&server);
     let monitor = Monitor::start(&server).expect("a monitor");
     let slow = job(&a).run(async |_| std::future::pending::<Result<u32, Error>>().await);
     let limit = async {
@@ -136,7 +137,8 @@ async fn the_gauge_of_running_bodies_is_zero_when_all_have_ended_however_they_di
     let engine = Engine::builder(MemoryStore::new()).policy(short()).build().unwrap();
     let mut random = rand::rngs::StdRng::seed_from_u64(41);
 
-    let (mut ended, mut running) = (0, tokio::task::JoinSet::new());
+    let mut ended = 0;
+    let mut running = tokio::task::JoinSet::new();
     for number in 0..CALLS {
         let call = engine.operation("job").key(&number).fingerprint(&());
         let steps = random.random_range(0..5);

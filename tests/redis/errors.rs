@@ -52,7 +52,8 @@ async fn pay(engine: &Engine, runs: &Runs, answer: Result<u32, PayError>) -> Res
 #[tokio::test]
 async fn a_final_error_is_replayed_and_a_passing_one_runs_again() {
     let server = server();
-    let (engine, runs) = (engine(&server), Runs::default());
+    let engine = engine(&server);
+    let runs = Runs::default();
     assert_eq!(pay(&engine, &runs, Err(PayError::Busy)).await, Err(PayError::Busy));
     assert!(value(&server, KEY).unwrap().starts_with(b"1R"));
     assert_eq!(pay(&engine, &runs, Err(PayError::Declined(7))).await, Err(PayError::Declined(7)));
@@ -66,7 +67,8 @@ async fn a_final_error_is_replayed_and_a_passing_one_runs_again() {
 #[tokio::test]
 async fn after_an_error_that_leaves_the_outcome_unknown_nothing_runs() {
     let server = server();
-    let (engine, runs) = (engine(&server), Runs::default());
+    let engine = engine(&server);
+    let runs = Runs::default();
     assert_eq!(pay(&engine, &runs, Err(PayError::Timeout)).await, Err(PayError::Timeout));
     assert!(value(&server, KEY).unwrap().starts_with(b"1U"));
     assert_eq!(pay(&engine, &runs, Ok(1)).await, Err(PayError::Idem(None)));

@@ -43,7 +43,8 @@ async fn a_late_completion_is_refused_where_another_call_followed() {
     let counts = Counts::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
     let server = server();
-    let (a, b) = (engine_with(&server, unrenewed()), engine(&server));
+    let a = engine_with(&server, unrenewed());
+    let b = engine(&server);
     let late = job(&a).run(async |attempt| {
         let follower = follow(&b, 2).await;
         assert_eq!((follower.number(), follower.is_takeover()), (2, true));
@@ -80,7 +81,8 @@ async fn a_late_renewal_changes_nothing_of_its_follower_and_is_the_last() {
         eventually("over", || lease_left(&server, KEY).expect("in flight") <= 0).await;
         let follower = job(&b).run(async |attempt| {
             assert!(attempt.is_takeover());
-            let (record, life) = (value(&server, KEY), pttl(&server, KEY));
+            let record = value(&server, KEY);
+            let life = pttl(&server, KEY);
             let before = renewals(&monitor);
             a.proxy.hold(Direction::ToServer, false);
             eventually("told", || owner.loss() == Some(Loss::Lost)).await;
@@ -108,7 +110,8 @@ async fn a_record_that_the_server_lost_is_written_again_while_its_lease_lives() 
     let counts = Counts::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
     let server = server();
-    let (a, b) = (engine(&server), engine(&server));
+    let a = engine(&server);
+    let b = engine(&server);
     let owner = job(&a).run(async |_| {
         let record = value(&server, KEY);
         server.command(&["DEL", KEY]).expect("DEL");
@@ -188,7 +191,8 @@ async fn a_body_is_cancelled_as_soon_as_its_owner_can_know_of_its_follower() {
     let counts = Counts::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
     let server = server();
-    let (a, b) = (Remote::new(&server, short().lease(LONG)), engine(&server));
+    let a = Remote::new(&server, short().lease(LONG));
+    let b = engine(&server);
     let (dropped, when) = oneshot::channel();
     let (started, running) = oneshot::channel();
     let owner = job(&a.engine).run(async |_| {
@@ -216,7 +220,8 @@ async fn a_body_that_runs_on_is_told_of_its_loss_and_its_write_is_refused() {
     let counts = Counts::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
     let server = server();
-    let (a, b) = (engine_with(&server, short().lease(LONG).never_cancel()), engine(&server));
+    let a = engine_with(&server, short().lease(LONG).never_cancel());
+    let b = engine(&server);
     let runs = Runs::default();
     let monitor = Monitor::start(&server).expect("a monitor");
     let owner = job(&a).run(async |attempt| {

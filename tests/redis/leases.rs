@@ -21,7 +21,8 @@ async fn a_body_of_ten_leases_runs_once_and_its_lease_never_comes_near_its_end()
     let counts = Counts::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
     let server = server();
-    let (a, b) = (engine_with(&server, short().lease(LONG)), engine(&server));
+    let a = engine_with(&server, short().lease(LONG));
+    let b = engine(&server);
     let runs = Runs::default();
 
     let (started, running) = oneshot::channel();
@@ -68,7 +69,8 @@ async fn on_a_lease_without_a_readable_end_nothing_runs() {
     let server = server();
     // So long that no renewal repairs the damage meanwhile.
     let policy = Policy::new().lease(Duration::from_secs(30));
-    let (a, b) = (engine_with(&server, policy), engine_with(&server, policy));
+    let a = engine_with(&server, policy);
+    let b = engine_with(&server, policy);
     let blank = " ".repeat(13);
     for damage in [&["SETRANGE", KEY, "62", &blank][..], &["SETRANGE", KEY, "62", "-"], &["PERSIST", KEY]] {
         let runs = Runs::default();
@@ -115,7 +117,8 @@ async fn the_lease_ends_by_the_lease_and_the_result_by_the_retention() {
 async fn a_body_that_hangs_is_renewed_for_max_run_and_then_taken_over() {
     let server = server();
     let max_run = LEASE * 3;
-    let (a, b) = (engine_with(&server, short().max_run(max_run)), engine(&server));
+    let a = engine_with(&server, short().max_run(max_run));
+    let b = engine(&server);
     let began = Instant::now();
     let hangs = job(&a).run(async |_| std::future::pending::<Result<u32, Error>>().await);
     let follows = async {
@@ -137,7 +140,8 @@ async fn a_body_that_blocks_its_thread_for_leases_is_run_once() {
     let b = engine(&server);
     let workers = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     for blocks in [&[5][..], &[2, 2, 2]] {
-        let (a, runs) = (engine_with(&server, short().lease(LONG)), Arc::new(Runs::default()));
+        let a = engine_with(&server, short().lease(LONG));
+        let runs = Arc::new(Runs::default());
         let owner = workers.spawn({
             let runs = Arc::clone(&runs);
             async move {
@@ -174,7 +178,8 @@ async fn a_body_that_blocks_its_thread_for_leases_is_run_once() {
 #[tokio::test]
 async fn a_body_that_blocks_a_current_thread_runtime_is_told_of_its_loss() {
     let server = server();
-    let (a, b) = (engine(&server), engine(&server));
+    let a = engine(&server);
+    let b = engine(&server);
     let owner = job(&a).run(async |_| {
         let follower = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

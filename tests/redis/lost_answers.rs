@@ -155,12 +155,15 @@ async fn among_dropped_callers_nobody_is_given_anothers_answer() {
     let engine = builder_at(&proxy.url(), true).store_timeout(AMPLE).policy(policy).build().unwrap();
     let runs = Arc::new(Runs::default());
     let mut random = StdRng::seed_from_u64(22);
-    let (mut given, mut dropped, mut conflicts) = (0, 0, 0);
+    let mut given = 0;
+    let mut dropped = 0;
+    let mut conflicts = 0;
     for _ in 0..CALLS / KEYS {
         proxy.delay(Direction::ToClient, Duration::from_millis(random.random_range(1..=3)));
         let calls: Vec<_> = (0..KEYS)
             .map(|_| {
-                let (engine, runs) = (engine.clone(), Arc::clone(&runs));
+                let engine = engine.clone();
+                let runs = Arc::clone(&runs);
                 let key = format!("key {}", random.random_range(0..KEYS));
                 let patience = random.random_bool(0.5).then(|| Duration::from_micros(random.random_range(0..5000)));
                 tokio::spawn(async move {

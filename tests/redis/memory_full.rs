@@ -20,7 +20,8 @@ async fn answers_what_it_can(server: &RedisServer, word: &str, cannot_write: imp
     call(&engine, "kept", &runs).await.expect("executed");
     let owner = call_around(&engine, "running", &runs, async || {
         cannot_write(true).await;
-        let (kept, running) = (value(server, &record_of("kept")), value(server, &record_of("running")));
+        let kept = value(server, &record_of("kept"));
+        let running = value(server, &record_of("running"));
         assert_eq!(call(&engine, "kept", &runs).await.expect("replayed"), result_of("kept"), "{word}");
         assert_eq!(kind(call(&engine, "running", &runs).await), ErrorKind::InFlight, "{word}");
         for key in ["kept", "running"] {

@@ -31,7 +31,9 @@ async fn of_64_concurrent_first_calls_from_two_engines_one_runs() {
         let barrier = Arc::new(Barrier::new(64));
         let calls: Vec<_> = (0..64)
             .map(|caller| {
-                let (engine, runs, barrier) = (engines[caller % 2].clone(), Arc::clone(&runs), Arc::clone(&barrier));
+                let engine = engines[caller % 2].clone();
+                let runs = Arc::clone(&runs);
+                let barrier = Arc::clone(&barrier);
                 tokio::spawn(async move {
                     barrier.wait().await;
                     call(&engine, &runs, &format!("round {round}"), Duration::from_millis(20)).await
@@ -71,10 +73,13 @@ async fn no_duplicate_is_ever_given_the_lock_as_a_result() {
     let server = server();
     let engine = engine(&server);
     for round in 0..4 {
-        let (text, json) = (format!("text {round}"), format!("json {round}"));
+        let text = format!("text {round}");
+        let json = format!("json {round}");
         let duplicates: Vec<_> = (0..50)
             .map(|_| {
-                let (engine, text, json) = (engine.clone(), text.clone(), json.clone());
+                let engine = engine.clone();
+                let text = text.clone();
+                let json = json.clone();
                 let offset = Duration::from_millis(rand::rng().random_range(0..150));
                 tokio::spawn(async move {
                     tokio::time::sleep(offset).await;
@@ -124,7 +129,8 @@ async fn a_refused_call_leaves_the_record_as_it_was() {
     });
     let meanwhile = async {
         running.await.unwrap();
-        let (before, life) = (value(&server, key), pttl(&server, key));
+        let before = value(&server, key);
+        let life = pttl(&server, key);
         assert_eq!(kind(run(&b, 1).await), ErrorKind::InFlight);
         assert_eq!(kind(run(&b, 1).await), ErrorKind::InFlight);
         assert_eq!(kind(run(&b, 2).await), ErrorKind::Mismatch);

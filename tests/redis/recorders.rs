@@ -63,11 +63,13 @@ fn every_histogram_has_buckets() {
 
 #[tokio::test]
 async fn a_late_recorder_of_the_other_version_does_not_disturb_the_first() {
-    let (first, late) = (DebuggingRecorder::new(), exporter().build_recorder());
+    let first = DebuggingRecorder::new();
+    let late = exporter().build_recorder();
     let _guard = metrics::set_default_local_recorder(&first);
     // A snapshot resets the recorder's values.
     let snapshot = || {
-        let (mut calls, mut since) = (0, 0.0);
+        let mut calls = 0;
+        let mut since = 0.0;
         for (key, .., value) in first.snapshotter().snapshot().into_vec() {
             match (key.key().name(), value) {
                 (CALLS, DebugValue::Counter(count)) => calls += count,
@@ -110,7 +112,8 @@ async fn every_documented_outcome_starts_at_zero() {
 async fn the_oldest_running_body_is_reported_without_a_sampler() {
     let recorder = exporter().build_recorder();
     let _guard = metrics_025::set_default_local_recorder(&recorder);
-    let (engine, minutes) = (Engine::in_memory(), |count: u64| sleep(Duration::from_secs(60 * count)));
+    let engine = Engine::in_memory();
+    let minutes = |count: u64| sleep(Duration::from_secs(60 * count));
     let run = async |key: u64, start, length| {
         minutes(start).await;
         let body = async |_| {

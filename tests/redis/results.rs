@@ -203,7 +203,8 @@ async fn a_result_over_the_limit_reaches_its_caller_and_is_not_kept() {
 #[tokio::test]
 async fn an_engine_that_changes_its_codec_still_replays_what_it_kept_before() {
     let server = server();
-    let (before, after) = (engine_in(Codec::Json, &server), engine_in(Codec::MessagePack, &server));
+    let before = engine_in(Codec::Json, &server);
+    let after = engine_in(Codec::MessagePack, &server);
     let call = async |engine: &Engine, key: &str, result: u32| {
         engine.operation("deploy").key(key).fingerprint(&()).run(async |_| Ok::<_, Error>(result)).await.unwrap()
     };

@@ -44,7 +44,8 @@ async fn ten_thousand_leases_are_renewed_by_one_renewer_and_none_is_lost() {
 
     // All are held at once. Few begin or end at once: one task that is woken by thousands of futures polls them all, again
     // and again, for the few that its budget lets go on.
-    let (begin, end) = (Semaphore::new(FEW), Semaphore::new(0));
+    let begin = Semaphore::new(FEW);
+    let end = Semaphore::new(0);
     let leased = async |number: u32| {
         let beginning = begin.acquire().await.expect("open");
         let mut ending = None;

@@ -14,7 +14,8 @@ async fn a_flushed_script_cache_is_never_noticed() {
     let engine = engine(&server);
     let stop = Arc::new(AtomicBool::new(false));
     let flusher = std::thread::spawn({
-        let (server, stop) = (Arc::clone(&server), Arc::clone(&stop));
+        let server = Arc::clone(&server);
+        let stop = Arc::clone(&stop);
         move || {
             while !stop.load(Ordering::Relaxed) {
                 server.command(&["SCRIPT", "FLUSH"]).expect("SCRIPT FLUSH");

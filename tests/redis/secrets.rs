@@ -70,7 +70,8 @@ async fn no_error_and_no_log_line_tells_a_password_a_key_or_a_result() {
     let snapshotter = recorder.snapshotter();
     let _recording = metrics::set_default_local_recorder(&recorder);
 
-    let (server, gone) = (server(), server_that_is_gone());
+    let server = server();
+    let gone = server_that_is_gone();
     let password = format!(">{}", MARKS[1]);
     server.command(&["ACL", "SETUSER", MARKS[0], "on", &password, "~*", "+@all"]).expect("an answer");
     let silent = Proxy::start(server.port()).expect("a proxy");

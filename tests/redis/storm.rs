@@ -18,7 +18,8 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 /// One call: of few keys, so that it meets others, and with an end of its own.
 async fn call(engine: Engine, number: u64) -> Result<(), Failure> {
     let mut random = rand::rngs::StdRng::seed_from_u64(number);
-    let (key, payload) = (random.random_range(0..200), u8::from(random.random_ratio(1, 20)));
+    let key = random.random_range(0..200);
+    let payload = u8::from(random.random_ratio(1, 20));
     let busy = Duration::from_millis(random.random_range(0..20));
     let call = engine.operation("storm").key(&key).fingerprint(&payload);
     let call = call.run(async move |_| -> Result<u64, Failure> {
@@ -50,7 +51,9 @@ async fn after_a_storm_of_calls_every_key_ends() {
     let server = Arc::new(server());
     let policy = Policy::new().lease(LEASE).retention(RETENTION);
     let engines = [engine_with(&server, policy), engine_with(&server, policy)];
-    let (mut running, mut ends, mut most) = (JoinSet::new(), [0; 2], 0);
+    let mut running = JoinSet::new();
+    let mut ends = [0; 2];
+    let mut most = 0;
     for number in 0..1000 {
         if running.len() >= 50 {
             let ended = running.join_next().await.expect("50 run");

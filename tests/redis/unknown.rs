@@ -332,7 +332,8 @@ async fn a_late_claim_holds_its_key_for_one_lease() {
 
     let server = server();
     let store = RedisStore::from_url(&server.url()).unwrap();
-    let (intent, lease) = (Intent::new(), Intent::LEASE);
+    let intent = Intent::new();
+    let lease = Intent::LEASE;
     let late = intent.claim();
     assert_eq!(store.release(&intent.release(&late, None)).await.unwrap(), ReleaseReply::Unchanged);
     let came = intent.claim();

@@ -38,7 +38,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
-    let (valgrind, root) = (setup::valgrind()?, workspace_root());
+    let valgrind = setup::valgrind()?;
+    let root = workspace_root();
     let server = RedisServer::builder().program(setup::redis_server()?).start().map_err(failed)?;
     let current = build("current", &format!("path = {:?}", root.display().to_string()))?;
     let mut versions = vec![("working tree", current.clone())];
@@ -80,8 +81,10 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
 /// Builds the `counted` program against idem from `source`, with this workspace's versions of all other crates.
 fn build(name: &str, source: &str) -> Result<PathBuf, Error> {
     let root = workspace_root();
-    let (target, program) = (root.join("target/count"), root.join("dev/bench/src/bin/counted.rs"));
-    let (project, program) = (target.join(name), program.display().to_string());
+    let target = root.join("target/count");
+    let program = root.join("dev/bench/src/bin/counted.rs");
+    let project = target.join(name);
+    let program = program.display().to_string();
     let manifest = format!(
         r#"package = {{ name = "{name}", edition = "2024" }}
         bin = [{{ name = "{name}", path = {program:?} }}]

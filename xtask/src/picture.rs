@@ -23,7 +23,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
-    let (redis, prometheus) = (setup::redis_server()?, setup::prometheus()?);
+    let redis = setup::redis_server()?;
+    let prometheus = setup::prometheus()?;
     setup::chromium()?;
     if !status(cargo(&["build"]).args(PACKAGE))?.success() {
         return Ok(ExitCode::FAILURE);

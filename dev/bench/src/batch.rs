@@ -27,7 +27,9 @@ pub(crate) struct Batch {
 }
 
 pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, by_hand: &ByHand, plan: Plan) -> Result<Batch, Failure> {
-    let (mut one_by_one, mut together, mut pipelines) = (Vec::new(), Vec::new(), Vec::new());
+    let mut one_by_one = Vec::new();
+    let mut together = Vec::new();
+    let mut pipelines = Vec::new();
     for round in 0..plan.rounds {
         let messages: Vec<_> = (0..MESSAGES).map(|number| effect::key(round, 0, number)).collect();
         let timed = |per_second: &mut Vec<f64>, handle: &dyn Fn() -> Result<Vec<Answer>, Failure>| {

@@ -77,7 +77,8 @@ impl ByHand {
     }
 
     pub(crate) async fn call(&self, order: &str) -> Result<Answer, Failure> {
-        let (key, token) = (key(order), token());
+        let key = key(order);
+        let token = token();
         let earlier: Option<Vec<u8>> = claim(&key, &token).query_async(&mut self.connection()).await?;
         match earlier.as_deref() {
             None => {
@@ -105,7 +106,8 @@ impl ByHand {
             return Err("an order that is not fresh".into());
         }
         COMPLETE.load_async(&mut connection).await?;
-        let (mut completions, mut answers) = (redis::pipe(), Vec::new());
+        let mut completions = redis::pipe();
+        let mut answers = Vec::new();
         for (order, token) in orders.iter().zip(&tokens) {
             let result = effect(order).await;
             completions.invoke_script(COMPLETE.key(key(order)).arg(token).arg(settled(&result)?).arg(TTL_MS));

@@ -42,7 +42,8 @@ impl Contender {
             Self::Peer(peer) => return peer.round(CALLERS, plan.round, keys),
         };
         runtime.block_on(drive(CALLERS, Stop::After(plan.round), move |caller, number| {
-            let (side, order) = (side.clone(), effect::key(0, caller, number % keys));
+            let side = side.clone();
+            let order = effect::key(0, caller, number % keys);
             async move { expect_result(&order, &side.call(&order).await?) }
         }))
     }

@@ -52,7 +52,8 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Re
     CALLERS
         .into_iter()
         .map(|callers| {
-            let (mut pings, mut firsts) = (Vec::new(), Vec::new());
+            let mut pings = Vec::new();
+            let mut firsts = Vec::new();
             let stop = Stop::Calls(callers * CALLS_EACH);
             for round in 0..=plan.rounds {
                 let answered = runtime.block_on(drive(callers, stop, ping.clone()))?.took;
@@ -63,7 +64,8 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Re
                     firsts.extend(called.into_iter().map(f64::from));
                 }
             }
-            let (ping, first) = (median(&pings), median(&firsts));
+            let ping = median(&pings);
+            let first = median(&firsts);
             Ok(Far { callers, ping, first, round_trips: first / ping })
         })
         .collect()

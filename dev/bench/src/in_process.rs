@@ -23,7 +23,9 @@ pub(crate) fn measure(server: &RedisServer, quick: bool) -> Result<InProcess, Fa
     let calls = if quick { FEW_CALLS } else { CALLS };
     let orders: Vec<String> = (0..calls as usize).map(|number| effect::key(0, 0, number)).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (mut alone, mut measured, mut traced) = (Rounds::default(), Rounds::default(), Rounds::default());
+    let mut alone = Rounds::default();
+    let mut measured = Rounds::default();
+    let mut traced = Rounds::default();
     let mut cached = Rounds::default();
     let _without_metrics = metrics_025::set_default_local_recorder(&metrics_025::NoopRecorder);
     for _ in 0..ROUNDS {

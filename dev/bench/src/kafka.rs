@@ -99,7 +99,8 @@ async fn backlog(server: &KafkaServer, rounds: usize) -> Result<Backlog, Failure
     publish(server, "large", &vec![Message::new(vec![0; RECORD_BYTES]); RECORDS as usize]).await?;
     let mut rates = [Vec::new(), Vec::new()];
     for (run, side) in (0..rounds).flat_map(|round| [round % 2, 1 - round % 2]).enumerate() {
-        let (config, work) = (config(server, &format!("run-{run}")), Work::default());
+        let config = config(server, &format!("run-{run}"));
+        let work = Work::default();
         if side == 0 {
             let consumer = Consumer::new(Kafka::new(&config, "large")?);
             consumer.run(|_: Message| work.handle(), work.finished.notified()).await?;
@@ -119,7 +120,8 @@ async fn backlog(server: &KafkaServer, rounds: usize) -> Result<Backlog, Failure
 }
 
 async fn redrive(server: &KafkaServer, keys: u32) -> Result<Duration, Failure> {
-    let (topic, dead) = (format!("keys-{keys}"), format!("keys-{keys}.dead"));
+    let topic = format!("keys-{keys}");
+    let dead = format!("keys-{keys}.dead");
     for topic in [&topic, &dead] {
         server.create_topic(topic, 4, &[])?;
     }
@@ -127,11 +129,13 @@ async fn redrive(server: &KafkaServer, keys: u32) -> Result<Duration, Failure> {
         Message::new(format!("{n:200}")).with_key((n % keys).to_string()).with_header("idem-dead-reason", "unparsable")
     };
     publish(server, &dead, &(0..LETTERS).map(letter).collect::<Vec<_>>()).await?;
-    let (config, started) = (config(server, &topic), Instant::now());
+    let config = config(server, &topic);
+    let started = Instant::now();
     let moved = Kafka::new(&config, &topic)?.redrive_with(Redrive::new()).await?.total_selected();
     let elapsed = started.elapsed();
 
-    let (client, mut latest): (StreamConsumer, _) = (config.create()?, HashMap::new());
+    let client: StreamConsumer = config.create()?;
+    let mut latest = HashMap::new();
     client.subscribe(&[&topic])?;
     for _ in 0..moved {
         let n: u32 = str::from_utf8(client.recv().await?.payload().unwrap_or_default())?.trim().parse()?;

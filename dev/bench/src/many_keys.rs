@@ -36,10 +36,13 @@ pub(crate) struct ManyKeys {
 }
 
 pub(crate) fn measure(runtime: &Runtime, keys: usize, plan: Plan) -> Result<ManyKeys, Failure> {
-    let (few, many) = (Filled::start(runtime, FEW)?, Filled::start(runtime, keys)?);
-    let (mut of_few, mut of_many) = (Vec::new(), Vec::new());
+    let few = Filled::start(runtime, FEW)?;
+    let many = Filled::start(runtime, keys)?;
+    let mut of_few = Vec::new();
+    let mut of_many = Vec::new();
     for round in 0..=plan.rounds {
-        let (few, many) = (few.round(runtime, round)?, many.round(runtime, round)?);
+        let few = few.round(runtime, round)?;
+        let many = many.round(runtime, round)?;
         if round > 0 {
             of_few.push(few);
             of_many.push(many);
@@ -72,7 +75,8 @@ impl Filled {
     fn round(&self, runtime: &Runtime, round: usize) -> Result<f64, Failure> {
         let engine = self.engine.clone();
         let first = move |caller, number| {
-            let (engine, key) = (engine.clone(), effect::key(round, caller, number));
+            let engine = engine.clone();
+            let key = effect::key(round, caller, number);
             async move { call(&engine, key).await }
         };
         let done = runtime.block_on(drive(CALLERS, Stop::Calls(CALLERS * CALLS_EACH), first))?;

@@ -12,7 +12,8 @@ pub(crate) async fn offer<T: Send + 'static, F: Future<Output = Result<T, Failur
     length: Duration,
     call: impl Fn(usize) -> F,
 ) -> Result<Vec<(Duration, T)>, Failure> {
-    let (start, mut calls) = (Instant::now(), Vec::new());
+    let start = Instant::now();
+    let mut calls = Vec::new();
     for due in (0..u32::MAX).map(|number| Duration::from_secs_f64(f64::from(number) / rate)) {
         if due >= length {
             break;

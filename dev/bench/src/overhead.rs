@@ -12,7 +12,8 @@ use crate::{batch, commands, far, in_process, many_keys, memory, throughput};
 pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan, quick: bool) -> Result<Report, Failure> {
     let (keys, many) = if quick { (memory::FEW_KEYS, many_keys::QUICK_MANY) } else { (memory::KEYS, many_keys::MANY) };
     let connect = |nodelay| runtime.block_on(ByHand::connect(&server.url(), nodelay));
-    let (baseline, nagle) = (connect(true)?, connect(false)?);
+    let baseline = connect(true)?;
+    let nagle = connect(false)?;
     server.command(&["FLUSHALL"])?;
     Ok(Report {
         commands_per_call: commands::count(runtime, server)?,

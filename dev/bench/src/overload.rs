@@ -17,7 +17,8 @@ const SHUTDOWN: Duration = Duration::from_secs(30);
 /// Counts the records that are in flight or look crashed.
 async fn blocked_keys(server: &RedisServer) -> Result<usize, Failure> {
     let mut listing = Engine::new(RedisStore::from_url(&server.url())?).list(None);
-    let (mut listed, mut blocked) = (0, 0);
+    let mut listed = 0;
+    let mut blocked = 0;
     while let Some(page) = listing.next_page().await? {
         for found in page {
             let InspectReply::Known(record) = found.reply else { return Err("a record is unreadable".into()) };

@@ -62,9 +62,11 @@ pub(crate) fn measure(runtime: &Runtime, plan: Plan) -> Result<Report, Failure> 
 
 async fn load(engine: &Engine, callers: usize, duration: Duration) -> Result<Load, Failure> {
     let failures = Arc::new(AtomicUsize::new(0));
-    let (engine, counter) = (engine.clone(), Arc::clone(&failures));
+    let engine = engine.clone();
+    let counter = Arc::clone(&failures);
     let call = move |_, _| {
-        let (call, counter) = (engine.operation("bench.store").key(&rand::random::<u128>()), Arc::clone(&counter));
+        let call = engine.operation("bench.store").key(&rand::random::<u128>());
+        let counter = Arc::clone(&counter);
         async move {
             match call.run(async |_| Ok::<_, idem::Error>(())).await {
                 Err(error) if matches!(error.kind(), ErrorKind::Store(_)) => {
@@ -77,7 +79,8 @@ async fn load(engine: &Engine, callers: usize, duration: Duration) -> Result<Loa
     };
     let began = Instant::now();
     let calls = drive(callers, Stop::After(duration), call).await?.took.len();
-    let (failed, took) = (failures.load(Ordering::Relaxed), began.elapsed());
+    let failed = failures.load(Ordering::Relaxed);
+    let took = began.elapsed();
     Ok(Load {
         callers,
         succeeded_per_second: per_second(calls - failed, took),
@@ -86,7 +89,8 @@ async fn load(engine: &Engine, callers: usize, duration: Duration) -> Result<Loa
 }
 
 async fn latencies(engine: &Engine, pool: &PgPool, samples: usize) -> Result<[Latency; 2], Failure> {
-    let (mut held, mut pooled) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    let mut held = [Vec::new(), Vec::new()];
+    let mut pooled = [Vec::new(), Vec::new()];
     for with_idem in [false, true].repeat(samples) {
         let began = Instant::now();
         let mut connection = pool.acquire().await?;

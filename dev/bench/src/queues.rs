@@ -90,7 +90,8 @@ async fn compare(
     let mut rates = [Vec::new(), Vec::new()];
     for side in (0..rounds).flat_map(|round| [round % 2, 1 - round % 2]) {
         fill(connection.clone(), count).await?;
-        let (runs, started) = (effect::runs(), Instant::now());
+        let runs = effect::runs();
+        let started = Instant::now();
         match side {
             0 => consumer(connection.clone(), concurrency, count).await?,
             _ => baseline(connection.clone(), concurrency).await?,
@@ -132,7 +133,8 @@ async fn fill(mut connection: MultiplexedConnection, count: u32) -> Result<(), F
 }
 
 async fn consumer(connection: MultiplexedConnection, concurrency: u16, count: u32) -> Result<(), Failure> {
-    let (left, done) = (Cell::new(count), Notify::new());
+    let left = Cell::new(count);
+    let done = Notify::new();
     let handler = json(|order: String| {
         if left.replace(left.get().saturating_sub(1)) == 1 {
             done.notify_one();

@@ -149,7 +149,8 @@ impl fmt::Display for Report {
                 Case::Conflict => self.commands_per_call.conflict,
             };
             let Load { case, callers, bytes } = load;
-            let (idem, by_hand) = (idem.per_second, by_hand.per_second);
+            let idem = idem.per_second;
+            let by_hand = by_hand.per_second;
             writeln!(
                 out,
                 "| {case:?} | {callers} | {bytes} B | {idem} | {by_hand} | {ratio:.2} | {ratio_nagle:.2} | {p50_ratio:.2} \

@@ -28,7 +28,8 @@ async fn charge(headers: HeaderMap, body: Bytes) -> Result<String, StatusCode> {
 /// Runs one round in which each caller cycles through `keys` keys. With `usize::MAX`, every key must be new.
 pub(crate) async fn round(router: Router, callers: usize, stop: Stop, keys: usize) -> Result<Round, Failure> {
     drive(callers, stop, move |caller, number| {
-        let (router, order) = (router.clone(), effect::key(0, caller, number % keys));
+        let router = router.clone();
+        let order = effect::key(0, caller, number % keys);
         async move {
             match request(router, &order).await? {
                 true if keys == usize::MAX => Err("a first request was replayed".into()),

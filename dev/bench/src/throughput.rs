@@ -130,7 +130,8 @@ impl Measured<'_> {
             Case::First => Ok(None),
             Case::Replay => {
                 drive(self.load.callers, Stop::Calls(KEPT * self.load.callers), move |caller, number| {
-                    let (side, order) = (side.clone(), effect::key(PREPARED, caller, number));
+                    let side = side.clone();
+                    let order = effect::key(PREPARED, caller, number);
                     async move { expect_result(&order, &side.call(&order).await?) }
                 })
                 .await?;
@@ -148,7 +149,9 @@ impl Measured<'_> {
     }
 
     fn round(&self, side: &Side, number: usize, length: Duration) -> Result<Round, Failure> {
-        let (before, case, side) = (effect::runs(), self.load.case, side.clone());
+        let before = effect::runs();
+        let case = self.load.case;
+        let side = side.clone();
         let call = move |caller, done| {
             let side = side.clone();
             async move { call(&side, case, number, caller, done).await }

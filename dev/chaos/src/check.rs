@@ -257,7 +257,8 @@ impl History {
     }
 
     fn reaching(&self, execution: &Execution) -> impl Iterator<Item = &Fault> + use<'_> {
-        let (worker, slot) = (execution.worker, self.slots.get(&execution.call.key).copied());
+        let worker = execution.worker;
+        let slot = self.slots.get(&execution.call.key).copied();
         self.faults.iter().filter(move |fault| fault.reaches(worker, slot))
     }
 
@@ -286,7 +287,9 @@ impl History {
 
 /// Returns the longest time that `faults`, which are sorted by their start, cover without a gap.
 fn longest_outage(faults: &[&Fault]) -> Time {
-    let (mut start, mut end, mut longest) = (Time::MIN, Time::MIN, 0);
+    let mut start = Time::MIN;
+    let mut end = Time::MIN;
+    let mut longest = 0;
     for fault in faults {
         if fault.start > end {
             start = fault.start;

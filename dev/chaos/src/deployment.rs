@@ -142,7 +142,8 @@ fn await_replicas(primary: &RedisServer, count: usize) -> Result<(), Error> {
 }
 
 fn wait_for(what: &'static str, mut condition: impl FnMut() -> bool) -> Result<(), Error> {
-    let (start, limit) = (Instant::now(), Duration::from_secs(90));
+    let start = Instant::now();
+    let limit = Duration::from_secs(90);
     while !condition() {
         if start.elapsed() > limit {
             return Err(test_support::Error::Timeout { what, limit }.into());

@@ -102,7 +102,8 @@ fn run(args: &Args, out: Out, json: bool) -> ExitCode {
         (setup, thread::spawn(move || Run { setup, args: &args, seed, out }.execute()))
     };
     let threads: Vec<_> = setups.map(spawn).collect();
-    let (mut runs, mut errors) = (Vec::new(), Vec::new());
+    let mut runs = Vec::new();
+    let mut errors = Vec::new();
     for (setup, thread) in threads {
         match thread.join().unwrap_or(Err(Error::Panicked)) {
             Ok(summary) => runs.push(summary),

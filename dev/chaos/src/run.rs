@@ -45,7 +45,8 @@ impl Run<'_> {
         let origin = now();
         let (faults, mut unserved) = thread::scope(|scope| {
             let (running, stop) = mpsc::channel();
-            let (fleet, load_rng) = (&fleet, StdRng::from_rng(&mut rng));
+            let fleet = &fleet;
+            let load_rng = StdRng::from_rng(&mut rng);
             let load = scope.spawn(move || load::steady(fleet, self.args.rate, self.args.body_ms, load_rng, &stop));
             let injected = self.inject_faults(&mut *deployment, fleet, &mut rng, origin);
             drop(running);
@@ -55,7 +56,8 @@ impl Run<'_> {
         unserved.extend(load::audit(&fleet)?);
         let mut findings = deployment.audit()?;
 
-        let (calls, keys) = (fleet.calls(), fleet.keys());
+        let calls = fleet.calls();
+        let keys = fleet.keys();
         let kinds: Vec<_> = faults.iter().map(|fault| fault.kind).collect();
         let mut history = History::new(self.setup, options.lease(), fleet.finish()?, faults);
         deployment.annotate(&mut history)?;
@@ -122,7 +124,9 @@ impl Run<'_> {
         rng: &mut StdRng,
         origin: Time,
     ) -> Result<(Vec<Fault>, Vec<u32>), Error> {
-        let (mut faults, mut unserved, mut deck) = (Vec::new(), Vec::new(), Vec::new());
+        let mut faults = Vec::new();
+        let mut unserved = Vec::new();
+        let mut deck = Vec::new();
         let kinds: Vec<_> = deployment.faults().into_iter().filter(|&kind| self.injects(kind)).collect();
         if kinds.is_empty() {
             return Err(Error::NoFault);
@@ -135,7 +139,8 @@ impl Run<'_> {
                 deck.sort_by_key(|&kind| kind != Kind::PlannedFailover);
             }
             let kind = deck.remove(0);
-            let (worker, delay) = (rng.random_range(0..WORKERS), Duration::from_millis(rng.random_range(0..1500)));
+            let worker = rng.random_range(0..WORKERS);
+            let delay = Duration::from_millis(rng.random_range(0..1500));
             let urls = deployment.urls(worker);
             thread::sleep(Duration::from_millis(rng.random_range(1000..3000)).saturating_sub(load::LEAD));
             if self.setup.is_sharded() && matches!(kind, Kind::Partition | Kind::FreezeServer) {
@@ -150,7 +155,8 @@ impl Run<'_> {
                     thread::sleep(delay);
                     worker_kind.map(|kind| fleet.inject(kind, worker, &urls, self.args.rate)).transpose()
                 });
-                let (start, mut restored) = (now(), None);
+                let start = now();
+                let mut restored = None;
                 let mut probe = || {
                     restored = Some(now());
                     load::probe(fleet, true).map(|keys| unserved.extend(keys))

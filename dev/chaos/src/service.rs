@@ -100,7 +100,8 @@ impl Service {
         };
         let attempt = Attempt::current();
         let identity = attempt.identity().text().to_owned();
-        let (fence, takeover) = (attempt.fence().get(), attempt.is_takeover());
+        let fence = attempt.fence().get();
+        let takeover = attempt.is_takeover();
         self.log(call, Step::Effect { fence, attempt: attempt.number(), takeover, identity });
         tokio::time::sleep(Duration::from_millis(millis)).await;
         self.log(call, Step::Finished);
@@ -265,8 +266,10 @@ async fn serve(args: &Args) -> Result<(), Error> {
         let job @ Job(call, _) = serde_json::from_str(&line)?;
         service.log(call, Step::Called);
         let phase = if args.setup == Setup::Migration { rollout::phase(args.worker, call.key, now()) } else { 0 };
-        let (engine, router) = (engines[phase].clone(), routers[phase].clone());
-        let (callee, pool) = (Arc::clone(&service), pool.clone());
+        let engine = engines[phase].clone();
+        let router = routers[phase].clone();
+        let callee = Arc::clone(&service);
+        let pool = pool.clone();
         let calling = Box::pin(async move {
             match pool {
                 Some(pool) => reply(transact(&pool, &callee, job).await),

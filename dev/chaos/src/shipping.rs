@@ -45,12 +45,14 @@ async fn handle(pool: PgPool, message: Message) -> Result<(), CallError> {
 
 /// Starts the relay and the consumer. No fault should stop either, so the worker exits if one does.
 pub(super) fn spawn(postgres: &str, redis: &str) -> Result<(), Error> {
-    let (pool, redis) = (PgPoolOptions::new().max_connections(5).connect_lazy(postgres)?, redis.to_owned());
+    let pool = PgPoolOptions::new().max_connections(5).connect_lazy(postgres)?;
+    let redis = redis.to_owned();
     let connect = move || {
         let url = redis.clone();
         async move { connect(&url).await }
     };
-    let (outbox, publisher) = (pool.clone(), RedisStreamsPublisher::connect(connect.clone()));
+    let outbox = pool.clone();
+    let publisher = RedisStreamsPublisher::connect(connect.clone());
     tokio::spawn(exit_after(async move { Relay::new(outbox, publisher.await?).run(pending::<()>()).await }));
     tokio::spawn(exit_after(async move {
         let source = RedisStreams::connect(connect, STREAM, "shipping").await?.visibility_timeout(OUTAGE / 2);

@@ -56,7 +56,8 @@ impl Worker {
 
     pub(crate) fn run(command: &mut Command) -> Result<Self, Error> {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
+        let stdin = child.stdin.take();
+        let stdout = child.stdout.take();
         let worker = Self { child, stdin, reports: listen(stdout) };
         match worker.report()? {
             Report::Ready => Ok(worker),

@@ -196,7 +196,9 @@ impl Storm {
         let flagged = repeated.iter().filter(|flag| **flag).count();
         let silent = repeated.len() - flagged;
         let lost = orders.iter().filter(|order| !flags_of.contains_key(order.as_str())).count();
-        let (orders, effects, second_effects) = (orders.len(), entries.len(), repeated.len());
+        let orders = orders.len();
+        let effects = entries.len();
+        let second_effects = repeated.len();
         Self { ok: silent == 0 && lost == 0, seed, kills, orders, effects, second_effects, flagged, silent, lost }
     }
 

@@ -73,7 +73,8 @@ fn engine(args: &Args) -> Result<Engine, Error> {
 }
 
 pub(crate) fn answered(outcome: idem::Outcome<crate::charge::Receipt>) -> Answer {
-    let (attempt, is_replayed) = (outcome.attempt(), outcome.is_replayed());
+    let attempt = outcome.attempt();
+    let is_replayed = outcome.is_replayed();
     let receipt = outcome.into_inner();
     if is_replayed { Answer::Replayed { receipt, attempt } } else { Answer::Executed { receipt, attempt } }
 }

@@ -55,7 +55,8 @@ impl Model {
         match state.replica {
             Replica::Follows => {
                 changed.replica = Replica::At(state.record);
-                (past.known, past.known_questioned) = (past.granted, past.questioned);
+                past.known = past.granted;
+                past.known_questioned = past.questioned;
                 self.found(Label::Happens("the replica stops following"), changed);
             }
             Replica::At(record) => {

@@ -41,7 +41,8 @@ pub(crate) fn explore(world: World, mutation: Option<Mutation>) -> Result<Report
     // In the order in which they were found.
     let mut states: IndexSet<State, Fast> = IndexSet::from_iter([State::start()]);
     let mut origins = vec![Origin { parent: 0, step: 0 }];
-    let (mut parent, mut edges) = (0, 0);
+    let mut parent = 0;
+    let mut edges = 0;
     while let Some(&state) = states.get_index(parent as usize) {
         for (step, next) in (0..).zip(model.steps(&state)) {
             edges += 1;
@@ -66,7 +67,8 @@ fn trace(model: &mut Model, origins: &[Origin]) -> String {
         path.push(usize::from(origins[at].step));
         at = origins[at].parent as usize;
     }
-    let (mut text, mut state) = (String::new(), State::start());
+    let mut text = String::new();
+    let mut state = State::start();
     for step in path.into_iter().rev() {
         let next = model.steps(&state).swap_remove(step);
         writeln!(text, "  {}", next.label).expect("a string takes all");

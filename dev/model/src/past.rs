@@ -110,7 +110,9 @@ impl Past {
     /// The record is gone, and with it what was promised about it.
     pub(crate) fn lose(&mut self, loss: Loss) {
         self.note(loss);
-        (self.result, self.let_go, self.questioned) = (0, 0, 0);
+        self.result = 0;
+        self.let_go = 0;
+        self.questioned = 0;
         // Not where its owner answered for the attempt as it went: what is open then stays so.
         self.gone |= if matches!(loss, Loss::Shed) { 0 } else { self.granted };
     }
@@ -122,7 +124,8 @@ impl Past {
         self.let_go = if record.kind == Kind::Released { record.owner + 1 } else { 0 };
         self.gone |= self.granted & !self.known;
         self.questioned &= self.known_questioned;
-        (self.known, self.known_questioned) = (0, 0);
+        self.known = 0;
+        self.known_questioned = 0;
     }
 
     /// Attempts that may have had their effect and were never answered for.

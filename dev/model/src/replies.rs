@@ -57,7 +57,8 @@ pub(crate) fn small(number: u64) -> u8 {
 
 impl From<Grant> for Reply {
     fn from(grant: Grant) -> Self {
-        let (fence, attempt) = (small(grant.fence.get()), small(grant.attempt.into()));
+        let fence = small(grant.fence.get());
+        let attempt = small(grant.attempt.into());
         Self::Acquired { fence, attempt, origin: origin(grant.origin) }
     }
 }

@@ -74,7 +74,8 @@ impl Server {
         let intent = Intent::of("model");
         let other = intent.with_other_arguments();
         let tokens = [(); 5].map(|()| Token::random());
-        let (decided, probed) = (HashMap::default(), HashMap::default());
+        let decided = HashMap::default();
+        let probed = HashMap::default();
         Self { world, mutation, intents: [intent, other], tokens, decided, probed }
     }
 
@@ -193,7 +194,8 @@ impl Server {
         if request.expected == Absent {
             request.fence = Fence::new(1);
         }
-        (request.token, request.ttl) = (self.tokens[usize::from(NOBODY)], claim.ttl);
+        request.token = self.tokens[usize::from(NOBODY)];
+        request.ttl = claim.ttl;
         request
     }
 

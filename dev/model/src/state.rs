@@ -244,7 +244,9 @@ impl State {
             if request.verb == Verb::Claim {
                 kept.proposed = mine.proposed;
             } else {
-                (kept.fence, kept.attempt, kept.origin) = (mine.fence, mine.attempt, mine.origin);
+                kept.fence = mine.fence;
+                kept.attempt = mine.attempt;
+                kept.origin = mine.origin;
             }
         }
         *self.worker_mut(worker) = kept;

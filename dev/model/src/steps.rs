@@ -286,7 +286,9 @@ impl Model {
         } else {
             heard.drop_replies(|other| other.to == worker);
             let mine = heard.worker_mut(worker);
-            (mine.fence, mine.attempt, mine.origin) = (reply.fence, reply.attempt, reply.origin);
+            mine.fence = reply.fence;
+            mine.attempt = reply.attempt;
+            mine.origin = reply.origin;
             mine.phase = Phase::Held;
             let goes_on = self.is(Mutation::BodyOnDeadLease) || self.is(Mutation::LateAnswerRenewed);
             if mine.sure == 0 && !goes_on {

@@ -88,7 +88,9 @@ fn granted(world: &World, before: Rec, to: u8, (fence, attempt): (u8, u8), state
     need(past.let_go != to + 1, "a late claim undoes its own release")?;
     let limit = world.limit(to);
     need(limit == 0 || attempt <= limit, "one attempt more than the limit")?;
-    (past.fence, past.attempt, past.last) = (past.fence.max(fence), past.attempt.max(attempt), to + 1);
+    past.fence = past.fence.max(fence);
+    past.attempt = past.attempt.max(attempt);
+    past.last = to + 1;
     past.granted |= 1 << to;
     past.let_go = 0;
     Ok(())
@@ -133,7 +135,8 @@ fn renewed(before: Rec, from: u8, reply: Reply, state: &mut State) -> Verdict {
             restored(before, from, state)?;
             // Its claim is known again.
             state.past.gone &= !(1 << from);
-            (state.past.last, state.past.let_go) = (from + 1, 0);
+            state.past.last = from + 1;
+            state.past.let_go = 0;
             Ok(())
         }
         Reply::Unknown => unfollowed(from, state),
@@ -163,7 +166,8 @@ fn completed(before: Rec, request: Request, reply: Reply, state: &mut State) -> 
 }
 
 fn released(world: &World, before: Rec, request: Request, reply: Reply, state: &mut State) -> Verdict {
-    let (bit, ran) = (1 << request.from, request.verb == Verb::Release);
+    let bit = 1 << request.from;
+    let ran = request.verb == Verb::Release;
     let owned = before.owner == request.from && matches!(before.kind, Kind::InFlight | Kind::Unknown);
     if reply == Reply::Unchanged {
         let heard = !owned || ran && before.fence != state.worker(request.from).fence;

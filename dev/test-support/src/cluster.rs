@@ -74,9 +74,12 @@ impl Cluster {
 
     /// Begins to move `slots` from one master to another: keys that are missing at the old one are asked for at the new one.
     pub fn begin_move(&self, slots: impl IntoIterator<Item = usize>, from: usize, to: usize) -> Result<(), Error> {
-        let (from, to) = (&self.masters[from], &self.masters[to]);
-        let (from_id, to_id) = (id(from)?, id(to)?);
-        let (mut old, mut new) = (from.client()?, to.client()?);
+        let from = &self.masters[from];
+        let to = &self.masters[to];
+        let from_id = id(from)?;
+        let to_id = id(to)?;
+        let mut old = from.client()?;
+        let mut new = to.client()?;
         for slot in slots {
             let slot = slot.to_string();
             new.call(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &from_id])?;
@@ -89,7 +92,8 @@ impl Cluster {
     pub fn end_move(&self, slots: impl IntoIterator<Item = usize>, from: usize, to: usize) -> Result<(), Error> {
         let port = self.masters[to].port().to_string();
         let to_id = id(&self.masters[to])?;
-        let (mut old, mut new) = (self.masters[from].client()?, self.masters[to].client()?);
+        let mut old = self.masters[from].client()?;
+        let mut new = self.masters[to].client()?;
         for slot in slots {
             let slot = slot.to_string();
             while let Reply::Array(keys) = old.call(&["CLUSTER", "GETKEYSINSLOT", &slot, "100"])?

@@ -182,7 +182,8 @@ impl KafkaServer {
         let Node { port, sasl_port, controller_port, .. } = self.nodes[id];
         let listeners = format!("PLAINTEXT://127.0.0.1:{port},SASL://127.0.0.1:{sasl_port}");
         let voters = self.join(|id, node| format!("{id}@127.0.0.1:{}", node.controller_port));
-        let (replicas, additional) = (self.nodes.len(), self.settings.join("\n"));
+        let replicas = self.nodes.len();
+        let additional = self.settings.join("\n");
         format!(
             "{SETTINGS}node.id={id}\n\
              listeners={listeners},CONTROLLER://127.0.0.1:{controller_port}\n\
@@ -198,7 +199,9 @@ impl KafkaServer {
 
 impl Node {
     fn new() -> Result<Self, Error> {
-        let (port, sasl_port, controller_port) = (lasting_port()?, lasting_port()?, lasting_port()?);
+        let port = lasting_port()?;
+        let sasl_port = lasting_port()?;
+        let controller_port = lasting_port()?;
         Ok(Self { process: None, port, sasl_port, controller_port, dir: TempDir::with_prefix("idem-kafka-")? })
     }
 
@@ -206,7 +209,8 @@ impl Node {
         let dir = self.dir.path();
         fs::write(dir.join(CONFIG), config)?;
         let java = |arguments: &[&str]| {
-            let (mut command, log) = (KafkaServer::java()?, File::create(dir.join(LOG))?);
+            let mut command = KafkaServer::java()?;
+            let log = File::create(dir.join(LOG))?;
             // The JVM unpacks native codecs into its temporary directory, and leaves them there when it is killed.
             command.arg("-Djava.io.tmpdir=.").args(arguments).current_dir(dir).stdout(log.try_clone()?).stderr(log);
             Ok::<_, Error>(command)

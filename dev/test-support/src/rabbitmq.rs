@@ -51,7 +51,8 @@ impl RabbitMqServer {
     /// Kills the node with `SIGKILL` and starts it again on the same data, with a new [`url`](Self::url).
     pub fn restart(&mut self) -> Result<(), Error> {
         self.node = None;
-        let (dir, distribution_port) = (self.dir.path(), free_port()?);
+        let dir = self.dir.path();
+        let distribution_port = free_port()?;
         let command = |port: u16| {
             let mut command = logged(&self.prefix.join("lib/rabbitmq/sbin/rabbitmq-server"), dir)?;
             command
@@ -81,7 +82,8 @@ impl RabbitMqServer {
         if !wait_until(START_LIMIT, || log_has("Server startup complete")) {
             return Err(Error::Timeout { what: "the start of RabbitMQ", limit: START_LIMIT });
         }
-        (self.node, self.port) = (Some(node), port);
+        self.node = Some(node);
+        self.port = port;
         Ok(())
     }
 

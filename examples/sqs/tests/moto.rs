@@ -64,7 +64,8 @@ async fn duplicate_slow_abandoned_and_poison_messages_are_all_settled() {
     idem::test_engine!();
     let (_moto, client) = start_moto().await;
     let create = async |name| client.create_queue().queue_name(name).send().await.unwrap().queue_url.unwrap();
-    let (queue, dead) = (create("invoices").await, create("invoices-dead").await);
+    let queue = create("invoices").await;
+    let dead = create("invoices-dead").await;
     let source = |url: &str| Sqs::new(client.clone(), url.to_owned(), dead.clone(), VISIBILITY);
     for invoice in ["abandoned", "duplicate", "duplicate", "slow", "poison"] {
         let id = MessageAttributeValue::builder().data_type("String").string_value(invoice).build().unwrap();

@@ -30,7 +30,8 @@ type Counts = BTreeMap<&'static str, u64>;
 
 pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Result<(), Error> {
     let zeros = || Counts::from(STATUSES.map(|status| (status, 0)));
-    let (mut operations, mut all) = (BTreeMap::new(), zeros());
+    let mut operations = BTreeMap::new();
+    let mut all = zeros();
     let count = async |page: &[Found], _: &ProgressBar| {
         for found in page {
             for counts in [operations.entry(found.identity.name().to_owned()).or_insert_with(zeros), &mut all] {

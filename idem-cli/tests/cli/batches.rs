@@ -69,7 +69,8 @@ async fn a_batch_may_be_larger_than_one_result() {
     let (_server, engine, shell) = redis();
     pay(&engine, "a", 1).await.unwrap();
     // Padding stands in for the 70,000 records that make a listing this large.
-    let (record, padding) = (shell.show("pay::a").to_string(), " ".repeat(16 << 20));
+    let record = shell.show("pay::a").to_string();
+    let padding = " ".repeat(16 << 20);
     shell.write("file", format!("{padding}{record}"));
     shell.prints(0, "idem resolve --from - --erase --yes <file", ": 1 changed.");
     shell.write("file", format!("{{{padding}{}", &record[1..]));

@@ -39,7 +39,8 @@ async fn files_from_any_editor_are_stored_without_rounding() {
 async fn invalid_or_unconfirmed_commands_write_nothing() {
     let (server, engine, shell) = redis();
     leave_unknown(&engine, "pay", "a").await;
-    let (target, before) = (shell.target("pay::a"), server.command(&["GET", "idem:{pay::a}"]).unwrap());
+    let target = shell.target("pay::a");
+    let before = server.command(&["GET", "idem:{pay::a}"]).unwrap();
     shell.write("latin1", b"\"Zo\xeb\"");
     shell.write("huge", vec![b' '; (16 << 20) + 1]);
     for (options, message) in [

@@ -87,7 +87,8 @@ fn connects_with_mutual_tls() {
     let mut free_ports = (0..20).map(|_| TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port());
     let port = free_ports.find(|port| server.accepts(&["CONFIG", "SET", "tls-port", &port.to_string()]).is_ok());
     let shell = Shell::new(format!("rediss://127.0.0.1:{}", port.unwrap()));
-    let (ca, client) = (format!("--tls-ca '{certificate}'"), format!("--tls-cert '{certificate}' --tls-key '{key}'"));
+    let ca = format!("--tls-ca '{certificate}'");
+    let client = format!("--tls-cert '{certificate}' --tls-key '{key}'");
     shell.exits(0, &format!("idem ls {ca} {client}"));
     shell.exits(1, &format!("idem ls {ca}"));
     shell.prints(1, &format!("idem ls {client}"), "certificate");

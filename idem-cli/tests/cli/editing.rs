@@ -46,7 +46,8 @@ fn a_syntax_error_is_reported_with_its_line_column_and_reason() {
             assert_rejected(&shell, &content.replace('\n', "\r\n"), &expected);
         }
     }
-    let (unclosed, end) = (&good[..good.len() - 1], good.len() + 1);
+    let unclosed = &good[..good.len() - 1];
+    let end = good.len() + 1;
     for (content, line, column, reason) in [
         (format!("{good}\n{unclosed}\n\n{good}"), 2, end - 1, "unexpected end while parsing an object"),
         (format!("{good},\n{good}"), 1, end, "comma outside an object or array"),

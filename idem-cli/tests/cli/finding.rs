@@ -73,7 +73,8 @@ fn is_named_as_a_replica(shell: &Shell) {
 
 #[tokio::test]
 async fn a_stale_redis_replica_does_not_say_that_a_record_is_absent() {
-    let ((primary, engine, _), replica) = (redis(), RedisServer::start().unwrap());
+    let (primary, engine, _) = redis();
+    let replica = RedisServer::start().unwrap();
     pay(&engine, "old", 1).await.unwrap();
     replica.accepts(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]).unwrap();
     expect_within(PATIENCE, || replica.is_in_sync());

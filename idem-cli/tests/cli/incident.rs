@@ -50,7 +50,8 @@ pub(crate) fn runbook(start: &str) -> &'static str {
 }
 
 async fn play(url: &str) {
-    let (engine, shell) = (connect(url), Shell::new(url));
+    let engine = connect(url);
+    let shell = Shell::new(url);
     shell.prints(0, "idem doctor", "ready");
     for order in 0..30 {
         pay(&engine, &order.to_string(), order).await.unwrap();
@@ -86,7 +87,8 @@ async fn an_incident_is_resolved_on_one_redis() {
 
 #[tokio::test]
 async fn an_incident_is_resolved_on_a_cluster() {
-    let (cluster, dead) = (Cluster::start(3, 0).unwrap(), RedisServer::start().unwrap());
+    let cluster = Cluster::start(3, 0).unwrap();
+    let dead = RedisServer::start().unwrap();
     let url = cluster.masters[0].url();
     play(&url).await;
     dead.freeze().unwrap();

@@ -155,7 +155,8 @@ async fn postgres_rejects_a_durability_level_even_in_a_dry_run() {
 #[tokio::test]
 async fn a_key_that_an_open_transaction_holds_is_neither_absent_nor_changed() {
     let Some(server) = postgres() else { return };
-    let (engine, shell) = (connect(&server.url()), Shell::new(server.url()));
+    let engine = connect(&server.url());
+    let shell = Shell::new(server.url());
     server.psql("CREATE TABLE charges (id text); CREATE ROLE ops LOGIN; GRANT SELECT ON idem_records TO ops").unwrap();
     server.psql("REVOKE SELECT ON pg_locks FROM PUBLIC").unwrap();
     leave_unknown(&engine, "pay", "freed").await;

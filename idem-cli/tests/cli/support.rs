@@ -108,7 +108,9 @@ pub(crate) fn postgres() -> Option<Postgres> {
 
 /// Plays an incident on one Redis, a cluster and Postgres, and checks that it charges each order exactly once.
 pub(crate) async fn on_every_store(incident: impl AsyncFn(&Shop, &Shell)) {
-    let (redis, cluster, postgres) = (RedisServer::start().unwrap(), Cluster::start(3, 0).unwrap(), postgres());
+    let redis = RedisServer::start().unwrap();
+    let cluster = Cluster::start(3, 0).unwrap();
+    let postgres = postgres();
     for url in [redis.url(), cluster.masters[0].url()].into_iter().chain(postgres.as_ref().map(Postgres::url)) {
         println!("on {url}");
         let shop = Shop { engine: connect(&url), charges: RefCell::default() };

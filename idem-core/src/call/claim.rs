@@ -111,7 +111,8 @@ impl Claiming {
         let identity = has_key.then(|| claim.identity.clone());
         let span = CallSpan::begin(&engine, claim.identity.shared_name(), identity, &nesting);
         let Some(running) = engine.enter(nesting.is_step) else { return Err(span.refuse(Failure::ShutDown)) };
-        let (knows_record, background) = (AtomicBool::new(false), renewer::background());
+        let knows_record = AtomicBool::new(false);
+        let background = renewer::background();
         Ok(Box::new(Self {
             engine,
             policy,
@@ -368,7 +369,8 @@ impl Claiming {
             Origin::Fresh | Origin::AfterRejection | Origin::AfterTakeover => return,
         };
         self.span.instruments().add_one(metrics::TAKEOVERS);
-        let (operation, fence) = (self.claim.identity.name(), grant.fence.get());
+        let operation = self.claim.identity.name();
+        let fence = grant.fence.get();
         tracing::warn!(parent: self.span.span(), operation, attempt = grant.attempt, fence, "{what}");
     }
 }

@@ -24,7 +24,9 @@ impl Call {
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {
-    /// # let (engine, tenant, order) = (idem::Engine::in_memory(), 7, "order-1");
+    /// # let engine = idem::Engine::in_memory();
+    /// # let tenant = 7;
+    /// # let order = "order-1";
     /// engine.operation("payments.charge").scope(&tenant).key(order).forget().await?;
     /// # Ok(()) }
     /// ```
@@ -46,7 +48,8 @@ impl Call {
         let error = |failure| Error::new(name.clone(), Some(identity.clone()), failure);
         let first_scope = self.operation.first_scope.as_deref();
         let parts = Parts { identity: &identity, scope: scope.as_ref(), first_scope, key: &key, in_tx: false };
-        let (locations, stores) = (Locations::new(&engine, &parts, *self.earlier.unwrap_or_default()), engine.stores());
+        let locations = Locations::new(&engine, &parts, *self.earlier.unwrap_or_default());
+        let stores = engine.stores();
         let mut records = Records::default();
         for Location { engine, identity, cutoff, .. } in locations.all {
             // An engine that serves only transactions has no store of its own.

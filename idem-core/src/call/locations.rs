@@ -42,7 +42,9 @@ pub(super) struct Parts<'a> {
 impl Locations {
     pub(super) fn new(engine: &Engine, call: &Parts<'_>, earlier: Earlier) -> Self {
         let Earlier { aliases, first_key, mut first_arguments } = earlier;
-        let (mut all, mut home, mut first_fingerprint) = (Vec::new(), 0, None);
+        let mut all = Vec::new();
+        let mut home = 0;
+        let mut first_fingerprint = None;
         for alias in iter::once(Alias::default().overlap()).chain(aliases) {
             let name = alias.name.unwrap_or_else(|| call.identity.shared_name());
             let scope = alias.scope.as_ref().map_or(call.scope, Option::as_ref);
@@ -53,7 +55,8 @@ impl Locations {
                 } else {
                     Identity::new(place.name, scope, call.key)
                 };
-                let (engine, cutoff) = (place.engine.cloned(), place.cutoff);
+                let engine = place.engine.cloned();
+                let cutoff = place.cutoff;
                 let at = insert(&mut all, Location { engine, identity, cutoff, is_shared: alias.is_shared });
                 if alias.overlaps && place.is_home {
                     home = at;

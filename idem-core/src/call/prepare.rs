@@ -48,7 +48,8 @@ impl Call {
             max_attempts: policy.max_attempts.map(u32::from),
         };
         let locations = (has_key && (self.earlier.is_some() || !engine.fallbacks().is_empty())).then(|| {
-            let (scope, first_scope) = (scope.as_ref(), self.operation.first_scope.as_deref());
+            let scope = scope.as_ref();
+            let first_scope = self.operation.first_scope.as_deref();
             let parts = Parts { identity: &claim.identity, scope, first_scope, key: &key, in_tx };
             Box::new(Locations::new(engine, &parts, *self.earlier.unwrap_or_default()))
         });

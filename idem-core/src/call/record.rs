@@ -225,7 +225,8 @@ impl Run {
     }
 
     fn log_error(&self, what: &str) {
-        let (operation, fence) = (self.claim.claim.identity.name(), self.claim.grant.fence.get());
+        let operation = self.claim.claim.identity.name();
+        let fence = self.claim.grant.fence.get();
         tracing::error!(parent: self.span.span(), operation, fence, "{what}");
     }
 }

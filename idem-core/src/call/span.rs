@@ -154,7 +154,9 @@ impl CallSpan {
     pub(crate) fn refuse_at(&self, failure: Failure, location: Option<String>) -> Error {
         self.notify(None);
         let error = Error::located(self.instruments.operation().clone(), self.identity.clone(), failure, location);
-        let (kind, operation, cause) = (error.kind(), self.operation(), error.source());
+        let kind = error.kind();
+        let operation = self.operation();
+        let cause = error.source();
         let outcome = kind.as_str();
         self.end(outcome);
         match kind {

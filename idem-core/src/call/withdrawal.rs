@@ -72,7 +72,8 @@ impl Claimed {
         mut body: Pin<&mut impl Future<Output = R>>,
         withdrawal: &Withdrawal,
     ) -> R {
-        let (mut run, settle) = (self.0, Settle(withdrawal));
+        let mut run = self.0;
+        let settle = Settle(withdrawal);
         let attempt = run.begin();
         let until_requested = poll_fn(|cx| match body.as_mut().poll(cx) {
             Poll::Ready(result) => Poll::Ready(Some(result)),

@@ -77,7 +77,8 @@ async fn a_result_is_corrected_and_erased(store: &impl Store) {
 }
 
 async fn a_key_without_arguments_is_marked_as_done(store: &impl Store) {
-    let (absent, rejected) = (Intent::new(), Intent::new());
+    let absent = Intent::new();
+    let rejected = Intent::new();
     assert_eq!(answered(store.read(&absent.identity).await).reply, InspectReply::Absent);
     assert_eq!(amend(store, &absent, Expected::Released(Fence::new(1)), completed("1")).await, AmendReply::Absent);
     let (claim, grant) = rejected.won(store).await;

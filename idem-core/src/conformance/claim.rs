@@ -84,7 +84,8 @@ async fn other_arguments_mismatch_in_every_state(store: &impl Store) {
     let (claim, grant) = intent.won(store).await;
     answered(store.complete(&intent.complete(&claim, grant, "1", false)).await);
     mismatch(&intent, "finished").await;
-    let (intent, failed) = (Intent::new(), Intent::new());
+    let intent = Intent::new();
+    let failed = Intent::new();
     intent.unknown(store).await;
     mismatch(&intent, "unknown").await;
     let (claim, grant) = failed.won(store).await;
@@ -162,7 +163,8 @@ async fn who_meets_a_crash_decides(store: &impl Store) {
 }
 
 async fn an_unknown_outcome_is_claimed_to_ask_for_it(store: &impl Store) {
-    let (crashed, unknown) = (Intent::new(), Intent::new());
+    let crashed = Intent::new();
+    let unknown = Intent::new();
     let (_, first) = crashed.won(store).await;
     unknown.unknown(store).await;
     crashed.lease_ends().await;
@@ -228,7 +230,8 @@ async fn attempts_end_at_the_limit_and_go_on_at_a_greater_one(store: &impl Store
 /// A claim that fails with `Exhausted` must write nothing, so that the last owner's late completion is still accepted.
 async fn a_crash_at_the_limit_is_told_from_a_release(store: &impl Store) {
     let at_most = |claim, most| Claim { max_attempts: Some(most), ..claim };
-    let (crashed, unknown) = (Intent::new(), Intent::new());
+    let crashed = Intent::new();
+    let unknown = Intent::new();
     let (claim, grant) = crashed.won(store).await;
     unknown.unknown(store).await;
     crashed.lease_ends().await;

@@ -69,7 +69,8 @@ async fn a_finished_record_is_never_changed(store: &impl Store) {
 }
 
 async fn an_absent_record_is_restored_only_if_asked(store: &impl Store) {
-    let (known, lost) = (Intent::new(), Intent::new());
+    let known = Intent::new();
+    let lost = Intent::new();
     let (claim, grant) = known.won(store).await;
     let complete = |restore| lost.complete(&claim, grant, "1", restore);
     assert_eq!(answered(store.complete(&complete(false)).await), CompleteReply::Absent);

@@ -72,7 +72,8 @@ impl<S: Store> Suite<'_, S> {
     }
 
     async fn a_claim_and_then_its_result(&self, ending: Ending) {
-        let (store, intent) = (self.store, Intent::new());
+        let store = self.store;
+        let intent = Intent::new();
         let long_claim = || Claim { lease: 60_000, ttl: 120_000, ..intent.claim() };
         let lease_left = || async {
             match answered(store.claim(&long_claim()).await) {
@@ -95,7 +96,8 @@ impl<S: Store> Suite<'_, S> {
     }
 
     async fn records_without_a_result(&self) {
-        let (store, intent) = (self.store, Intent::new());
+        let store = self.store;
+        let intent = Intent::new();
         let unsent = intent.claim();
         self.confirms_only(&unsent, unsent.proposed, None).await;
 

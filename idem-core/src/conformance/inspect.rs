@@ -58,11 +58,13 @@ async fn every_status_is_told(store: &impl Store) {
 }
 
 async fn an_unknown_outcome_is_told_whether_anyone_met_it_or_not(store: &impl Store) {
-    let (crashed, unknown) = (Intent::new(), Intent::new());
+    let crashed = Intent::new();
+    let unknown = Intent::new();
     crashed.won(store).await;
     unknown.unknown(store).await;
     crashed.lease_ends().await;
-    let (crashed, unknown) = (known(store, &crashed).await, known(store, &unknown).await);
+    let crashed = known(store, &crashed).await;
+    let unknown = known(store, &unknown).await;
     assert_eq!((crashed.status, unknown.status), (Status::Crashed, Status::Unknown));
     assert!(crashed.is_unresolved() && unknown.is_unresolved());
     assert!(unknown.expires_in.is_some_and(|life| life > MS * 6 * 86_400_000), "it waits for a person: {unknown:?}");

@@ -88,7 +88,8 @@ async fn a_released_or_finished_claim_is_lost(store: &impl Store) {
 }
 
 async fn an_absent_record_is_written_again_only_if_asked(store: &impl Store) {
-    let (known, lost) = (Intent::new(), Intent::new());
+    let known = Intent::new();
+    let lost = Intent::new();
     let (claim, grant) = known.won(store).await;
     // Renewing the claim under another identity simulates a store that has lost its record.
     let mut renew = lost.renew(&claim, grant, false);

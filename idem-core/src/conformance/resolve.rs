@@ -62,8 +62,10 @@ async fn after_an_unknown_outcome_the_next_call_runs(store: &impl Store) {
 }
 
 async fn a_crash_that_nobody_met_is_resolved_likewise(store: &impl Store) {
-    let (found, freed) = (Intent::new(), Intent::new());
-    let ((_, grant), (_, other)) = (found.won(store).await, freed.won(store).await);
+    let found = Intent::new();
+    let freed = Intent::new();
+    let (_, grant) = found.won(store).await;
+    let (_, other) = freed.won(store).await;
     found.lease_ends().await;
     let result = finished(Ending::Completed, "found");
     assert_eq!(resolve(store, &found, grant.fence, &result).await, ResolveReply::Resolved);

@@ -88,7 +88,8 @@ async fn an_unknown_outcome_stays_visible(store: &impl Store) {
 }
 
 async fn a_late_withdrawal_is_not_counted_either(store: &impl Store) {
-    let (first, second) = (Intent::new(), Intent::new());
+    let first = Intent::new();
+    let second = Intent::new();
     second.won(store).await;
     let (claim, _) = first.recorded_as_unknown(store).await;
     assert_eq!(withdraw(store, &claim).await, (Status::Released, 0));
@@ -100,7 +101,8 @@ async fn a_late_withdrawal_is_not_counted_either(store: &impl Store) {
 /// lost claim must be able to restore it by renewing or completing.
 async fn a_lost_claim_is_restored_over_a_withdrawn_one(store: &impl Store) {
     let (lost, grant) = Intent::new().won(store).await;
-    let (renewing, completing) = (Intent::new(), Intent::new());
+    let renewing = Intent::new();
+    let completing = Intent::new();
     for intent in [&renewing, &completing] {
         let claim = intent.claim_from(Fence::new(1));
         granted(store.claim(&claim).await);

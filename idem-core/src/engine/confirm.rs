@@ -93,7 +93,9 @@ impl Engine {
             instruments.not_durable(op);
         }
         confirmed.inspect_err(|failure| {
-            let (operation, fence, cause) = (identity.name(), fence.get(), failure.source());
+            let operation = identity.name();
+            let fence = fence.get();
+            let cause = failure.source();
             if matches!(op, "complete" | "release") {
                 tracing::error!(
                     operation,

@@ -21,7 +21,8 @@ use crate::store::{AnyStore, Store};
 /// ```
 /// use idem::{Engine, Fallback, MemoryStore};
 ///
-/// # let (old_store, new_store) = (MemoryStore::new(), MemoryStore::new());
+/// # let old_store = MemoryStore::new();
+/// # let new_store = MemoryStore::new();
 /// let engine = Engine::builder(new_store)
 ///     .fallback(Fallback::new().store(old_store))
 ///     .fallback(Fallback::new().renamed("shop::charge", "payments.charge"))

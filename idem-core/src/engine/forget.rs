@@ -60,7 +60,8 @@ fn request(identity: Identity, expected: Expected) -> Amend {
 impl Engine {
     /// Forgets the record that matches `expected`, and any less restrictive records in the key's other locations.
     pub(super) async fn forget_expected(&self, identity: &Identity, expected: Expected) -> Result<AmendReply, Error> {
-        let (name, mut records) = (identity.shared_name(), Records::default());
+        let name = identity.shared_name();
+        let mut records = Records::default();
         let places = self.places(&name, name.clone(), false);
         for (engine, identity) in self.records_of(identity).into_iter().filter(|_| !self.fallbacks().is_empty()) {
             // Skip locations that this operation's calls never check, because the name may belong to another operation there.

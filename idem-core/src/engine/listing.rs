@@ -44,7 +44,8 @@ impl Engine {
     #[doc(hidden)]
     pub async fn is_replica(&self) -> Result<bool, Error> {
         for engine in self.stores() {
-            let (store, times) = (engine.store(), engine.instrumentation().store());
+            let store = engine.store();
+            let times = engine.instrumentation().store();
             let reply = Client::send("inspect", Instant::now(), store.timeout(), &times, store.store().is_replica());
             if reply.await.map_err(|error| Error::new(ALL.into(), None, Failure::NoAnswer(error)))? {
                 return Ok(true);

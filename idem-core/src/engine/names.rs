@@ -57,7 +57,8 @@ mod tests {
     fn a_name_is_met_per_engine() {
         static FIRST: Site = Site::new("charge");
         static SECOND: Site = Site::new("charge");
-        let (here, there) = (Names::new(), Names::new());
+        let here = Names::new();
+        let there = Names::new();
         here.check(&FIRST).unwrap();
         here.check(&FIRST).unwrap();
         let error = here.check(&SECOND).unwrap_err().to_string();

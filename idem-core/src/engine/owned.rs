@@ -132,7 +132,8 @@ impl OwnedClaim {
     }
 
     fn warn(&self, what: &str) {
-        let (operation, fence) = (self.claim.identity.name(), self.grant.fence.get());
+        let operation = self.claim.identity.name();
+        let fence = self.grant.fence.get();
         tracing::warn!(parent: self.span.clone(), operation, fence, "{what}");
     }
 }

@@ -121,7 +121,8 @@ impl Pending {
         if let (Write::Withdraw { request, .. }, Some(ttl)) = (&mut self.write, ttl) {
             request.ttl = ttl;
         }
-        (self.is_due, self.renewal) = (true, None);
+        self.is_due = true;
+        self.renewal = None;
         let sent = self.drive(once).await;
         self.defer();
         sent.map(drop)
@@ -130,7 +131,9 @@ impl Pending {
     /// Makes `outcome` the pending write. If [`send`](Self::send) took it as an argument, that method's future would be too
     /// large for the allocator's cache of small blocks.
     pub(crate) fn set_outcome(&mut self, outcome: Write) {
-        (self.write, self.state, self.is_due) = (outcome, None, true);
+        self.write = outcome;
+        self.state = None;
+        self.is_due = true;
     }
 
     /// Sends the outcome. A result is retried while the lease lasts. For any other write, the caller waits for only one try.
@@ -186,7 +189,8 @@ impl Pending {
     fn advance(&mut self, reply: Reply) -> State {
         let state = *self.state();
         let state = next(self.write.refresh(state), reply, Instant::now());
-        (self.state, self.is_due) = (Some(state), state.step != Step::Done);
+        self.state = Some(state);
+        self.is_due = state.step != Step::Done;
         self.write.on_tried();
         if state.has_reply {
             self.renewal = None;
@@ -213,7 +217,8 @@ impl Pending {
             ..*self
         };
         self.engine.0.admission.deferred.fetch_add(OVERHEAD + self.write.bytes(), Ordering::Relaxed);
-        let (mut deferred, running) = (Deferred(pending, None), self.engine.0.running.token());
+        let mut deferred = Deferred(pending, None);
+        let running = self.engine.0.running.token();
         self.background.spawn(async move {
             // A withdrawal that overtook its claim would find nothing to withdraw.
             if let Progress::SentBy(task) = unanswered {

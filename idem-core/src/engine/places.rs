@@ -72,7 +72,8 @@ impl Engine {
 
     /// Returns each store and name that may hold records of the operation `name`, for the administrative API.
     pub(super) fn holders(&self, name: &Name) -> Vec<(&Self, Name)> {
-        let (stores, mut seen) = (self.stores(), HashSet::new());
+        let stores = self.stores();
+        let mut seen = HashSet::new();
         let places =
             self.places(name, name.clone(), false).into_iter().filter_map(|place| Some((place.engine?, place.name)));
         // `name` may itself be an old name, taken from an error or a listing.
@@ -91,7 +92,8 @@ impl Engine {
 
     /// Returns `name`, followed by its earlier names in the current store. With `anywhere`, names in old stores are included.
     fn names(&self, name: Name, anywhere: bool) -> Vec<Name> {
-        let (mut names, mut next) = (vec![name], 0);
+        let mut names = vec![name];
+        let mut next = 0;
         while let Some(name) = names.get(next).cloned() {
             for Source { rule, engine } in self.fallbacks() {
                 let is_here = |old: &&Name| engine.is_none() || (anywhere && !rule.reuses(old));

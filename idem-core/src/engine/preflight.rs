@@ -61,7 +61,8 @@ impl Engine {
                 unknown
             });
             for &fault in Fault::ALL {
-                let (grade, reason) = (old.grade(fault), old.reason(fault));
+                let grade = old.grade(fault);
+                let reason = old.reason(fault);
                 if rule.overlaps && grade > report.grade(fault) {
                     report.report(fault, grade, format!("in the fallback store, {reason}"));
                 } else if grade != Grade::Survives {

@@ -184,7 +184,9 @@ impl Claims {
             return due;
         }
         clock::suspended();
-        let (mut next, mut shortest, mut lag) = (None, Duration::MAX, None);
+        let mut next = None;
+        let mut shortest = Duration::MAX;
+        let mut lag = None;
         for (at, Entry { claim, renew_at, long_run }) in &mut self.slab {
             shortest = shortest.min(claim.lease.length());
             // Once the body has ended, an expiry no longer needs to be reported.
@@ -222,7 +224,8 @@ impl Claims {
 
 /// Sends one renewal for a claim, and schedules the next one.
 async fn renew(engine: Engine, shared: Arc<Shared>, at: usize, claim: Arc<OwnedClaim>) {
-    let (sent, period) = (Moment::now(), period(&claim));
+    let sent = Moment::now();
+    let period = period(&claim);
     let next = match claim.renew(engine.store(), sent, period, !claim.is_ending()).await {
         Some(RenewReply::Lost) => None,
         Some(RenewReply::Renewed | RenewReply::Restored) if !is_replicated(&engine, &claim).await => {

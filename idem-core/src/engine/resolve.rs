@@ -47,7 +47,8 @@ impl Engine {
     /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails, and with
     /// [`Config`](crate::ErrorKind::Config) if a custom store does not support this.
     pub async fn read(&self, identity: &Identity) -> Result<Reading, Error> {
-        let (mut deciding, mut is_locked) = (protocol::read(None), false);
+        let mut deciding = protocol::read(None);
+        let mut is_locked = false;
         let limit = self.store().timeout_for(self.settings().policy.max_result);
         for (engine, identity) in &self.records_of(identity) {
             let reading = engine.ask_optional("inspect", identity, limit, |store| store.read(identity)).await?;
@@ -302,7 +303,8 @@ impl Resolving<'_> {
     async fn finished<T: Keepable>(self, ending: Ending, result: &T) -> Result<ResolveReply, Error> {
         let Self { engine, identity, fence, options } = self;
         let error = |failure| failed(identity, failure);
-        let (kept, level) = (engine.encode(identity, result)?, options.level(engine).map_err(error)?);
+        let kept = engine.encode(identity, result)?;
+        let level = options.level(engine).map_err(error)?;
         let (reply, holder, stored) = self.request(Resolution::Finished(ending, kept)).await?;
         if reply == ResolveReply::Resolved {
             holder.confirm_change((&stored, fence, Written::Result), level).await.map_err(error)?;
@@ -322,9 +324,11 @@ impl Resolving<'_> {
             // Keep the record at least as long as an unresolved one.
             _ => (0, policy.unfinished_ttl(true)),
         };
-        let (ttl, is_ttl_exact) = (options.ttl.unwrap_or(least), options.ttl.is_some());
+        let ttl = options.ttl.unwrap_or(least);
+        let is_ttl_exact = options.ttl.is_some();
         let mut request = Resolve { identity: identity.clone(), fence, resolution, ttl, is_ttl_exact };
-        let (limit, mut unmatched) = (engine.store().timeout_for(bytes), ResolveReply::Absent);
+        let limit = engine.store().timeout_for(bytes);
+        let mut unmatched = ResolveReply::Absent;
         // During a migration, the key may have several records. The fencing token identifies the one to resolve.
         for (holder, stored) in engine.records_of(identity) {
             request.identity = stored;

@@ -94,7 +94,8 @@ async fn sample(stores: Vec<WeakEngine>, interval: Duration) {
 
 /// Counts the records of one store, or sets `is_failing`. Returns `None` once the engine is gone.
 async fn scan(engine: &WeakEngine, counted: &mut HashMap<String, Counted>, is_failing: &mut bool) -> Option<()> {
-    let (mut from, mut failures) = (None, 0);
+    let mut from = None;
+    let mut failures = 0;
     loop {
         let asked = Instant::now();
         let rest = match page(engine, from, asked).await? {
@@ -102,7 +103,8 @@ async fn scan(engine: &WeakEngine, counted: &mut HashMap<String, Counted>, is_fa
                 for found in &page.found {
                     add(counted, found);
                 }
-                (from, failures) = (page.next, 0);
+                from = page.next;
+                failures = 0;
                 if from.is_none() {
                     *is_failing = false;
                     return Some(());
@@ -138,7 +140,8 @@ fn tell(error: &StoreError, is_known: bool) {
 /// Fetches one page of records. Returns `None` if the engine has been dropped, because the sampler does not keep it alive.
 async fn page(engine: &WeakEngine, from: Option<Cursor>, asked: Instant) -> Option<Result<Page, StoreError>> {
     let engine = engine.upgrade()?;
-    let (times, store) = (engine.instrumentation().store(), engine.store());
+    let times = engine.instrumentation().store();
+    let store = engine.store();
     let request = List { name: None, from };
     Some(Client::send("list", asked, store.timeout(), &times, store.store().list(&request)).await)
 }

@@ -76,7 +76,8 @@ impl Canon {
     /// Writes a nested value. If its `Serialize` fails, the partial output is removed, because the enclosing value's `Serialize`
     /// may ignore the error and continue writing.
     pub(super) fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Refused> {
-        let (bytes, entries) = (self.bytes.len(), self.entries.len());
+        let bytes = self.bytes.len();
+        let entries = self.entries.len();
         value.serialize(&mut *self).inspect_err(|Refused| {
             self.bytes.truncate(bytes);
             self.entries.truncate(entries);

@@ -227,7 +227,8 @@ proptest! {
 
     #[test]
     fn no_form_is_a_prefix_of_another(a in any_value(), b in any_value()) {
-        let (form_a, form_b) = (form(&a), form(&b));
+        let form_a = form(&a);
+        let form_b = form(&b);
         let same = a.canonical() == b.canonical();
         prop_assert_eq!(form_a == form_b, same);
         prop_assert!(same || !form_a.starts_with(&form_b) && !form_b.starts_with(&form_a));

@@ -171,8 +171,8 @@ pub fn amend(stored: Option<Stored<'_>>, request: &Amend) -> Step<AmendReply> {
     if request.is_applied(record) {
         return Step { reply: AmendReply::Amended(record.fence), write: rewrite(record.clone()) };
     }
-    let (is_expected, is_running) =
-        (Expected::of(&known) == request.expected, matches!(known.status, Status::InFlight { .. }));
+    let is_expected = Expected::of(&known) == request.expected;
+    let is_running = matches!(known.status, Status::InFlight { .. });
     if is_running && !(is_expected && request.amendment == Amendment::Forget) {
         return Step::unchanged(AmendReply::Running);
     }

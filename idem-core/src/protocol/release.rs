@@ -54,7 +54,9 @@ impl Release {
     /// again. An earlier crash or unknown outcome stays visible to the next call.
     #[must_use]
     pub fn unused(claim: &Claim) -> Self {
-        let (identity, token, ttl) = (claim.identity.clone(), claim.token, claim.ttl);
+        let identity = claim.identity.clone();
+        let token = claim.token;
+        let ttl = claim.ttl;
         Self { identity, token, fence: None, given_up: GivenUp::Released, ttl }
     }
 }

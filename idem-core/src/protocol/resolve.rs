@@ -59,7 +59,8 @@ pub fn resolve(stored: Option<Stored<'_>>, request: &Resolve) -> Step<ResolveRep
     let Some(stored) = stored.filter(|stored| !stored.is_tombstone()) else {
         return Step::unchanged(ResolveReply::Absent);
     };
-    let (record, resolution) = (stored.record, &request.resolution);
+    let record = stored.record;
+    let resolution = &request.resolution;
     if record.fence != request.fence {
         return Step::unchanged(ResolveReply::Changed);
     }

@@ -51,7 +51,8 @@ mod tests {
 
         #[test]
         fn text_sorts_as_the_numbers_do(a: u64, b: u64) {
-            let (text_a, text_b) = (write::<11>(a.into()), write::<11>(b.into()));
+            let text_a = write::<11>(a.into());
+            let text_b = write::<11>(b.into());
             prop_assert_eq!(text_a.cmp(&text_b), a.cmp(&b));
         }
     }

@@ -201,7 +201,8 @@ impl<S: Store> Store for CachedStore<S> {
         if let Some(reply) = self.known(request) {
             return Ok(reply);
         }
-        let (sent, epoch) = (Instant::now(), self.epoch());
+        let sent = Instant::now();
+        let epoch = self.epoch();
         let reply = self.store.claim(request).await?;
         if let Some(known) = Cached::after(&reply, request, sent) {
             match self.records.get(&request.identity).filter(|before| before.record == known.record) {
@@ -227,7 +228,8 @@ impl<S: Store> Store for CachedStore<S> {
     }
 
     async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
-        let (sent, epoch) = (Instant::now(), self.epoch());
+        let sent = Instant::now();
+        let epoch = self.epoch();
         let reply = self.store.complete(request).await;
         if matches!(reply, Ok(CompleteReply::Completed | CompleteReply::Already | CompleteReply::Restored)) {
             let known = Cached { record: request.finished(), since: sent, life: Some(request.retention) };

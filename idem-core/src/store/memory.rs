@@ -79,11 +79,13 @@ impl RecordStore for MemoryStore {
         identity: &Identity,
         decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
     ) -> Result<R, StoreError> {
-        let (now, text) = (Instant::now(), identity.text());
+        let now = Instant::now();
+        let text = identity.text();
         let mut entries = self.lock();
         let Step { reply, write } = decide(entries.get(text, now));
         let after = |life| now + Duration::from_millis(life);
-        let (mut evicted, mut fits) = (0, true);
+        let mut evicted = 0;
+        let mut fits = true;
         match write {
             Write::Nothing => {}
             Write::Put { record, life } => {

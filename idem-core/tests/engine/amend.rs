@@ -42,7 +42,8 @@ async fn amendments_conform_in_memory_and_through_a_cache() {
 
 #[tokio::test(start_paused = true)]
 async fn a_resolution_keeps_the_longer_ttl_unless_a_retention_is_given() {
-    let (engine, id) = (Engine::in_memory(), identity());
+    let engine = Engine::in_memory();
+    let id = identity();
     let call = engine.operation("pay").policy(Policy::new().retention(30 * DAY)).key("a");
     call.errors(Errors::new().unknown(|_: &Option<Error>| true)).run(async |_| Err::<(), _>(None)).await.unwrap_err();
     let fence = known(&engine).await.fence;
@@ -63,7 +64,8 @@ async fn a_resolution_keeps_the_longer_ttl_unless_a_retention_is_given() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cache_replays_the_corrected_result() {
-    let (engine, id) = (Engine::new(cached()), identity());
+    let engine = Engine::new(cached());
+    let id = identity();
     pay(&engine, 1).await.unwrap();
     engine.amend(&id, Expected::of(&known(&engine).await)).completed(&2).await.unwrap();
     assert_eq!(pay(&engine, 3).await, Ok(2));
@@ -102,7 +104,8 @@ impl Store for Earlier {
 
 #[tokio::test(start_paused = true)]
 async fn a_store_without_the_step_reports_that_and_writes_nothing() {
-    let (engine, id) = (Engine::new(Earlier::default()), identity());
+    let engine = Engine::new(Earlier::default());
+    let id = identity();
     let error = engine.amend(&id, Expected::Absent).completed(&1).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Config);
     assert!(error.to_string().contains("Store::amend"), "{error}");
@@ -130,7 +133,8 @@ impl RecordStore for Shared {
 
 #[tokio::test(start_paused = true)]
 async fn amendments_follow_fallbacks() {
-    let (store, id) = (Shared::default(), identity());
+    let store = Shared::default();
+    let id = identity();
     let old = Engine::new(store.clone());
     let engine = Engine::builder(MemoryStore::new()).fallback(Fallback::new().store(store).overlap()).build().unwrap();
     // During an overlap, processes that only know the old store must see the record.
@@ -139,7 +143,8 @@ async fn amendments_follow_fallbacks() {
     engine.amend(&id, Expected::of(&known(&engine).await)).completed(&2).await.unwrap();
     assert_eq!((pay(&old, 9).await, pay(&engine, 9).await), (Ok(2), Ok(2)));
 
-    let (mut listing, mut found) = (engine.list(None), Vec::new());
+    let mut listing = engine.list(None);
+    let mut found = Vec::new();
     while let Some(page) = listing.next_page().await.unwrap() {
         found.extend(page.into_iter().map(|found| found.identity));
     }
@@ -149,7 +154,9 @@ async fn amendments_follow_fallbacks() {
 #[tokio::test(start_paused = true)]
 async fn a_key_is_not_absent_if_a_call_reaches_an_old_store_first() {
     for head_start in [0, 5, 100].map(Duration::from_millis) {
-        let (store, current, id) = (Shared::default(), Shared::default(), identity());
+        let store = Shared::default();
+        let current = Shared::default();
+        let id = identity();
         let old = Engine::new(store.clone());
         let engine = Engine::builder(current).fallback(Fallback::new().store(store)).build().unwrap();
         let call = async {

@@ -85,7 +85,8 @@ impl Shared {
 
 /// Returns an old store, a new store, and an engine that moves from one to the other.
 fn moving() -> (Shared, Shared, Engine) {
-    let (old, new) = (Shared::default(), Shared::default());
+    let old = Shared::default();
+    let new = Shared::default();
     let engine = new.with(Fallback::new().store(old.clone()));
     (old, new, engine)
 }
@@ -157,7 +158,8 @@ async fn an_operator_resolves_an_old_record_through_the_new_engine() {
     let engine = Shared::default().with(Fallback::new().store(old.clone()).renamed("charge", "pay"));
     fail(old.engine().operation("charge").key("k"), Errors::new().unknown(|_| true)).await;
     let error = pay(&engine, "k").run(async |_| Ok::<_, Error>(0)).await.expect_err("the outcome is unknown");
-    let (identity, fence) = (error.identity().expect("an identity"), error.fence().expect("a fence"));
+    let identity = error.identity().expect("an identity");
+    let fence = error.fence().expect("a fence");
     assert!(matches!(engine.inspect(identity).await, Ok(InspectReply::Known(_))));
     assert_eq!(engine.resolve(identity, fence).completed(&7).await, Ok(ResolveReply::Resolved));
     assert_eq!(run(pay(&engine, "k"), 0).await, Ok(7));
@@ -221,7 +223,8 @@ async fn ambiguous_key_text_is_only_used_for_records_older_than_the_upgrade() {
 
 #[tokio::test(start_paused = true)]
 async fn a_function_that_moves_to_a_transaction_keeps_its_records() {
-    let (store, mut tx) = (Shared::default(), Shared::default());
+    let store = Shared::default();
+    let mut tx = Shared::default();
     let engine = store.with(Fallback::new().operation("pay").before_tx());
     assert_eq!(run(pay(&engine, "done"), 1).await, Ok(1));
     fail(pay(&engine, "unknown"), Errors::new().unknown(|_| true)).await;
@@ -247,7 +250,8 @@ async fn a_function_that_moves_to_a_transaction_keeps_its_records() {
 
 #[tokio::test(start_paused = true)]
 async fn a_renamed_transactional_operation_keeps_its_results() {
-    let (engine, mut tx) = (Shared::default().with(Fallback::new().renamed("charge", "pay")), Shared::default());
+    let engine = Shared::default().with(Fallback::new().renamed("charge", "pay"));
+    let mut tx = Shared::default();
     assert_eq!(run_in(engine.operation("charge").key("old"), &mut tx, 1).await, Ok(1));
     assert_eq!(run_in(pay(&engine, "old"), &mut tx, 2).await, Ok(1));
     assert_eq!(run_in(pay(&engine, "new"), &mut tx, 2).await, Ok(2));
@@ -267,7 +271,8 @@ const DURABLE: Durability = Durability::Fsynced { timeout: SECOND };
 async fn a_resolution_is_confirmed_in_the_store_that_holds_the_record() {
     let durable = Engine::builder(MemoryStore::new()).policy(Policy::new().durability(DURABLE));
     for builder in [durable, Engine::transactions_only()] {
-        let (scratch, old) = (Shared::default(), MemoryStore::new());
+        let scratch = Shared::default();
+        let old = MemoryStore::new();
         let crashed = interrupt(pay(&scratch.engine(), "k")).await;
         let read =
             |stored: Option<Stored<'_>>| Step { reply: stored.map(|it| it.record.clone()), write: Write::Nothing };
@@ -301,7 +306,8 @@ fn lenient(engine: &Engine, key: &str) -> Call {
 
 #[tokio::test(start_paused = true)]
 async fn an_outage_of_one_old_store_does_not_hide_the_records_of_another() {
-    let (down, up) = (Shared::default(), Shared::default());
+    let down = Shared::default();
+    let up = Shared::default();
     down.is_down.store(true, Relaxed);
     assert_eq!(run(pay(&up.engine(), "done"), 1).await, Ok(1));
     fail(pay(&up.engine(), "unknown"), Errors::new().unknown(|_| true)).await;
@@ -335,7 +341,8 @@ async fn a_known_duplicate_does_not_run_if_the_old_store_fails_after_the_lookup(
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_replays_its_result_while_the_old_store_is_down() {
-    let ((old, _, engine), mut tx) = (moving(), Shared::default());
+    let (old, _, engine) = moving();
+    let mut tx = Shared::default();
     assert_eq!(run_in(pay(&engine, "k"), &mut tx, 1).await, Ok(1));
     old.is_down.store(true, Relaxed);
     assert_eq!(run_in(pay(&engine, "k"), &mut tx, 2).await, Ok(1));

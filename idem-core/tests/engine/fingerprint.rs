@@ -262,7 +262,9 @@ fn keys_count_by_value() {
 
 #[test]
 fn a_builder_gives_what_the_tuple_gives() {
-    let (id, amount, order) = ("order-7", 1999_u64, order());
+    let id = "order-7";
+    let amount = 1999_u64;
+    let order = order();
     let built = FingerprintBuilder::new().arg(id).arg(&amount).arg(&order);
     assert_eq!(built.finish().unwrap(), of(&(id, amount, order)));
     assert_eq!(FingerprintBuilder::default().finish().unwrap(), of(&()));

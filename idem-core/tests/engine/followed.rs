@@ -111,9 +111,11 @@ impl<'de> serde::Deserialize<'de> for Slow {
 async fn a_lease_is_renewed_while_the_result_is_encoded() {
     let lease = Duration::from_millis(500);
     let engine = Engine::builder(MemoryStore::new()).policy(POLICY.lease(lease)).build().expect("a valid policy");
-    let (begun, runs) = (Arc::new(Notify::new()), Arc::new(AtomicU32::new(0)));
+    let begun = Arc::new(Notify::new());
+    let runs = Arc::new(AtomicU32::new(0));
     let call = {
-        let (begun, runs) = (Arc::clone(&begun), Arc::clone(&runs));
+        let begun = Arc::clone(&begun);
+        let runs = Arc::clone(&runs);
         move |engine: Engine| async move {
             let body = async |_| {
                 runs.fetch_add(1, Ordering::SeqCst);

@@ -23,7 +23,8 @@ async fn only_an_inheriting_policy_keeps_the_durability_and_retention_of_the_eng
         (Policy::inherit(), [Err(ErrorKind::NotDurable), Ok(2), Ok(2)], Grade::Survives),
         (Policy::new(), [Ok(1), Ok(2), Ok(3)], Grade::Loses),
     ] {
-        let (engine, policy) = (Confirming::new(&[TIMES_OUT]).engine(ENGINE), start.on_crash(OnCrash::Refuse));
+        let engine = Confirming::new(&[TIMES_OUT]).engine(ENGINE);
+        let policy = start.on_crash(OnCrash::Refuse);
         for (value, expected) in (1..).zip(results) {
             assert_eq!(run(&engine, policy, value).await, expected);
             tokio::time::sleep(WEEK / 2).await;
@@ -70,7 +71,8 @@ async fn a_replacement_warns_once_about_the_settings_that_it_weakens_without_nam
         (Policy::inherit().retention(WEEK / 7), &[]),
         (ENGINE.on_crash(OnCrash::Refuse), &[]),
     ] {
-        let (engine, (traced, _guard)) = (Confirming::default().engine(ENGINE), Traced::begin());
+        let engine = Confirming::default().engine(ENGINE);
+        let (traced, _guard) = Traced::begin();
         assert_eq!([run(&engine, policy, 1).await, run(&engine, policy, 2).await], [Ok(1); 2]);
         let seen = traced.seen();
         let warned: Vec<_> = seen.events.iter().filter_map(|(_, fields)| fields.get("settings")).collect();

@@ -146,7 +146,8 @@ fn a_blocked_runtime_does_not_hold_up_another() {
     let runtime = || Builder::new_current_thread().enable_time().build().unwrap();
     for blocked_calls in [80, 1000] {
         let engine = Engine::builder(Server::new(100, 1)).store_timeout(3600 * SECOND).build().unwrap();
-        let ((blocked, is_blocked), (unblock, unblocked)) = (mpsc::channel(), mpsc::channel::<()>());
+        let (blocked, is_blocked) = mpsc::channel();
+        let (unblock, unblocked) = mpsc::channel::<()>();
         let shared = engine.clone();
         let worker = thread::spawn(move || {
             runtime().block_on(async {
@@ -176,7 +177,8 @@ fn large(engine: &Engine, key: usize, bytes: usize, end: Instant) -> JoinHandle<
 
 #[tokio::test(start_paused = true)]
 async fn small_calls_pass_large_results() {
-    let (engine, end) = (Cluster::new().engine(Policy::new()), Instant::now() + SECOND);
+    let engine = Cluster::new().engine(Policy::new());
+    let end = Instant::now() + SECOND;
     let calls = (0..250).map(|key| large(&engine, 3 * key, 16 << 10, end)).collect();
     sleep_until(end).await;
     for key in 1000..1020 {

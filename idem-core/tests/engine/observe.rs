@@ -198,7 +198,8 @@ async fn keys_and_tenants_make_no_series() {
     let engine = Engine::in_memory();
     let series = async |calls: u32| {
         for _ in 0..calls {
-            let (key, tenant) = (rand::random::<u64>(), rand::random::<u64>());
+            let key = rand::random::<u64>();
+            let tenant = rand::random::<u64>();
             let call = engine.operation(OPERATION).key(&key).scope(&tenant).fingerprint(&key);
             call.run(async |_| Ok::<_, Error>(())).await.expect("it runs");
         }
@@ -212,7 +213,8 @@ async fn keys_and_tenants_make_no_series() {
 async fn a_recorder_that_comes_later_gets_what_happens_from_then_on() {
     let engine = Watched::new().engine(POLICY);
     takes(&engine, 1, Duration::ZERO).await.expect("without any recorder");
-    let (first, second) = (DebuggingRecorder::new(), DebuggingRecorder::new());
+    let first = DebuggingRecorder::new();
+    let second = DebuggingRecorder::new();
     for recorder in [&first, &second, &first] {
         let _recording = metrics::set_default_local_recorder(recorder);
         takes(&engine, 1, Duration::ZERO).await.expect("a replay");

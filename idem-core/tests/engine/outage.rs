@@ -213,7 +213,8 @@ async fn that_an_outcome_is_unknown_is_recorded_where_a_renewal_was_on_its_way()
 #[tokio::test(start_paused = true)]
 async fn an_owner_whose_server_went_back_in_time_is_not_lost_to_another_call() {
     recording!(snapshotter);
-    let (store, replica) = (Fickle::default(), Fickle::default());
+    let store = Fickle::default();
+    let replica = Fickle::default();
     let engine = store.engine(POLICY);
     for engine in [&replica.engine(POLICY), &engine] {
         pay(engine).run(async |_| Err::<u32, _>(PayError::Timeout)).await.expect_err("its own");

@@ -74,7 +74,8 @@ async fn slow_replies_leave_slots_beside_calls_that_are_not_polled() {
 
 #[tokio::test(start_paused = true)]
 async fn bodies_that_end_together_all_store_their_results() {
-    let (server, end) = (Server::new(4, 2), Instant::now() + 4 * SECOND);
+    let server = Server::new(4, 2);
+    let end = Instant::now() + 4 * SECOND;
     let engine = server.engine(Policy::new());
     let call = |key: usize| {
         tokio::spawn(engine.operation("job").key(&key).run(async move |_| {
@@ -89,7 +90,8 @@ async fn bodies_that_end_together_all_store_their_results() {
 #[tokio::test(start_paused = true)]
 async fn results_and_renewals_pass_the_waiting_claims() {
     let engine = Server::new(1, 1).engine(Policy::new().lease(2 * SECOND));
-    let (began, early) = (Instant::now(), tokio::spawn(call(engine.clone(), usize::MAX, 3 * SECOND)));
+    let began = Instant::now();
+    let early = tokio::spawn(call(engine.clone(), usize::MAX, 3 * SECOND));
     sleep(SECOND).await;
     let calls = burst(&engine, 0..5000, Duration::ZERO);
     assert!(ran_once(&early.await.unwrap()));
@@ -99,7 +101,8 @@ async fn results_and_renewals_pass_the_waiting_claims() {
 
 #[tokio::test(start_paused = true)]
 async fn long_bodies_and_nested_calls_hold_no_slot() {
-    let (engine, began) = (Server::new(20, 1).engine(Policy::new()), Instant::now());
+    let engine = Server::new(20, 1).engine(Policy::new());
+    let began = Instant::now();
     let outer = |key: usize| {
         let inner = call(engine.clone(), key, 60 * SECOND);
         tokio::spawn(engine.operation("outer").key(&key).run(async move |_| Ok((*inner.await?).into())))
@@ -110,7 +113,8 @@ async fn long_bodies_and_nested_calls_hold_no_slot() {
 
 #[tokio::test(start_paused = true)]
 async fn calls_that_are_not_polled_do_not_block_others() {
-    let (engine, began) = (Server::new(100, 1).engine(Policy::new()), Instant::now());
+    let engine = Server::new(100, 1).engine(Policy::new());
+    let began = Instant::now();
     let mut calls = stream::iter(0..3000).map(|key| call(engine.clone(), key, Duration::ZERO)).buffer_unordered(3000);
     for key in 3000..3020 {
         assert!(ran_once(&calls.next().await.unwrap()));
@@ -137,7 +141,8 @@ async fn waiting_calls_keep_their_order_and_leave_no_trace_if_cancelled() {
 #[tokio::test(start_paused = true)]
 async fn a_burst_fails_in_about_one_timeout_if_the_store_is_silent() {
     for policy in [Policy::new(), FAILS_OPEN] {
-        let (server, began) = (Server::new(1, 1), Instant::now());
+        let server = Server::new(1, 1);
+        let began = Instant::now();
         server.0.is_silent.store(true, SeqCst);
         let results = results(burst(&server.engine(policy), 0..5000, Duration::ZERO)).await;
         assert!(results.iter().all(|result| match result {
@@ -175,7 +180,8 @@ async fn timeouts_during_a_backlog_of_tasks_are_an_outage_only_if_they_outlast_i
 
 #[tokio::test(start_paused = true)]
 async fn beyond_the_wait_limit_a_call_fails_and_does_not_run_unprotected() {
-    let (server, began) = (Server::new(1, 4), Instant::now());
+    let server = Server::new(1, 4);
+    let began = Instant::now();
     let results = results(burst(&server.engine(FAILS_OPEN), 0..5000, Duration::ZERO)).await;
     let (ran, shed): (Vec<_>, Vec<_>) = results.into_iter().partition(ran_once);
     assert!((3500..4000).contains(&ran.len()), "{}", ran.len());
@@ -189,7 +195,8 @@ async fn beyond_the_wait_limit_a_call_fails_and_does_not_run_unprotected() {
 async fn callers_with_deadlines_are_served_at_capacity_under_sustained_overload() {
     // The server completes 500 calls per second, and 1,000 arrive. The first ten seconds fill the queue.
     for deadline in [SECOND, 3 * SECOND] {
-        let (engine, mut calls) = (Server::new(1, 1).engine(Policy::new()), Vec::new());
+        let engine = Server::new(1, 1).engine(Policy::new());
+        let mut calls = Vec::new();
         for key in 0..20_000 {
             calls.push(tokio::spawn(timeout(deadline, call(engine.clone(), key, Duration::ZERO))));
             sleep(Duration::from_millis(1)).await;
@@ -201,7 +208,8 @@ async fn callers_with_deadlines_are_served_at_capacity_under_sustained_overload(
 
 #[tokio::test(start_paused = true)]
 async fn thousands_of_unknown_outcomes_survive_a_restart() {
-    let (server, end) = (Server::new(50, 1), Instant::now() + SECOND);
+    let server = Server::new(50, 1);
+    let end = Instant::now() + SECOND;
     let engine = server.engine(Policy::new());
     let pay = |key: usize| {
         let call = engine.operation("job").key(&key).errors(Errors::new().unknown(|_: &Option<Error>| true));
@@ -226,8 +234,8 @@ async fn thousands_of_unknown_outcomes_survive_a_restart() {
 async fn results_outlast_an_outage_that_is_longer_than_their_lease() {
     for is_silent in [false, true] {
         let server = Server::new(50, 1);
-        let (engine, fault) =
-            (server.engine(Policy::new()), if is_silent { &server.0.is_silent } else { &server.0.is_down });
+        let engine = server.engine(Policy::new());
+        let fault = if is_silent { &server.0.is_silent } else { &server.0.is_down };
         let calls = burst(&engine, 0..100, SECOND);
         sleep(SECOND / 2).await;
         fault.store(true, SeqCst);

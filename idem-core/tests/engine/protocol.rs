@@ -35,7 +35,8 @@ fn a_lease_is_over_exactly_at_the_floor() {
 fn nobody_is_told_to_wait_longer_than_a_lease_of_its_own() {
     let intent = Intent::of("edge");
     let mut holder = intent.claim();
-    (holder.lease, holder.ttl) = (10_000, 60_000);
+    holder.lease = 10_000;
+    holder.ttl = 60_000;
     let (record, life) = written(protocol::claim(None, &holder));
     let mut caller = intent.claim();
     for (lease, told) in [(150, 150), (9_000, 9_000), (30_000, 10_002)] {

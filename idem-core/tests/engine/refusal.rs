@@ -43,7 +43,8 @@ async fn all_run_once(engine: &Engine, keys: std::ops::Range<usize>) -> bool {
 async fn assert_callers_with_deadlines_are_served(engine: &Engine) {
     let unfinished = Arc::new(AtomicUsize::new(0));
     let calls = offer(375, 12, |key| {
-        let (unfinished, called) = (Arc::clone(&unfinished), Instant::now());
+        let unfinished = Arc::clone(&unfinished);
+        let called = Instant::now();
         let call = engine.operation("job").key(&key).run(async move |attempt| {
             assert!(attempt.is_protected());
             unfinished.fetch_add(1, SeqCst);
@@ -53,7 +54,8 @@ async fn assert_callers_with_deadlines_are_served(engine: &Engine) {
         });
         async move { (timeout(3 * SECOND, call).await, called.elapsed()) }
     });
-    let (mut served, mut refused_at_once) = (0, 0);
+    let mut served = 0;
+    let mut refused_at_once = 0;
     for (result, took) in results(calls.await).await.into_iter().skip(3000) {
         match result.expect("no caller has to give up") {
             Ok(()) => served += 1,
@@ -282,7 +284,8 @@ async fn a_shutdown_refuses_waiting_calls_but_not_the_steps_of_running_ones() {
     let server = Server::new(1, 2);
     let engine = server.engine(Policy::new().run_without_key());
     let outers = [Some(10_000), None].map(|key: Option<usize>| {
-        let (inner, first) = (engine.clone(), key.unwrap_or(20_000));
+        let inner = engine.clone();
+        let first = key.unwrap_or(20_000);
         tokio::spawn(engine.operation("outer").key(&key).run(async move |_| {
             sleep(SECOND * 9 / 10).await;
             let steps = (first..first + 100).map(|key| call(inner.clone(), key, Duration::ZERO));

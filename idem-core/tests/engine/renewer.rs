@@ -45,7 +45,8 @@ async fn a_claim_is_renewed_each_third_of_its_lease_and_no_more_after_its_end() 
 
 #[tokio::test(start_paused = true)]
 async fn a_claim_that_is_never_answered_fails_at_the_store_timeout() {
-    let (store, limit) = (Watched::new(), Duration::from_millis(700));
+    let store = Watched::new();
+    let limit = Duration::from_millis(700);
     let engine = Engine::builder(store.clone()).policy(POLICY).store_timeout(limit).build().unwrap();
     trouble(&store.0.claims, &[Trouble::Unheard; 10]);
     let began = Instant::now();

@@ -84,7 +84,8 @@ async fn status(engine: &Engine) -> (Status, Fence) {
 /// Lets the next call run, in one of the two ways that a person has.
 #[expect(deprecated, reason = "released methods keep their behavior")]
 async fn free(engine: &Engine, forget: bool) {
-    let (identity, (_, fence)) = (identity(), status(engine).await);
+    let identity = identity();
+    let (_, fence) = status(engine).await;
     let answer =
         if forget { engine.forget(&identity, fence).await } else { engine.resolve(&identity, fence).run_again().await };
     assert_eq!(answer.expect("an answer"), ResolveReply::Resolved);

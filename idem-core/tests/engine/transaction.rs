@@ -59,7 +59,8 @@ fn pay(engine: &Engine, cents: u32) -> Call {
 
 #[tokio::test]
 async fn a_result_is_known_once_its_transaction_has_committed() {
-    let (engine, db) = (Engine::in_memory(), Db::default());
+    let engine = Engine::in_memory();
+    let db = Db::default();
     let run = async |tx: &mut Tx<'_>, cents| {
         pay(&engine, cents).run_in(tx, async |_, _| Ok::<Outcome<u32>, Error>(cents.into())).await
     };
@@ -80,7 +81,8 @@ async fn a_result_is_known_once_its_transaction_has_committed() {
 
 #[tokio::test]
 async fn an_error_of_the_body_is_returned_and_leaves_nothing() {
-    let (engine, db) = (Engine::in_memory(), Db::default());
+    let engine = Engine::in_memory();
+    let db = Db::default();
     let mut tx = db.begin();
     let error = pay(&engine, 5).run_in(&mut tx, async |_, _| Err::<u32, _>(anyhow("declined"))).await;
     assert_eq!(error.expect_err("its own").to_string(), "declined");
@@ -93,7 +95,8 @@ fn anyhow(text: &str) -> Box<dyn std::error::Error + Send + Sync> {
 
 #[tokio::test]
 async fn a_transaction_that_cannot_commit_is_told_as_one_in_which_nothing_happened() {
-    let (engine, db) = (Engine::in_memory(), Db::default());
+    let engine = Engine::in_memory();
+    let db = Db::default();
     let swallowed = async |tx: &mut Tx<'_>, _| {
         tx.is_aborted = true;
         Ok::<u32, Error>(5)
@@ -105,7 +108,8 @@ async fn a_transaction_that_cannot_commit_is_told_as_one_in_which_nothing_happen
 
 #[tokio::test]
 async fn a_call_whose_result_another_transaction_has_committed_meanwhile_is_a_conflict() {
-    let (engine, db) = (Engine::in_memory(), Db::default());
+    let engine = Engine::in_memory();
+    let db = Db::default();
     let overtaken = async |_: &mut Tx<'_>, _| {
         let mut other = db.begin();
         pay(&engine, 5).run_in(&mut other, async |_, _| Ok::<u32, Error>(5)).await?;
@@ -118,7 +122,8 @@ async fn a_call_whose_result_another_transaction_has_committed_meanwhile_is_a_co
 
 #[tokio::test]
 async fn a_body_has_an_attempt_without_a_lease() {
-    let (engine, db) = (Engine::in_memory(), Db::default());
+    let engine = Engine::in_memory();
+    let db = Db::default();
     let body = async |_: &mut Tx<'_>, attempt: Attempt| {
         assert!(attempt.is_protected() && attempt.loss().is_none());
         assert!(attempt.remaining() > Duration::from_secs(365 * 86_400));
@@ -130,7 +135,8 @@ async fn a_body_has_an_attempt_without_a_lease() {
 
 #[tokio::test]
 async fn what_a_transaction_cannot_do_is_refused_before_the_body() {
-    let (engine, db) = (Engine::in_memory(), Db::default());
+    let engine = Engine::in_memory();
+    let db = Db::default();
     for policy in [
         Policy::new().max_attempts(3.try_into().expect("not zero")),
         Policy::new().durability(crate::support::confirming::LEVEL),
@@ -143,7 +149,8 @@ async fn what_a_transaction_cannot_do_is_refused_before_the_body() {
 
 #[tokio::test]
 async fn a_call_that_may_run_without_a_key_leaves_no_record() {
-    let (engine, db) = (Engine::in_memory(), Db::default());
+    let engine = Engine::in_memory();
+    let db = Db::default();
     let mut tx = db.begin();
     let call = engine.operation("payments.capture").policy(Policy::new().run_without_key()).key(&None::<&str>);
     let outcome: Result<Outcome<u32>, Error> = call.run_in(&mut tx, async |_, _| Ok(5.into())).await;
@@ -173,7 +180,8 @@ async fn a_custom_transaction_is_polled_only_under_the_operations_own_wait() {
         let call = engine.operation("payments.capture").policy(policy).key("order-1").map_err(|error| error.kind());
         call.run_in(&mut Scripted(replies.into_iter()), async |_, _| Ok(5)).await
     };
-    let (locked, unknown) = (ClaimReply::InFlight { left: LIMIT }, ClaimReply::Unknown { fence: Fence::new(1) });
+    let locked = ClaimReply::InFlight { left: LIMIT };
+    let unknown = ClaimReply::Unknown { fence: Fence::new(1) };
     assert_eq!(call(Policy::inherit(), vec![locked.clone()]).await, Err(ErrorKind::InFlight));
     assert_eq!(call(waits, vec![locked.clone(); 3]).await, Ok(5));
 

@@ -37,11 +37,13 @@ fn write_parts(out: &mut Canonical, media_type: &MediaType, body: &[u8], depth: 
     out.media_type(media_type, Some("boundary"));
     // Lenient parsers find parts in the preamble and the epilogue, so both are part of the fingerprint.
     out.atom(b'(', preamble.trim_ascii());
-    let (mut fields, mut is_form) = (Vec::new(), media_type.essence == "multipart/form-data");
+    let mut fields = Vec::new();
+    let mut is_form = media_type.essence == "multipart/form-data";
     while !rest.starts_with(b"--") {
         let padding = rest.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();
         let (start, part);
-        (start, (part, rest)) = (out.len(), split(&finder, rest[padding..].strip_prefix(b"\r\n")?)?);
+        start = out.len();
+        (part, rest) = split(&finder, rest[padding..].strip_prefix(b"\r\n")?)?;
         is_form &= write_part(out, part, depth);
         fields.push(start..out.len());
     }

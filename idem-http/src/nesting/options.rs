@@ -49,8 +49,8 @@ impl Config {
             (own, outer) => own.as_ref().or(outer.as_ref()).cloned(),
         };
         let Self { comparison, render, cancels, keeps_engine, .. } = outer.clone();
-        let (route, overlaps) =
-            (self.route.as_ref().or(outer.route.as_ref()).cloned(), self.overlaps || outer.overlaps);
+        let route = self.route.as_ref().or(outer.route.as_ref()).cloned();
+        let overlaps = self.overlaps || outer.overlaps;
         let mut combined = Self { storage, comparison, render, route, overlaps, cancels, keeps_engine, ..self.clone() };
         combined.replay_header = self.replay_header.as_ref().or(outer.replay_header.as_ref()).cloned();
         combined.locals.extend(outer.locals.iter().cloned());
@@ -67,7 +67,8 @@ impl Config {
     /// Warns of the options that can't take full effect because `outer` claims first. `is_twin` means that this layer has the
     /// name, scope and key of `outer`, in which case `outer` holds its claim while this layer runs.
     pub(super) fn warn_of_overrides(&self, outer: &Self, is_twin: bool, has_record: bool) {
-        let (own, first) = (self.policy, outer.policy);
+        let own = self.policy;
+        let first = outer.policy;
         let wait = |policy: Policy| match policy.get_on_conflict() {
             OnConflict::Wait(limit) => Some(limit),
             _ => None,

@@ -23,7 +23,8 @@ fn send(
     let runs = Rc::new(Cell::new(1));
     let failing = App::new().wrap_fn(move |_, _| ready(Err::<ServiceResponse, _>(fail(runs.replace(runs.get() + 1)))));
     actix_web::rt::System::new().block_on(async {
-        let (app, mut replies) = (init_service(failing.wrap(layer.for_actix())).await, Vec::new());
+        let app = init_service(failing.wrap(layer.for_actix())).await;
+        let mut replies = Vec::new();
         for body in bodies {
             let request = TestRequest::post().insert_header(("idempotency-key", KEY)).set_payload(body);
             replies.push(app.call(request.to_request()).await.map(|response| response.into_parts().1));
@@ -36,7 +37,8 @@ fn send(
 fn seen(replies: Vec<Result<HttpResponse, Error>>) -> Vec<String> {
     let describe = |reply: Result<HttpResponse, Error>| {
         let response = reply.unwrap_or_else(HttpResponse::from_error);
-        let (status, body) = (response.status().as_u16(), crate::direct::block_on(to_bytes(response.into_body())));
+        let status = response.status().as_u16();
+        let body = crate::direct::block_on(to_bytes(response.into_body()));
         let body = body.expect("a body");
         if body.starts_with(b"{") { status.to_string() } else { format!("{status} {}", body.escape_ascii()) }
     };

@@ -13,8 +13,10 @@ pub(crate) fn verbatim(layer: IdempotencyLayer) -> IdempotencyLayer {
 
 #[tokio::test]
 async fn keys_of_existing_clients_can_be_accepted() {
-    let (strict, lenient) = (counter().layer(shared()), counter().layer(verbatim(shared())));
-    let (long, longer) = ("k".repeat(300), "k".repeat(301));
+    let strict = counter().layer(shared());
+    let lenient = counter().layer(verbatim(shared()));
+    let long = "k".repeat(300);
+    let longer = "k".repeat(301);
     let keys: [&[u8]; 7] =
         [b"order,17", long.as_bytes(), longer.as_bytes(), b"1", b"\"open", "schlüssel".as_bytes(), b"\xff\xfe"];
     for (run, key) in (1..).zip(keys) {
@@ -30,7 +32,8 @@ async fn keys_of_existing_clients_can_be_accepted() {
 
 #[tokio::test]
 async fn adding_the_function_moves_no_record() {
-    let (layer, app) = (shared(), counter());
+    let layer = shared();
+    let app = counter();
     call(&app.clone().layer(layer.clone()), post("/"), "").await;
     assert!(call(&app.layer(verbatim(layer)), post("/"), "").await.is_replay());
 }
@@ -66,7 +69,8 @@ async fn the_function_sees_every_method_and_earlier_decisions() {
 
 #[tokio::test]
 async fn an_inner_layer_shares_the_record_only_under_the_same_key() {
-    let (outer, app) = (verbatim(shared().name("pay")), counter());
+    let outer = verbatim(shared().name("pay"));
+    let app = counter();
     call(&app.clone().layer(outer.clone()).layer(outer.clone()), post("/"), "").await;
     assert!(call(&app.layer(outer.clone()), post("/"), "").await.is_replay());
 

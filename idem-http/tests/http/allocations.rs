@@ -32,7 +32,8 @@ fn per_request(app: &Router) -> [(u64, u64); 2] {
 fn a_named_layer_stays_within_its_allocation_budget() {
     let bare = Router::new().route("/charges", axum::routing::post(async |body: String| body));
     let layer = IdempotencyLayer::new(&Engine::in_memory(), |_| Some("acme")).name("charge");
-    let (without, with) = (per_request(&bare), per_request(&bare.route_layer(layer)));
+    let without = per_request(&bare);
+    let with = per_request(&bare.route_layer(layer));
     let added = [0, 1].map(|at| (with[at].0 - without[at].0, with[at].1 - without[at].1));
     println!("(allocations, bytes) for a first request and a replay: {added:?}");
     assert!(added[0].0 <= 44 && added[1].0 <= 23, "{added:?}");

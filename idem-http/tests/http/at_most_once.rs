@@ -61,7 +61,8 @@ async fn the_verdict_of_a_handler_prevails() {
 
 #[tokio::test]
 async fn the_error_of_a_nested_call_blocks_the_key_unless_it_is_a_conflict_or_the_handler_rejects_it() {
-    let (layer, problem) = (|| shared().policy(ONCE), |kind: ErrorKind| Problem::from(kind));
+    let layer = || shared().policy(ONCE);
+    let problem = |kind: ErrorKind| Problem::from(kind);
     assert_eq!(after(layer(), move || problem(ErrorKind::NotDurable).into_response(), "a").await, 409);
     assert_eq!(after(shared(), move || problem(ErrorKind::NotDurable).into_response(), "a").await, 200);
     assert_eq!(after(layer(), move || problem(ErrorKind::InFlight).into_response(), "a").await, 200);
@@ -115,7 +116,8 @@ async fn a_key_is_required_unless_the_policy_runs_without_one() {
 
 /// Lets four requests hang behind a concurrency limit of four, and returns whether a new one is served five minutes later.
 async fn recovers_from_hung_handlers(policy: Policy, deadline: Duration) -> bool {
-    let (permits, hangs) = (Arc::new(Semaphore::new(4)), Arc::new(AtomicBool::new(true)));
+    let permits = Arc::new(Semaphore::new(4));
+    let hangs = Arc::new(AtomicBool::new(true));
     let is_hanging = Arc::clone(&hangs);
     let handler = async move || {
         let _permit = permits.acquire().await;
@@ -137,7 +139,8 @@ async fn recovers_from_hung_handlers(policy: Policy, deadline: Duration) -> bool
 
 #[tokio::test(start_paused = true)]
 async fn a_deadline_inside_the_layer_or_a_cancelling_policy_ends_hung_handlers() {
-    let (never, limited) = (7 * 86_400 * SECOND, ONCE.max_run(60 * SECOND));
+    let never = 7 * 86_400 * SECOND;
+    let limited = ONCE.max_run(60 * SECOND);
     assert!(recovers_from_hung_handlers(ONCE, 60 * SECOND).await);
     assert!(recovers_from_hung_handlers(limited.cancel_on(Loss::Expired), never).await);
     assert!(!recovers_from_hung_handlers(limited, never).await);

@@ -131,7 +131,8 @@ async fn a_response_of_the_middleware_does_not_change_the_downstream_key() {
 /// 37d4830 kept the record of a clone where the outer layer alone keeps it.
 #[tokio::test]
 async fn a_failed_request_of_37d4830_keeps_its_downstream_key() {
-    let (handler, outer) = (flaky(2), shared().name("pay"));
+    let handler = flaky(2);
+    let outer = shared().name("pay");
     let failed = call(&handler.clone().layer(outer.clone()), post("/"), "").await;
     let rewrite = async |request: Request| request.map(|_| axum::body::Body::from("rewritten"));
     let app = handler.layer(outer.clone().verdict(Into::into)).layer(map_request(rewrite));

@@ -54,7 +54,9 @@ async fn assert_all(expected: bool, pairs: Vec<Pair>) {
 
 #[tokio::test]
 async fn different_requests_never_match() {
-    let (a1, a2, b) = (&field("a", "100"), &field("a", "200"), &field("b", "x"));
+    let a1 = &field("a", "100");
+    let a2 = &field("a", "200");
+    let b = &field("b", "x");
     let pairs = vec![
         bodies(JSON, [r#"{"wei":20000000000000000001}"#, r#"{"wei":20000000000000000999}"#]),
         bodies(JSON, ["0.10000000000000000001", "0.10000000000000000002"]),
@@ -101,7 +103,9 @@ async fn different_requests_never_match() {
 
 #[tokio::test]
 async fn spelling_does_not_matter() {
-    let (a, b, long) = (&field("a", "1 --1"), &field("b", "2"), "x".repeat(100_000));
+    let a = &field("a", "1 --1");
+    let b = &field("b", "2");
+    let long = "x".repeat(100_000);
     let nested =
         |inner| format!("content-type: multipart/mixed; boundary={inner}\r\n\r\n{}", multipart("mixed", inner, &[b]).1);
     let pairs = vec![
@@ -214,7 +218,8 @@ async fn fingerprints_of_options_and_unusual_requests_are_frozen() {
         (layer(), (post("/%zz?%=%f").header("content-type", "a/b; c"), String::new())),
         (layer(), multipart("mixed", "p", &["x: \x0b\r\n\r\n", "x : 1\r\n\r\n", "\r\n", "", &field("é", "")])),
     ];
-    let (name, mut found) = (format!("idem:{{http::{KEY}}}"), Vec::new());
+    let name = format!("idem:{{http::{KEY}}}");
+    let mut found = Vec::new();
     for (layer, (request, body)) in cases {
         call(&counter().layer(layer), request, body).await;
         found.push(server.command(&["GETDEL", &name]).expect("a reply").text().expect("a record")[18..40].to_owned());
@@ -259,7 +264,8 @@ fn expensive(size: usize) -> [(&'static str, String); 10] {
 fn memory_grows_linearly_up_to_the_limit() {
     for size in [125_000, 2_000_000] {
         for (index, (content_type, body)) in expensive(size).into_iter().enumerate() {
-            let (app, started) = (counter().layer(shared()), Instant::now());
+            let app = counter().layer(shared());
+            let started = Instant::now();
             let used =
                 allocation_counter::measure(|| assert_eq!(block_on(call(&app, typed(content_type), body)).status, 200));
             println!("{index} {content_type}, {size} bytes: {:?}, peak {}", started.elapsed(), used.bytes_max);

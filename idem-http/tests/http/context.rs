@@ -107,7 +107,8 @@ async fn a_panic_in_the_original_task_remains_a_crash() {
 #[tokio::test(start_paused = true)]
 async fn a_timeout_between_layers_treats_task_locals_alike() {
     for is_named in [false, true] {
-        let ((app, charges), outer) = (charging(|| TENANT.get()), shared());
+        let (app, charges) = charging(|| TENANT.get());
+        let outer = shared();
         let inner = outer.clone().verdict(Into::into);
         let inner = if is_named { inner.task_local(&TENANT) } else { inner };
         let app = app.layer(inner).layer(from_fn(as_tenant)).layer(limit(408)).layer(outer);

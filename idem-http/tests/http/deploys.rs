@@ -47,7 +47,8 @@ async fn an_inner_layer_with_its_own_settings_keeps_its_record_where_3193f33_doe
         (vec![per("user", &engine), outer.clone().policy(WEEK)], &["acme", "acme", "ann"]),
     ];
     for (at, (inner, scopes)) in stacks.into_iter().enumerate() {
-        let (handler, name) = (counter(), at.to_string());
+        let handler = counter();
+        let name = at.to_string();
         let stack = inner.into_iter().fold(handler.clone(), |stack, layer| stack.layer(layer.name(name.clone())));
         assert_eq!(ask(&stack.layer(outer.clone().name(name.clone()))).await.text(), "1");
         assert_eq!(ask(&handler.layer(released(&engine, scopes).name(name))).await.text(), "1", "stack {at}");
@@ -121,7 +122,8 @@ async fn an_inner_layer_refuses_to_run_after_a_crash() {
 #[tokio::test]
 async fn middleware_between_the_layers_shapes_each_response_once() {
     for is_old in [false, true] {
-        let (engine, handler) = (Engine::in_memory(), counter());
+        let engine = Engine::in_memory();
+        let handler = counter();
         if is_old {
             call(&handler.clone().layer(released(&engine, &["acme", "acme"])), post("/"), "rewritten").await;
         }

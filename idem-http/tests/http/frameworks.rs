@@ -59,7 +59,8 @@ async fn settled(service: &Service, action: &str) -> Answer {
 async fn a_response_is_replayed_to_the_same_client_and_request() {
     on_each(plain, async |service, _| {
         let echo = |body| service.post("/shop/echo", "k").header("content-type", "application/json").body(body);
-        let (first, replay) = (send(echo(r#"{"a":1,"b":2}"#)).await, send(echo(r#"{"b":2, "a":1}"#)).await);
+        let first = send(echo(r#"{"a":1,"b":2}"#)).await;
+        let replay = send(echo(r#"{"b":2, "a":1}"#)).await;
         assert_eq!((first.status, first.is_replay(), first.header("set-cookie")), (201, false, Some("session=secret")));
         assert_eq!((replay.status, replay.is_replay(), replay.header("set-cookie")), (201, true, None));
         assert_eq!(
@@ -82,7 +83,8 @@ async fn the_frameworks_share_their_records() {
     let services = [apps::axum(layers()).await, apps::actix(layers())];
     for (key, first, second) in [("a", 0, 1), ("b", 1, 0)] {
         let request = |at: usize| services[at].post("/shop/echo?x=%7e", key).json(&json!({"cents": 5}));
-        let (original, replay) = (send(request(first)).await, send(request(second)).await);
+        let original = send(request(first)).await;
+        let replay = send(request(second)).await;
         assert_eq!((replay.is_replay(), replay.body), (true, original.body));
     }
 }

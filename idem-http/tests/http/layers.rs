@@ -58,7 +58,8 @@ async fn a_nested_route_has_one_name_wherever_the_layer_is() {
     let engine = Engine::in_memory();
     let inside = Router::new().nest("/v1/{region}", routes().route_layer(layer(&engine)));
     let outside = Router::new().nest("/v1/{zone}", routes()).route_layer(layer(&engine));
-    let (inside, outside) = (serve(inside).await, serve(outside).await);
+    let inside = serve(inside).await;
+    let outside = serve(outside).await;
     let ask = |service: &crate::support::Service| send(service.post("/v1/eu/orders/7/capture", "k"));
     assert!(!ask(&inside).await.is_replay());
     assert!(ask(&outside).await.is_replay());

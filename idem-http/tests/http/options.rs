@@ -85,7 +85,8 @@ async fn errors_can_have_the_format_of_the_service() {
 
 #[tokio::test]
 async fn headers_can_be_omitted() {
-    let (app, layer) = (app(|_| ([("x-request-id", "1"), ("location", "/1")], "text")), shared());
+    let app = app(|_| ([("x-request-id", "1"), ("location", "/1")], "text"));
+    let layer = shared();
     let omitting = app.clone().layer(layer.clone().omit_headers(|name| name != header::LOCATION));
     assert_eq!(call(&omitting, post("/"), "").await.header("x-request-id"), Some("1"));
     let replay = call(&app.layer(layer), post("/"), "").await;
@@ -132,7 +133,8 @@ async fn a_disconnect_keeps_the_engine_but_no_other_task_local() {
         Ok::<_, Problem>(format!("{before} {} {is_replayed}", USER.try_with(|()| ()).is_ok()))
     };
     for (layer, expected) in [(shared(), "true false false"), (shared().keep_current_engine(), "true false true")] {
-        let (app, current) = (Router::new().fallback(handler).layer(layer), Engine::in_memory());
+        let app = Router::new().fallback(handler).layer(layer);
+        let current = Engine::in_memory();
         with_engine(current.clone(), ship(7)).await.expect("shipped");
         timeout(SECOND, with_engine(current, USER.scope((), call(&app, post("/"), "")))).await.expect_err("too slow");
         sleep(LONG).await;

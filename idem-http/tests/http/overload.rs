@@ -115,7 +115,8 @@ async fn one_disconnect_during_a_burst_costs_no_request() {
 
 #[tokio::test(start_paused = true)]
 async fn callers_that_never_wait_for_a_detached_function_are_not_giving_up() {
-    let (engine, runs) = (Engine::new(Slow::default()), Arc::<AtomicUsize>::default());
+    let engine = Engine::new(Slow::default());
+    let runs = Arc::<AtomicUsize>::default();
     for order in 0..500 {
         assert!(detached(engine.clone(), Arc::clone(&runs), order).now_or_never().is_none());
         sleep(SECOND / 500).await;

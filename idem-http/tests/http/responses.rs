@@ -20,7 +20,8 @@ use crate::support::{Shop, layer, on_both, protected, routes, send, serve};
 async fn a_repeat_gets_the_first_response_without_its_secrets() {
     on_both(async |engine| {
         let service = protected(&engine).await;
-        let (first, again) = (service.charge("k", 5).await, service.charge(r#""k""#, 5).await);
+        let first = service.charge("k", 5).await;
+        let again = service.charge(r#""k""#, 5).await;
         assert_eq!((first.status, first.is_replay(), again.status, again.is_replay()), (201, false, 201, true));
         for name in ["location", "content-type", "content-length"] {
             assert!(first.header(name).is_some() && first.header(name) == again.header(name), "{name}");
@@ -39,7 +40,8 @@ async fn the_status_says_what_a_repeat_gets() {
             [(200, "1", 422), (302, "1", 422), (404, "2", 404), (409, "2", 422), (500, "2", 422)]
         {
             let before = service.runs();
-            let (path, key) = (format!("/status/{status}"), status.to_string());
+            let path = format!("/status/{status}");
+            let key = status.to_string();
             let ask = |text: &'static str| send(service.post(&path, &key).body(text));
             ask("a").await;
             let again = ask("a").await.text().parse::<usize>().expect("a number") - before;

@@ -63,8 +63,10 @@ async fn assert_runs_once(path: &str, versions: [&Router; 2]) {
 
 #[tokio::test]
 async fn nested_routers_of_axum_07_share_no_response() {
-    let (versions, layer) = (Versions::default(), shared());
-    let (old, new) = (versions.axum07(routed(&layer)), versions.axum08(layer));
+    let versions = Versions::default();
+    let layer = shared();
+    let old = versions.axum07(routed(&layer));
+    let new = versions.axum08(layer);
     for app in [&old, &old, &new] {
         for (path, run) in [("/charges", "1"), ("/refunds", "2")] {
             assert_eq!(call(app, post(path), "").await.text(), run);
@@ -76,7 +78,8 @@ async fn nested_routers_of_axum_07_share_no_response() {
 #[tokio::test]
 async fn records_written_without_a_route_replay_after_upgrading_axum() {
     for path in PATHS {
-        let (unnamed, named) = (shared(), shared().name("api"));
+        let unnamed = shared();
+        let named = shared().name("api");
         for (old, new) in [(unnamed.clone(), unnamed), (named.clone(), routed(&named))] {
             let versions = Versions::default();
             assert_runs_once(path, [&versions.axum07(old), &versions.axum08(new)]).await;
@@ -88,7 +91,8 @@ async fn records_written_without_a_route_replay_after_upgrading_axum() {
 async fn each_step_from_axum_07_to_08_can_be_rolled_out_and_back() {
     for path in PATHS {
         for (from, to) in [(0, 1), (1, 0), (1, 2), (2, 1), (2, 3), (3, 2)] {
-            let (versions, layer) = (Versions::default(), shared());
+            let versions = Versions::default();
+            let layer = shared();
             let steps = [
                 versions.axum07(layer.clone()),
                 versions.axum07(routed(&layer).overlap()),
@@ -121,7 +125,8 @@ async fn concurrent_duplicates_run_once_whichever_name_gets_new_keys() {
 async fn a_layer_that_sees_a_route_finds_the_records_of_every_mounting() {
     for path in PATHS {
         for (from, to) in (0..6).flat_map(|from| (0..4).map(move |to| (from, to))) {
-            let (versions, layer) = (Versions::default(), shared());
+            let versions = Versions::default();
+            let layer = shared();
             let nested = Router::new().nest("/charges", versions.routes());
             let mountings = [
                 versions.axum08(layer.clone()),

@@ -90,7 +90,8 @@ async fn an_unnamed_layer_logs_its_advice_once() {
 
 #[tokio::test]
 async fn the_name_in_the_advice_keeps_the_records() {
-    let (layer, handler) = (shared(), axum::routing::post(async || uuid::Uuid::new_v4().to_string()));
+    let layer = shared();
+    let handler = axum::routing::post(async || uuid::Uuid::new_v4().to_string());
     for (layer, is_replay) in [(layer.clone(), false), (layer.name("POST/orders/*"), true)] {
         let app = axum::Router::new().route("/orders/{id}", handler.clone().layer(layer));
         assert_eq!(call(&app, post("/orders/7"), "").await.is_replay(), is_replay);
@@ -115,7 +116,8 @@ async fn a_missing_route_and_an_overridden_option_are_logged_once() {
     let outer = shared();
     let inner = outer.clone().policy(Policy::inherit().on_outage(OnOutage::RunUnprotected));
     let failing = app(|_| http::StatusCode::BAD_GATEWAY);
-    let (nested, named) = (failing.clone().layer(inner).layer(outer), failing.layer(shared().name("api")));
+    let nested = failing.clone().layer(inner).layer(outer);
+    let named = failing.layer(shared().name("api"));
     let logged = logged(async {
         for app in [&nested, &nested, &named] {
             assert_eq!(call(app, post("/"), "").await.status, 502);
@@ -161,7 +163,8 @@ async fn issue(engine: &Engine, request: &str) -> Result<String, idem::Error> {
 
 #[tokio::test]
 async fn a_discarded_result_is_deduplicated_without_an_alert() {
-    let (server, recorder) = (redis(), DebuggingRecorder::new());
+    let server = redis();
+    let recorder = DebuggingRecorder::new();
     let _recording = metrics::set_default_local_recorder(&recorder);
     let engine = engine(&server, Policy::new());
     assert_eq!(issue(&engine, "k").await.unwrap(), "mark-token");

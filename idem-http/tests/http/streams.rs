@@ -33,7 +33,8 @@ const NDJSON: (&str, &str) = ("content-type", "application/x-ndjson");
 #[tokio::test(start_paused = true)]
 async fn a_stream_of_any_type_is_not_delayed() {
     for content_type in [NDJSON.1, "Text/Event-Stream", "text/plain", "application/grpc"] {
-        let (app, started) = (digits(("content-type", content_type), 3).layer(shared()), Instant::now());
+        let app = digits(("content-type", content_type), 3).layer(shared());
+        let started = Instant::now();
         let mut body = start(&app, post("/"), "").await.into_body();
         for seconds in 0..=3 {
             assert_eq!(started.elapsed().as_secs(), seconds, "{content_type}");

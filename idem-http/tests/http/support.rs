@@ -169,7 +169,8 @@ pub(crate) struct Answer {
 
 pub(crate) async fn send(request: RequestBuilder) -> Answer {
     let response = request.send().await.expect("a response");
-    let (status, headers) = (response.status().as_u16(), response.headers().clone());
+    let status = response.status().as_u16();
+    let headers = response.headers().clone();
     Answer { status, headers, body: response.bytes().await.expect("a body") }
 }
 

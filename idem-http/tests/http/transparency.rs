@@ -102,7 +102,8 @@ async fn trailers_are_sent_and_replayed() {
 
 #[tokio::test]
 async fn a_body_limit_gives_413_in_either_order() {
-    let (echo, limit) = (Router::new().fallback(async |body: Bytes| body), RequestBodyLimitLayer::new(4));
+    let echo = Router::new().fallback(async |body: Bytes| body);
+    let limit = RequestBodyLimitLayer::new(4);
     for app in [echo.clone().layer(shared()).layer(limit), echo.layer(limit).layer(shared())] {
         for request in [Request::post("/"), Request::put("/"), post("/")] {
             let case = format!("{request:?}");

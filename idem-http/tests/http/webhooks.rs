@@ -57,7 +57,8 @@ async fn each_endpoint_handles_a_message_once() {
 
 #[tokio::test(start_paused = true)]
 async fn only_an_explicit_retention_shortens_the_preset() {
-    let (refusing, week) = (Policy::new().on_crash(OnCrash::Refuse), Policy::inherit().retention(7 * DAY));
+    let refusing = Policy::new().on_crash(OnCrash::Refuse);
+    let week = Policy::inherit().retention(7 * DAY);
     let lasting = Engine::builder(MemoryStore::new()).policy(Policy::new().retention(90 * DAY)).build().unwrap();
     for (layer, days) in [
         (shared().webhook(), 30),

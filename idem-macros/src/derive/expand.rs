@@ -108,7 +108,8 @@ fn rest(krate: &Path, shape: &Shape) -> TokenStream {
     });
     let fields = shape.rest.as_ref().map(|fields| {
         let fields = fields.iter().map(|field| {
-            let (name, local) = (field.name(), &field.local);
+            let name = field.name();
+            let local = &field.local;
             quote_spanned!(here=> .field(#name, #local))
         });
         quote_spanned!(here=> .fields(|rest| rest #(#fields)*))

@@ -43,7 +43,8 @@ impl SqlxPool for PgPool {
 
     fn address(&self) -> String {
         let options = self.connect_options();
-        let (host, port) = (options.get_host(), options.get_port());
+        let host = options.get_host();
+        let port = options.get_port();
         match options.get_socket() {
             Some(directory) => format!("{}:{port}", directory.display()),
             None if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),

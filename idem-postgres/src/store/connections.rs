@@ -79,7 +79,8 @@ impl Connections {
 
     /// Runs a statement, retrying only where it certainly had no effect.
     pub(super) async fn send(&self, statement: &Statement) -> Reply {
-        let (began, mut reconnects) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut reconnects = 0;
         loop {
             let reply = self.send_once(statement.clone()).await;
             match reply.as_ref().err().and_then(sqlstate) {

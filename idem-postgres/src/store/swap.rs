@@ -119,7 +119,8 @@ impl Swapper {
                 }
                 rows => Fields::first(rows?),
             };
-            let (is_written, is_free) = (fields.flag()?, fields.flag()?);
+            let is_written = fields.flag()?;
+            let is_free = fields.flag()?;
             if is_written {
                 return Ok(reply);
             }

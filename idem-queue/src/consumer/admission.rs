@@ -127,7 +127,8 @@ impl<R> Admission<R> {
         if must_wait {
             return Step::Wait;
         }
-        (self.alone_until, self.waiting_since) = (is_suspect.then(|| Instant::now() + patience(crashes)), None);
+        self.alone_until = is_suspect.then(|| Instant::now() + patience(crashes));
+        self.waiting_since = None;
         self.held.pop_front().map_or(Step::Wait, Step::Start)
     }
 }

@@ -93,7 +93,8 @@ impl<S: Source, E> Processor<'_, S, E> {
     where
         E: HandlerError<M>,
     {
-        let (message, mut history) = (&delivery.message, delivery.history);
+        let message = &delivery.message;
+        let mut history = delivery.history;
         let decided = match work {
             Work::Settle(disposition) => Ok(disposition),
             Work::Judge(verdict) => Err(verdict),

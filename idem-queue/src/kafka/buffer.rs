@@ -98,7 +98,8 @@ mod tests {
 
     /// Pushes records of 1 MiB until there is no room, and returns their number.
     fn fill(buffer: &mut Buffer, other: &Buffer) -> usize {
-        let (record, before) = (Record::from_message(&Message::new(vec![0; 1 << 20])), buffer.records.len());
+        let record = Record::from_message(&Message::new(vec![0; 1 << 20]));
+        let before = buffer.records.len();
         while Buffer::have_room([&*buffer, other].into_iter()) {
             buffer.push(0, record.clone());
             assert_eq!(buffer.regulate(false), None);
@@ -119,7 +120,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stuck_partition_is_paused_and_leaves_the_reserve_to_the_others() {
-        let (mut stuck, mut other) = (Buffer::default(), Buffer::default());
+        let mut stuck = Buffer::default();
+        let mut other = Buffer::default();
         fill(&mut stuck, &other);
         advance(STUCK_AFTER).await;
         assert_eq!(stuck.regulate(false), Some(true));
@@ -129,7 +131,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_partition_is_resumed_before_it_runs_out_of_work() {
-        let (mut buffer, mut changes) = (Buffer::default(), Vec::new());
+        let mut buffer = Buffer::default();
+        let mut changes = Vec::new();
         fill(&mut buffer, &Buffer::default());
         while buffer.front().is_some() {
             advance(Duration::from_millis(200)).await;

@@ -99,7 +99,8 @@ impl<C: ClientContext + 'static> Inspector<C> {
     fn request<T>(&self, request: impl Fn(Duration) -> KafkaResult<T>) -> KafkaResult<T> {
         let start = Instant::now();
         loop {
-            let (attempted_at, left) = (Instant::now(), self.timeout.saturating_sub(start.elapsed()));
+            let attempted_at = Instant::now();
+            let left = self.timeout.saturating_sub(start.elapsed());
             let result = request(start.elapsed().min(left).max(RETRY_INTERVAL));
             if result.as_ref().err().is_none_or(is_refusal) || start.elapsed() >= self.timeout {
                 return result;
@@ -146,7 +147,10 @@ pub(super) async fn check_dead_topic<C: ClientContext + 'static>(
 ) {
     let Route { topic: queue, dead_topic: topic, .. } = &route;
     loop {
-        let (config, context, name, runtime) = (config.clone(), Arc::clone(&context), topic.clone(), Handle::current());
+        let config = config.clone();
+        let context = Arc::clone(&context);
+        let name = topic.clone();
+        let runtime = Handle::current();
         let open = open.clone();
         let check = detach(move || {
             // `open` is declared first, so that it is dropped after the clients.

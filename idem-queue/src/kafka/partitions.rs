@@ -164,7 +164,9 @@ impl Partitions {
         let (id, partition) = ready.min_by_key(|(_, partition)| partition.ticket)?;
         let (offset, record) = partition.buffer.front()?.clone();
         self.last_ticket += 1;
-        (partition.ticket, partition.is_busy, partition.retry_at) = (self.last_ticket, true, None);
+        partition.ticket = self.last_ticket;
+        partition.is_busy = true;
+        partition.retry_at = None;
         let opens_assignment = partition.watch_until.is_none();
         // A record stays watched through its retries.
         let is_watched = partition.handover.is_some() || partition.watch_until.is_none_or(|until| now < until);
@@ -179,7 +181,8 @@ impl Partitions {
         let offset = delivery.receipt.offset;
         partition.watch_until.get_or_insert(Instant::now() + found.map_or(Duration::ZERO, |_| WATCH_PERIOD));
         if let Some(found) = found.filter(|found| found.offset == offset) {
-            (delivery.crashes, delivery.history) = (found.crashes, found.history);
+            delivery.crashes = found.crashes;
+            delivery.history = found.history;
         }
         partition.handover = Some(Checkpoint { offset, crashes: delivery.crashes, history: delivery.history });
     }
@@ -199,13 +202,16 @@ impl Partitions {
         let Some(partition) = self.current(receipt) else { return false };
         partition.buffer.pop();
         partition.blockage = None;
-        (partition.is_busy, partition.history, partition.handover) = (false, History::default(), None);
+        partition.is_busy = false;
+        partition.history = History::default();
+        partition.handover = None;
         true
     }
 
     pub(super) fn retry(&mut self, delivery: &Delivery<Receipt>, delay: Duration, queue: &str) {
         if let Some(partition) = self.current(&delivery.receipt) {
-            (partition.is_busy, partition.history) = (false, delivery.history);
+            partition.is_busy = false;
+            partition.history = delivery.history;
             partition.retry_at = Some(Instant::now() + delay);
             let Receipt { partition: id, offset, .. } = &delivery.receipt;
             partition.blockage.get_or_insert_with(|| Blockage::new(queue)).warn(queue, &id.topic, id.index, *offset);

@@ -50,9 +50,11 @@ impl<C: ClientContext + 'static> Poller<C> {
         config: &ClientConfig,
         check: impl FnOnce(Open) -> F,
     ) -> Self {
-        let (uses_oauth, checks_topics) = (settings::uses_oauth(config), settings::uses_consumer_protocol(config));
+        let uses_oauth = settings::uses_oauth(config);
+        let checks_topics = settings::uses_consumer_protocol(config);
         let (stop, mut open) = watch::channel(());
-        let (check, client) = (check(open.clone()), Arc::new(Client::new(consumer, open.clone())));
+        let check = check(open.clone());
+        let client = Arc::new(Client::new(consumer, open.clone()));
         let weak = Arc::downgrade(&client);
         let task = tokio::spawn(async move {
             tokio::select! {
@@ -88,8 +90,10 @@ async fn poll<C: ClientContext + 'static>(client: &Client<C>, topic: &str, uses_
             && !may_be_outage
             && shared.lock().joined_at.is_none_or(|at| at.elapsed() < STARTUP_PERIOD)
     };
-    let (mut has_received, mut warned_at) = (false, HashMap::new());
-    let (mut regulation, mut positions) = (interval(REGULATE_INTERVAL), interval(POSITION_INTERVAL));
+    let mut has_received = false;
+    let mut warned_at = HashMap::new();
+    let mut regulation = interval(REGULATE_INTERVAL);
+    let mut positions = interval(POSITION_INTERVAL);
     loop {
         coop::consume_budget().await;
         let changes = shared.lock().regulate();
@@ -143,7 +147,8 @@ fn store_idle_positions<C: ClientContext + 'static>(client: &Client<C>) {
 async fn check_topics<C: ClientContext + 'static>(client: &Arc<Client<C>>, route: &Route) -> Infallible {
     loop {
         for topic in route.subscription() {
-            let (requester, name) = (Arc::clone(client), topic.to_owned());
+            let requester = Arc::clone(client);
+            let name = topic.to_owned();
             let request = detach(move || requester.fetch_metadata(Some(&name), TOPIC_CHECK_TIMEOUT));
             let Ok(Ok(metadata)) = request.await else { continue };
             client.context().shared.lock().joined_at.get_or_insert_with(Instant::now);

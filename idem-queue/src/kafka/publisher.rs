@@ -79,7 +79,9 @@ impl<C: ClientContext + 'static> KafkaPublisher<C> {
 
     pub(super) async fn send(&self, topic: &str, records: &[Record]) -> Result<(), QueueError> {
         check_topic(topic)?;
-        let (producer, mut reports, mut keys) = (self.producer()?, Vec::new(), HashSet::new());
+        let producer = self.producer()?;
+        let mut reports = Vec::new();
+        let mut keys = HashSet::new();
         for record in records {
             // Wait for the previous record with this key, because even an idempotent producer goes on to write the
             // records that follow a rejected one.

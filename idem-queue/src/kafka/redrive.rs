@@ -77,8 +77,11 @@ impl<C: ClientContext + 'static> Kafka<C> {
 
     async fn copy_back(&self, selection: Selection, writes_markers: bool) -> Result<RedriveReport, QueueError> {
         self.route.check()?;
-        let (mut config, context, route) = (self.config.clone(), Arc::clone(&self.context), self.route.clone());
-        let (runtime, (caller, _waiting)) = (Handle::current(), oneshot::channel());
+        let mut config = self.config.clone();
+        let context = Arc::clone(&self.context);
+        let route = self.route.clone();
+        let runtime = Handle::current();
+        let (caller, _waiting) = oneshot::channel();
         let finished = detach(move || {
             let inspector = Inspector::new(&config, &context, Some(&route.redrive_group()));
             let inspector = inspector.map_err(|error| QueueError::client(error).about("topic", &route.dead_topic))?;
@@ -167,7 +170,9 @@ impl<C: ClientContext + 'static> Run<C> {
         let Some(span) = backlog.span() else { return Ok(()) };
         // The first batch has a single record. If the user lacks the permission to record progress, the redrive fails after
         // that batch, so the next redrive duplicates only one record.
-        let (mut batch, mut bytes, mut limit) = (Vec::new(), 0, 1);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        let mut limit = 1;
         let scanned = self.scan(backlog.partition, Offset::Offset(span.start), span.end, |dead| {
             if let Some(waiting) = backlog.waiting.get(&dead.offset())
                 && selection.take(waiting.letter)
@@ -182,7 +187,8 @@ impl<C: ClientContext + 'static> Run<C> {
                 batch.push(Copy { offset: dead.offset(), topic, record });
             }
             if batch.len() >= limit || bytes >= BATCH_BYTES {
-                (bytes, limit) = (0, BATCH_RECORDS);
+                bytes = 0;
+                limit = BATCH_RECORDS;
                 self.write(&std::mem::take(&mut batch), backlog)?;
             }
             Ok(if selection.is_finished() { ControlFlow::Break(()) } else { self.progress(selection) })
@@ -192,7 +198,8 @@ impl<C: ClientContext + 'static> Run<C> {
 
     /// Writes a batch, and then records the copies that were confirmed, even if others failed.
     fn write(&self, mut batch: &[Copy], backlog: &mut Backlog) -> Result<(), QueueError> {
-        let (mut confirmed, mut result) = (Vec::new(), Ok(()));
+        let mut confirmed = Vec::new();
+        let mut result = Ok(());
         while !batch.is_empty() && result.is_ok() {
             // A copy is sent only after the previous one with its key has been confirmed.
             let mut keys = HashSet::new();

@@ -110,7 +110,8 @@ impl Plan {
         let queue = &mut self.lanes[lane as usize];
         let ids: Vec<_> = queue.iter().copied().take(max).collect();
         let mut states = rows::states(tx, &ids).await?;
-        let (mut chosen, mut bytes) = (Vec::new(), 0);
+        let mut chosen = Vec::new();
+        let mut bytes = 0;
         for id in ids {
             match states.remove(&id) {
                 Some(state) if !state.is_due => self.blocked.extend(state.key),
@@ -126,7 +127,8 @@ impl Plan {
             queue.pop_front();
         }
         let mut found = rows::lock(tx, chosen.iter().map(|(id, _)| *id).collect()).await?;
-        let (mut rows, mut skipped) = (Vec::new(), HashSet::new());
+        let mut rows = Vec::new();
+        let mut skipped = HashSet::new();
         for (id, key) in chosen {
             if key.as_ref().is_some_and(|key| skipped.contains(key)) {
                 continue;

@@ -30,7 +30,8 @@ pub(super) struct Report {
 }
 
 pub(super) async fn publish(publisher: &impl Publisher, mut rows: Vec<Row>) -> Report {
-    let (mut report, start) = (Report::default(), Instant::now());
+    let mut report = Report::default();
+    let start = Instant::now();
     while !rows.is_empty() && start.elapsed() < LAST_START {
         let batches = take_batches(&mut rows);
         let results = join_all(batches.iter().map(|batch| send(publisher, batch))).await;

@@ -66,7 +66,8 @@ pub(super) async fn lock(tx: &mut PgConnection, ids: Vec<i64>) -> Result<HashMap
 
 pub(super) async fn settle(tx: &mut PgConnection, published: &[i64], failed: &[Failure]) -> Result<(), sqlx::Error> {
     for Failure { ids, earlier, error } in failed {
-        let (delay, text) = (Backoff::DEFAULT.delay(*earlier).as_secs_f64(), error.to_string().replace('\0', ""));
+        let delay = Backoff::DEFAULT.delay(*earlier).as_secs_f64();
+        let text = error.to_string().replace('\0', "");
         sqlx::query(POSTPONE).persistent(false).bind(ids).bind(delay).bind(text).execute(&mut *tx).await?;
     }
     if !published.is_empty() {
@@ -76,7 +77,8 @@ pub(super) async fn settle(tx: &mut PgConnection, published: &[i64], failed: &[F
 }
 
 fn decode(row: &PgRow) -> Result<Row, sqlx::Error> {
-    let (names, values): (Vec<String>, Vec<Vec<u8>>) = (row.try_get("header_names")?, row.try_get("header_values")?);
+    let names: Vec<String> = row.try_get("header_names")?;
+    let values: Vec<Vec<u8>> = row.try_get("header_values")?;
     Ok(Row {
         id: row.try_get("id")?,
         key: None,

@@ -129,7 +129,9 @@ impl Broker {
 
     /// Waits until the ack is written or its channel is lost, in which case the broker redelivers the message.
     pub(super) async fn ack(&self, receipt: &Receipt) {
-        let (mut ack, mut ticks, mut lost_ticks) = (pin!(receipt.inner.ack(BasicAckOptions::default())), 0_u32, 0);
+        let mut ack = pin!(receipt.inner.ack(BasicAckOptions::default()));
+        let mut ticks = 0_u32;
+        let mut lost_ticks = 0;
         // The ack fails only if the channel has closed, which `receive` handles.
         while timeout(TICK, &mut ack).await.is_err() {
             ticks += 1;

@@ -80,7 +80,9 @@ impl Link {
         name: &'static str,
         request: impl Future<Output = lapin::Result<T>>,
     ) -> Result<T, QueueError> {
-        let (mut request, mut ticks, mut silent_ticks) = (pin!(request), 0_u32, 0);
+        let mut request = pin!(request);
+        let mut ticks = 0_u32;
+        let mut silent_ticks = 0;
         while silent_ticks < REQUEST_TICKS {
             if let Ok(result) = timeout(TICK, &mut request).await {
                 return result.map_err(QueueError::client);

@@ -83,7 +83,8 @@ fn expose(properties: &BasicProperties, message: &mut Message) {
 }
 
 pub(super) fn encode(message: &Message) -> Result<BasicProperties, QueueError> {
-    let (mut properties, mut headers) = (BasicProperties::default(), FieldTable::default());
+    let mut properties = BasicProperties::default();
+    let mut headers = FieldTable::default();
     for (name, value) in &message.headers {
         if let Some(property) = name.strip_prefix("idem-amqp-") {
             properties = set(properties, property, value)?;
@@ -102,7 +103,8 @@ pub(super) fn encode(message: &Message) -> Result<BasicProperties, QueueError> {
 }
 
 pub(super) fn decode(delivery: &lapin::message::Delivery, payload: Vec<u8>) -> (Message, History) {
-    let (mut message, mut history) = (Message::new(payload), History::default());
+    let mut message = Message::new(payload);
+    let mut history = History::default();
     message.id = delivery.properties.message_id().as_ref().map(ToString::to_string);
     for (name, value) in delivery.properties.headers().iter().flatten() {
         let Some(value) = scalar(value) else { continue };

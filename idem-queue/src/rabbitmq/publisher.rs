@@ -79,7 +79,8 @@ impl RabbitMqPublisher {
         routing_key: &str,
         batch: Vec<(&[u8], BasicProperties)>,
     ) -> Result<Option<&'static str>, QueueError> {
-        let (exchange, key) = (short(&self.exchange)?, short(routing_key)?);
+        let exchange = short(&self.exchange)?;
+        let key = short(routing_key)?;
         let _permit = self.permits.acquire().await.map_err(QueueError::client)?;
         let connection = self.link.get().await?;
         // An oversized frame would close the whole connection.

@@ -27,7 +27,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Redrives on a task of its own, because a cancellation between a copy and its ack would duplicate the letter.
 pub(super) async fn run(broker: &Arc<Broker>, selection: Selection) -> Result<RedriveReport, QueueError> {
     let broker = Arc::clone(broker);
-    let ((caller, _waiting), (_guard, dropped)) = (oneshot::channel::<()>(), oneshot::channel::<()>());
+    let (caller, _waiting) = oneshot::channel::<()>();
+    let (_guard, dropped) = oneshot::channel::<()>();
     let task = async move {
         let abandoned = async {
             let _ = dropped.await;
@@ -55,7 +56,8 @@ async fn walk(
     let Broker { link, queue, dead_queue, publisher, .. } = broker;
     let connection = link.get().await?;
     let channel = link.request(&connection, "redrive", connection.create_channel()).await?;
-    let (mut has_kept, mut rejected) = (false, Vec::new());
+    let mut has_kept = false;
+    let mut rejected = Vec::new();
     for _ in 0..count(broker).await? {
         if is_cancelled() || (selection.is_finished() && !has_kept) {
             break;

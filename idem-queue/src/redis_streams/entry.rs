@@ -63,7 +63,8 @@ impl Entry {
     }
 
     pub(super) fn message(&self, payload_field: &str) -> Message {
-        let (mut message, mut payload) = (Message::default(), None);
+        let mut message = Message::default();
+        let mut payload = None;
         for (name, value) in &self.fields {
             match &*String::from_utf8_lossy(name) {
                 name if name == payload_field && payload.is_none() => payload = Some(value.clone()),

@@ -142,15 +142,18 @@ impl<C: ConnectionLike + Clone + Send + Sync> Group<C> {
     }
 
     pub(super) async fn redrive(&self, mut selection: Selection) -> Result<RedriveReport, Failure> {
-        let (dead, redriven) = (self.key("dead"), self.stream_of(Lane::Redriven));
+        let dead = self.key("dead");
+        let redriven = self.stream_of(Lane::Redriven);
         selection.now = self.script(Lane::Shared, "now", None::<&str>).await?;
         // Read only the current dead letters. Messages that fail again during the redrive are appended after them.
-        let (mut remaining, mut cursor): (usize, _) = (self.query(cmd("XLEN").arg(&dead)).await?, "-".to_owned());
+        let mut remaining: usize = self.query(cmd("XLEN").arg(&dead)).await?;
+        let mut cursor = "-".to_owned();
         while remaining > 0 && !selection.is_finished() {
             let page = self.query(cmd("XRANGE").arg((&dead, &cursor, "+", "COUNT", remaining.min(PAGE)))).await?;
             let page = Entry::parse_list(page, Lane::Redriven)?;
             let Some(last) = page.last() else { break };
-            (remaining, cursor) = (remaining - page.len(), format!("({}", last.id));
+            remaining = remaining - page.len();
+            cursor = format!("({}", last.id);
             for entry in page {
                 let written = position(&entry.id).map(|(millis, _)| millis);
                 let failed_at = first_failure::of_letter(entry.field(first_failure::HEADER), written);

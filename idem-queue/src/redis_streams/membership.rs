@@ -46,7 +46,8 @@ impl Membership {
         &mut self,
         group: &Group<C>,
     ) -> Result<(), Failure> {
-        let (interruptions, is_first) = (group.link.interruptions(), self.joined_at.is_none());
+        let interruptions = group.link.interruptions();
+        let is_first = self.joined_at.is_none();
         // Choose where to create the group if it is missing. After the first join, use `0`, because all the entries of a stream
         // that was lost and created again are new to the group. A source that cannot reconnect passes an empty string instead,
         // which forbids creating the group.

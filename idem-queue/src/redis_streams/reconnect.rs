@@ -154,7 +154,8 @@ impl<C: Clone> Link<C> {
     where
         F: Future<Output = RedisResult<T>>,
     {
-        let (mut retries, mut since) = (0, None);
+        let mut retries = 0;
+        let mut since = None;
         loop {
             match self.send(&request).await {
                 Err(Failure::Outage(error)) if !self.reconnects() && !lacks_group(&error) => {

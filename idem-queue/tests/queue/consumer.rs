@@ -58,7 +58,8 @@ impl Source for Queue {
 
     async fn receive(&self, max: usize) -> Result<Vec<Delivery<()>>, QueueError> {
         sleep(ms(10)).await;
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         let due: Vec<_> = state.waiting.extract_if(.., |(at, _)| *at <= now).take(max).map(|(_, due)| due).collect();
         state.unsettled += due.len();
         state.peak = state.peak.max(state.unsettled);
@@ -116,7 +117,8 @@ async fn a_spawned_consumer_holds_no_more_messages_than_its_concurrency() {
 async fn a_store_outage_pauses_the_consumer_and_dead_letters_nothing() {
     let outage = store_error().await;
     for wrap in [AppError::Idem, AppError::Hidden] {
-        let (queue, recovery) = (Queue::of(100), Instant::now() + ms(3_600_000));
+        let queue = Queue::of(100);
+        let recovery = Instant::now() + ms(3_600_000);
         let handler = json(|_: u32| fail_if(Instant::now() < recovery, wrap(outage.clone())));
         let consumer = queue.consumer().rules(app_rules().max_age(Duration::ZERO));
         consumer.run(handler, sleep(ms(3_700_000))).await.unwrap();
@@ -128,7 +130,9 @@ async fn a_store_outage_pauses_the_consumer_and_dead_letters_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn only_an_explicit_threshold_keeps_unparsable_messages_queued() {
-    let (default, explicit, invalid) = (Queue::of(100), Queue::of(100), Queue::of(100));
+    let default = Queue::of(100);
+    let explicit = Queue::of(100);
+    let invalid = Queue::of(100);
     default.consumer().run(json(|_: String| pay(0)), default.settled(100)).await.unwrap();
     assert_eq!(default.state().dead, ["unparsable"; 100]);
     explicit.consumer().pause_after(10).run(json(|_: String| pay(0)), sleep(ms(600_000))).await.unwrap();
@@ -142,7 +146,8 @@ async fn only_an_explicit_threshold_keeps_unparsable_messages_queued() {
 #[tokio::test(start_paused = true)]
 async fn valid_messages_run_behind_many_that_fail() {
     for error in [|| AppError::Invalid, || AppError::Unavailable, || AppError::Failed] {
-        let (queue, valid) = (Queue::of(220), Cell::new(0));
+        let queue = Queue::of(220);
+        let valid = Cell::new(0);
         let handler = json(|n: u32| {
             valid.update(|count| count + u32::from(n >= 200));
             fail_if(n < 200, error())
@@ -154,7 +159,8 @@ async fn valid_messages_run_behind_many_that_fail() {
 
 #[tokio::test(start_paused = true)]
 async fn a_short_unclassified_outage_among_successes_dead_letters_nothing() {
-    let (queue, recovery) = (Queue::of(400), Instant::now() + ms(60_000));
+    let queue = Queue::of(400);
+    let recovery = Instant::now() + ms(60_000);
     let handler = json(|n: u32| fail_if(n.is_multiple_of(10) && Instant::now() < recovery, AppError::Failed));
     let rules = idem_queue::Rules::new().backoff(ms(10), ms(1000));
     queue.consumer().rules(rules).run(handler, queue.settled(400)).await.unwrap();
@@ -163,7 +169,8 @@ async fn a_short_unclassified_outage_among_successes_dead_letters_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_timeout_is_a_failure_and_the_hook_sees_each_one() {
-    let (queue, (sender, seen)) = (Queue::of(3), std::sync::mpsc::channel());
+    let queue = Queue::of(3);
+    let (sender, seen) = std::sync::mpsc::channel();
     let consumer = queue.consumer().handler_timeout(ms(5000)).on_failure(move |failure| {
         let is_dead = matches!(failure.disposition, idem_queue::Disposition::DeadLetter(_));
         sender.send(format!("{} {} {is_dead}", failure.description, failure.error.is_some())).unwrap();
@@ -263,7 +270,8 @@ async fn a_panic_is_a_failure_of_its_own_message() {
 #[tokio::test(start_paused = true)]
 async fn retries_beyond_the_budget_are_postponed() {
     for (budget, expected) in [(0.2, 195..=201), (1.0, 500..=500)] {
-        let (queue, calls) = (Queue::of(1000), Cell::new(0));
+        let queue = Queue::of(1000);
+        let calls = Cell::new(0);
         let handler = json(|n: u32| fail_if(calls.replace(calls.get() + 1) < 1000 && n % 2 == 1, AppError::Failed));
         queue.consumer().retry_budget(budget).run(handler, queue.settled(1000)).await.unwrap();
         let prompt = queue.state().delays.iter().filter(|delay| **delay < ms(30_000)).count();
@@ -284,7 +292,8 @@ async fn a_missing_or_stopped_engine_stops_the_consumer_and_keeps_every_message(
 
 #[tokio::test(start_paused = true)]
 async fn a_handler_that_outlasts_the_shutdown_timeout_is_not_acknowledged() {
-    let (queue, started) = (Queue::of(1), Instant::now());
+    let queue = Queue::of(1);
+    let started = Instant::now();
     let handler = |_: Message| pending::<Result<(), AppError>>();
     let result = queue.consumer().shutdown_timeout(ms(2000)).run(handler, sleep(ms(1000))).await;
     assert!(matches!(result, Err(QueueError::ShutdownTimeout)));
@@ -301,7 +310,8 @@ async fn invalid_settings_are_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn dispositions_and_reasons_are_counted() {
-    let (recorder, queue) = (DebuggingRecorder::new(), Queue::of(5));
+    let recorder = DebuggingRecorder::new();
+    let queue = Queue::of(5);
     let _guard = metrics::set_default_local_recorder(&recorder);
     queue.consumer().run(json(|n: u32| fail_if(n == 0, AppError::Failed)), queue.settled(5)).await.unwrap();
     let mut counts = Vec::new();

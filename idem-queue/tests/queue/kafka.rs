@@ -99,7 +99,8 @@ impl Broker for Mock {
 
 /// Returns the lag of the group in `config`.
 async fn backlog(config: &ClientConfig, topic: &str) -> usize {
-    let (client, topic): (BaseConsumer, _) = (config.create().unwrap(), topic.to_owned());
+    let client: BaseConsumer = config.create().unwrap();
+    let topic = topic.to_owned();
     let lag = move || {
         let mut partitions = TopicPartitionList::new();
         partitions.add_partition_range(&topic, 0, PARTITIONS - 1);
@@ -132,7 +133,8 @@ async fn a_rebalance_with_running_handlers_and_paused_partitions_loses_nothing()
     let run = async |protocol| {
         let broker = Apache::with(protocol).impatient();
         broker.publish(&large(400)).await;
-        let (ledger, has_moved) = (&Ledger::new(), &Cell::new(false));
+        let ledger = &Ledger::new();
+        let has_moved = &Cell::new(false);
         let drained = || until(async || ledger.calls.get() >= 400 && broker.backlog().await == 0);
         let stalling = json(|n| async move {
             ledger.book(n).await?;
@@ -158,7 +160,8 @@ async fn a_rebalance_with_running_handlers_and_paused_partitions_loses_nothing()
 async fn a_partition_stays_in_order_through_retries_and_pauses() {
     let broker = Apache::start().await;
     broker.publish(&large(140).into_iter().map(|message| message.with_key("same")).collect::<Vec<_>>()).await;
-    let (seen, calls) = (RefCell::new(Vec::new()), Cell::new(0));
+    let seen = RefCell::new(Vec::new());
+    let calls = Cell::new(0);
     let handler = json(|n: u32| {
         if calls.replace(calls.get() + 1) < 15 {
             return ready(Err(AppError::Unavailable));

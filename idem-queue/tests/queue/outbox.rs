@@ -110,7 +110,9 @@ async fn a_killed_relay_loses_no_row_and_its_duplicates_are_suppressed() {
     outbox.drain().await;
     assert_eq!(published().await, 350);
 
-    let (engine, deliveries, effects) = (Engine::in_memory(), Cell::new(0), Cell::new(0));
+    let engine = Engine::in_memory();
+    let deliveries = Cell::new(0);
+    let effects = Cell::new(0);
     let handler = |message: Message| {
         deliveries.update(|count| count + 1);
         engine.operation("ship").key_only(&message.id).run(async |_| {
@@ -126,7 +128,8 @@ async fn a_killed_relay_loses_no_row_and_its_duplicates_are_suppressed() {
 async fn only_committed_rows_are_published_even_if_they_commit_out_of_order() {
     let Some(outbox) = Outbox::start().await else { return };
     let messages = numbers(3);
-    let (mut late, mut aborted) = (outbox.pool.begin().await.unwrap(), outbox.pool.begin().await.unwrap());
+    let mut late = outbox.pool.begin().await.unwrap();
+    let mut aborted = outbox.pool.begin().await.unwrap();
     assert!(enqueue(&mut late, "", &messages[0]).await.unwrap_err().to_string().contains("1 to 255 bytes"));
     assert_eq!(enqueue(&mut late, "q", &messages[0]).await.unwrap(), "id-0");
     enqueue(&mut aborted, "q", &messages[2]).await.unwrap();

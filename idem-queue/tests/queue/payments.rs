@@ -79,7 +79,8 @@ async fn run(server: &mut RabbitMqServer, queue: &str) -> (Vec<i32>, BTreeSet<i3
         work(&server.url(), &postgres.url(), queue, until(&is_done)).await.unwrap();
     }
 
-    let (dead, count) = (RefCell::new(Vec::new()), broker.ready(".dead").await);
+    let dead = RefCell::new(Vec::new());
+    let count = broker.ready(".dead").await;
     let collect = json(|payment: i32| {
         dead.borrow_mut().push(payment);
         ready(Ok(()))

@@ -47,7 +47,8 @@ impl Rabbit {
     }
 
     async fn declare_classic(&self, suffix: &str, arguments: FieldTable) {
-        let (channel, name) = (self.connection.create_channel().await.unwrap(), format!("{}{suffix}", self.queue));
+        let channel = self.connection.create_channel().await.unwrap();
+        let name = format!("{}{suffix}", self.queue);
         channel.queue_declare(name.into(), QueueDeclareOptions::durable(), arguments).await.unwrap();
     }
 
@@ -125,7 +126,8 @@ shared_tests!(Rabbit);
 
 #[tokio::test]
 async fn only_the_unroutable_publishes_fail_when_many_run_concurrently() {
-    let (broker, messages) = (Rabbit::start().await, numbers(1));
+    let broker = Rabbit::start().await;
+    let messages = numbers(1);
     let publisher = RabbitMqPublisher::new(broker.connection.clone(), "");
     let destinations = [&broker.queue, "nowhere", &"x".repeat(256)];
     let results = join_all((0..150).map(|n| publisher.publish(destinations[n % 3], &messages))).await;
@@ -142,7 +144,8 @@ async fn a_restart_loop_does_not_exhaust_the_delivery_limit() {
         Ok(n)
     }
 
-    let (broker, ledger) = (Rabbit::start().await, Ledger::new());
+    let broker = Rabbit::start().await;
+    let ledger = Ledger::new();
     broker.publish(&numbers(3)).await;
     for _ in 0..30 {
         let result = tokio::spawn(consumer(broker.open("").await).run(json(no_engine), pending::<()>())).await;
@@ -180,7 +183,8 @@ async fn a_dead_letter_keeps_its_properties_and_neither_expires_nor_fans_out() {
 
 #[tokio::test]
 async fn a_deleted_queue_stops_the_consumer_with_an_error() {
-    let (broker, ledger) = (Rabbit::start().await, Ledger::new());
+    let broker = Rabbit::start().await;
+    let ledger = Ledger::new();
     broker.publish(&numbers(1)).await;
     let never = async {
         ledger.handled(1).await;

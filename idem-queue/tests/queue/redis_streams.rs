@@ -91,7 +91,8 @@ async fn a_retry_keeps_its_history_and_a_delay_beyond_the_visibility_timeout() {
     let broker = Streams::start().await;
     broker.publish(&numbers(1)).await;
     let mut first = broker.open("q", 100).await;
-    let (mut delivery, started) = (next(&first).await, Instant::now());
+    let mut delivery = next(&first).await;
+    let started = Instant::now();
     delivery.history = History::parse("2:3:4").unwrap();
     first.retry(&delivery, ms(800)).await.unwrap();
     first.close().await.unwrap();
@@ -116,7 +117,8 @@ async fn a_stalled_consumer_neither_receives_its_entry_twice_nor_takes_it_back()
 
 #[tokio::test]
 async fn trimmed_entries_and_departed_consumers_are_cleaned_up() {
-    let (broker, ledger) = (Streams::start().await, Ledger::new());
+    let broker = Streams::start().await;
+    let ledger = Ledger::new();
     broker.publish(&numbers(1)).await;
     let crashed = broker.open("q", 100).await;
     crashed.retry(&next(&crashed).await, ms(200)).await.unwrap();
@@ -141,7 +143,8 @@ async fn entries_of_other_producers_are_read_over_resp3() {
 
 #[tokio::test]
 async fn request_timeouts_lose_no_entry() {
-    let (broker, ledger) = (Streams::start().await, Ledger::new());
+    let broker = Streams::start().await;
+    let ledger = Ledger::new();
     broker.publish(&numbers(10)).await;
     let mut connection = broker.connection.clone();
     connection.set_response_timeout(ms(200));
@@ -154,7 +157,8 @@ async fn request_timeouts_lose_no_entry() {
 
 #[tokio::test]
 async fn a_deleted_stream_or_a_bad_setting_is_an_error() {
-    let (broker, ledger) = (Streams::start().await, Ledger::new());
+    let broker = Streams::start().await;
+    let ledger = Ledger::new();
     let run = |source| consumer(source).run(json(|n| ledger.book(n)), sleep(ms(60_000)));
     assert!(matches!(run(broker.open("q", 0).await).await, Err(QueueError::Config(_))));
     let source = broker.open("q", 100).await;
@@ -166,7 +170,8 @@ async fn a_deleted_stream_or_a_bad_setting_is_an_error() {
 
 #[tokio::test]
 async fn a_consumer_starts_and_retries_while_redis_is_out_of_memory() {
-    let (broker, ledger) = (Streams::start().await, Ledger::new());
+    let broker = Streams::start().await;
+    let ledger = Ledger::new();
     broker.publish(&numbers(10)).await;
     broker.open("q", 3000).await;
     broker.query::<()>("CONFIG SET maxmemory 1").await;

@@ -82,7 +82,8 @@ async fn a_dead_letter_carries_what_is_needed_to_resolve_an_unknown_outcome() {
 #[tokio::test]
 async fn conflicts_and_outages_count_only_after_the_maximum_age() {
     for error in [conflict().await.into(), AppError::Unavailable] {
-        let (result, mut history) = (Err::<(), _>(error), History::default());
+        let result = Err::<(), _>(error);
+        let mut history = History::default();
         assert!((0..100).all(|_| matches!(app_rules().decide(&result, &mut history), Disposition::Retry(_))));
         let overdue = app_rules().max_age(Duration::ZERO);
         let last = (1..10).find(|_| matches!(overdue.decide(&result, &mut history), Disposition::DeadLetter(_)));
@@ -150,7 +151,8 @@ fn an_unclassified_error_needs_a_minimum_age_unless_the_limit_is_explicit() {
         (1..100)
             .find(|_| matches!(rules.decide(&Err::<(), _>(AppError::Failed), &mut history), Disposition::DeadLetter(_)))
     };
-    let (new, old) = ("0:0:0", "0:1:0");
+    let new = "0:0:0";
+    let old = "0:1:0";
     assert_eq!([failures(Rules::new(), new), failures(Rules::new(), old)], [None, Some(10)]);
     assert_eq!([failures(app_rules(), new), failures(app_rules().min_age(ms(600_000)), new)], [Some(3), None]);
 }

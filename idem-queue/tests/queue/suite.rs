@@ -151,7 +151,8 @@ pub(crate) async fn a_crash_between_side_effect_and_ack_is_replayed(broker: &imp
 }
 
 pub(crate) async fn a_slow_handler_keeps_its_message<B: Broker>(broker: &B) {
-    let (ledger, deliveries) = (&Ledger::new(), &Cell::new(0));
+    let ledger = &Ledger::new();
+    let deliveries = &Cell::new(0);
     broker.publish(&numbers(1)).await;
     let slow = |n| async move {
         deliveries.update(|count| count + 1);
@@ -167,7 +168,8 @@ pub(crate) async fn a_slow_handler_keeps_its_message<B: Broker>(broker: &B) {
 }
 
 pub(crate) async fn poison_messages_are_dead_lettered_and_can_be_redriven(broker: &impl Broker) {
-    let (ledger, failures) = (&Ledger::new(), &Cell::new(0));
+    let ledger = &Ledger::new();
+    let failures = &Cell::new(0);
     let mut messages = numbers(10);
     messages[0].payload = vec![0xff, 0].into();
     broker.publish(&messages).await;
@@ -225,7 +227,8 @@ pub(crate) async fn a_store_outage_dead_letters_nothing(broker: &impl Broker) {
 }
 
 pub(crate) async fn a_failing_dead_letter_write_keeps_the_message(broker: &impl Broker) {
-    let (source, deliveries) = (broker.source().await, &Cell::new(0));
+    let source = broker.source().await;
+    let deliveries = &Cell::new(0);
     broker.publish(&numbers(1)).await;
     broker.reject_dead_letters(true).await;
     let handler = |_: Message| async {
@@ -258,7 +261,8 @@ pub(crate) async fn a_failing_dead_letter_write_keeps_the_message(broker: &impl 
 }
 
 pub(crate) async fn shutdown_settles_running_handlers_and_leaves_the_rest(broker: &impl Broker) {
-    let (ledger, is_stopping) = (&Ledger::new(), &Cell::new(false));
+    let ledger = &Ledger::new();
+    let is_stopping = &Cell::new(false);
     broker.publish(&numbers(30)).await;
     let handler = json(|n| async move {
         ledger.book(n).await?;
@@ -277,7 +281,9 @@ pub(crate) async fn shutdown_settles_running_handlers_and_leaves_the_rest(broker
 }
 
 pub(crate) async fn terminal_results_run_once_and_hold_up_nothing(broker: &impl Broker) {
-    let (ledger, declines, dead) = (&Ledger::new(), &Cell::new(0), Arc::new(AtomicU32::new(0)));
+    let ledger = &Ledger::new();
+    let declines = &Cell::new(0);
+    let dead = Arc::new(AtomicU32::new(0));
     broker
         .publish(&[vec![Message::new("not JSON"); 30], vec![Message::new("\u{feff}99"); 12], numbers(20)].concat())
         .await;

@@ -89,7 +89,8 @@ impl Direct {
     fn info_at(&self, new_host: &str, new_port: u16) -> ConnectionInfo {
         let mut addr = self.info.addr().clone();
         if let ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } = &mut addr {
-            (*host, *port) = (new_host.to_owned(), new_port);
+            *host = new_host.to_owned();
+            *port = new_port;
         }
         self.info.clone().set_addr(addr)
     }

@@ -155,7 +155,8 @@ impl Node {
     }
 
     fn of_this_runtime(&self) -> Arc<OfRuntime> {
-        let (runtime, mut all) = (Handle::current(), lock(&self.by_runtime));
+        let runtime = Handle::current();
+        let mut all = lock(&self.by_runtime);
         if let Some((_, here)) = all.iter().find(|(id, _)| *id == runtime.id()) {
             return Arc::clone(here);
         }
@@ -176,7 +177,8 @@ impl Node {
 }
 
 fn open_connection(by_runtime: &ByRuntime, purpose: Purpose) -> Option<Connection> {
-    let (runtime, all) = (Handle::current().id(), lock(by_runtime));
+    let runtime = Handle::current().id();
+    let all = lock(by_runtime);
     let (_, here) = all.iter().find(|(id, _)| *id == runtime)?;
     match &*lock(&here.slots[purpose as usize].0) {
         Content::Open(connection) if connection.health().works() => Some(connection.clone()),

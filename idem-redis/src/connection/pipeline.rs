@@ -124,8 +124,9 @@ impl Sender {
     fn send_pipeline(&mut self, is_paced: bool) {
         let waiting = if is_paced { &mut self.paced } else { &mut self.small };
         let capacity = waiting.len().min(MAX_COMMANDS);
-        let (mut pipeline, mut callers, mut bytes) =
-            (Pipeline::with_capacity(capacity), Vec::with_capacity(capacity), 0);
+        let mut pipeline = Pipeline::with_capacity(capacity);
+        let mut callers = Vec::with_capacity(capacity);
+        let mut bytes = 0;
         while callers.len() < MAX_COMMANDS
             && bytes < MAX_BYTES
             && let Some(next) = waiting.pop_front()
@@ -140,7 +141,8 @@ impl Sender {
             return;
         }
         let flight = is_paced.then(|| (self.window.admit(bytes), Instant::now()));
-        let (mut client, health) = (self.client.clone(), Arc::clone(&self.health));
+        let mut client = self.client.clone();
+        let health = Arc::clone(&self.health);
         let mut sending = Box::pin(async move {
             health.on_sent(bytes);
             let replies = client.send_packed_commands(&pipeline, 0, callers.len()).await;

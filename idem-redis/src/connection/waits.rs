@@ -77,7 +77,9 @@ impl Waits {
 }
 
 async fn serve(connector: Connector, level: Durability, mut writes: mpsc::UnboundedReceiver<Write>) {
-    let (mut open, mut backoff, mut batch) = (None, None, Vec::new());
+    let mut open = None;
+    let mut backoff = None;
+    let mut batch = Vec::new();
     loop {
         match timeout(IDLE, writes.recv_many(&mut batch, usize::MAX)).await {
             Ok(0) => return,

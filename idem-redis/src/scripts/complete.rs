@@ -16,7 +16,8 @@ pub(crate) async fn complete(
     request: &Complete,
 ) -> Result<CompleteReply, RequestError> {
     let reply = COMPLETE.call(route, key, request.kept.payload.len(), |command| {
-        let (claimed, finished) = (request.record.to_bytes(), request.finished().to_bytes());
+        let claimed = request.record.to_bytes();
+        let finished = request.finished().to_bytes();
         command.arg(&claimed[..]).arg(&finished[..]).arg(request.retention).arg(u8::from(request.restore));
     });
     Ok(match reply.await?.parts() {

@@ -80,7 +80,8 @@ impl RedisStoreBuilder {
     ///
     /// Returns the same errors as [`from_url`](Self::from_url).
     pub fn from_sentinels(sentinels: impl IntoIterator<Item = impl AsRef<str>>, url: &str) -> Result<Self, BuildError> {
-        let (sentinels, primary) = (parse_urls(sentinels)?, parse_url(url)?);
+        let sentinels = parse_urls(sentinels)?;
+        let primary = parse_url(url)?;
         if matches!(primary.addr(), ConnectionAddr::Unix(_)) {
             return Err(BuildError::Url);
         }

@@ -63,8 +63,10 @@ impl Rotation {
         patience: Duration,
     ) -> Result<Slots, RequestError> {
         self.sort(&mut nodes);
-        let (mut nodes, mut pending) = (nodes.iter(), FuturesUnordered::new());
-        let (mut failure, mut unreachable) = (None, BTreeSet::new());
+        let mut nodes = nodes.iter();
+        let mut pending = FuturesUnordered::new();
+        let mut failure = None;
+        let mut unreachable = BTreeSet::new();
         loop {
             if let Some((source, node)) = nodes.next() {
                 self.histories().entry(node.address()).or_default().queried = Some(Instant::now());
@@ -89,7 +91,8 @@ impl Rotation {
     }
 
     fn sort(&self, nodes: &mut [(Source, Arc<Node>)]) {
-        let (mut histories, now) = (self.histories(), Instant::now());
+        let mut histories = self.histories();
+        let now = Instant::now();
         if !histories.values().any(|history| is_recent(history.queried, now)) {
             histories.retain(|_, history| is_recent(history.failed, now));
         }

@@ -236,7 +236,8 @@ impl Map {
         }
         let mut nodes = BTreeMap::new();
         for member in slots.members() {
-            let (address, hostname) = (&member.address, member.hostname.as_deref());
+            let address = &member.address;
+            let hostname = member.hostname.as_deref();
             // A promoted node gets new connections, which verify and observe it in its new role.
             let is_promoted = replaced.iter().any(|(_, new)| new == address);
             let known = table.nodes.get(address).or_else(|| self.seed_at(address));

@@ -162,7 +162,8 @@ impl Route<'_> {
             reply => return reply,
         };
         let resend = |to: &Route<'_>, asking| {
-            let (connection, command) = (to.connection.clone(), command());
+            let connection = to.connection.clone();
+            let command = command();
             async move { if asking { connection.send_asking(command).await } else { connection.send(command).await } }
         };
         Box::pin(self.follow(error, resend)).await
@@ -200,7 +201,8 @@ impl Route<'_> {
         // An `ASK` redirect applies to one request, so it doesn't change this route.
         let mut detour = None;
         for _ in 0..MAX_REDIRECTS {
-            let (from, deadline) = (detour.as_ref().unwrap_or(&*self), topology.deadline());
+            let from = detour.as_ref().unwrap_or(&*self);
+            let deadline = topology.deadline();
             let next = match &error {
                 RequestError::Redirected(to) if to.host != "?" => from.target(to).map(|node| (node, to.is_moving)),
                 RequestError::Unanswered(_) => {
@@ -223,7 +225,8 @@ impl Route<'_> {
             if asking {
                 detour = Some(next);
             } else {
-                (*self, detour) = (next, None);
+                *self = next;
+                detour = None;
             }
             match reply {
                 Ok(reply) => return Ok(reply),

@@ -50,7 +50,9 @@ impl Sentinels {
     pub(super) async fn primary(&self, patience: Duration) -> Result<Address, RequestError> {
         // Give each existing connection half of `patience`, which leaves the other half for a retry on a new connection.
         let mut pending: FuturesUnordered<_> = self.nodes.iter().map(|node| self.vote(node, patience / 2)).collect();
-        let (mut votes, mut errors, mut deadline) = (Vec::new(), Vec::new(), None);
+        let mut votes = Vec::new();
+        let mut errors = Vec::new();
+        let mut deadline = None;
         while majority(&votes, self.nodes.len()).is_none() {
             let next = match deadline {
                 Some(deadline) => timeout_at(deadline, pending.next()).await.unwrap_or_default(),

@@ -77,7 +77,8 @@ impl Slots {
 
     /// Returns each primary that `next` replaces, with its successor. Slots that move between primaries don't count.
     pub(super) fn replaced_in(&self, next: &Self) -> BTreeSet<(Address, Address)> {
-        let (before, after) = (self.primaries(), next.primaries());
+        let before = self.primaries();
+        let after = next.primaries();
         let orphaned = self.0.iter().filter(|range| !after.contains(&range.primary.address));
         let replaced = orphaned.filter_map(|range| {
             let new = &next.0.iter().find(|new| new.slots.contains(range.slots.start()))?.primary.address;

@@ -150,7 +150,8 @@ fn finds_a_recovery_that_checks_any_one_of_three_branches() {
 fn finds_a_router_that_keeps_its_downstream_key_in_memory() {
     fn serve(key: fn(&OnceLock<String>) -> String) -> Result<usize, Failure> {
         let simulation = simulation().app(async |engine, bank| {
-            let (bank, memory) = (bank.clone(), Arc::new(OnceLock::new()));
+            let bank = bank.clone();
+            let memory = Arc::new(OnceLock::new());
             let pay = move || async move { bank.book_once(&key(&memory), "charge").await };
             Router::<()>::new().route("/", post(pay).layer(IdempotencyLayer::shared(engine)))
         });

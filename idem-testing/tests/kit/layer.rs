@@ -34,7 +34,8 @@ async fn exposes_a_route_without_the_idempotency_layer() {
     });
     let protected = route.clone().layer(IdempotencyLayer::shared(&Engine::in_memory()));
     for (route, charges, diverged) in [(route, 2, 1), (protected, 1, 0)] {
-        let (bank, layer) = (Bank::default(), DuplicateLayer::new().share(1.0));
+        let bank = Bank::default();
+        let layer = DuplicateLayer::new().share(1.0);
         let app = Router::new().route("/", route).layer(layer.clone()).with_state(bank.clone());
         assert_eq!(app.oneshot(keyed()).await.unwrap().status(), StatusCode::CREATED);
         let counts = settled(&layer).await;
@@ -65,7 +66,8 @@ async fn passes_on_trailers_large_bodies_and_errors() {
         (vec![data(1), Err("reset")], vec![None], 1),
     ];
     for (frames, expected, skipped) in cases {
-        let (layer, received) = (DuplicateLayer::new().share(1.0).when(|_| true), Arc::new(Mutex::new(Vec::new())));
+        let layer = DuplicateLayer::new().share(1.0).when(|_| true);
+        let received = Arc::new(Mutex::new(Vec::new()));
         let log = Arc::clone(&received);
         let service = layer.layer(service_fn(move |request: Request<BufferedBody<Body>>| {
             let log = Arc::clone(&log);
@@ -99,7 +101,8 @@ async fn waits_for_a_protected_response_that_is_still_streaming() {
             }))
         });
         let route = route.layer(IdempotencyLayer::shared(&Engine::in_memory()));
-        let (bank, layer) = (Bank::default(), DuplicateLayer::new().share(1.0));
+        let bank = Bank::default();
+        let layer = DuplicateLayer::new().share(1.0);
         let app = Router::new().route("/", route).layer(layer.clone()).with_state(bank.clone());
         let body = app.oneshot(keyed()).await.unwrap().into_body().collect().await.unwrap();
         assert_eq!(body.to_bytes(), "receipt");

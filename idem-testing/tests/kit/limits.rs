@@ -30,7 +30,8 @@ fn stops_a_blocking_task_that_never_ends() {
     let (_until_the_test_ends, receiver) = mpsc::channel::<()>();
     let receiver = Arc::new(Mutex::new(receiver));
     let call = async |bank: &Bank| {
-        let (receiver, (started, wait)) = (Arc::clone(&receiver), tokio::sync::oneshot::channel());
+        let receiver = Arc::clone(&receiver);
+        let (started, wait) = tokio::sync::oneshot::channel();
         spawn_blocking(move || {
             let _ = started.send(());
             receiver.lock().unwrap().recv()

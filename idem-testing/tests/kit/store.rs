@@ -48,7 +48,9 @@ async fn a_request_takes_effect_if_its_reply_is_lost_but_not_if_it_fails() {
 
 #[tokio::test(start_paused = true)]
 async fn delays_one_request() {
-    let ((engine, faults), delay, started) = (engine(), Duration::from_millis(200), Instant::now());
+    let (engine, faults) = engine();
+    let delay = Duration::from_millis(200);
+    let started = Instant::now();
     faults.once(StoreRequest::Claim, StoreFault::Delay(delay));
     call(&engine, "a").await.unwrap();
     call(&engine, "b").await.unwrap();
@@ -68,7 +70,8 @@ async fn loses_only_the_requested_record() {
 
 #[tokio::test(start_paused = true)]
 async fn a_record_that_was_lost_and_restored_is_listed_once() {
-    let ((engine, faults), minute) = (engine(), Duration::from_secs(60));
+    let (engine, faults) = engine();
+    let minute = Duration::from_secs(60);
     faults.once(StoreRequest::Renew, StoreFault::LoseRecord);
     let hangs = engine.operation("pay").key("a").run(async |_| std::future::pending::<Result<(), Error>>().await);
     timeout(minute, hangs).await.unwrap_err();

@@ -68,7 +68,9 @@ impl Customer {
     /// Sends one request per step, and then pays with the provider healthy. Returns whether the last step reached the provider.
     pub(super) async fn play(mut self, steps: &[Step]) -> Result<bool, Violation> {
         let provider = self.payments.provider.clone();
-        let (mut last, mut is_patient, mut reached_provider) = (Answer::Declined, true, false);
+        let mut last = Answer::Declined;
+        let mut is_patient = true;
+        let mut reached_provider = false;
         for &(event, card) in steps {
             if card == Card::Another {
                 is_patient &= matches!(last, Answer::Paid | Answer::Declined);
@@ -112,7 +114,8 @@ impl Customer {
     }
 
     fn change_card(&mut self) {
-        (self.card, self.history) = (self.card + 1, History::default());
+        self.card = self.card + 1;
+        self.history = History::default();
     }
 
     /// Does what `idem forget` does.

@@ -143,7 +143,8 @@ impl Payments {
     }
 
     async fn send(&self, card: &str) -> Result<String, PayError> {
-        let (attempt, request) = (Attempt::current(), |key| self.provider.charge(Some(key), card));
+        let attempt = Attempt::current();
+        let request = |key| self.provider.charge(Some(key), card);
         match self.protection {
             Protection::ProviderKey | Protection::LookupAndProviderKey => {
                 attempt

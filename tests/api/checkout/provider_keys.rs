@@ -28,11 +28,13 @@ async fn key(attempt: &Attempt, label: &str, error: PayError) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_decline_does_not_stop_the_next_card() {
-    let (engine, payments) = (Engine::in_memory(), Payments::new(Protection::LookupAndProviderKey));
+    let engine = Engine::in_memory();
+    let payments = Payments::new(Protection::LookupAndProviderKey);
     assert_eq!(pay(&engine, &payments, "expired", Event::LostDecline).await, Err(PayError::Provider));
     assert!(pay(&engine, &payments, "visa", Event::Success).await.is_ok());
 
-    let (engine, payments) = (Engine::in_memory(), Payments::new(Protection::ProviderKey));
+    let engine = Engine::in_memory();
+    let payments = Payments::new(Protection::ProviderKey);
     assert_eq!(pay(&engine, &payments, "expired", Event::LostDecline).await, Err(PayError::Provider));
     assert_eq!(pay(&engine, &payments, "expired", Event::Success).await, Err(PayError::Declined));
     assert!(pay(&engine, &payments, "visa", Event::Success).await.is_ok());
@@ -40,7 +42,8 @@ async fn a_lost_decline_does_not_stop_the_next_card() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lookup_sees_the_old_key_and_changes_it_once() {
-    let (engine, keys) = (Engine::in_memory(), RefCell::new(Vec::new()));
+    let engine = Engine::in_memory();
+    let keys = RefCell::new(Vec::new());
     let note = async |label, error| {
         let sent = key(&Attempt::current(), label, error).await;
         let suffix = sent.strip_prefix(&Attempt::current().downstream_key(label)).expect("the same prefix").to_owned();
@@ -66,7 +69,8 @@ async fn a_lookup_sees_the_old_key_and_changes_it_once() {
 #[tokio::test(start_paused = true)]
 async fn the_key_lasts_as_long_as_the_order_is_retried() {
     const DAY: Duration = Duration::from_secs(86_400);
-    let (engine, keys) = (Engine::in_memory(), RefCell::new(Vec::new()));
+    let engine = Engine::in_memory();
+    let keys = RefCell::new(Vec::new());
     for error in [PayError::Declined].into_iter().chain(vec![PayError::Provider; 30]) {
         let body = async |attempt| {
             let sent = key(&attempt, "charge", error).await;
@@ -115,7 +119,8 @@ async fn a_decline_is_not_reported_until_the_key_has_changed() {
 
 #[tokio::test]
 async fn only_a_changed_key_has_a_record() {
-    let (engine, payments) = (Engine::in_memory(), Payments::new(Protection::ProviderKey));
+    let engine = Engine::in_memory();
+    let payments = Payments::new(Protection::ProviderKey);
     let records = async || {
         let page = engine.list(Some("idem.provider_key".into())).next_page().await.expect("a page");
         page.unwrap_or_default().len()
@@ -129,7 +134,8 @@ async fn only_a_changed_key_has_a_record() {
 #[tokio::test(start_paused = true)]
 async fn a_lookup_that_waits_finds_a_charge_that_was_still_in_progress() {
     for (seconds, charges) in [(90, 1), (0, 2)] {
-        let (engine, mut payments) = (Engine::in_memory(), Payments::new(Protection::LookupAndProviderKey));
+        let engine = Engine::in_memory();
+        let mut payments = Payments::new(Protection::LookupAndProviderKey);
         payments.settling_time = Duration::from_secs(seconds);
         assert_eq!(pay(&engine, &payments, "visa", Event::TimeoutBefore).await, Err(PayError::Provider));
         let late_charge = async {

@@ -24,7 +24,8 @@ async fn send_report(day: NaiveDate) -> anyhow::Result<()> {
 #[tokio::test(start_paused = true)]
 async fn a_catch_up_run_repeats_no_report() {
     idem::test_engine!();
-    let (monday, tuesday) = ("2026-03-02T23:59:00Z".parse().unwrap(), "2026-03-03T23:59:00Z".parse().unwrap());
+    let monday = "2026-03-02T23:59:00Z".parse().unwrap();
+    let tuesday = "2026-03-03T23:59:00Z".parse().unwrap();
     on_schedule(monday).await.unwrap();
     tokio::time::sleep(std::time::Duration::from_secs(25 * 3600)).await;
     on_schedule(tuesday).await.unwrap();

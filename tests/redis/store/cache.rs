@@ -22,7 +22,8 @@ async fn forgetting_wins_against_a_replay_in_flight_and_against_cancellation() {
     cached.claim(&Intent::new().claim()).await.unwrap();
     for is_cancelled in [false, true] {
         let intent = Intent::new();
-        let (first, duplicate) = (intent.claim(), intent.claim());
+        let first = intent.claim();
+        let duplicate = intent.claim();
         let ClaimReply::Acquired(grant) = direct.claim(&first).await.unwrap() else { panic!("the key is new") };
         let mut complete = intent.complete(&first, grant, "7", true);
         complete.retention = 60_000;

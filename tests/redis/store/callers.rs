@@ -52,7 +52,8 @@ impl Callers {
     pub(crate) fn start(engine: &Engine, count: usize) -> Self {
         let stops = Arc::<AtomicBool>::default();
         let task = |caller| {
-            let (engine, stops) = (engine.clone(), Arc::clone(&stops));
+            let engine = engine.clone();
+            let stops = Arc::clone(&stops);
             tokio::spawn(async move {
                 let mut all = Vec::new();
                 while !stops.load(Ordering::Relaxed) {

@@ -110,7 +110,8 @@ async fn a_silent_master_stops_no_other_one_and_is_left_for_its_replica() {
     let slot = [cluster.slot_of(&record_of(&moved)).expect("its slot")];
     cluster.masters[0].freeze().expect("a freeze");
     let waits = tokio::spawn({
-        let (engine, frozen) = (engine.clone(), frozen.clone());
+        let engine = engine.clone();
+        let frozen = frozen.clone();
         async move { until_it_succeeds(&engine, &frozen).await }
     });
     let hangs = tokio::spawn({
@@ -152,9 +153,11 @@ async fn killed_connections_are_replaced_under_64_callers() {
     let cluster = cluster(3, 0);
     let engine = without_timeouts(RedisStore::from_url(&cluster.masters[0].url()).expect("a URL"));
     open_all_connections(&cluster, &engine).await;
-    let ((report, mut ended), mut callers) = (mpsc::unbounded_channel(), JoinSet::new());
+    let (report, mut ended) = mpsc::unbounded_channel();
+    let mut callers = JoinSet::new();
     for caller in 0..64 {
-        let (engine, report) = (engine.clone(), report.clone());
+        let engine = engine.clone();
+        let report = report.clone();
         callers.spawn(async move {
             for number in 0_u32.. {
                 let _ = report.send((caller, call(&engine, &format!("{caller}-{number}")).await));
@@ -208,7 +211,8 @@ async fn a_redirect_that_leads_back_is_followed_by_a_new_connection() {
 async fn the_documented_rights_are_enough_and_a_cluster_serves_without_its_own() {
     let cluster = cluster(2, 0);
     let rights = DOCUMENT.lines().find(|line| line.starts_with("ACL SETUSER")).expect("the user that is documented");
-    let (of_a_person, of_a_cluster) = ("+scan +getrange +exists", "+cluster|slots +asking");
+    let of_a_person = "+scan +getrange +exists";
+    let of_a_cluster = "+cluster|slots +asking";
     assert!(DOCUMENT.contains(of_a_cluster));
     let url = cluster.masters[0].url().replace("redis://", "redis://app:password@");
     for rights in [[rights, of_a_person].join(" "), ["ACL SETUSER app", of_a_cluster].join(" ")] {
@@ -232,7 +236,9 @@ async fn a_list_has_the_records_of_every_master_once() {
     }
     // One that doesn't know the cluster yet.
     let store = RedisStore::from_url(&cluster.masters[0].url()).expect("a URL");
-    let (mut request, mut found, mut pages) = (List::first(None), Vec::new(), 0);
+    let mut request = List::first(None);
+    let mut found = Vec::new();
+    let mut pages = 0;
     loop {
         let page = store.list(&request).await.expect("an answer");
         pages += 1;

@@ -17,7 +17,8 @@ type Rewrites = &'static [(&'static str, &'static str)];
 /// Returns the port of a relay to `server` that rewrites requests and replies.
 fn relay(server: &RedisServer, rewrites: Rewrites) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (port, target) = (listener.local_addr().unwrap().port(), server.port());
+    let port = listener.local_addr().unwrap().port();
+    let target = server.port();
     thread::spawn(move || {
         while let Ok((client, _)) = listener.accept()
             && let Ok(server) = TcpStream::connect(("127.0.0.1", target))
@@ -64,11 +65,13 @@ async fn a_server_that_overstates_its_version_is_sent_ifeq_only_once() {
 #[tokio::test]
 async fn a_cluster_node_that_reports_standalone_mode_is_used() {
     let cluster = Cluster::start(2, 0).unwrap();
-    let (seed, other) = (&cluster.masters[0], &cluster.masters[1]);
+    let seed = &cluster.masters[0];
+    let other = &cluster.masters[1];
     let port = relay(other, &[("_mode:cluster\r\nos:", "_mode:standalone\r\n")]);
     run(other, &format!("CONFIG SET cluster-announce-port {port}"));
     expect_within(AMPLE, || reply(seed, "CLUSTER NODES").contains(&format!(":{port}@")));
-    let (engine, key) = (patient(RedisStore::from_url(&seed.url()).unwrap()), key_on(&cluster, 1, "k"));
+    let engine = patient(RedisStore::from_url(&seed.url()).unwrap());
+    let key = key_on(&cluster, 1, "k");
     assert!(call(&engine, &key).await.unwrap());
     assert!(!call(&engine, &key).await.unwrap());
     engine.ready().await.unwrap();

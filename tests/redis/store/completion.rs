@@ -77,7 +77,8 @@ async fn a_server_that_rejects_writes_still_recognizes_a_stored_result() {
     let settings: &[_] = if is_redis_6(&server) { &["maxmemory"] } else { &["maxmemory", "min-replicas-to-write"] };
     for store in stores(&server.url()) {
         for setting in settings {
-            let (stored, pending) = (claimed(&store).await, claimed(&store).await);
+            let stored = claimed(&store).await;
+            let pending = claimed(&store).await;
             store.complete(&stored).await.unwrap();
             run(&server, &format!("CONFIG SET {setting} 1"));
             assert_eq!(store.complete(&stored).await.unwrap(), CompleteReply::Already);

@@ -34,7 +34,8 @@ async fn a_withdrawn_claim_leaves_only_its_tokens() {
 
 #[tokio::test]
 async fn amendments_conform_on_one_server_and_on_a_cluster() {
-    let (server, cluster) = (server(), Cluster::start(3, 0).expect("a private cluster"));
+    let server = server();
+    let cluster = Cluster::start(3, 0).expect("a private cluster");
     for url in [server.url(), cluster.masters[0].url()] {
         conformance::amend::all(&RedisStore::from_url(&url).expect("a URL")).await;
     }
@@ -42,7 +43,8 @@ async fn amendments_conform_on_one_server_and_on_a_cluster() {
 
 #[tokio::test]
 async fn a_replicated_store_confirms_only_what_it_holds() {
-    let (primary, replica) = (server(), server());
+    let primary = server();
+    let replica = server();
     run(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     test_support::expect_within(AMPLE, || primary.info("replication").contains("state=online"));
     let store = RedisStore::from_url(&primary.url()).expect("a URL");

@@ -155,7 +155,8 @@ async fn a_pool_recovers_from_a_timed_out_auth() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replicated_calls_on_a_pool_recover_when_the_old_user_loses_its_permissions() {
-    let (primary, replica) = (server(), server());
+    let primary = server();
+    let replica = server();
     run(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     expect_within(AMPLE, || replica.is_in_sync());
     for user in ["first", "second", "third"] {

@@ -51,7 +51,8 @@ async fn a_denial_after_a_lost_reply_is_not_an_outage() {
 
 #[tokio::test]
 async fn denied_discovery_is_not_an_outage() {
-    let (primary, cluster) = (server(), Cluster::start(1, 0).unwrap());
+    let primary = server();
+    let cluster = Cluster::start(1, 0).unwrap();
     let sentinel = sentinel(&primary, 1);
     assert_denied(&patient(RedisStore::from_sentinels([as_app(&sentinel.url())], PRIMARY).unwrap())).await;
     run(&cluster.masters[0], "ACL SETUSER app on >password ~* +@all -cluster");

@@ -24,7 +24,8 @@ fn through_proxies(sentinels: &Monitors) -> ([Proxy; 3], RedisStore) {
 
 #[tokio::test]
 async fn sentinels_are_followed_after_their_epoch_is_reset() {
-    let (old, new) = (server(), server());
+    let old = server();
+    let new = server();
     let sentinels = Monitors::of(&old);
     let engine = patient(sentinels.store());
     call(&engine, "before").await.unwrap();
@@ -36,7 +37,8 @@ async fn sentinels_are_followed_after_their_epoch_is_reset() {
 
 #[tokio::test]
 async fn a_majority_outvotes_a_higher_epoch() {
-    let (old, new) = (server(), server());
+    let old = server();
+    let new = server();
     let sentinels = Monitors([sentinel(&old, 9), sentinel(&new, 0), sentinel(&new, 0)]);
     call(&patient(sentinels.store()), "k").await.unwrap();
     assert!(has_record(&new, "k"));
@@ -44,7 +46,8 @@ async fn a_majority_outvotes_a_higher_epoch() {
 
 #[tokio::test]
 async fn a_stale_sentinel_does_not_lead_back_when_the_majority_disappears() {
-    let (old, new) = (server(), server());
+    let old = server();
+    let new = server();
     let sentinels = Monitors([sentinel(&old, 1), sentinel(&new, 2), sentinel(&new, 2)]);
     let engine = patient(sentinels.store());
     call(&engine, "k").await.unwrap();
@@ -57,8 +60,10 @@ async fn a_stale_sentinel_does_not_lead_back_when_the_majority_disappears() {
 #[tokio::test]
 async fn stale_sentinel_connections_do_not_hide_a_failover() {
     for is_silent in [false, true] {
-        let (old, new) = (server(), server());
-        let (before, after) = (Monitors::of(&old), sentinel(&new, 6));
+        let old = server();
+        let new = server();
+        let before = Monitors::of(&old);
+        let after = sentinel(&new, 6);
         let (proxies, store) = through_proxies(&before);
         let engine = patient(store);
         call(&engine, "before").await.unwrap();
@@ -93,7 +98,8 @@ async fn frozen_sentinels_do_not_stop_lease_renewals() {
     let primary = server();
     let sentinels = Monitors::of(&primary);
     // With this timeout, a call waits longer for the sentinels than a renewal may take.
-    let (engine, other) = (patient(sentinels.store()), patient(RedisStore::from_url(&primary.url()).unwrap()));
+    let engine = patient(sentinels.store());
+    let other = patient(RedisStore::from_url(&primary.url()).unwrap());
     let body = async |_| {
         for sentinel in &sentinels.0 {
             sentinel.freeze().unwrap();
@@ -121,7 +127,8 @@ async fn distant_sentinels_work_with_a_longer_timeout() {
 
 #[test]
 fn a_refresh_on_a_parked_runtime_blocks_no_other_runtime() {
-    let (old, new) = (server(), server());
+    let old = server();
+    let new = server();
     let sentinels = Monitors::of(&old);
     let (proxies, store) = through_proxies(&sentinels);
     let engine = patient(store);
@@ -141,7 +148,8 @@ fn a_refresh_on_a_parked_runtime_blocks_no_other_runtime() {
 
 #[tokio::test]
 async fn a_writable_replica_is_never_used() {
-    let (primary, replica) = (server(), server());
+    let primary = server();
+    let replica = server();
     run(&replica, "CONFIG SET replica-read-only no");
     run(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     expect_within(AMPLE, || replica.is_in_sync());
@@ -207,7 +215,8 @@ async fn a_replica_provides_the_map_after_the_only_seed_is_gone() {
 #[tokio::test]
 async fn a_primary_that_was_removed_while_idle_fails_no_call() {
     let cluster = Cluster::start(1, 1).unwrap();
-    let (old, new) = (&cluster.masters[0], &cluster.replicas[0]);
+    let old = &cluster.masters[0];
+    let new = &cluster.replicas[0];
     let engine = patient(RedisStore::from_url(&new.url()).unwrap());
     engine.ready().await.unwrap();
     promote(new);
@@ -220,7 +229,8 @@ async fn a_primary_that_was_removed_while_idle_fails_no_call() {
 async fn a_primary_that_lost_the_cluster_bus_is_not_trusted_for_the_map() {
     let cluster = Cluster::start(2, 2).unwrap();
     let at = usize::from(cluster.masters[1].port() < cluster.masters[0].port());
-    let (isolated, key) = (&cluster.masters[at], key_on(&cluster, at, "k"));
+    let isolated = &cluster.masters[at];
+    let key = key_on(&cluster, at, "k");
     let engine = engine_at(&isolated.url());
     engine.ready().await.unwrap();
 

@@ -31,7 +31,8 @@ impl Full {
 
     async fn won(&self, on_crash: OnCrash) -> (Claim, Grant) {
         let mut claim = self.intent.claim_on_crash(on_crash);
-        (claim.lease, claim.ttl) = (20_000, if on_crash == OnCrash::Recover { UNKNOWN_TTL } else { 60_000 });
+        claim.lease = 20_000;
+        claim.ttl = if on_crash == OnCrash::Recover { UNKNOWN_TTL } else { 60_000 };
         match self.store.claim(&claim).await.expect("an answer") {
             ClaimReply::Acquired(grant) => (claim, grant),
             other => panic!("the claim must be acquired, not {other:?}"),

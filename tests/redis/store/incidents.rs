@@ -98,7 +98,8 @@ async fn a_restart_is_counted_once_however_many_connections_meet_it() {
 
 #[tokio::test]
 async fn a_primary_that_was_a_replica_meanwhile_is_a_failover() {
-    let (server, other) = (server(), server());
+    let other = server();
+    let server = server();
     let watcher = Watcher::of(&server).await;
     follow(&server, &other);
     watcher.watches().await;
@@ -140,7 +141,8 @@ async fn on_a_cluster_a_promoted_replica_is_one_failover_and_a_moved_slot_is_non
 
 #[tokio::test]
 async fn a_first_replica_loses_nothing() {
-    let (server, other) = (server(), server());
+    let other = server();
+    let server = server();
     let watcher = Watcher::of(&server).await;
     follow(&other, &server);
     watcher.watches().await;
@@ -205,7 +207,9 @@ async fn a_server_that_does_not_tell_is_asked_no_more_and_serves_all_the_same() 
 
 #[tokio::test]
 async fn every_primary_that_sentinels_switch_to_is_one_failover() {
-    let (first, late_replica, empty) = (server(), server(), server());
+    let first = server();
+    let late_replica = server();
+    let empty = server();
     let sentinels = Monitors::of(&first);
     let watcher = Watcher::new(sentinels.store()).await;
     follow(&late_replica, &first);

@@ -35,10 +35,12 @@ async fn a_small_call_passes_large_results_on_a_slow_link() {
     let server = server();
     let link = Proxy::start(server.port()).unwrap();
     let engine = without_timeouts(RedisStore::from_url(&link.url()).unwrap());
-    let ((end, ends), (began, mut beginning)) = (watch::channel(()), mpsc::unbounded_channel());
+    let (end, ends) = watch::channel(());
+    let (began, mut beginning) = mpsc::unbounded_channel();
     let mut large = Vec::new();
     for key in 0..250 {
-        let (mut ends, began) = (ends.clone(), began.clone());
+        let mut ends = ends.clone();
+        let began = began.clone();
         large.push(tokio::spawn(engine.operation("large").key(&key).run(async move |_| {
             began.send(()).unwrap();
             ends.changed().await.unwrap_err();

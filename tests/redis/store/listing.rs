@@ -35,7 +35,9 @@ async fn fill(server: &RedisServer, count: usize) {
 
 /// Counts the distinct records, and runs `meanwhile` after the first page.
 async fn count(store: &RedisStore, meanwhile: impl FnOnce()) -> Result<usize, String> {
-    let (mut request, mut found, mut meanwhile) = (List::first(None), BTreeSet::new(), Some(meanwhile));
+    let mut request = List::first(None);
+    let mut found = BTreeSet::new();
+    let mut meanwhile = Some(meanwhile);
     loop {
         let page = store.list(&request).await.map_err(|error| format!("{error:?}"))?;
         found.extend(page.found.iter().map(|found| found.identity.text().to_owned()));
@@ -73,7 +75,8 @@ async fn restricted_users_and_pools_never_list_a_part_of_a_cluster() {
 #[tokio::test]
 async fn a_cluster_failover_fails_the_listing() {
     let cluster = Cluster::start(1, 1).unwrap();
-    let (old, new) = (&cluster.masters[0], &cluster.replicas[0]);
+    let old = &cluster.masters[0];
+    let new = &cluster.replicas[0];
     fill(old, MANY).await;
     expect_within(AMPLE, || new.info("keyspace").contains(&format!("keys={MANY},")));
     let store = store_at(old);
@@ -116,7 +119,8 @@ async fn a_user_without_cluster_nodes_can_list_after_a_migration_but_not_during_
     fill(&cluster.masters[0], 30).await;
     let url = cluster.masters[0].url().replace("//", "//app:password@");
     let key = "idem:{conformance::0}";
-    let (slot, home) = ([cluster.slot_of(key).unwrap()], cluster.master_of(key).unwrap());
+    let slot = [cluster.slot_of(key).unwrap()];
+    let home = cluster.master_of(key).unwrap();
     let away_and_back = || {
         for from in [home, 1 - home] {
             cluster.begin_move(slot, from, 1 - from).unwrap();
@@ -152,7 +156,8 @@ async fn a_listing_survives_a_reconnect_but_not_a_restart() {
 
 #[tokio::test]
 async fn a_sentinel_failover_fails_the_listing() {
-    let (old, new) = (server(), server());
+    let old = server();
+    let new = server();
     fill(&old, MANY).await;
     let sentinels = Monitors::of(&old);
     assert_fails(count(&sentinels.store(), || sentinels.switch_to(&new)).await, "TopologyChanged");

@@ -48,7 +48,8 @@ async fn a_hook_that_the_server_rejects_is_not_an_outage() {
 #[tokio::test]
 async fn a_skipped_select_is_reported() {
     let server = server();
-    let (same, other) = (selecting(&server, 0), selecting(&server, 1));
+    let same = selecting(&server, 0);
+    let other = selecting(&server, 1);
     for (store, warns) in [(RedisStore::new(same), false), (with_hooks(&other), false), (RedisStore::new(other), true)]
     {
         let report = store.preflight(Durability::Acknowledged).await.unwrap();

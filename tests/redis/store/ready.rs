@@ -140,7 +140,8 @@ async fn twemproxy_is_named_as_unsupported() {
         test_support::skip::missing("twemproxy");
         return;
     };
-    let (server, port) = (server(), free_port());
+    let server = server();
+    let port = free_port();
     let path = server.dir().join("twemproxy.yml");
     let config =
         format!("pool:\n  listen: 127.0.0.1:{port}\n  redis: true\n  servers:\n    - 127.0.0.1:{}:1\n", server.port());

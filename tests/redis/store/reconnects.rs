@@ -113,12 +113,14 @@ async fn confirmations_back_off_after_a_rejected_login() {
     let store = RedisStore::from_url(&url).unwrap();
     store.ready().await.unwrap();
     run(&server, "ACL SETUSER app <password");
-    let (started, before) = (Instant::now(), proxy.connections().accepted);
+    let started = Instant::now();
+    let before = proxy.connections().accepted;
     for _ in 0..200 {
         assert!(matches!(confirm(&store).await, Err(StoreError::Denied(_))));
     }
     // The shortest backoff is 25 ms.
-    let (attempts, allowed) = (proxy.connections().accepted - before, 1 + started.elapsed().as_millis() / 25);
+    let attempts = proxy.connections().accepted - before;
+    let allowed = 1 + started.elapsed().as_millis() / 25;
     assert!(u128::from(attempts) <= allowed, "{attempts} connections, but the backoff allows {allowed}");
     run(&server, "ACL SETUSER app >password");
     while confirm(&store).await.is_err() {

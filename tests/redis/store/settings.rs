@@ -12,7 +12,8 @@ use crate::servers::{patient, server};
 
 #[tokio::test]
 async fn a_process_starts_while_some_seeds_are_down() {
-    let (cluster, frozen) = (Cluster::start(1, 0).unwrap(), server());
+    let cluster = Cluster::start(1, 0).unwrap();
+    let frozen = server();
     let closed = Proxy::start(frozen.port()).unwrap();
     closed.refuse(true);
     frozen.freeze().unwrap();
@@ -24,7 +25,8 @@ async fn a_process_starts_while_some_seeds_are_down() {
 
 #[tokio::test]
 async fn several_standalone_servers_are_not_seeds() {
-    let (a, b) = (server(), server());
+    let a = server();
+    let b = server();
     let engine = patient(RedisStoreBuilder::from_seeds([a.url(), b.url()]).unwrap().build().unwrap());
     call(&engine, "k").await.unwrap_err();
     assert!(engine.ready().await.unwrap_err().to_string().contains("not in cluster mode"));

@@ -91,7 +91,8 @@ async fn client_certificates_work_on_one_server() {
 async fn client_certificates_work_with_sentinels() {
     let primary = server();
     let certificates = Certificates::create(primary.dir());
-    let (primary_port, port) = (certificates.listen(&primary), free_port());
+    let primary_port = certificates.listen(&primary);
+    let port = free_port();
     let files = certificates.directives().join("\n");
     let config =
         format!("{files}\ntls-port {port}\ntls-replication yes\nsentinel monitor main 127.0.0.1 {primary_port} 9\n");

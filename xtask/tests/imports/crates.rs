@@ -54,7 +54,8 @@ impl Crate {
                 Item::Use(item) => module.import(&item.tree, &mut Vec::new()),
                 Item::Mod(item) => {
                     let name = paths::plain(&item.ident);
-                    let (inner, dir) = ([&place[..], std::slice::from_ref(&name)].concat(), dir.join(&name));
+                    let inner = [&place[..], std::slice::from_ref(&name)].concat();
+                    let dir = dir.join(&name);
                     let path = path_attribute(item).map(|path| base.join(path));
                     if let Some((_, items)) = &item.content {
                         let dir = path.unwrap_or(dir);

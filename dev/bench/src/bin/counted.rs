@@ -35,14 +35,17 @@ const USAGE: &str = "usage: counted URL idem|hand-written|named|unnamed first|re
 async fn main() -> Result<(), Failure> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [url, side, case, callers, calls] = &args[..] else { return Err(USAGE.into()) };
-    let (is_first, callers, calls) = (case == "first", callers.parse::<usize>()?, calls.parse::<usize>()?);
+    let is_first = case == "first";
+    let callers = callers.parse::<usize>()?;
+    let calls = calls.parse::<usize>()?;
 
     let recorder = PrometheusBuilder::new().set_buckets(&[0.001, 0.01, 0.1, 1.0, 10.0])?.install_recorder()?;
     // valgrind makes the first calls slow, and a retry would be counted.
     let engine = Engine::builder(RedisStore::from_url(url)?).store_timeout(Duration::from_secs(60)).build()?;
     idem::install(engine.clone())?;
 
-    let (stop, keys) = (Stop::Calls(calls), if is_first { usize::MAX } else { 1 });
+    let stop = Stop::Calls(calls);
+    let keys = if is_first { usize::MAX } else { 1 };
     let requests =
         |layer: IdempotencyLayer| route::round(route::router(|route| route.layer(layer)), callers, stop, keys);
     match side.as_str() {
@@ -61,7 +64,8 @@ async fn main() -> Result<(), Failure> {
 /// Calls the function. Each caller cycles through `keys` keys.
 async fn call(side: Side, callers: usize, stop: Stop, keys: usize) -> Result<Round, Failure> {
     drive(callers, stop, move |caller, number| {
-        let (side, order) = (side.clone(), effect::key(0, caller, number % keys));
+        let side = side.clone();
+        let order = effect::key(0, caller, number % keys);
         async move {
             match side.call(&order).await? {
                 Answer::Result(result) if effect::is_receipt(&result, &order) => Ok(()),

@@ -121,7 +121,8 @@ pub(crate) async fn run(url: &str, calls: usize) -> Result<(), Failure> {
     let engine = Engine::new(RedisStore::from_url(url)?);
     engine.ready().await?;
     idem::install(engine.clone())?;
-    let (tally, start) = (Arc::new(Tally::default()), Instant::now());
+    let tally = Arc::new(Tally::default());
+    let start = Instant::now();
     let spawn = |number| {
         let tally = Arc::clone(&tally);
         tokio::spawn(async move { tally.call(number).await })

@@ -112,7 +112,8 @@ struct Service {
 
 impl Service {
     async fn start(caller: Caller, url: &str, length: Duration) -> Result<Self, Failure> {
-        let (engine, work) = (Engine::new(RedisStore::from_url(url)?), Work { length, unfinished: Arc::default() });
+        let engine = Engine::new(RedisStore::from_url(url)?);
+        let work = Work { length, unfinished: Arc::default() };
         engine.ready().await?;
         let layer = IdempotencyLayer::shared(&engine);
         let layer = if matches!(caller, Caller::NamedRoute) { layer.name("bench.route") } else { layer };

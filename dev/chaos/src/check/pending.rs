@@ -28,7 +28,8 @@ impl History {
             if end.is_some_and(|event| event.step == Step::Returned(Reply::Cancelled)) {
                 return Some(Kind::Cancellation);
             }
-            let (ended, faults) = (end.map_or(takeover.effect, |event| event.at), self.interruptions(worker, call));
+            let ended = end.map_or(takeover.effect, |event| event.at);
+            let faults = self.interruptions(worker, call);
             let delivered = delivered_by(&faults, ended);
             let is_overtaken = has_rival(events, call, at + self.lease, delivered);
             // These faults hold requests back, so a claim can arrive after its withdrawal.

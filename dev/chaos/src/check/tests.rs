@@ -181,7 +181,8 @@ fn a_dropped_call_explains_a_takeover_only_if_its_body_was_dropped() {
 #[test]
 fn only_bodies_and_abandoned_claims_count_as_attempts() {
     let third = |takeover| Step::Effect { fence: 3, attempt: 3, takeover, identity: String::new() };
-    let (withdrawn, exhausted) = (Step::Returned(Reply::NotDurable), Step::Returned(Reply::Exhausted));
+    let withdrawn = Step::Returned(Reply::NotDurable);
+    let exhausted = Step::Returned(Reply::Exhausted);
     for (earlier, at, last, anomaly) in [
         (&withdrawn, 20, third(false), Some(Anomaly::PhantomAttempt)),
         (&withdrawn, 20, third(true), Some(Anomaly::PhantomCrash)),

@@ -92,7 +92,8 @@ impl Deployment for Cluster {
     fn inject(&mut self, kind: Kind, Round { rng, next_key, probe, .. }: Round<'_>) -> Result<(Reach, Harm), Error> {
         let shard = rng.random_range(0..SHARDS);
         let reach = Reach::Slots(self.slots[shard].clone());
-        let (primary, replica) = (&self.servers.masters[shard], &self.servers.replicas[shard]);
+        let primary = &self.servers.masters[shard];
+        let replica = &self.servers.replicas[shard];
         let mut await_failover = || wait_for("a cluster failover", || is_primary(replica)).and_then(|()| probe());
         let harm = match kind {
             Kind::KillServer | Kind::LaggingFailover => {

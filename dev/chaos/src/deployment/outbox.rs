@@ -65,7 +65,8 @@ impl Deployment for Outbox {
         let pending = format!("SELECT key FROM orders EXCEPT SELECT key FROM shipments UNION {UNPUBLISHED}");
         // After a timeout, the check reports the keys that are stuck.
         let _ = wait_for("the last shipment", || self.keys(&pending).is_ok_and(|keys| keys.is_empty()));
-        let (orders, unpublished) = (self.keys("SELECT key FROM orders ORDER BY position")?, self.keys(UNPUBLISHED)?);
+        let orders = self.keys("SELECT key FROM orders ORDER BY position")?;
+        let unpublished = self.keys(UNPUBLISHED)?;
         Ok(check(&orders, &unpublished, &self.published()?, &self.keys("SELECT key FROM shipments")?))
     }
 
@@ -80,7 +81,9 @@ fn check(orders: &[u32], unpublished: &[u32], published: &[u32], shipments: &[u3
     for (position, key) in published.iter().enumerate() {
         first_copies.entry(*key).or_insert(position);
     }
-    let (mut found, mut shipped, mut previous) = (Vec::new(), HashSet::new(), HashMap::new());
+    let mut found = Vec::new();
+    let mut shipped = HashSet::new();
+    let mut previous = HashMap::new();
     found.extend(shipments.iter().filter(|&&key| !shipped.insert(key)).map(|&key| (key, Anomaly::RepeatedMessage)));
     for &key in orders {
         let position = first_copies.remove(&key);

@@ -15,7 +15,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 fn play(play: &mut Play<'_>) -> Result<(), Error> {
-    let (mut first, mut second) = (play.worker()?, play.worker()?);
+    let mut first = play.worker()?;
+    let mut second = play.worker()?;
     let none = Faults::default();
     let receipt = play.broker.deliver(&mut first, &play.order, none)?.executed_by(&first)?;
     for _ in 0..2 {

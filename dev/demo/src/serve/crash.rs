@@ -15,7 +15,8 @@ use crate::process::Worker;
 
 /// A worker is killed after the money moved; the order is delivered again, to this process, until it is charged.
 pub(super) async fn kill_and_redeliver(shop: &Arc<Shop>, order: Order) -> Result<(), Error> {
-    let (setup, doomed) = (shop.setup(), order.clone());
+    let setup = shop.setup();
+    let doomed = order.clone();
     let killed = tokio::task::spawn_blocking(move || {
         let worker = Worker::start(&setup)?;
         Broker::new(Out::Nowhere).deliver_and_kill(worker, &doomed, Point::AfterEffect)

@@ -31,7 +31,8 @@ impl Load {
             orders.set_missed_tick_behavior(MissedTickBehavior::Skip);
             loop {
                 orders.tick().await;
-                let (shop, kind) = (Arc::clone(&shop), rand::random_range(0..100));
+                let shop = Arc::clone(&shop);
+                let kind = rand::random_range(0..100);
                 tokio::spawn(async move { self.serve(&shop, kind).await });
             }
         });

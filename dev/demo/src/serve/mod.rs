@@ -112,7 +112,8 @@ fn runtime(causes: &[Cause]) -> Result<Runtime, Error> {
 /// Returns a future that waits for Ctrl-C, `SIGTERM`, or the end of standard input. Signals are caught from now on, so
 /// that one during startup also stops the servers in order.
 fn stopped(while_stdin: bool) -> Result<impl Future<Output = ()>, Error> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let (ended, end) = oneshot::channel();
     if while_stdin {
         thread::spawn(move || {

@@ -127,7 +127,8 @@ fn a_signal_stops_the_demo_and_its_servers() {
 fn without_prometheus_the_demo_says_so_and_serves_its_metrics() {
     let mut command = tools::serve(&["--dashboard", "--healthy"]);
     let mut served = Served::spawn(command.env("IDEM_PROMETHEUS", "/no/such/program").stderr(Stdio::piped()));
-    let (port, mut errors) = (served.port(), served.child.stderr.take().unwrap());
+    let port = served.port();
+    let mut errors = served.child.stderr.take().unwrap();
     expect_within(LIMIT, || http::get(port, "/metrics").is_ok_and(|text| text.contains("idem_calls_total")));
     drop(served);
     let mut message = String::new();

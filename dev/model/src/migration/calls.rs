@@ -151,7 +151,8 @@ impl Rollout<'_> {
             Stage::Begin { held, other } if state.holds(held) => {
                 let mut next = state.with(call, Stage::Run(held));
                 next.violation = self.may_begin(state, held, other, records).err();
-                (next.open[call], next.used[held.at]) = (true, true);
+                next.open[call] = true;
+                next.used[held.at] = true;
                 vec![next]
             }
             Stage::Begin { held, .. } | Stage::Withdraw(held) => {

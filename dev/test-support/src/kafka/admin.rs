@@ -12,7 +12,9 @@ const CREATE_ACLS: (i16, i16) = (30, 1);
 const DESCRIBE_CONFIGS: (i16, i16) = (32, 1);
 
 pub(super) fn create_topic(port: u16, name: &str, partitions: i32, settings: &[(&str, &str)]) -> Result<(), Error> {
-    let (default_replication, no_assignments, validate_only) = (-1_i16, 0_i32, 0_u8);
+    let default_replication = -1_i16;
+    let no_assignments = 0_i32;
+    let validate_only = 0_u8;
     let mut body = [
         &length(1)?[..],
         &string(name)?,
@@ -36,7 +38,10 @@ pub(super) fn create_topic(port: u16, name: &str, partitions: i32, settings: &[(
 }
 
 pub(super) fn allow(port: u16, principal: &str, permission: Permission<'_>) -> Result<(), Error> {
-    let (topic, group, literal, allow) = (2, 3, 3, 3);
+    let topic = 2;
+    let group = 3;
+    let literal = 3;
+    let allow = 3;
     let (resource, name, operation) = match permission {
         Permission::Read(name) => (topic, name, 3),
         Permission::Write(name) => (topic, name, 4),
@@ -60,7 +65,9 @@ pub(super) fn allow(port: u16, principal: &str, permission: Permission<'_>) -> R
 
 /// Returns whether the topic has reached this broker's metadata.
 pub(super) fn has_topic(port: u16, name: &str) -> io::Result<bool> {
-    let (topic_resource, all_keys, include_synonyms) = (2_u8, -1_i32, 0_u8);
+    let topic_resource = 2_u8;
+    let all_keys = -1_i32;
+    let include_synonyms = 0_u8;
     let body = [&length(1)?[..], &[topic_resource], &string(name)?, &all_keys.to_be_bytes(), &[include_synonyms]];
     // The result starts with an error code.
     Ok(request(port, DESCRIBE_CONFIGS, &body.concat())?.starts_with(&[0, 0]))

@@ -31,7 +31,8 @@ fn a_killed_owner_takes_its_server_along() {
         .find_map(|line| line.split_once("owns ").map(|(_, told)| told.to_owned()))
         .unwrap();
     let (port, dir) = told.split_once(' ').unwrap();
-    let (port, dir) = (port.parse().unwrap(), PathBuf::from(dir));
+    let port = port.parse().unwrap();
+    let dir = PathBuf::from(dir);
     Client::connect(port).unwrap().call(&["PING"]).unwrap();
     assert!(dir.exists());
 

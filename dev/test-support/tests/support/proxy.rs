@@ -37,7 +37,8 @@ fn without_a_fault_everything_passes() {
     let large = vec![b'x'; 3 << 20];
     thread::scope(|scope| {
         for key in ["a", "b", "c"] {
-            let (large, mut client) = (&large, client(&proxy));
+            let large = &large;
+            let mut client = client(&proxy);
             scope.spawn(move || {
                 client.call(&[b"SET", key.as_bytes(), large]).unwrap();
                 assert_eq!(client.call(&["GET", key]).unwrap(), Reply::Bulk(Some(large.clone())));
@@ -155,7 +156,8 @@ fn a_delay_taken_back_lets_go_of_what_waits() {
 #[test]
 fn a_cut_resets_what_is_open_and_nothing_else() {
     let (server, proxy) = start();
-    let (mut first, mut second) = (client(&proxy), client(&proxy));
+    let mut first = client(&proxy);
+    let mut second = client(&proxy);
     proxy.hold(ToServer, true);
     first.send(&["SET", "k", "v"]).unwrap();
     proxy.expect_held(ToServer, 27, LIMIT);

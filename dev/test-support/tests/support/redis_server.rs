@@ -33,7 +33,8 @@ fn runs(pid: u32) -> bool {
 #[test]
 fn a_server_answers_and_leaves_nothing_behind() {
     let server = RedisServer::start().unwrap();
-    let (pid, dir) = (server.pid().unwrap(), server.dir().to_owned());
+    let pid = server.pid().unwrap();
+    let dir = server.dir().to_owned();
     assert_eq!(server.url(), format!("redis://127.0.0.1:{}", server.port()));
     assert_eq!(server.command(&["SET", "k", "v"]).unwrap(), ok());
     assert_eq!(server.command(&["GET", "k"]).unwrap(), value("v"));
@@ -46,7 +47,8 @@ fn a_server_answers_and_leaves_nothing_behind() {
 #[test]
 fn a_panicking_test_leaves_nothing_behind() {
     let server = RedisServer::start().unwrap();
-    let (pid, dir) = (server.pid().unwrap(), server.dir().to_owned());
+    let pid = server.pid().unwrap();
+    let dir = server.dir().to_owned();
     std::thread::spawn(move || {
         let _server = server;
         panic!("a test fails");
@@ -78,7 +80,8 @@ fn the_environment_reaches_the_server() {
 #[test]
 fn a_restart_keeps_the_data_the_port_and_the_directory() {
     let server = RedisServer::start().unwrap();
-    let (url, pid) = (server.url(), server.pid());
+    let url = server.url();
+    let pid = server.pid();
     server.command(&["SET", "k", "v"]).unwrap();
     server.restart().unwrap();
     assert_eq!(server.command(&["GET", "k"]).unwrap(), value("v"));

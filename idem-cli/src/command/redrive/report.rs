@@ -51,7 +51,8 @@ pub(super) fn print(
     is_partial: bool,
     out: &mut Output,
 ) -> Result<(), Error> {
-    let (total, selected) = (total(report), report.total_selected());
+    let total = total(report);
+    let selected = report.total_selected();
     if out.is_json {
         out.json(&Json {
             total,
@@ -88,7 +89,8 @@ pub(super) fn print(
 
 fn table(report: &RedriveReport, options: &Options) -> String {
     let row = |reason: &str, count: &usize, action: String| [reason.to_owned(), count.to_string(), action];
-    let (moved, limit) = (if options.yes { "moved" } else { "move" }, humantime::format_duration(options.newer_than));
+    let moved = if options.yes { "moved" } else { "move" };
+    let limit = humantime::format_duration(options.newer_than);
     let selected = report.selected.iter().map(|(reason, count)| row(reason, count, moved.to_owned()));
     let too_old = report.too_old.iter().map(|(reason, count)| {
         row(reason, count, format!("skip: older than {limit} or of unknown age, so completed steps may run again"))

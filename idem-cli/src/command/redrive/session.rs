@@ -65,7 +65,8 @@ impl<'a> Session<'a> {
         out: &Output,
     ) -> Result<RedriveReport, Error> {
         let (sender, mut counts) = watch::channel((0, 0));
-        let (is_interrupted, progress) = (Arc::clone(&self.is_interrupted), sender.clone());
+        let is_interrupted = Arc::clone(&self.is_interrupted);
+        let progress = sender.clone();
         let limit = self.options.limit;
         let redrive = self.options.redrive().dry_run(!moves).on_progress(move |report| {
             let selected = report.total_selected();
@@ -76,8 +77,10 @@ impl<'a> Session<'a> {
         });
         let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})")?;
         let bar = ProgressBar::new_spinner().with_style(style).with_finish(ProgressFinish::AndClear);
-        let (mut running, mut signals) = (pin!(run(redrive)), signals()?);
-        let (mut notes, mut heard_at) = (interval_at(Instant::now() + NOTE_INTERVAL, NOTE_INTERVAL), Instant::now());
+        let mut running = pin!(run(redrive));
+        let mut signals = signals()?;
+        let mut notes = interval_at(Instant::now() + NOTE_INTERVAL, NOTE_INTERVAL);
+        let mut heard_at = Instant::now();
         loop {
             tokio::select! {
                 result = &mut running => return result.map_err(|error| self.describe(error)),
@@ -132,7 +135,8 @@ fn signals() -> io::Result<mpsc::UnboundedReceiver<()>> {
     #[cfg(windows)]
     let streams = [tokio::signal::windows::ctrl_c()];
     for stream in streams {
-        let (mut stream, sender) = (stream?, sender.clone());
+        let mut stream = stream?;
+        let sender = sender.clone();
         tokio::spawn(async move { while stream.recv().await.is_some() && sender.send(()).is_ok() {} });
     }
     Ok(received)

@@ -42,7 +42,8 @@ async fn a_bad_deploy_is_redriven() {
 
 #[tokio::test]
 async fn wrong_names_and_a_compacted_topic_are_errors() {
-    let (command, shell) = (create("state", "compact"), Shell::new(""));
+    let command = create("state", "compact");
+    let shell = Shell::new("");
     let ours = letters(1, "crashed").remove(0).with_header("idem-dead-group", "state");
     publish("state.dead", &[ours]).await;
     shell.write("create.properties", "allow.auto.create.topics=true");
@@ -64,7 +65,8 @@ async fn wrong_names_and_a_compacted_topic_are_errors() {
 
 #[tokio::test]
 async fn dead_letters_that_return_to_an_unnamed_topic_stop_the_command() {
-    let (command, shell) = (create("rollback", "delete"), Shell::new(""));
+    let command = create("rollback", "delete");
+    let shell = Shell::new("");
     SERVER.create_topic("rollback.own", 1, &[]).unwrap();
     let letter = letters(1, "crashed").remove(0).with_header("idem-dead-group", "rollback");
     publish("rollback.dead", &[letter.with_header("idem-dead-redrive-topic", "rollback.own")]).await;
@@ -75,7 +77,8 @@ async fn dead_letters_that_return_to_an_unnamed_topic_stop_the_command() {
 
 #[tokio::test]
 async fn a_properties_file_logs_in_and_an_unchecked_topic_needs_consent() {
-    let (_, shell) = (create("secured", "delete"), Shell::new(""));
+    create("secured", "delete");
+    let shell = Shell::new("");
     publish("secured.dead", &letters(2, "crashed")).await;
     let properties = format!(
         "# A comment\r\nbootstrap.servers = {}\n\ngroup.id=g\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
@@ -156,7 +159,8 @@ fn a_line_that_may_be_part_of_a_password_is_identified_only_by_its_number() {
 
 #[tokio::test]
 async fn an_interrupted_redrive_continues_without_duplicates() {
-    let (command, shell) = (create("large", "delete") + " --yes", Shell::new(""));
+    let command = create("large", "delete") + " --yes";
+    let shell = Shell::new("");
     // With a single key, each copy takes a round trip.
     let ours = |letter: Message| letter.with_header("idem-dead-group", "large");
     publish("large.dead", &letters(2000, "crashed").into_iter().map(ours).collect::<Vec<_>>()).await;

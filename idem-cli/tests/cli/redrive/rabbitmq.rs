@@ -29,7 +29,8 @@ async fn a_bad_deploy_is_redriven() {
 
 #[tokio::test]
 async fn mistakes_are_errors_and_create_no_queue() {
-    let ((connection, ..), shell) = (open("payments").await, Shell::new(""));
+    let (connection, ..) = open("payments").await;
+    let shell = Shell::new("");
     for flag in ["", "--by-reason", "--yes"] {
         let line = format!("idem redrive rabbitmq paymnets --broker {} {flag}", SERVER.url());
         shell.prints(1, &line, r#"the queue "paymnets" does not exist"#);
@@ -48,7 +49,8 @@ async fn mistakes_are_errors_and_create_no_queue() {
 
 #[tokio::test]
 async fn the_default_report_publishes_nothing_and_interruptions_duplicate_nothing() {
-    let ((_, source, publisher), shell) = (open("large").await, Shell::new(""));
+    let (_, source, publisher) = open("large").await;
+    let shell = Shell::new("");
     publisher.publish("large.dead", &letters(500, "crashed")).await.unwrap();
     let proxy = Proxy::start(SERVER.port()).unwrap();
     let command =

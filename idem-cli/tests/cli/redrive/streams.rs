@@ -30,7 +30,8 @@ async fn a_bad_deploy_is_redriven_through_any_node_of_a_cluster() {
 
 #[tokio::test]
 async fn mistakes_are_errors_and_a_report_writes_nothing() {
-    let (server, shell) = (RedisServer::start().unwrap(), Shell::new(""));
+    let server = RedisServer::start().unwrap();
+    let shell = Shell::new("");
     let publisher = RedisStreamsPublisher::new(connect(&server).await);
     publisher.publish("q", &payments(1)).await.unwrap();
     publisher.publish("q:g:dead", &letters(1, "mismatch")).await.unwrap();
@@ -38,7 +39,8 @@ async fn mistakes_are_errors_and_a_report_writes_nothing() {
     server.accepts(&["ACL", "SETUSER", "limited", "on", ">secret", "+@all", "~q"]).unwrap();
     let changes =
         || server.info("persistence").lines().find(|line| line.starts_with("rdb_changes")).unwrap().to_owned();
-    let (before, url) = (changes(), server.url());
+    let before = changes();
+    let url = server.url();
     shell.prints(0, &format!("idem redrive redis q --group g --broker {url}"), "different arguments");
     for (names, login, expected) in [
         ("qq --group g", "", "No such key 'qq'"),

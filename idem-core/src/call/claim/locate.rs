@@ -51,7 +51,8 @@ impl Lookup {
 impl Claiming {
     /// Claims in the location that decides the key, and returns its index with the result.
     pub(super) async fn locate_and_claim(&self, locations: &Locations) -> (usize, Result<Won, Failure>) {
-        let (mut lookups, home) = (locations.all.iter().map(|_| Lookup::ABSENT).collect::<Vec<_>>(), locations.home);
+        let mut lookups = locations.all.iter().map(|_| Lookup::ABSENT).collect::<Vec<_>>();
+        let home = locations.home;
         self.span.instruments().has_steps.store(true, Ordering::Relaxed);
         let mut withdrawals = 0;
         while withdrawals < MAX_WITHDRAWALS {
@@ -73,7 +74,8 @@ impl Claiming {
             let Some(at) = self.choose(&lookups, home, self.policy.on_outage) else {
                 return (home, Err(self.blame(lookups)));
             };
-            let (target, found) = (self.target(&locations.all[at], &lookups[at]), lookups[at].finding());
+            let target = self.target(&locations.all[at], &lookups[at]);
+            let found = lookups[at].finding();
             match self.claim_at(target).await {
                 Ok(Won::Claim(mut guarded, grant, lease)) => {
                     lookups[at] = Lookup::Found(found.before(grant), None);
@@ -188,7 +190,8 @@ impl Claiming {
         if let Some((record, (claim, grant))) = record.zip(held)
             && (record.fence, &location.identity) == (grant.fence, &claim.identity)
         {
-            let (store, is_own) = (engine.store(), Renew { ttl: 0, ..Renew::of(claim.clone(), grant, false) });
+            let store = engine.store();
+            let is_own = Renew { ttl: 0, ..Renew::of(claim.clone(), grant, false) };
             let reply = store.ask("renew", 2, store.timeout() / 2, self.span.instruments(), |it| it.renew(&is_own));
             if reply.await.map_err(Failure::Store)? == RenewReply::Renewed {
                 return Ok(Lookup::ABSENT);

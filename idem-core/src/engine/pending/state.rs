@@ -131,7 +131,8 @@ pub(super) fn next(before: State, reply: Reply, now: Instant) -> State {
         // If the store accepted an unknown outcome and refuses it when it is resent, the outcome has been resolved, so it
         // still counts as recorded. If the store refuses a resent result, the result has been lost.
         Reply::Refused | Reply::Superseded => {
-            (state.has_reply, state.is_recorded) = (true, state.is_recorded && state.kind == Kind::Unknown);
+            state.has_reply = true;
+            state.is_recorded = state.is_recorded && state.kind == Kind::Unknown;
         }
         Reply::Changed => state.changed_since = Some(before.changed_since.unwrap_or(now)),
         Reply::NotYet => state.changed_since = None,

@@ -89,7 +89,8 @@ impl Write {
     }
 
     pub(super) fn first_state(&self) -> State {
-        let (now, millis) = (Instant::now(), Duration::from_millis);
+        let now = Instant::now();
+        let millis = Duration::from_millis;
         match self {
             Self::Withdraw { request, lease, is_claim_confirmed } => {
                 State::new(self.kind(), *is_claim_confirmed, now, now + millis(*lease), millis(request.ttl.max(*lease)))
@@ -127,7 +128,8 @@ impl Write {
         }
         // A longer try uses at most half of the remaining lease, so that there is time to retry if its connection is dead.
         let doublings = timeouts.min(if kept.payload.len() < SMALL_RESULT { 1 } else { MAX_DOUBLINGS });
-        let (left, longest) = (claim.lease.remaining(), first * (1 << doublings));
+        let left = claim.lease.remaining();
+        let longest = first * (1 << doublings);
         if left.is_zero() { longest } else { (left / 2).clamp(first, longest) }
     }
 
@@ -139,7 +141,8 @@ impl Write {
             Kind::Unknown => Written::Unknown,
             Kind::Release | Kind::Withdrawal => Written::Released,
         };
-        let (write, level) = ((&claim.claim.identity, claim.grant.fence, written), claim.policy.result_durability);
+        let write = (&claim.claim.identity, claim.grant.fence, written);
+        let level = claim.policy.result_durability;
         let confirmed = if reports {
             engine.confirm(self.verb(), write, level, &claim.instruments).await
         } else {

@@ -79,7 +79,8 @@ impl Entries {
 
     /// Makes room for one record if possible, and returns how many unexpired records were evicted.
     pub(super) fn make_room(&mut self, now: Instant) -> u64 {
-        let (mut swept, mut evicted) = (0, 0);
+        let mut swept = 0;
+        let mut evicted = 0;
         while (swept < SWEEP || self.is_full())
             && let Some((_, text)) = self.by_expiry.first_key_value().filter(|((ends, _), _)| *ends <= now)
         {

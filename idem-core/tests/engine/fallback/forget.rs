@@ -76,7 +76,8 @@ async fn a_key_is_forgotten_in_every_location() {
 
 #[tokio::test]
 async fn a_hashed_key_is_forgotten_under_its_old_name() {
-    let (store, key) = (Shared::default(), "k".repeat(300));
+    let store = Shared::default();
+    let key = "k".repeat(300);
     assert_eq!(run(store.engine().operation("old").key(&key), 1).await, Ok(1));
     let engine = store.with(Fallback::new().renamed("old", "pay"));
     assert_eq!(pay(&engine, &key).forget().await, Ok(true));

@@ -22,7 +22,8 @@ const MILLI: Duration = Duration::from_millis(1);
 #[tokio::test(start_paused = true)]
 async fn consecutive_phases_run_a_key_once_and_with_one_downstream_key() {
     let slow = || Shared { latency: 2 * MILLI, ..Shared::default() };
-    let (old, new) = (slow(), slow());
+    let old = slow();
+    let new = slow();
     let fallback = || Fallback::new().store(old.clone()).renamed("charge", "pay");
     let phases = [
         old.engine().operation("charge"),
@@ -54,7 +55,8 @@ async fn consecutive_phases_run_a_key_once_and_with_one_downstream_key() {
 
 #[tokio::test(start_paused = true)]
 async fn an_overlap_retries_in_the_old_store_if_the_new_one_has_a_copy_of_the_record() {
-    let (old, new) = (Shared::default(), Shared::default());
+    let old = Shared::default();
+    let new = Shared::default();
     for store in [&old, &new] {
         fail(pay(&store.engine(), "released"), Errors::new()).await;
         interrupt(pay(&store.engine(), "crashed")).await;
@@ -119,7 +121,8 @@ async fn a_call_does_not_conflict_with_itself_if_both_stores_are_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retry_in_a_transaction_keeps_the_downstream_key_of_its_old_name() {
-    let (old, mut tx) = (Shared::default(), Shared::default());
+    let old = Shared::default();
+    let mut tx = Shared::default();
     let engine = old.with(Fallback::new().before_tx().renamed("charge", "pay"));
     let crashed = interrupt(old.engine().operation("charge").key("k")).await;
     sleep(60 * SECOND).await;
@@ -129,7 +132,8 @@ async fn a_retry_in_a_transaction_keeps_the_downstream_key_of_its_old_name() {
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_overlaps_under_its_old_name_whichever_store_the_engine_leaves() {
-    let (old, mut tx) = (Shared::default(), Shared::default());
+    let old = Shared::default();
+    let mut tx = Shared::default();
     let engine = Shared::default().with(Fallback::new().store(old.clone()).renamed("charge", "pay").overlap());
     assert_eq!(run_in(pay(&engine, "k"), &mut tx, 1).await, Ok(1));
     assert_eq!(run_in(old.engine().operation("charge").key("k"), &mut tx, 2).await, Ok(1));
@@ -137,7 +141,8 @@ async fn a_transaction_overlaps_under_its_old_name_whichever_store_the_engine_le
 
 #[test]
 fn an_overlap_needs_exactly_one_old_location() {
-    let (moved, renamed) = (|| Fallback::new().store(Shared::default()), |from, to| Fallback::new().renamed(from, to));
+    let moved = || Fallback::new().store(Shared::default());
+    let renamed = |from, to| Fallback::new().renamed(from, to);
     for (a, b, is_valid) in [
         (moved(), renamed("a", "b"), true),
         (moved().operation("a"), moved().operation("b"), true),
@@ -155,7 +160,8 @@ fn an_overlap_needs_exactly_one_old_location() {
 async fn listings_and_metrics_cover_old_names_and_stores() {
     let recorder = DebuggingRecorder::new();
     let _guard = metrics::set_default_local_recorder(&recorder);
-    let (old, new) = (Shared::default(), Shared::default());
+    let old = Shared::default();
+    let new = Shared::default();
     let engine = new.with(Fallback::new().store(old.clone()).renamed("charge", "pay"));
     for (store, name, key) in [(&old, "charge", "a"), (&old, "pay", "b"), (&new, "pay", "c")] {
         fail(store.engine().operation(name).key(key), Errors::new().unknown(|_| true)).await;
@@ -238,7 +244,8 @@ async fn an_old_store_proves_each_level_separately() {
 async fn renames_and_moves_chain_in_any_combination() {
     let old = Shared::default();
     assert_eq!(run(old.engine().operation("bill").key("k"), 1).await, Ok(1));
-    let (there, elsewhere) = (|| Fallback::new().store(old.clone()), || Fallback::new().store(Shared::default()));
+    let there = || Fallback::new().store(old.clone());
+    let elsewhere = || Fallback::new().store(Shared::default());
     for (first, second) in [
         (Fallback::new().renamed("bill", "charge"), there().renamed("charge", "pay")),
         (there().renamed("bill", "charge"), elsewhere().renamed("charge", "pay")),
@@ -255,8 +262,8 @@ async fn renames_and_moves_chain_in_any_combination() {
 async fn an_operator_resolves_an_old_record_by_its_current_name() {
     let store = Shared::default();
     fail(store.engine().operation("charge").key("k"), Errors::new().unknown(|_| true)).await;
-    let (engine, current) =
-        (store.with(Fallback::new().renamed("charge", "pay")), Identity::from_text("pay::k").unwrap());
+    let engine = store.with(Fallback::new().renamed("charge", "pay"));
+    let current = Identity::from_text("pay::k").unwrap();
     let Ok(InspectReply::Known(known)) = engine.inspect(&current).await else { panic!("no record") };
     assert_eq!(engine.resolve(&current, known.fence).completed(&7).await, Ok(ResolveReply::Resolved));
     assert_eq!(run(pay(&engine, "k"), 1).await, Ok(7));

@@ -59,7 +59,8 @@ impl Server {
 
     pub(crate) async fn records(&self) -> usize {
         let engine = self.engine(Policy::new());
-        let (mut listing, mut records) = (engine.list(None), 0);
+        let mut listing = engine.list(None);
+        let mut records = 0;
         while let Some(page) = listing.next_page().await.expect("a page") {
             records += page.len();
         }
@@ -82,8 +83,8 @@ impl RecordStore for Server {
         }
         let is_later = !self.0.seen.lock().expect("no request panics").insert(identity.clone());
         let millis = self.0.millis.load(SeqCst) + u64::from(is_later) * self.0.result_millis.load(SeqCst);
-        let (workers, latency) =
-            (Arc::clone(&self.0.workers), Duration::from_millis(millis) / if is_fast { 3 } else { 1 });
+        let workers = Arc::clone(&self.0.workers);
+        let latency = Duration::from_millis(millis) / if is_fast { 3 } else { 1 };
         let patience = if self.0.sheds.load(SeqCst) { SECOND / 3 } else { 3600 * SECOND };
         let served = tokio::spawn(async move {
             let _worker = timeout(patience, workers.acquire()).await.ok()?;

@@ -37,10 +37,12 @@ fn idempotency(engine: &Engine) -> IdempotencyLayer {
 
 /// Returns a client, and a signal that `Hang` has started.
 async fn start() -> (Channel, Arc<Notify>) {
-    let (runs, hanging) = (Arc::new(AtomicU32::new(1)), Arc::new(Notify::new()));
+    let runs = Arc::new(AtomicU32::new(1));
+    let hanging = Arc::new(Notify::new());
     let started = Arc::clone(&hanging);
     let users = Router::new().fallback(move |request: axum::extract::Request| async move {
-        let (path, run) = (request.uri().path().to_owned(), runs.fetch_add(1, SeqCst).to_string());
+        let path = request.uri().path().to_owned();
+        let run = runs.fetch_add(1, SeqCst).to_string();
         if path.ends_with("Hang") {
             started.notify_one();
             std::future::pending::<()>().await;

@@ -42,7 +42,8 @@ impl Backlog {
 
     /// Applies the partition's next record. A marker always follows the dead letters that it covers.
     pub(super) fn read(&mut self, received: &BorrowedMessage<'_>, route: &Route) {
-        let (offset, record) = (received.offset(), Record::read_without_payload(received));
+        let offset = received.offset();
+        let record = Record::read_without_payload(received);
         self.read.get_or_insert(offset..offset).end = offset + 1;
         self.names_group |= route.is_named_by(&record);
         if let Some(covered) = route.read_marker(&record).filter(|covered| !covered.is_empty()) {

@@ -32,7 +32,8 @@ pub(super) fn destinations<C: ClientContext + 'static>(
     selection: &mut Selection,
     runtime: &Handle,
 ) -> Result<BTreeMap<Arc<str>, i32>, QueueError> {
-    let (mut rehearsal, mut topics) = (selection.rehearsal(), BTreeMap::<_, Copies>::new());
+    let mut rehearsal = selection.rehearsal();
+    let mut topics = BTreeMap::<_, Copies>::new();
     for waiting in backlogs.iter().flat_map(|backlog| backlog.waiting.values()) {
         if rehearsal.take(waiting.letter) {
             let copies = topics.entry(Arc::clone(&waiting.destination)).or_default();

@@ -58,7 +58,8 @@ impl State {
         self.refill();
         self.prefetched.clear();
         for entry in self.entries.values_mut().filter(|entry| entry.due.is_none()) {
-            (entry.due, entry.crashes) = (Some(Instant::now()), entry.crashes + 1);
+            entry.due = Some(Instant::now());
+            entry.crashes = entry.crashes + 1;
         }
     }
 }
@@ -130,7 +131,8 @@ async fn consume(kinds: &[Kind], random: &mut StdRng, outage: &idem::Error) -> V
     });
     let from = Instant::now() + ms(random.random_range(0..500));
     let down = &(from..from + ms(random.random_range(0..30_000)));
-    let (results, crash) = (&RefCell::new(vec![0; kinds.len()]), &Notify::new());
+    let results = &RefCell::new(vec![0; kinds.len()]);
+    let crash = &Notify::new();
     let handler = |id: usize| async move {
         sleep(ms(id as u64 * 7 % 40)).await;
         if down.contains(&Instant::now()) {
@@ -170,7 +172,8 @@ async fn consume(kinds: &[Kind], random: &mut StdRng, outage: &idem::Error) -> V
 async fn each_message_ends_by_its_own_merits() {
     let outage = store_error().await;
     for seed in 0..150 {
-        let (mut random, mut kinds) = (StdRng::seed_from_u64(seed), Vec::new());
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut kinds = Vec::new();
         for _ in 0..6 {
             let kind =
                 [Kind::Valid, Kind::Flaky, Kind::Unparsable, Kind::Declined, Kind::Failing][random.random_range(0..5)];
@@ -200,7 +203,9 @@ async fn payments_that_could_not_be_recorded_are_not_charged_again() {
     let proxy = &Proxy::start(server.port()).unwrap();
     let policy = Policy::new().lease(ms(3000)).on_unrecorded(OnUnrecorded::Fail);
     let engine = Engine::builder(RedisStore::from_url(&proxy.url()).unwrap()).policy(policy).build().unwrap();
-    let (queue, charges, all) = (Queue::of(16), &Cell::new(0), &tokio::sync::Barrier::new(16));
+    let queue = Queue::of(16);
+    let charges = &Cell::new(0);
+    let all = &tokio::sync::Barrier::new(16);
     let handler = json(|n: u32| {
         engine.operation("pay").key(&n).run(async move |_| {
             charges.update(|count| count + 1);

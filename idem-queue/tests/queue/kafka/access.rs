@@ -24,7 +24,8 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn capture() -> Self {
-        let (file, second) = (NamedTempFile::new().unwrap(), Dispatch::new(tracing_subscriber::registry()));
+        let file = NamedTempFile::new().unwrap();
+        let second = Dispatch::new(tracing_subscriber::registry());
         let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
         Self { file, _subscribers: (second, tracing::subscriber::set_default(subscriber)) }
     }
@@ -72,7 +73,8 @@ async fn a_wrong_password_fails_at_startup_and_is_not_shown() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_password_that_stops_working_is_logged_and_retried() {
-    let (mut server, log) = (KafkaServer::start().unwrap(), Log::capture());
+    let mut server = KafkaServer::start().unwrap();
+    let log = Log::capture();
     let mut groups = Vec::new();
     for (topic, protocol) in ["eager", "cooperative", "consumer"].into_iter().zip(PROTOCOLS) {
         server.create_topic(topic, 1, &[]).unwrap();
@@ -120,7 +122,8 @@ async fn a_missing_topic_fails_at_startup_with_the_classic_protocol() {
 
 #[tokio::test]
 async fn a_missing_topic_is_logged_and_awaited_with_the_consumer_protocol() {
-    let (broker, log) = (Apache::without_topics(CONSUMER), Log::capture());
+    let broker = Apache::without_topics(CONSUMER);
+    let log = Log::capture();
     let source = started(broker.member()).await;
     log.shows(&broker, "UnknownTopic").await;
     // This would fail if the check had created the topic.
@@ -150,7 +153,9 @@ async fn a_deleted_topic_is_logged_and_awaited() {
 
 #[tokio::test]
 async fn a_dead_letter_topic_that_is_missing_forbidden_or_compacted_is_named_at_startup() {
-    let (log, missing, compacted) = (Log::capture(), Apache::without_topics(EAGER), Apache::without_topics(CONSUMER));
+    let log = Log::capture();
+    let missing = Apache::without_topics(EAGER);
+    let compacted = Apache::without_topics(CONSUMER);
     for broker in [&missing, &compacted] {
         SERVER.create_topic(&broker.topic, 1, &[]).unwrap();
     }
@@ -175,7 +180,9 @@ async fn a_dead_letter_topic_that_is_missing_forbidden_or_compacted_is_named_at_
 #[tokio::test]
 async fn a_redrive_names_each_missing_permission_and_needs_only_the_documented_ones() {
     let broker = Apache::with(EAGER);
-    let (topic, dead, group) = (broker.topic.clone(), broker.dead_topic(), format!("{}.redrive", broker.topic));
+    let topic = broker.topic.clone();
+    let dead = broker.dead_topic();
+    let group = format!("{}.redrive", broker.topic);
     let letters = ordered(["a", "b", "c"]).map(|letter| letter.with_header("idem-dead-reason", "permanent"));
     broker.publish_to(&dead, &letters).await;
     let user = |password| log_in(Apache::named("", &topic, EAGER), &SERVER, password).member();

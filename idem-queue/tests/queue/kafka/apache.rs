@@ -85,7 +85,9 @@ impl Apache {
 
     /// Changes a topic on the shared server, and resets its other settings.
     pub(super) async fn configure(&self, topic: &str, name: &str, value: &str) {
-        let (admin, options, topic) = (self.admin(), AdminOptions::new(), ResourceSpecifier::Topic(topic));
+        let admin = self.admin();
+        let options = AdminOptions::new();
+        let topic = ResourceSpecifier::Topic(topic);
         admin.alter_configs(&[AlterConfig::new(topic).set(name, value)], &options).await.unwrap().remove(0).unwrap();
         until(async || {
             let described = admin.describe_configs(&[topic], &options).await.unwrap().remove(0).unwrap();

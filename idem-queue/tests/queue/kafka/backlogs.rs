@@ -29,7 +29,8 @@ impl ClientContext for Pauses {
 
 /// Returns a source for one partition with a backlog of 30 MB, and the number of its pauses.
 async fn large_backlog() -> (Kafka<Pauses>, Arc<AtomicU64>) {
-    let (mut broker, pauses) = (Apache::without_topics(EAGER), Arc::default());
+    let mut broker = Apache::without_topics(EAGER);
+    let pauses = Arc::default();
     SERVER.create_topic(&broker.topic, 1, &[]).unwrap();
     broker.publish(&vec![Message::new(vec![0; 100_000]); 300]).await;
     broker.config.set("debug", "topic").set_log_level(RDKafkaLogLevel::Debug);
@@ -39,7 +40,8 @@ async fn large_backlog() -> (Kafka<Pauses>, Arc<AtomicU64>) {
 #[tokio::test]
 async fn a_partition_that_keeps_up_is_not_paused_for_every_few_records() {
     let (source, pauses) = large_backlog().await;
-    let (count, busy) = (&Cell::new(0), &Cell::new(Duration::ZERO));
+    let count = &Cell::new(0);
+    let busy = &Cell::new(Duration::ZERO);
     let handler = |_: Message| async move {
         let start = Instant::now();
         sleep(ms(2)).await;
@@ -162,7 +164,8 @@ async fn with_the_rules_of_the_guide_failing_records_soon_release_their_partitio
         )
     };
     assert!(guide.contains(&text), "{text}");
-    let (broker, is_done) = (Apache::with(EAGER), Cell::new(false));
+    let broker = Apache::with(EAGER);
+    let is_done = Cell::new(false);
     broker.publish(&ordered(["1", "2", "3"])).await;
     let handler = json(|n: u32| {
         is_done.set(n == 3);

@@ -14,7 +14,8 @@ use crate::{AppError, until};
 
 #[tokio::test]
 async fn a_record_that_blocks_its_partition_is_logged_and_counts_as_a_stuck_handler() {
-    let (recorder, log) = (PrometheusBuilder::new().build_recorder(), NamedTempFile::new().unwrap());
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let log = NamedTempFile::new().unwrap();
     let _metrics = metrics_025::set_default_local_recorder(&recorder);
     // With a single subscriber, tracing disables an event for good if another test's thread reaches it first.
     let _second = tracing::Dispatch::new(tracing_subscriber::registry());

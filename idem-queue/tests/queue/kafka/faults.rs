@@ -125,7 +125,9 @@ async fn a_consumer_that_stops_at_once_leaves_no_client_running() {
     struct Shared(#[expect(dead_code, reason = "the test counts its owners")] Arc<()>);
     impl ClientContext for Shared {}
 
-    let (broker, ledger, owners) = (Mock::start().await, Ledger::new(), Arc::new(()));
+    let broker = Mock::start().await;
+    let ledger = Ledger::new();
+    let owners = Arc::new(());
     // The check of the dead-letter topic is then still waiting when the consumer stops.
     broker.cluster.broker_round_trip_time(1, ms(200)).unwrap();
     let source = Kafka::with_context(&broker.config, "q", Shared(Arc::clone(&owners))).unwrap();
@@ -135,7 +137,8 @@ async fn a_consumer_that_stops_at_once_leaves_no_client_running() {
 
 #[tokio::test]
 async fn a_group_that_cannot_be_left_does_not_fail_a_shutdown() {
-    let (mut broker, ledger) = (Mock::start().await, Ledger::new());
+    let mut broker = Mock::start().await;
+    let ledger = Ledger::new();
     broker.config.set("session.timeout.ms", "45000").set("max.poll.interval.ms", "45000");
     broker.config.set("auto.commit.interval.ms", "600000");
     broker.publish(&ordered(["0", "1"])).await;

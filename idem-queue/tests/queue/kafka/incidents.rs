@@ -37,7 +37,9 @@ async fn reject(source: &Kafka) -> Message {
 #[tokio::test]
 async fn a_redrive_to_a_compacted_topic_is_refused_until_there_is_a_redrive_topic() {
     let broker = Apache::without_topics(EAGER);
-    let (topic, dead, own) = (&*broker.topic, broker.dead_topic(), format!("{}.own", broker.topic));
+    let topic = &*broker.topic;
+    let dead = broker.dead_topic();
+    let own = format!("{}.own", broker.topic);
     for (name, policy) in [(topic, "compact"), (&dead, "delete"), (&own, "delete")] {
         SERVER.create_topic(name, PARTITIONS, &[("cleanup.policy", policy)]).unwrap();
     }
@@ -72,7 +74,8 @@ async fn json_passes_a_tombstone_only_to_a_handler_of_an_option() {
     produce(&broker, FutureRecord::to(&broker.topic)).await;
     broker.publish(&ordered([""])).await;
     let source = started(broker.member()).await;
-    let (tombstone, empty) = (reject(&source).await, reject(&source).await);
+    let tombstone = reject(&source).await;
+    let empty = reject(&source).await;
     let mut optional = json(|value: Option<u32>| ready(Ok::<_, AppError>(value)));
     assert_eq!(optional.handle(&tombstone).unwrap().await.unwrap(), None);
     assert!(optional.handle(&empty).is_err());
@@ -81,7 +84,8 @@ async fn json_passes_a_tombstone_only_to_a_handler_of_an_option() {
 
 #[tokio::test]
 async fn a_deleted_group_that_starts_at_old_records_is_logged() {
-    let (broker, log) = (Apache::with(EAGER).impatient(), Log::capture());
+    let broker = Apache::with(EAGER).impatient();
+    let log = Log::capture();
     let old = || FutureRecord::to(&broker.topic).payload(&b"old"[..]).timestamp(ago(25 * HOUR));
     let consume = async |broker: &Apache| {
         let mut source = started(broker.member()).await;
@@ -96,7 +100,8 @@ async fn a_deleted_group_that_starts_at_old_records_is_logged() {
     produce(&broker, old()).await;
     produce(&broker, old()).await;
     assert_eq!([consume(&broker).await, consume(&broker).await], [1, 1], "a group with an offset is not reported");
-    let (admin, options) = (broker.admin(), AdminOptions::new());
+    let admin = broker.admin();
+    let options = AdminOptions::new();
     until(async || admin.delete_groups(&[&broker.topic], &options).await.unwrap()[0].is_ok()).await;
     assert_eq!(consume(&broker).await, 2);
 }
@@ -165,7 +170,8 @@ async fn batches_keep_the_order_of_each_key_and_fit_a_topic_with_a_small_size_li
     let rest = broker.redrive_with(permanent).await;
     assert_eq!((rest.total_selected(), rest.skipped, broker.backlog().await), (0, [("crashed", 30)].into(), 270));
 
-    let (source, mut latest) = (started(broker.member()).await, BTreeMap::new());
+    let source = started(broker.member()).await;
+    let mut latest = BTreeMap::new();
     for _ in 0..270 {
         let n: u32 = take(&source).await.parse().unwrap();
         assert!(latest.insert(n % 37, n) < Some(n));

@@ -63,8 +63,10 @@ async fn too_few_replicas_confirm_nothing(server: &mut KafkaServer) {
     server.kill(0);
     until(async || in_sync(&broker) == 2).await;
     let source = started(broker.member()).await;
-    let (delivery, reason) = (next(&source).await, Reason::unparsable(""));
-    let (publisher, other) = (KafkaPublisher::connect(&broker.config).unwrap(), ordered(["b"]));
+    let delivery = next(&source).await;
+    let reason = Reason::unparsable("");
+    let publisher = KafkaPublisher::connect(&broker.config).unwrap();
+    let other = ordered(["b"]);
     let results = tokio::join!(source.dead_letter(&delivery, &reason), publisher.publish("strict.dead", &other));
     assert!(matches!(results, (Err(_), Err(_))), "{results:?}");
     block_in_place(|| server.start_killed()).unwrap();

@@ -36,7 +36,8 @@ fn charges(provider: &RedisServer) -> Vec<(u32, bool)> {
 #[ignore = "slow"]
 async fn no_payment_is_lost_and_every_repeat_is_a_takeover() {
     if let Some([servers, topic, store, provider]) = Worker::arguments() {
-        let (mut broker, provider) = (Apache::named(&servers, &topic, EAGER), provider.parse().unwrap());
+        let mut broker = Apache::named(&servers, &topic, EAGER);
+        let provider = provider.parse().unwrap();
         // By default, each kill would stop the group for 45 seconds.
         broker.config.set("session.timeout.ms", "6000").set("heartbeat.interval.ms", "1000");
         idem::install(Engine::new(RedisStore::from_url(&store).unwrap())).unwrap();
@@ -45,7 +46,8 @@ async fn no_payment_is_lost_and_every_repeat_is_a_takeover() {
         return;
     }
     let mut server = KafkaServer::start().unwrap();
-    let (store, provider) = (RedisServer::start().unwrap(), RedisServer::start().unwrap());
+    let store = RedisServer::start().unwrap();
+    let provider = RedisServer::start().unwrap();
     let broker = Apache::on(&server, EAGER);
     // Every third payment is sent again with another key, so that most duplicates race on another partition.
     let copies = (0..PAYMENTS).flat_map(|n| (0..=u32::from(n % 3 == 0)).map(move |copy| (n, copy)));
@@ -73,7 +75,8 @@ async fn no_payment_is_lost_and_every_repeat_is_a_takeover() {
     until(async || broker.backlog().await == 0).await;
     drop(workers);
 
-    let (charges, mut paid) = (charges(&provider), BTreeSet::new());
+    let charges = charges(&provider);
+    let mut paid = BTreeSet::new();
     for (payment, is_takeover) in &charges {
         assert!(paid.insert(*payment) || *is_takeover, "payment {payment} was repeated without a takeover");
     }

@@ -56,7 +56,8 @@ async fn a_revoke_and_a_close_commit_the_settled_records() {
 #[tokio::test]
 async fn the_next_owner_receives_the_history_and_no_crash() {
     let run = async |protocol| {
-        let (broker, history) = (Apache::with(protocol), History::parse("1:2:3").unwrap());
+        let broker = Apache::with(protocol);
+        let history = History::parse("1:2:3").unwrap();
         broker.publish(&numbers(40)).await;
         let mut first = started(broker.member()).await;
         for mut delivery in heads(&first).await {
@@ -81,7 +82,9 @@ async fn the_next_owner_receives_the_history_and_no_crash() {
 async fn a_rolling_restart_under_load_loses_nothing_and_stops_each_member_cleanly() {
     const RECORDS: u32 = 8000;
     let run = async |protocol| {
-        let (broker, ledger, generation) = (&Apache::with(protocol), &Ledger::new(), &Cell::new(0));
+        let broker = &Apache::with(protocol);
+        let ledger = &Ledger::new();
+        let generation = &Cell::new(0);
         broker.publish(&numbers(RECORDS)).await;
         let reach = async |target| {
             for step in 1..=target {
@@ -123,7 +126,8 @@ async fn a_killed_member_delays_no_shutdown_and_its_crashes_reach_the_next_owner
         return pending().await;
     }
     let run = async |index: usize| {
-        let (broker, ready) = (Apache::with(PROTOCOLS[index]), NamedTempFile::new().unwrap());
+        let broker = Apache::with(PROTOCOLS[index]);
+        let ready = NamedTempFile::new().unwrap();
         broker.publish(&numbers(40)).await;
         let servers = SERVER.bootstrap_servers();
         let worker = Worker::spawn(&[&servers, &broker.topic, &index.to_string(), ready.path().to_str().unwrap()]);
@@ -131,7 +135,8 @@ async fn a_killed_member_delays_no_shutdown_and_its_crashes_reach_the_next_owner
         drop(worker);
 
         // A classic group holds this member's join request until the killed member's session expires.
-        let (client, ledger): (BaseConsumer, _) = (broker.config.create().unwrap(), Ledger::new());
+        let client: BaseConsumer = broker.config.create().unwrap();
+        let ledger = Ledger::new();
         let has_joined = until(async || {
             PROTOCOLS[index] == CONSUMER
                 || client.fetch_group_list(Some(&broker.topic), ms(30_000)).unwrap().groups()[0].members().len() == 2

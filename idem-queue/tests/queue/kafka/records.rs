@@ -49,7 +49,8 @@ async fn records_from_java_are_read_and_redriven_to_their_own_partitions() {
     }
     assert_eq!(broker.redrive_with(Redrive::new()).await.total_selected(), 12);
 
-    let (client, mut partitions) = (reader(&broker, PARTITIONS), [BTreeMap::new(), BTreeMap::new()]);
+    let client = reader(&broker, PARTITIONS);
+    let mut partitions = [BTreeMap::new(), BTreeMap::new()];
     for _ in 0..24 {
         let record = timeout(LIMIT, client.recv()).await.unwrap().unwrap();
         let is_copy = record.headers().unwrap().iter().any(|header| header.key == "idem-dead-redriven-for");

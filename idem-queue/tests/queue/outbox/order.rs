@@ -23,7 +23,8 @@ struct Arrivals(Mutex<Vec<u32>>);
 
 impl Arrivals {
     fn accept(&self, message: &Message) -> bool {
-        let (mut seen, number) = (self.0.lock().unwrap(), serde_json::from_slice(&message.payload).unwrap());
+        let mut seen = self.0.lock().unwrap();
+        let number = serde_json::from_slice(&message.payload).unwrap();
         if !seen.contains(&number) {
             seen.push(number);
         }
@@ -44,7 +45,8 @@ impl Arrivals {
 async fn one_failed_publish_does_not_reorder_a_key() {
     let Some(outbox) = Outbox::start().await else { return };
     insert(&outbox, "q", "0", 1000).await;
-    let (arrivals, has_failed) = (Arrivals::default(), AtomicBool::new(false));
+    let arrivals = Arrivals::default();
+    let has_failed = AtomicBool::new(false);
     outbox
         .relay_to(0, |batch| has_failed.swap(true, Ordering::Relaxed) && batch.iter().all(|m| arrivals.accept(m)))
         .await;

@@ -12,7 +12,8 @@ use crate::{AppError, ms, until};
 
 /// Books `count` messages, of which the first fails once with `error`.
 async fn drain(source: RabbitMq, count: usize, error: AppError) {
-    let (ledger, error) = (&Ledger::new(), &Cell::new(Some(error)));
+    let ledger = &Ledger::new();
+    let error = &Cell::new(Some(error));
     let handler = json(|n| async move {
         error.take().map_or(Ok(()), Err)?;
         ledger.book(n).await
@@ -58,7 +59,8 @@ async fn retries_survive_a_memory_alarm_and_a_restart() {
 
 #[tokio::test]
 async fn a_source_waits_for_the_broker_replaces_a_silent_connection_and_closes_without_one() {
-    let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
+    let broker = Rabbit::start().await;
+    let proxy = Proxy::start(SERVER.port()).unwrap();
     let url = format!("amqp://127.0.0.1:{}/%2f?heartbeat=2", proxy.port());
     proxy.refuse(true);
     let (source, ()) = tokio::join!(RabbitMq::connect(dial(&url), &broker.queue), async {
@@ -123,7 +125,8 @@ async fn a_length_limit_does_not_delete_dead_letters() {
 async fn a_user_who_cannot_publish_is_rejected_by_connect_and_loses_nothing_with_new() {
     SERVER.control(&["add_user", "reader", "secret"]).unwrap();
     SERVER.control(&["set_permissions", "reader", ".*", "^$", ".*"]).unwrap();
-    let (broker, url) = (Rabbit::start().await, SERVER.url().replace("//", "//reader:secret@"));
+    let broker = Rabbit::start().await;
+    let url = SERVER.url().replace("//", "//reader:secret@");
     broker.publish(&numbers(10)).await;
     drain(Rabbit::connect(&url, &broker.queue).await.open("").await, 10, AppError::Failed).await;
 
@@ -157,7 +160,8 @@ async fn crashes_while_a_retry_waits_count_as_one_at_most() {
 
 #[tokio::test]
 async fn a_shutdown_while_subscribing_leaves_no_connection_behind() {
-    let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
+    let broker = Rabbit::start().await;
+    let proxy = Proxy::start(SERVER.port()).unwrap();
     let url = format!("amqp://127.0.0.1:{}/%2f", proxy.port());
     for step in 0..24 {
         let mut source = started(RabbitMq::connect(dial(&url), &broker.queue).await.unwrap()).await;
@@ -169,7 +173,8 @@ async fn a_shutdown_while_subscribing_leaves_no_connection_behind() {
 
 #[tokio::test]
 async fn a_deleted_queue_stops_a_source_that_reconnects_but_a_broker_without_data_does_not() {
-    let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
+    let broker = Rabbit::start().await;
+    let proxy = Proxy::start(SERVER.port()).unwrap();
     let url = format!("amqp://127.0.0.1:{}/%2f", proxy.port());
     // Whether the source is connected, and the queues that disappear.
     for (is_connected, suffixes) in [(true, &[".dead", ""][..]), (false, &[""]), (false, &["", ".dead"])] {
@@ -184,7 +189,8 @@ async fn a_deleted_queue_stops_a_source_that_reconnects_but_a_broker_without_dat
             broker.delete(suffix).await;
         }
         proxy.refuse(false);
-        let (publisher, mut outcome) = (RabbitMqPublisher::new(broker.connection.clone(), ""), Ok(()));
+        let publisher = RabbitMqPublisher::new(broker.connection.clone(), "");
+        let mut outcome = Ok(());
         until(async || {
             outcome = source.receive(1).await.map(drop);
             outcome.is_err() || publisher.publish(&broker.queue, &numbers(1)).await.is_ok()

@@ -54,7 +54,8 @@ async fn a_shutdown_while_a_retry_waits_is_not_a_crash() {
 
 #[tokio::test]
 async fn standard_properties_are_set_and_read_as_headers() {
-    let (broker, mut message) = (Rabbit::start().await, Message::new("1"));
+    let broker = Rabbit::start().await;
+    let mut message = Message::new("1");
     let names = "content-type content-encoding priority correlation-id reply-to timestamp type app-id";
     for (value, name) in names.split(' ').enumerate() {
         message = message.with_header(format!("idem-amqp-{name}"), value.to_string());
@@ -114,7 +115,8 @@ async fn a_message_that_fills_a_frame_is_retried_and_dead_lettered_with_its_orig
 async fn the_relay_publishes_the_rows_around_an_oversized_header() {
     use idem_queue::outbox::{Relay, SCHEMA, enqueue};
 
-    let (broker, postgres) = (Rabbit::start().await, test_support::Postgres::start(&[]).unwrap());
+    let broker = Rabbit::start().await;
+    let postgres = test_support::Postgres::start(&[]).unwrap();
     let pool = sqlx::PgPool::connect(&postgres.url()).await.unwrap();
     sqlx::raw_sql(SCHEMA).execute(&pool).await.unwrap();
     let mut tx = pool.begin().await.unwrap();

@@ -36,7 +36,8 @@ impl Rabbit {
     }
 
     async fn take_dead_letters(&self) -> Vec<u32> {
-        let (channel, mut taken) = (self.connection.create_channel().await.unwrap(), Vec::new());
+        let channel = self.connection.create_channel().await.unwrap();
+        let mut taken = Vec::new();
         let take = || channel.basic_get(format!("{}.dead", self.queue).into(), BasicGetOptions { no_ack: true });
         while let Some(letter) = take().await.unwrap() {
             taken.push(str::from_utf8(&letter.data).unwrap().parse().unwrap());
@@ -125,7 +126,8 @@ async fn a_death_in_a_delay_queue_bounds_the_age_but_is_not_a_crash() {
         table([death(86_400), reason("max_failures")]),
         table([reason("unparsable")]),
     ] {
-        let (dead, properties) = (format!("{}.dead", broker.queue), BasicProperties::default().with_headers(headers));
+        let dead = format!("{}.dead", broker.queue);
+        let properties = BasicProperties::default().with_headers(headers);
         channel.basic_publish("".into(), dead.into(), BasicPublishOptions::default(), b"1", properties).await.unwrap();
     }
     until(async || broker.ready(".dead").await == 4).await;

@@ -39,7 +39,8 @@ async fn consume_across_a_reset(source: RabbitMq, proxy: &Proxy) -> Result<(), Q
 
 #[tokio::test]
 async fn connect_replaces_a_recovering_connection_that_was_reset_during_an_ack() {
-    let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
+    let broker = Rabbit::start().await;
+    let proxy = Proxy::start(SERVER.port()).unwrap();
     broker.publish(&numbers(50)).await;
     let url = url(&proxy);
     let source = RabbitMq::connect(move || recovering(url.clone()), &broker.queue).await.unwrap();
@@ -48,7 +49,8 @@ async fn connect_replaces_a_recovering_connection_that_was_reset_during_an_ack()
 
 #[tokio::test]
 async fn new_fails_if_its_connection_cannot_recover_from_a_reset_during_an_ack() {
-    let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
+    let broker = Rabbit::start().await;
+    let proxy = Proxy::start(SERVER.port()).unwrap();
     broker.publish(&numbers(50)).await;
     let connection = Arc::new(recovering(url(&proxy)).await.unwrap());
     let source = RabbitMq::new(connection.clone(), &broker.queue).await.unwrap();
@@ -60,7 +62,8 @@ async fn new_fails_if_its_connection_cannot_recover_from_a_reset_during_an_ack()
 
 #[tokio::test]
 async fn a_replaced_connection_is_closed_when_it_recovers() {
-    let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
+    let broker = Rabbit::start().await;
+    let proxy = Proxy::start(SERVER.port()).unwrap();
     // Only the first two connections pass through the proxy.
     let mut urls = [url(&proxy), url(&proxy)].into_iter();
     let next_url = std::sync::Mutex::new(move || urls.next().unwrap_or_else(|| SERVER.url()));
@@ -81,7 +84,8 @@ async fn a_replaced_connection_is_closed_when_it_recovers() {
 
 #[tokio::test]
 async fn new_outlasts_a_recovery_and_leaves_no_subscription_if_dropped_during_one() {
-    let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
+    let broker = Rabbit::start().await;
+    let proxy = Proxy::start(SERVER.port()).unwrap();
     let connection = Arc::new(recovering(url(&proxy)).await.unwrap());
     let source = started(RabbitMq::new(connection.clone(), &broker.queue).await.unwrap()).await;
     let dropped = started(RabbitMq::new(connection.clone(), &broker.queue).await.unwrap()).await;
@@ -97,9 +101,11 @@ async fn new_outlasts_a_recovery_and_leaves_no_subscription_if_dropped_during_on
 
 #[tokio::test]
 async fn requests_fail_if_the_broker_never_replies() {
-    let (broker, proxy) = (Rabbit::start().await, Proxy::start(SERVER.port()).unwrap());
+    let broker = Rabbit::start().await;
+    let proxy = Proxy::start(SERVER.port()).unwrap();
     let silent = Rabbit::connect(&url(&proxy), &broker.queue).await;
-    let (mut running, mut starting) = (started(silent.open("").await).await, silent.open("").await);
+    let mut running = started(silent.open("").await).await;
+    let mut starting = silent.open("").await;
     let publisher = RabbitMqPublisher::connect(dial(&url(&proxy)), "").await.unwrap();
     let messages = numbers(1);
     publisher.publish(&broker.queue, &messages).await.unwrap();

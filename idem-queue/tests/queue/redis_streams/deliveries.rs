@@ -17,7 +17,8 @@ async fn reject_next(source: &impl Source) {
 #[tokio::test]
 async fn a_redrive_reaches_only_its_group_and_survives_trimming() {
     for (before, after) in [("PING", "PING"), ("XTRIM q MAXLEN 0", "PING"), ("PING", "XTRIM q MAXLEN 0")] {
-        let (broker, ledger) = (Streams::start().await, Ledger::new());
+        let broker = Streams::start().await;
+        let ledger = Ledger::new();
         broker.publish(&numbers(9)).await;
         broker.query::<()>("XGROUP CREATE q billing $").await;
         let mut source = broker.open("q", 600_000).await;
@@ -76,8 +77,11 @@ async fn crashes_are_counted_since_the_last_retry_or_redrive() {
 
 #[tokio::test]
 async fn an_entry_that_waits_for_a_suspect_is_not_redelivered() {
-    let (broker, ledger, started) = (Streams::start().await, &Ledger::new(), &Cell::new(0));
-    let (source, rival) = (broker.source().await, broker.source().await);
+    let broker = Streams::start().await;
+    let ledger = &Ledger::new();
+    let started = &Cell::new(0);
+    let source = broker.source().await;
+    let rival = broker.source().await;
     for line in [
         "XADD q 1-0 payload 0",
         "XADD q 2-0 payload 1",

@@ -26,7 +26,8 @@ async fn open(url: &str, reconnects: bool, start: &str) -> Result<RedisStreams<M
 #[tokio::test]
 async fn a_deleted_group_stops_its_consumers_until_it_is_created_again() {
     for (reconnects, is_idle) in [(true, false), (true, true), (false, false)] {
-        let (broker, ledger) = (Streams::start().await, &Ledger::new());
+        let broker = Streams::start().await;
+        let ledger = &Ledger::new();
         let url = &broker.server.url();
         let mut source = open(url, reconnects, "0").await.unwrap();
         broker.publish(&numbers(50)).await;
@@ -56,7 +57,8 @@ async fn a_deleted_group_stops_its_consumers_until_it_is_created_again() {
 async fn a_deleted_group_is_noticed_by_a_consumer_that_never_saw_its_entries() {
     let broker = Streams::start().await;
     let url = &broker.server.url();
-    let (mut busy, idle) = (open(url, true, "0").await.unwrap(), open(url, true, "0").await.unwrap());
+    let mut busy = open(url, true, "0").await.unwrap();
+    let idle = open(url, true, "0").await.unwrap();
     broker.publish(&numbers(2)).await;
     next(&busy).await;
     next(&busy).await;
@@ -73,7 +75,8 @@ async fn a_deleted_group_is_noticed_by_a_consumer_that_never_saw_its_entries() {
 
 #[tokio::test]
 async fn the_documented_permissions_suffice() {
-    let (broker, ledger) = (Streams::start().await, &Ledger::new());
+    let broker = Streams::start().await;
+    let ledger = &Ledger::new();
     let (_, docs) = include_str!("../../../src/redis_streams.rs").split_once("The user needs `").unwrap();
     let commands = docs.split('`').next().unwrap().replace("\n///", "");
     broker.query::<()>(&format!("ACL SETUSER worker on >secret ~q ~q:g:* {commands}")).await;
@@ -119,11 +122,13 @@ async fn downtime_does_not_make_a_live_consumer_look_crashed() {
     let server = RedisServer::builder().option("appendonly", "yes").option("appendfsync", "always").start().unwrap();
     let proxy = Proxy::start(server.port()).unwrap();
     let open = async |url: &str| open(url, true, "0").await.unwrap().visibility_timeout(ms(6000));
-    let (mut slow, first_back) = (open(&proxy.url()).await, open(&server.url()).await);
+    let mut slow = open(&proxy.url()).await;
+    let first_back = open(&server.url()).await;
     for payload in ["finished", "abandoned"] {
         server.accepts(&["XADD", "q", "*", "payload", payload]).unwrap();
     }
-    let (finished, _abandoned) = (next(&slow).await, next(&slow).await);
+    let finished = next(&slow).await;
+    let _abandoned = next(&slow).await;
     proxy.refuse(true);
     server.kill().unwrap();
     slow.ack(&finished).await.unwrap();
@@ -175,7 +180,9 @@ impl ConnectionLike for Flushing {
 #[tokio::test]
 async fn a_script_that_is_flushed_right_after_loading_stops_nothing() {
     for reconnects in [true, false] {
-        let (broker, ledger, flushes) = (Streams::start().await, Ledger::new(), Arc::new(AtomicU32::new(0)));
+        let broker = Streams::start().await;
+        let ledger = Ledger::new();
+        let flushes = Arc::new(AtomicU32::new(0));
         let connection = Flushing(broker.connection.clone(), Arc::clone(&flushes));
         let source = if reconnects {
             let connect = move || std::future::ready(Ok::<_, QueueError>(connection.clone()));

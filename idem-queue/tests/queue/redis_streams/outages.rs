@@ -14,7 +14,8 @@ use crate::{ms, until};
 pub(super) fn connector(url: &str) -> impl Fn() -> BoxFuture<'static, RedisResult<MultiplexedConnection>> + use<> {
     let client = Client::open(url).unwrap();
     move || {
-        let (client, config) = (client.clone(), AsyncConnectionConfig::new().set_response_timeout(None));
+        let client = client.clone();
+        let config = AsyncConnectionConfig::new().set_response_timeout(None);
         Box::pin(async move { client.get_multiplexed_async_connection_with_config(&config).await })
     }
 }
@@ -25,7 +26,8 @@ async fn open(url: &str) -> impl Source + use<> {
 
 /// Checks that messages flow before and after `fault`, which may use the publisher.
 async fn outlast(url: &str, fault: impl AsyncFnOnce(&RedisStreamsPublisher<MultiplexedConnection>)) {
-    let (ledger, messages) = (Ledger::new(), numbers(4));
+    let ledger = Ledger::new();
+    let messages = numbers(4);
     let publisher = RedisStreamsPublisher::connect(connector(url)).await.unwrap();
     let publish = async |batch: &[Message]| until(async || publisher.publish("q", batch).await.is_ok()).await;
     let scenario = async {
@@ -56,7 +58,8 @@ async fn a_long_outage_that_loses_the_group_is_outlasted() {
 #[tokio::test]
 async fn a_demoted_or_silent_primary_is_replaced() {
     for is_silent in [false, true] {
-        let (old, new) = (RedisServer::start().unwrap(), RedisServer::start().unwrap());
+        let old = RedisServer::start().unwrap();
+        let new = RedisServer::start().unwrap();
         let proxy = Proxy::start(old.port()).unwrap();
         outlast(&proxy.url(), async |_| {
             if is_silent {
@@ -89,7 +92,8 @@ async fn settlements_during_an_outage_are_sent_afterwards() {
     let proxy = Proxy::start(broker.server.port()).unwrap();
     broker.publish(&numbers(2)).await;
     let source = open(&proxy.url()).await;
-    let (acked, mut retried) = (next(&source).await, next(&source).await);
+    let acked = next(&source).await;
+    let mut retried = next(&source).await;
     proxy.refuse(true);
     proxy.cut();
     source.ack(&acked).await.unwrap();

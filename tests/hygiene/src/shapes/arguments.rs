@@ -177,7 +177,8 @@ where
 
 #[test]
 fn lifetimes_and_generics() {
-    let (id, note) = (String::from("a"), String::from("b"));
+    let id = String::from("a");
+    let note = String::from("b");
     runs_once("a b".to_owned(), async || named(&id, &note).await);
     runs_once("ab".to_owned(), async || elided(Line(&id), Some("b")).await);
     runs_once("ab".to_owned(), async || opaque("a", "b").await);

@@ -19,7 +19,8 @@ async fn call_during(engine: &Engine, replicas: u8, fault: impl Future<Output = 
         loop {
             ticks.tick().await;
             for (level, policy) in [POLICY, replicated(replicas, Duration::from_secs(1))].into_iter().enumerate() {
-                let (engine, key) = (engine.clone(), calls.len().to_string());
+                let engine = engine.clone();
+                let key = calls.len().to_string();
                 calls.spawn(async move {
                     run(&engine, policy, &key).await.is_ok_and(|outcome| outcome.is_durable()).then_some((level, key))
                 });

@@ -7,7 +7,8 @@ use super::{LONG, POLICY, SHORT, engine_at, job, pair, primary, replicated, run}
 
 #[tokio::test]
 async fn keys_on_a_lone_server_continue_after_a_move_to_a_replicated_one() {
-    let (lone, (new, _replica)) = (primary(), pair());
+    let lone = primary();
+    let (new, _replica) = pair();
     job(&engine_at(&lone.url()), POLICY, "released").run(async |_| Err::<(), Option<Error>>(None)).await.unwrap_err();
     let [old, new] = [&lone, &new].map(|server| RedisStore::from_url(&server.url()).unwrap());
     let engine = Engine::builder(new).store_timeout(LONG).fallback(Fallback::new().store(old)).build().unwrap();

@@ -60,7 +60,8 @@ async fn a_missing_replica_does_not_fail_ready() {
 
 #[tokio::test]
 async fn an_old_store_without_the_level_is_still_graded() {
-    let (old, (new, _replica)) = (primary(), pair());
+    let old = primary();
+    let (new, _replica) = pair();
     acl(&old, "-wait");
     let [old, new] = [&old, &new].map(|server| RedisStore::from_url(&server.url()).unwrap());
     let fallback = idem_core::Fallback::new().store(old).overlap();
@@ -151,7 +152,8 @@ async fn an_unreadable_fsync_policy_is_a_warning() {
 
 #[tokio::test]
 async fn unreadable_settings_of_a_replica_are_warnings() {
-    let (primary, replica) = (with_aof("always"), with_aof("always"));
+    let primary = with_aof("always");
+    let replica = with_aof("always");
     set(&primary, "repl-diskless-sync-delay", "0");
     replica.accepts(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]).unwrap();
     until(|| replica.is_in_sync()).await;
@@ -230,7 +232,8 @@ async fn sentinels_reveal_a_replica_that_is_down() {
 #[tokio::test]
 async fn the_worst_shard_decides() {
     let cluster = Cluster::start(2, 2).unwrap();
-    let (engine, other) = (&engine_at(&cluster.masters[0].url()), &cluster.masters[1]);
+    let engine = &engine_at(&cluster.masters[0].url());
+    let other = &cluster.masters[1];
     assert!(!warns(&expect(engine, replicated(1, LONG), Failover, Survives, "").await, "full-coverage"));
     set(&cluster.replicas[1], "maxmemory-policy", "allkeys-lru");
     expect(engine, POLICY, FullMemory, Loses, "replica").await;

@@ -68,7 +68,8 @@ async fn no_result_or_replay_is_durable_until_the_replica_has_it() {
 #[tokio::test]
 async fn confirming_keeps_the_ttl_and_needs_no_memory() {
     let (primary, _replica) = pair();
-    let (engine, record) = (engine_at(&primary.url()), record_of("k"));
+    let engine = engine_at(&primary.url());
+    let record = record_of("k");
     let ttl_after_call = async || {
         assert!(run(&engine, replicated(1, LONG), "k").await.unwrap().is_durable());
         primary.command(&["PTTL", &record]).unwrap().int().unwrap()
@@ -89,7 +90,8 @@ fn request(key: &str, fence: Fence, written: Written, timeout: Duration) -> Conf
 #[tokio::test]
 async fn the_script_matches_the_same_records_as_the_protocol() {
     let (primary, _replica) = pair();
-    let (engine, store) = (engine_at(&primary.url()), RedisStore::from_url(&primary.url()).unwrap());
+    let engine = engine_at(&primary.url());
+    let store = RedisStore::from_url(&primary.url()).unwrap();
     store.ready().await.unwrap();
     let durable_writes = async |key| {
         let raw = primary.command(&["GET", &record_of(key)]).unwrap().text().unwrap();
@@ -125,7 +127,8 @@ async fn the_script_matches_the_same_records_as_the_protocol() {
 async fn a_redirected_write_waits_for_the_replica_of_its_new_node() {
     let cluster = Cluster::start(2, 2).unwrap();
     let url = cluster.masters[0].url();
-    let (engine, stale) = (engine_at(&url), RedisStore::from_url(&url).unwrap());
+    let engine = engine_at(&url);
+    let stale = RedisStore::from_url(&url).unwrap();
     let mut keys =
         (0..1000).map(|number| format!("k{number}")).filter(|key| cluster.master_of(&record_of(key)).unwrap() == 0);
     let [asked, moved] = [(); 2].map(|()| keys.next().unwrap());

@@ -98,7 +98,8 @@ async fn every_outcome_reaches_the_new_primary_behind_one_address() {
 async fn renewals_follow_the_new_primary_behind_one_address() {
     let (primary, replica) = pair();
     let endpoint = Proxy::start(primary.port()).unwrap();
-    let (engine, lease) = (engine_at(&endpoint.url()), Duration::from_secs(8));
+    let engine = engine_at(&endpoint.url());
+    let lease = Duration::from_secs(8);
     run(&engine, replicated(1, LONG), "warm-up").await.unwrap();
     let body = async |_| {
         // Renewals have their own connection, which the first one opens.

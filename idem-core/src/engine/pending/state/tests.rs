@@ -46,7 +46,8 @@ fn finish((mut state, mut now): (State, Instant), reply: impl Fn(Step) -> Reply)
     let mut steps = 0;
     while state.step != Step::Done {
         now += state.pause;
-        (state, steps) = (next(state, reply(state.step), now), steps + 1);
+        state = next(state, reply(state.step), now);
+        steps = steps + 1;
         assert!(steps < 5000, "{state:?}");
     }
     (now, steps)
