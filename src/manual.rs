@@ -1,10 +1,10 @@
 //! The user manual.
 //!
-//! Begin with [`getting_started`]. The [crate documentation](crate#documentation) lists the pages in reading order. They are
-//! also available as Markdown files in `docs/`.
+//! Begin with [`getting_started`]. The [crate documentation](crate#documentation) lists the pages in reading order.
+//! They are also available as Markdown files in `docs/`.
 
-/// Declares a module for a page in `docs/`. Its examples run as doctests if all `features` are enabled. SVG `images` are
-/// embedded, because rustdoc does not copy image files.
+/// Declares a module for a page in `docs/`. Its examples run as doctests if all `features` are enabled. SVG `images`
+/// are embedded, because rustdoc does not copy image files.
 macro_rules! page {
     ($name:ident, $file:literal $(, features: [$($feature:literal),+])? $(, images: [$($image:literal),+])?) => {
         #[cfg(any(not(doctest), all(feature = "macros", feature = "redis", feature = "signal" $($(, feature = $feature)+)?)))]

@@ -4,13 +4,13 @@ use std::io;
 
 /// Registers handlers for SIGTERM and Ctrl-C, and returns a future that waits for either.
 ///
-/// Kubernetes, Docker and systemd stop a process with SIGTERM, which `tokio::signal::ctrl_c` does not catch. A process that dies
-/// from it leaves its running calls crashed. Pass the future to your server or consumer, and then call
+/// Kubernetes, Docker and systemd stop a process with SIGTERM, which `tokio::signal::ctrl_c` does not catch. A process
+/// that dies from it leaves its running calls crashed. Pass the future to your server or consumer, and then call
 /// [`Engine::shutdown`](crate::Engine::shutdown).
 ///
-/// The handlers are registered at once, so a signal that arrives before the future is polled is not lost. They stay registered until
-/// the process exits, so a second signal does not end it. On Windows, the future waits for Ctrl-C, Ctrl-Break, and the console's close
-/// and shutdown events.
+/// The handlers are registered at once, so a signal that arrives before the future is polled is not lost. They stay
+/// registered until the process exits, so a second signal does not end it. On Windows, the future waits for Ctrl-C,
+/// Ctrl-Break, and the console's close and shutdown events.
 ///
 /// ```no_run
 /// # async fn run(engine: idem::Engine) -> std::io::Result<()> {

@@ -1,7 +1,8 @@
 # Prometheus alerts for idem. They require rules.yml. The runbook is in dashboards/runbook.md.
 #
 # An alert is `critical` if a side effect may be repeated or an operator must intervene. Adjust three thresholds to your
-# policy: 30 s (the default lease), 5 s (half its renewal interval) and 300 s (how long a call may run or an outcome stay unknown).
+# policy: 30 s (the default lease), 5 s (half its renewal interval) and 300 s (how long a call may run or an outcome
+# stay unknown).
 groups:
   - name: idem-repeats
     interval: 15s
@@ -20,8 +21,8 @@ groups:
           action: >-
             Compare the keys of two deliveries of one message. Silence this alert for operations that are never retried.
           runbook: dashboards/runbook.md#idemduplicateszero
-      # Compares with the lower quartile of the last day, which bursts of duplicates don't raise. Both the number and the share
-      # must drop, so that a quiet period or a batch of new work is not enough.
+      # Compares with the lower quartile of the last day, which bursts of duplicates don't raise. Both the number and
+      # the share must drop, so that a quiet period or a batch of new work is not enough.
       - alert: IdemDuplicatesDropped
         expr: >-
           idem:duplicates:rate5m < 0.2 * quantile_over_time(0.25, idem:duplicates:rate5m[24h] offset 10m)
@@ -217,7 +218,8 @@ groups:
           description: The server restarted, failed over or evicted keys. Duplicates of completed calls may run again.
           action: Check persistence and replication lag to determine what was lost, and pause retries until you know.
           runbook: dashboards/runbook.md#idemstoreincidents
-      # Once it fires for a partial failure, one good scrape does not end it. If requests stop, it ends after six minutes.
+      # Once it fires for a partial failure, one good scrape does not end it. If requests stop, it ends after six
+      # minutes.
       - alert: IdemStoreErrors
         expr: >-
           (idem:store_error:ratio > 0.05

@@ -1,7 +1,8 @@
 # Recording rules for idem's dashboard and alerts. docs/observability.md describes the metrics.
 #
-# Aggregations remove only the labels that identify a process, so those of your services and environments remain. If your
-# processes have other such labels, drop them when scraping, or add them wherever `instance` is listed here and in alerts.yml.
+# Aggregations remove only the labels that identify a process, so those of your services and environments remain. If
+# your processes have other such labels, drop them when scraping, or add them wherever `instance` is listed here and in
+# alerts.yml.
 groups:
   - name: idem-ratios
     interval: 15s
@@ -30,8 +31,8 @@ groups:
       - record: idem:store_requests:irate
         expr: >-
           sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (irate(idem_store_seconds_count{op!="list"}[5m]) and idem_store_seconds_count)
-      # The share of those requests that failed. A service that has sent none keeps its previous value, so that an outage
-      # is noticed at any call rate, and ends with the first requests that succeed.
+      # The share of those requests that failed. A service that has sent none keeps its previous value, so that an
+      # outage is noticed at any call rate, and ends with the first requests that succeed.
       - record: idem:store_error:ratio
         expr: >-
           clamp_max(
@@ -49,8 +50,9 @@ groups:
         expr: >-
           max without (instance, pod, node, pod_template_hash, controller_revision_hash) (idem_oldest_unresolved_seconds unless ignoring (operation) idem_sampler_up == 0)
           or idem:oldest_unresolved:seconds and ignoring (operation) idem:sampler:up == 0
-  # The minimum number of rare events in the last 15 minutes. The first call of a new process may be the one that takes over
-  # from a dead one, and `increase` ignores a series' first value. Everything that a new process has counted is therefore new.
+  # The minimum number of rare events in the last 15 minutes. The first call of a new process may be the one that takes
+  # over from a dead one, and `increase` ignores a series' first value. Everything that a new process has counted is
+  # therefore new.
   - name: idem-events
     interval: 15s
     rules:

@@ -7,8 +7,8 @@
 //! cargo run --features axum --example axum_service -- 127.0.0.1:3000   # serves until SIGTERM or Ctrl-C
 //! ```
 //!
-//! On a Redis, a second run finds the first one's results. `service.rs` is what a user of the library writes; this file plays the
-//! clients, unless you pass an address.
+//! On a Redis, a second run finds the first one's results. `service.rs` is what a user of the library writes; this file
+//! plays the clients, unless you pass an address.
 #![allow(clippy::print_stdout, reason = "an example shows what happened")]
 
 mod service;

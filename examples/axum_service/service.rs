@@ -53,7 +53,8 @@ pub(crate) fn router(engine: &Engine, shop: Arc<Shop>) -> Router {
 /// Serves `app` until SIGTERM or Ctrl-C, and then finishes the requests in flight.
 pub(crate) async fn serve(listener: TcpListener, app: Router, engine: &Engine) -> std::io::Result<()> {
     axum::serve(listener, app).with_graceful_shutdown(idem::shutdown_signal()?).await?;
-    // axum waits only for open connections. This waits for calls whose client has disconnected, and for deferred writes.
+    // axum waits only for open connections. This waits for calls whose client has disconnected, and for deferred
+    // writes.
     engine.shutdown(Duration::from_secs(20)).await;
     Ok(())
 }

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! cargo run --example nightly_job --features chrono                                     # in memory
-//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example nightly_job --features chrono    # a second run replays the results
+//! # With Redis, a second run replays the results.
+//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example nightly_job --features chrono
 //! ```
 #![allow(clippy::print_stdout, reason = "an example shows what happened")]
 

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! cargo run --example queue_consumer --features queue                                     # in memory
-//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example queue_consumer --features queue    # a second run replays the results
+//! # With Redis, a second run replays the results.
+//! REDIS_URL=redis://127.0.0.1:6379 cargo run --example queue_consumer --features queue
 //! ```
 #![allow(clippy::print_stdout, reason = "an example shows what happened")]
 

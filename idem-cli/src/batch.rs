@@ -1,4 +1,5 @@
-//! Parses and validates the input of `resolve --from`: the objects that `ls --json` prints, each with an optional outcome.
+//! Parses and validates the input of `resolve --from`: the objects that `ls --json` prints, each with an optional
+//! outcome.
 
 use std::collections::HashMap;
 use std::rc::Rc;

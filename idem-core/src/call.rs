@@ -130,7 +130,8 @@ enum Arguments {
     Given(Result<Fingerprint, FingerprintError>),
 }
 
-/// The future returned by [`Call::begin`]. It is boxed, so that it adds only a pointer to an annotated function's future.
+/// The future returned by [`Call::begin`]. It is boxed, so that it adds only a pointer to an annotated function's
+/// future.
 pub(crate) type Beginning = Pin<Box<dyn Future<Output = Result<Box<Run>, Answer>> + Send>>;
 
 impl Call {
@@ -182,8 +183,8 @@ impl Call {
         Judged { call: self, errors }
     }
 
-    /// Sets a lookup that determines an unknown outcome before the body runs. Use it with [`at_most_once`](Self::at_most_once).
-    /// See [`Judged::recover`].
+    /// Sets a lookup that determines an unknown outcome before the body runs. Use it with
+    /// [`at_most_once`](Self::at_most_once). See [`Judged::recover`].
     pub fn recover<T, E, A: AsyncFnOnce() -> Result<Option<T>, E>>(self, recover: A) -> Recovering<E, A> {
         self.errors(Errors::new()).recover(recover)
     }
@@ -211,8 +212,8 @@ impl Call {
     ///
     /// # Errors
     ///
-    /// An error from the body is returned unchanged and releases the key. idem's own [`Error`](crate::Error)s are converted to the
-    /// body's error type; see [`Error::may_have_run`](crate::Error::may_have_run).
+    /// An error from the body is returned unchanged and releases the key. idem's own [`Error`](crate::Error)s are
+    /// converted to the body's error type; see [`Error::may_have_run`](crate::Error::may_have_run).
     ///
     /// # Panics
     ///
@@ -223,9 +224,9 @@ impl Call {
     /// Dropping the future while the body is running is treated as a crash: the key stays claimed until the lease
     /// expires, and then [`Policy::on_crash`] applies.
     ///
-    /// If the future is dropped before the body starts, idem releases the key in the background. If it is dropped after the
-    /// body has finished, idem stores the outcome in the background. Should the process exit before that write succeeds,
-    /// the call counts as a crash too.
+    /// If the future is dropped before the body starts, idem releases the key in the background. If it is dropped after
+    /// the body has finished, idem stores the outcome in the background. Should the process exit before that write
+    /// succeeds, the call counts as a crash too.
     pub async fn run<R: Reply>(self, body: impl AsyncFnOnce(Attempt) -> R) -> R {
         self.run_as(&returns(), body).await
     }
@@ -248,7 +249,8 @@ impl Call {
 
     /// Validates the call, then claims its key.
     pub(crate) fn begin<R, E>(self, returns: &Returns<R, E>) -> Beginning {
-        // Validate before creating the future, which then stores only the `Claiming` and not also the `Call` that it is built from.
+        // Validate before creating the future, which then stores only the `Claiming` and not also the `Call` that it is
+        // built from.
         match self.check(returns.may_be_unknown(), false) {
             Ok(claiming) => Box::pin(claiming.claim()),
             Err(error) => Box::pin(ready(Err(Answer::Refused(error)))),
@@ -269,18 +271,19 @@ impl<E> Judged<E> {
     /// If it returns `Ok(Some(value))`, the value is stored and returned. If it returns `Ok(None)`, the body runs. If
     /// it fails, the outcome remains unknown. The lookup holds a claim, so only one call recovers at a time.
     ///
-    /// Return `None` only if the side effect has not happened and will not happen. A delayed request from the crashed worker
-    /// can still arrive after your lookup, and only the downstream system can reject it.
+    /// Return `None` only if the side effect has not happened and will not happen. A delayed request from the crashed
+    /// worker can still arrive after your lookup, and only the downstream system can reject it.
     ///
-    /// After `None`, the body runs as a takeover, provided that a third of the lease remains. Otherwise the call fails with
-    /// [`UnknownOutcome`](crate::ErrorKind::UnknownOutcome). If the lookup fails or crashes, the next call tries it again,
-    /// even if the key has reached [`max_attempts`](Policy::max_attempts). That limit still applies to the body.
+    /// After `None`, the body runs as a takeover, provided that a third of the lease remains. Otherwise the call fails
+    /// with [`UnknownOutcome`](crate::ErrorKind::UnknownOutcome). If the lookup fails or crashes, the next call tries
+    /// it again, even if the key has reached [`max_attempts`](Policy::max_attempts). That limit still applies to the
+    /// body.
     ///
-    /// By default, only a crash leaves an unknown outcome, and a retry after a timeout runs the body without a lookup. Add
-    /// [`at_most_once`](Call::at_most_once), so that the lookup also follows every unclassified error.
+    /// By default, only a crash leaves an unknown outcome, and a retry after a timeout runs the body without a lookup.
+    /// Add [`at_most_once`](Call::at_most_once), so that the lookup also follows every unclassified error.
     ///
-    /// If the body starts with its own "already exists" check, move the check here. If it stays in the body, and an attempt
-    /// writes a row and then fails, the next attempt finds that row and stores a success.
+    /// If the body starts with its own "already exists" check, move the check here. If it stays in the body, and an
+    /// attempt writes a row and then fails, the next attempt finds that row and stores a success.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {

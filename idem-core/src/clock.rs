@@ -19,9 +19,9 @@ pub(crate) fn since_1970() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Returns the fencing token to propose for a claim: the Unix time in microseconds. Deriving it from the clock keeps tokens
-/// increasing even after a record has expired and its token is gone. While the record exists, the store also ensures that a new
-/// token exceeds the stored one.
+/// Returns the fencing token to propose for a claim: the Unix time in microseconds. Deriving it from the clock keeps
+/// tokens increasing even after a record has expired and its token is gone. While the record exists, the store also
+/// ensures that a new token exceeds the stored one.
 pub(crate) fn proposed_fence() -> Fence {
     let now = since_1970();
     suspension::notice(now.as_secs());

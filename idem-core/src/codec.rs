@@ -4,7 +4,8 @@
 //! values that do not round-trip (see [`EncodeError`]), and `Codec::encode_checked` decodes the payload once before it
 //! is stored.
 //!
-//! A codec cannot detect `#[serde(skip)]` fields, which are replayed as their default, or the variant of an untagged enum.
+//! A codec cannot detect `#[serde(skip)]` fields, which are replayed as their default, or the variant of an untagged
+//! enum.
 
 #[cfg(feature = "compression")]
 pub(crate) mod compressed;
@@ -20,8 +21,8 @@ use serde::de::DeserializeOwned;
 
 /// The serialization format of a stored result.
 ///
-/// A duplicate receives exactly what `Serialize` wrote, so a `#[serde(skip)]` field is replayed as its default. Test your
-/// types with [`replayed`](Self::replayed).
+/// A duplicate receives exactly what `Serialize` wrote, so a `#[serde(skip)]` field is replayed as its default. Test
+/// your types with [`replayed`](Self::replayed).
 ///
 /// # Results that are not stored
 ///
@@ -29,15 +30,16 @@ use serde::de::DeserializeOwned;
 ///
 /// - a result that is larger than [`max_result`](crate::Policy::max_result), or that fails to deserialize;
 /// - `Some(None)` and similar values, which would be replayed as `None`;
-/// - with JSON, a value that contains NaN, infinity, a map with compound keys, or a `u128` inside an internally tagged enum.
+/// - with JSON, a value that contains NaN, infinity, a map with compound keys, or a `u128` inside an internally tagged
+///   enum.
 ///
-/// The original caller still receives the value, [`Outcome::is_recorded`](crate::Outcome::is_recorded) is `false`, and the
-/// reason is logged. Duplicates fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and do not run.
+/// The original caller still receives the value, [`Outcome::is_recorded`](crate::Outcome::is_recorded) is `false`, and
+/// the reason is logged. Duplicates fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and do not run.
 ///
 /// # `arbitrary_precision`
 ///
-/// If any crate in your build enables this feature of `serde_json`, then `12.0` in a tagged enum or a flattened field can
-/// be replayed as `12`.
+/// If any crate in your build enables this feature of `serde_json`, then `12.0` in a tagged enum or a flattened field
+/// can be replayed as `12`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Codec {
@@ -167,8 +169,8 @@ impl Codec {
         self.decode_with(payload, json::has_no_floats)
     }
 
-    /// Decodes a stored result. Under `serde_json/arbitrary_precision`, which can make serde misread floats, this encodes the
-    /// value again and compares it with `payload` to detect a misreading.
+    /// Decodes a stored result. Under `serde_json/arbitrary_precision`, which can make serde misread floats, this
+    /// encodes the value again and compares it with `payload` to detect a misreading.
     pub(crate) fn decode_checked<T: Serialize + DeserializeOwned>(self, payload: &[u8]) -> Result<T, DecodeError> {
         self.decode_with(payload, json::round_trips)
     }
@@ -248,8 +250,8 @@ impl DecodeError {
         Self { type_name: std::any::type_name::<T>(), reason, place, missing_field: None }
     }
 
-    /// Takes the name of a missing field from serde's message. The name is safe to show, because it comes from the type's
-    /// definition and not from the stored data.
+    /// Takes the name of a missing field from serde's message. The name is safe to show, because it comes from the
+    /// type's definition and not from the stored data.
     fn caused_by(mut self, cause: &dyn fmt::Display) -> Self {
         let message = cause.to_string();
         self.missing_field =

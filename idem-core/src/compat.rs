@@ -1,4 +1,5 @@
-//! Deprecated names from earlier releases, kept so that existing programs still compile. Nothing else in the crate uses them.
+//! Deprecated names from earlier releases, kept so that existing programs still compile. Nothing else in the crate uses
+//! them.
 
 #![allow(
     deprecated,

@@ -27,8 +27,8 @@ impl Engine {
 
     /// Returns a builder for an engine without a store, for programs whose functions all use `tx`.
     ///
-    /// A call without a transaction fails with [`Config`](crate::ErrorKind::Config) and does not run. So do administrative
-    /// methods such as [`inspect`](Self::inspect).
+    /// A call without a transaction fails with [`Config`](crate::ErrorKind::Config) and does not run. So do
+    /// administrative methods such as [`inspect`](Self::inspect).
     pub fn transactions_only() -> EngineBuilder {
         Self::builder(NoStore)
     }

@@ -14,21 +14,21 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(25);
 ///
 /// # Choosing a level
 ///
-/// The levels work on every Redis topology. They need the ACL permissions that the manual's page on operating Redis lists. The
-/// in-memory store accepts every level, so tests can use production policies.
+/// The levels work on every Redis topology. They need the ACL permissions that the manual's page on operating Redis
+/// lists. The in-memory store accepts every level, so tests can use production policies.
 ///
 /// To survive both a failover and a host crash, combine `Replicated` with `appendfsync always`.
 ///
 /// [`Policy::durability`](crate::Policy::durability) sets two levels, which you can also set separately:
 ///
-/// - [`claim_durability`](crate::Policy::claim_durability) applies before the body runs. A duplicate then knows about the attempt
-///   even after a failover, so it gets a conflict or finds a crash.
-/// - [`result_durability`](crate::Policy::result_durability) applies after the body, and to replays. On its own, it keeps calls
-///   running while a replica is down, but a failover during the body can let a duplicate run concurrently.
+/// - [`claim_durability`](crate::Policy::claim_durability) applies before the body runs. A duplicate then knows about
+///   the attempt even after a failover, so it gets a conflict or finds a crash.
+/// - [`result_durability`](crate::Policy::result_durability) applies after the body, and to replays. On its own, it
+///   keeps calls running while a replica is down, but a failover during the body can let a duplicate run concurrently.
 ///
-/// If the store cannot provide a level at all, as with `PostgresStore` or an ACL that denies `WAIT`, calls fail with `Config`.
-/// Calls with `tx` are as durable as their transaction. They don't inherit the engine's level, and fail with `Config` if their
-/// own policy has one.
+/// If the store cannot provide a level at all, as with `PostgresStore` or an ACL that denies `WAIT`, calls fail with
+/// `Config`. Calls with `tx` are as durable as their transaction. They don't inherit the engine's level, and fail with
+/// `Config` if their own policy has one.
 ///
 /// # When a write is not confirmed
 ///
@@ -40,23 +40,24 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(25);
 /// | An unknown outcome | The body's error is returned |
 /// | An operator's result | `resolve` or `amend` fails with `NotDurable`, and should be repeated |
 ///
-/// Each case counts toward [`NOT_DURABLE`](crate::metrics::NOT_DURABLE). While the lease lasts, idem resends an unconfirmed
-/// outcome in the background, so that it reaches a new primary. [`Engine::shutdown`](crate::Engine::shutdown) waits for these
-/// writes.
+/// Each case counts toward [`NOT_DURABLE`](crate::metrics::NOT_DURABLE). While the lease lasts, idem resends an
+/// unconfirmed outcome in the background, so that it reaches a new primary.
+/// [`Engine::shutdown`](crate::Engine::shutdown) waits for these writes.
 ///
 /// # Cost
 ///
-/// A first call has two confirmations, and a replay has one, even through a `CachedStore`. Each adds one round trip and the wait
-/// itself, and takes at most twice the level's `timeout` plus `store_timeout`.
+/// A first call has two confirmations, and a replay has one, even through a `CachedStore`. Each adds one round trip and
+/// the wait itself, and takes at most twice the level's `timeout` plus `store_timeout`.
 ///
 /// # Limits
 ///
 /// - A failover must fit in two thirds of the lease, or a duplicate can take over from a live worker.
-/// - Unconfirmed outcomes count toward the memory budget for deferred writes, so a busy engine refuses new claims while a
-///   replica is down.
+/// - Unconfirmed outcomes count toward the memory budget for deferred writes, so a busy engine refuses new claims while
+///   a replica is down.
 /// - `run_again` and `forget` are not confirmed, so repeat them if a failover follows.
 /// - A primary that restarts empty before any failover also empties its replicas. Enable `appendonly` on every node.
-/// - Resharding does not wait for the target's replicas, so a failover of the target right afterward can lose moved records.
+/// - Resharding does not wait for the target's replicas, so a failover of the target right afterward can lose moved
+///   records.
 /// - During a migration, records in the old store are only as durable as that store.
 /// - Managed services may implement `WAIT` differently. None has been tested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -67,8 +68,8 @@ pub enum Durability {
     Acknowledged,
     /// Replicas have received the write (`WAIT` on Redis). This protects against a failover.
     ///
-    /// While any of those replicas is down, new calls fail with `NotDurable`. That includes the time after a crash until the
-    /// old primary rejoins as a replica.
+    /// While any of those replicas is down, new calls fail with `NotDurable`. That includes the time after a crash
+    /// until the old primary rejoins as a replica.
     Replicated {
         /// The number of replicas to wait for. Count every replica that could be promoted.
         replicas: u8,
@@ -78,15 +79,15 @@ pub enum Durability {
     /// The primary has flushed the write to disk (`WAITAOF` on Redis 7.2 or later and on Valkey). This protects
     /// against a host crash, but not against a failover.
     ///
-    /// It requires `appendonly yes`, and works best with `appendfsync always`. Waits time out with `appendfsync no`, and during
-    /// a background save with `no-appendfsync-on-rewrite yes`.
+    /// It requires `appendonly yes`, and works best with `appendfsync always`. Waits time out with `appendfsync no`,
+    /// and during a background save with `no-appendfsync-on-rewrite yes`.
     ///
-    /// With `appendfsync everysec`, each wait takes about a second. On Valkey, and on Redis 7.4 before 7.4.7, `WAITAOF` can then
-    /// return too early, so idem has to observe the fsync itself. That needs the ACL permission `+info` and a `timeout` of at
-    /// least 1.1 s, without which calls fail with `Config`.
+    /// With `appendfsync everysec`, each wait takes about a second. On Valkey, and on Redis 7.4 before 7.4.7, `WAITAOF`
+    /// can then return too early, so idem has to observe the fsync itself. That needs the ACL permission `+info` and a
+    /// `timeout` of at least 1.1 s, without which calls fail with `Config`.
     Fsynced {
-        /// How long to wait for the disk. With `appendfsync everysec`, allow 2 s, or 4 s on Valkey to outlast the start of
-        /// an AOF rewrite.
+        /// How long to wait for the disk. With `appendfsync everysec`, allow 2 s, or 4 s on Valkey to outlast the start
+        /// of an AOF rewrite.
         timeout: Duration,
     },
 }
@@ -101,8 +102,8 @@ impl Durability {
         }
     }
 
-    /// Returns whether the level is valid under `lease`. The timeout is limited to a quarter of the lease, because confirming a
-    /// claim can take twice the timeout, and enough of the lease must remain afterward to start the body.
+    /// Returns whether the level is valid under `lease`. The timeout is limited to a quarter of the lease, because
+    /// confirming a claim can take twice the timeout, and enough of the lease must remain afterward to start the body.
     pub(crate) const fn is_valid_for(self, lease: Duration) -> bool {
         let timeout = self.timeout().as_nanos();
         match self {

@@ -53,8 +53,9 @@ const READY_LIMIT: Duration = Duration::from_secs(10);
 /// # Ok::<_, idem::ConfigError>(())
 /// ```
 ///
-/// Most programs only create an engine, call [`ready`](Self::ready) at startup and [`shutdown`](Self::shutdown) before they
-/// exit. The administrative methods at the end of this page are for operators, and their types are in `idem::admin`.
+/// Most programs only create an engine, call [`ready`](Self::ready) at startup and [`shutdown`](Self::shutdown) before
+/// they exit. The administrative methods at the end of this page are for operators, and their types are in
+/// `idem::admin`.
 ///
 /// # Concurrency
 ///
@@ -106,9 +107,9 @@ impl Engine {
 
     /// Connects to the store and checks that it can serve calls.
     ///
-    /// The check times out after ten seconds, regardless of [`store_timeout`](crate::EngineBuilder::store_timeout). Settings
-    /// that could lose records only produce a warning. A custom store is checked only if it implements `Store::ready`
-    /// or `RecordStore::check_ready`.
+    /// The check times out after ten seconds, regardless of [`store_timeout`](crate::EngineBuilder::store_timeout).
+    /// Settings that could lose records only produce a warning. A custom store is checked only if it implements
+    /// `Store::ready` or `RecordStore::check_ready`.
     ///
     /// The check fails if the server's version, settings or permissions rule out the engine's
     /// [`claim_durability`](Policy::claim_durability), but not if a replica is down.
@@ -153,12 +154,12 @@ impl Engine {
     /// Shuts down gracefully, waiting up to `limit` for running calls and deferred writes, and returns how many remain.
     /// New calls, and those that still wait for admission, fail with [`ShutDown`](crate::ErrorKind::ShutDown).
     ///
-    /// A running call can still make nested calls, including `detach`ed ones. A call from a task that its body spawns counts as
-    /// new.
+    /// A running call can still make nested calls, including `detach`ed ones. A call from a task that its body spawns
+    /// counts as new.
     ///
-    /// Remaining calls are not cancelled. If the process exits before they finish, they are treated as crashed once their
-    /// leases expire. That includes calls that have returned, but whose outcome the store has not accepted yet. idem logs a
-    /// warning with the number of remaining calls.
+    /// Remaining calls are not cancelled. If the process exits before they finish, they are treated as crashed once
+    /// their leases expire. That includes calls that have returned, but whose outcome the store has not accepted yet.
+    /// idem logs a warning with the number of remaining calls.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -183,16 +184,18 @@ impl Engine {
         remaining
     }
 
-    /// Counts a call as running until the token is dropped. Returns `None` if the engine is shutting down and refuses the call.
+    /// Counts a call as running until the token is dropped. Returns `None` if the engine is shutting down and refuses
+    /// the call.
     pub(crate) fn enter(&self, is_step: bool) -> Option<TaskTrackerToken> {
         let token = self.0.running.token();
         self.admits(is_step).then_some(token)
     }
 
-    /// Returns whether a call that is already counted as running may claim. During a shutdown, only nested calls (steps) may.
+    /// Returns whether a call that is already counted as running may claim. During a shutdown, only nested calls
+    /// (steps) may.
     pub(crate) fn admits(&self, is_step: bool) -> bool {
-        // The count includes this call, so a nested call is admitted only while something else is running. A detached nested
-        // call can outlive its caller, and if it is the only call left, `shutdown` may have returned already.
+        // The count includes this call, so a nested call is admitted only while something else is running. A detached
+        // nested call can outlive its caller, and if it is the only call left, `shutdown` may have returned already.
         !self.is_closed() || (is_step && self.0.running.len() > 1)
     }
 
@@ -260,7 +263,8 @@ impl Engine {
         }
         let renewer = Renewer::new(runtime.clone());
         renewers.push(renewer.clone());
-        // Release the lock first. On a runtime that is shutting down, the task ends at once and takes the lock to remove itself.
+        // Release the lock first. On a runtime that is shutting down, the task ends at once and takes the lock to
+        // remove itself.
         drop(renewers);
         renewer.start(self.downgrade());
         renewer
@@ -275,8 +279,8 @@ impl Engine {
     }
 }
 
-// These modules add public methods. rustdoc lists `impl` blocks in source order, so they follow the block above, with the
-// administrative ones last. The blank lines stop rustfmt from sorting them.
+// These modules add public methods. rustdoc lists `impl` blocks in source order, so they follow the block above, with
+// the administrative ones last. The blank lines stop rustfmt from sorting them.
 pub(crate) mod current;
 mod preflight;
 

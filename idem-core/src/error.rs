@@ -129,8 +129,8 @@ pub enum ErrorKind {
     /// The body ran, but writing its result failed and the policy is [`OnUnrecorded::Fail`](crate::OnUnrecorded::Fail).
     /// [`Error::value`] returns the result.
     Unrecorded,
-    /// An earlier call finished, but its result was [discarded](crate::Policy::discard_result), was too large, or could not be
-    /// serialized without loss.
+    /// An earlier call finished, but its result was [discarded](crate::Policy::discard_result), was too large, or could
+    /// not be serialized without loss.
     ResultNotKept,
     /// An earlier call finished, but its stored result cannot be decoded, usually because the return type changed.
     Undecodable,
@@ -138,11 +138,11 @@ pub enum ErrorKind {
     Corrupt,
     /// No engine was found.
     NoEngine,
-    /// The policy is invalid, another function has the operation's name, or the store or transaction is set up incorrectly.
-    /// The call had no effect.
+    /// The policy is invalid, another function has the operation's name, or the store or transaction is set up
+    /// incorrectly. The call had no effect.
     Config,
-    /// The claim, or a replayed result under [`OnUnrecorded::Fail`](crate::OnUnrecorded::Fail), did not reach the policy's
-    /// [`Durability`](crate::Durability) level. This call did not run the body.
+    /// The claim, or a replayed result under [`OnUnrecorded::Fail`](crate::OnUnrecorded::Fail), did not reach the
+    /// policy's [`Durability`](crate::Durability) level. This call did not run the body.
     /// [`Engine::resolve`](crate::Engine::resolve) returns this if the result that it stored did not reach the level.
     NotDurable,
 }
@@ -279,7 +279,8 @@ impl Error {
         self.kind().may_have_run()
     }
 
-    /// Returns [`ErrorKind::status`], or 409 for a duplicate under [`Policy::discard_result`](crate::Policy::discard_result).
+    /// Returns [`ErrorKind::status`], or 409 for a duplicate under
+    /// [`Policy::discard_result`](crate::Policy::discard_result).
     #[must_use]
     pub fn status(&self) -> u16 {
         if matches!(self.0.failure, Failure::Discarded) { 409 } else { self.kind().status() }

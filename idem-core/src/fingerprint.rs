@@ -55,8 +55,8 @@ pub(crate) const SCHEME: u8 = b'1';
 /// | `serde_json::Value` | the same as the equivalent map, sequence or scalar; an integer beyond 64 bits counts as a float, but with `arbitrary_precision` it stays exact if a float would lose digits |
 /// | `serde_json::value::RawValue` | the same as the `Value` it parses to |
 ///
-/// In a `PATCH` body, "set to null" and "leave unchanged" are different requests. Types that distinguish them serialize "set to
-/// null" as `None`, which counts as an absent field, so **both have the same fingerprint**. Fingerprint
+/// In a `PATCH` body, "set to null" and "leave unchanged" are different requests. Types that distinguish them serialize
+/// "set to null" as `None`, which counts as an absent field, so **both have the same fingerprint**. Fingerprint
 /// `serde_json::json!(patch)` instead.
 ///
 /// A `HashSet` serializes in random order, which causes false mismatches. **Use a `BTreeSet`.** Maps are not affected.
@@ -66,7 +66,8 @@ pub(crate) const SCHEME: u8 = b'1';
 pub struct Fingerprint([u8; 16]);
 
 impl Fingerprint {
-    /// A wildcard that matches every call. A record has this fingerprint if an operator wrote it without knowing the arguments.
+    /// A wildcard that matches every call. A record has this fingerprint if an operator wrote it without knowing the
+    /// arguments.
     ///
     /// It is stored as `-any-arguments--------`.
     pub const ANY: Self = Self(0x26cf_e026_dece_b2ab_3e78_0000_0000_0000_u128.to_be_bytes());
@@ -180,9 +181,9 @@ impl FingerprintBuilder {
         self
     }
 
-    /// Appends the output of `write` as a group. The group is tagged with its index, so that the same values in a different
-    /// group produce a different fingerprint. An empty group is omitted, so a nested key that has no non-key fields leaves the
-    /// fingerprint unchanged.
+    /// Appends the output of `write` as a group. The group is tagged with its index, so that the same values in a
+    /// different group produce a different fingerprint. An empty group is omitted, so a nested key that has no non-key
+    /// fields leaves the fingerprint unchanged.
     pub(crate) fn apart(mut self, write: impl FnOnce(Self) -> Self) -> Self {
         if self.first_release {
             return write(self);
@@ -210,8 +211,8 @@ impl FingerprintBuilder {
         if let Some(failed) = self.failed {
             return Err(failed);
         }
-        // Without arguments, the result must equal the fingerprint of the empty tuple `()`, which serde serializes as a unit and
-        // not as an empty sequence.
+        // Without arguments, the result must equal the fingerprint of the empty tuple `()`, which serde serializes as a
+        // unit and not as an empty sequence.
         if self.end == 0 {
             return Fingerprint::of(&());
         }
@@ -275,7 +276,8 @@ impl fmt::Debug for FieldsWriter<'_> {
     }
 }
 
-/// An argument, or a field of a derived key, that can be part of the fingerprint. It is implemented for every `Serialize` type.
+/// An argument, or a field of a derived key, that can be part of the fingerprint. It is implemented for every
+/// `Serialize` type.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be part of the fingerprint",
     label = "this type needs `serde::Serialize`",

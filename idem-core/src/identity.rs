@@ -144,7 +144,8 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// Separates the parts of a scope. It is unambiguous, because in escaped text `%` is always followed by two hexadecimal digits.
+/// Separates the parts of a scope. It is unambiguous, because in escaped text `%` is always followed by two hexadecimal
+/// digits.
 const SCOPE_SEPARATOR: &str = "%,";
 
 /// The prefix of a digest. It is unambiguous, because in escaped text `%` is always followed by two hexadecimal digits.

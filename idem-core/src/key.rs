@@ -28,9 +28,9 @@ use crate::fingerprint::FingerprintBuilder;
 ///
 /// An instant produces the same key regardless of its time zone or crate.
 ///
-/// The parts of a tuple or list are escaped, so `("a:b", "c")` and `("a", "b:c")` are different keys. A key that is entirely
-/// blank or contains a `None` fails with [`InvalidKey`](crate::ErrorKind::InvalidKey), but a tuple with only some empty
-/// parts is valid.
+/// The parts of a tuple or list are escaped, so `("a:b", "c")` and `("a", "b:c")` are different keys. A key that is
+/// entirely blank or contains a `None` fails with [`InvalidKey`](crate::ErrorKind::InvalidKey), but a tuple with only
+/// some empty parts is valid.
 ///
 /// Use `#[derive(IdempotencyKey)]` for your own types. In a manual implementation, write strings and numbers with
 /// [`KeyWriter::part`], and other keys with [`KeyWriter::nested`]:
@@ -111,7 +111,8 @@ impl KeyWriter {
     pub fn part(&mut self, part: impl fmt::Display) {
         self.begin_part();
         let mut escape = Escape { text: &mut self.text, blank: &mut self.blank };
-        // Only the part's `Display` can fail. That invalidates the key, because a truncated key could collide with another.
+        // Only the part's `Display` can fail. That invalidates the key, because a truncated key could collide with
+        // another.
         if write!(escape, "{part}").is_err() {
             self.missing = true;
         }
@@ -181,8 +182,8 @@ impl Key {
         }
     }
 
-    /// Returns whether release 0.1.0 may have encoded this key differently. That release wrote nested keys without brackets, and
-    /// padded the signed year of a date to six digits.
+    /// Returns whether release 0.1.0 may have encoded this key differently. That release wrote nested keys without
+    /// brackets, and padded the signed year of a date to six digits.
     pub(crate) fn may_have_changed(&self) -> bool {
         self.0.split(SEPARATOR).any(|part| part.starts_with(OPEN) || part.starts_with(['+', '-']))
     }
@@ -214,7 +215,8 @@ pub enum InvalidKey {
 
 pub(crate) const SEPARATOR: char = ':';
 
-/// The brackets around a nested key. They are unambiguous, because in escaped text two hexadecimal digits follow every `%`.
+/// The brackets around a nested key. They are unambiguous, because in escaped text two hexadecimal digits follow every
+/// `%`.
 const OPEN: &str = "%(";
 const CLOSE: &str = "%)";
 

@@ -9,10 +9,11 @@ use crate::clock::{self, Instant, Moment};
 
 /// The owner's conservative view of its lease, and of whether it has expired or been lost.
 ///
-/// The server decides when a lease expires, so the owner keeps a local deadline that is never later than the server's. It
-/// measures the lease on the monotonic clock, from just before it sent the *first* claim request, because any of its tries may
-/// be the one that won. After a renewal, it measures from when the acknowledged renewal was sent. It subtracts 1% for clock
-/// drift and 2 ms for the server's rounding. Time during which the host is suspended counts against the lease.
+/// The server decides when a lease expires, so the owner keeps a local deadline that is never later than the server's.
+/// It measures the lease on the monotonic clock, from just before it sent the *first* claim request, because any of its
+/// tries may be the one that won. After a renewal, it measures from when the acknowledged renewal was sent. It
+/// subtracts 1% for clock drift and 2 ms for the server's rounding. Time during which the host is suspended counts
+/// against the lease.
 #[derive(Debug)]
 pub(crate) struct Lease {
     length: Duration,
@@ -115,7 +116,8 @@ impl Lease {
         self.reported.swap(expiry, Ordering::Relaxed) != expiry
     }
 
-    /// Extends the lease from `sent`, the time at which the acknowledged renewal was sent. This can revive an expired lease.
+    /// Extends the lease from `sent`, the time at which the acknowledged renewal was sent. This can revive an expired
+    /// lease.
     pub(crate) fn extend(&self, sent: Moment) {
         let until = sent.since(&self.began) + sure_part(self.length);
         self.sure_for.fetch_max(micros(until), Ordering::AcqRel);

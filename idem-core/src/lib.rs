@@ -1,7 +1,7 @@
 //! The engine, protocol and in-memory store behind idem.
 //!
-//! Applications should depend on `idem-rs`. So should a custom store, which can import [`RecordStore`](store::RecordStore)
-//! from `idem::store`. [`MemoryStore`] is a short example of a store.
+//! Applications should depend on `idem-rs`. So should a custom store, which can import
+//! [`RecordStore`](store::RecordStore) from `idem::store`. [`MemoryStore`] is a short example of a store.
 //!
 //! A [`Call`] claims its key, runs the body under a lease, and stores the result.
 #![cfg_attr(docsrs, feature(doc_cfg))]

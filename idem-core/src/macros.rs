@@ -1,5 +1,5 @@
-//! Runtime support for the attribute's expansion, idem-http and idem-testing. Not public API: those crates depend on exactly
-//! this release of idem-core.
+//! Runtime support for the attribute's expansion, idem-http and idem-testing. Not public API: those crates depend on
+//! exactly this release of idem-core.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -47,12 +47,12 @@ impl Call {
         returns: &Returns<R, E>,
         body: Pin<&mut F>,
     ) -> impl Future<Output = R> {
-        // `begin` consumes the `Call` before the `async` block is created, which keeps the future small. Called inside the
-        // block, it would make the future store both the `Call` and the state that `begin` builds from it.
+        // `begin` consumes the `Call` before the `async` block is created, which keeps the future small. Called inside
+        // the block, it would make the future store both the `Call` and the state that `begin` builds from it.
         let beginning = self.begin(returns);
         async move {
-            // The body runs after this `match` and not in its `Ok` arm, so that the future does not have to store the matched
-            // value, with its room for an `Answer`, while the body runs.
+            // The body runs after this `match` and not in its `Ok` arm, so that the future does not have to store the
+            // matched value, with its room for an `Answer`, while the body runs.
             let run = match beginning.await {
                 Ok(run) => run,
                 Err(answer) => return answer.reply(returns),
@@ -61,7 +61,8 @@ impl Call {
         }
     }
 
-    /// Claims the key, and runs `recover` if an earlier outcome is unknown. `Err` holds the value to return without running the body.
+    /// Claims the key, and runs `recover` if an earlier outcome is unknown. `Err` holds the value to return without
+    /// running the body.
     #[doc(hidden)]
     pub fn recover_pinned<R, E, A: Future<Output = Option<R>>>(
         self,
@@ -105,9 +106,9 @@ impl Ready {
     }
 }
 
-/// The attribute calls this deprecated function to warn about a function that takes a transaction but lacks the `tx` option. The
-/// attribute normally reports that as an error when it checks the fingerprinted arguments, but with `skip_all` or `fingerprint`
-/// there are none to check.
+/// The attribute calls this deprecated function to warn about a function that takes a transaction but lacks the `tx`
+/// option. The attribute normally reports that as an error when it checks the fingerprinted arguments, but with
+/// `skip_all` or `fingerprint` there are none to check.
 #[deprecated(
     since = "0.1.4",
     note = "idem stores the result even if this transaction is rolled back; write `tx = …` to commit them together, or \
@@ -115,8 +116,8 @@ impl Ready {
 )]
 pub const fn transaction_without_tx() {}
 
-/// The attribute calls this deprecated function to warn about a `recover` that would run only after a crash, and never after an
-/// error.
+/// The attribute calls this deprecated function to warn about a `recover` that would run only after a crash, and never
+/// after an error.
 #[deprecated(
     since = "0.1.5",
     note = "this `recover` runs only after a crash, so a retry after a timeout repeats the side effect without a lookup; \
@@ -165,8 +166,8 @@ impl<T: ?Sized> fmt::Debug for Copied<T> {
     }
 }
 
-/// Runs a call in its own task, so that it continues if its caller is dropped. The task inherits the engine and the tracing
-/// span, but no other task-locals.
+/// Runs a call in its own task, so that it continues if its caller is dropped. The task inherits the engine and the
+/// tracing span, but no other task-locals.
 pub async fn detached<R, E, F>(site: &'static Site, returns: Returns<R, E>, mut caller: Caller, call: F) -> R
 where
     R: Send + 'static,

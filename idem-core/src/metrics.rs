@@ -148,8 +148,8 @@ const AGES: &[f64] = &[
     0.01, 0.1, 0.5, 1.0, 5.0, 30.0, 60.0, 600.0, 3_600.0, 21_600.0, 43_200.0, 64_800.0, 86_400.0, 172_800.0, 604_800.0,
     1.209_6e6, 2.592e6,
 ];
-/// Buckets for the remaining lease in seconds. Most calls finish with almost all of their lease left, so there are extra
-/// boundaries just below common lease lengths, such as 29 for a lease of 30 seconds.
+/// Buckets for the remaining lease in seconds. Most calls finish with almost all of their lease left, so there are
+/// extra boundaries just below common lease lengths, such as 29 for a lease of 30 seconds.
 const LEASES: &[f64] = &[
     0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 4.5, 5.0, 9.0, 10.0, 15.0, 20.0, 25.0,
     29.0, 30.0, 45.0, 58.0, 60.0, 115.0, 120.0, 290.0, 300.0, 1_800.0,

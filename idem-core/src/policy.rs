@@ -40,8 +40,8 @@ pub struct Policy {
     pub(crate) max_run: Option<Duration>,
     /// The least severe loss of the lease that cancels a body, or `None` if it is never cancelled.
     pub(crate) cancel_on: Option<Loss>,
-    /// Remembers the deprecated `on_lost(RunOn)` while `on_doubt(Cancel)` overrides it. Both setters write `cancel_on`, so
-    /// without this flag, a later `on_doubt(RunOn)` could not tell whether losing the lease should cancel the body.
+    /// Remembers the deprecated `on_lost(RunOn)` while `on_doubt(Cancel)` overrides it. Both setters write `cancel_on`,
+    /// so without this flag, a later `on_doubt(RunOn)` could not tell whether losing the lease should cancel the body.
     pub(crate) runs_on_lost: bool,
     /// Replaces the retention for released records. Only a deprecated setter changes it.
     pub(crate) release_retention: Option<Duration>,
@@ -62,8 +62,9 @@ pub struct Policy {
 impl Policy {
     /// Creates the default policy: a 30 s lease, 24 h retention, and results of up to 1 MiB.
     ///
-    /// As an operation's policy, this replaces all of the engine's settings. To keep them, use [`inherit`](Self::inherit).
-    /// idem logs a warning if the replacement weakens a setting that you did not set explicitly.
+    /// As an operation's policy, this replaces all of the engine's settings. To keep them, use
+    /// [`inherit`](Self::inherit). idem logs a warning if the replacement weakens a setting that you did not set
+    /// explicitly.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -128,10 +129,10 @@ impl Policy {
     ///
     /// The range is 100 ms to ten years, rounded up to whole milliseconds. Default: 30 s.
     ///
-    /// idem renews the lease at intervals of a third of its length, so a body may run for longer than its lease. Keep the
-    /// lease well above your longest process or network pause. It can expire under a running body if the process freezes,
-    /// the store is unreachable, or [`max_run`](Self::max_run) has elapsed. See [`cancel_on`](Self::cancel_on) for what
-    /// happens then.
+    /// idem renews the lease at intervals of a third of its length, so a body may run for longer than its lease. Keep
+    /// the lease well above your longest process or network pause. It can expire under a running body if the process
+    /// freezes, the store is unreachable, or [`max_run`](Self::max_run) has elapsed. See [`cancel_on`](Self::cancel_on)
+    /// for what happens then.
     ///
     /// On a multi-thread runtime, renewals have their own thread. On a current-thread runtime, a body that blocks also
     /// stops its renewals, so move blocking work to `spawn_blocking`.
@@ -161,17 +162,17 @@ impl Policy {
     ///
     /// A crash, a panic, a cancellation and any unclassified error leave the outcome unknown. Duplicates then fail with
     /// [`UnknownOutcome`](crate::ErrorKind::UnknownOutcome) until [`recover`](crate::Call::recover) or an
-    /// [operator](crate::Engine::resolve) resolves it, or the record expires after seven days or the retention, whichever
-    /// is longer. Use [`reject`](crate::Errors::reject) and [`keep`](crate::Errors::keep) for the errors whose outcome is
-    /// known. On an HTTP route, a 5xx response is an unclassified error.
+    /// [operator](crate::Engine::resolve) resolves it, or the record expires after seven days or the retention,
+    /// whichever is longer. Use [`reject`](crate::Errors::reject) and [`keep`](crate::Errors::keep) for the errors
+    /// whose outcome is known. On an HTTP route, a 5xx response is an unclassified error.
     ///
     /// The guarantee lasts as long as the record does, so it depends on the store's [`Durability`].
     ///
     /// # Other settings
     ///
     /// This overrides an inherited [`on_crash`](Self::on_crash), [`on_outage`](Self::on_outage) and
-    /// [`run_without_key`](Self::run_without_key), so every call needs a key and a working store. If the same policy sets
-    /// [`OnCrash::Rerun`] or [`OnOutage::RunUnprotected`], it is invalid. If keys are optional in your API, set
+    /// [`run_without_key`](Self::run_without_key), so every call needs a key and a working store. If the same policy
+    /// sets [`OnCrash::Rerun`] or [`OnOutage::RunUnprotected`], it is invalid. If keys are optional in your API, set
     /// `run_without_key` in the same policy, and calls without a key run unprotected.
     ///
     /// ```
@@ -185,18 +186,19 @@ impl Policy {
     /// assert!(!EMAILS.inherit_from(ENGINE).get_at_most_once());
     /// ```
     ///
-    /// A call in a [transaction](crate::Call::run_in) has no unknown outcomes. It does not inherit this setting from the
-    /// engine, and fails with [`Config`](crate::ErrorKind::Config) if its own policy has it.
+    /// A call in a [transaction](crate::Call::run_in) has no unknown outcomes. It does not inherit this setting from
+    /// the engine, and fails with [`Config`](crate::ErrorKind::Config) if its own policy has it.
     ///
     /// # Nested calls
     ///
-    /// An idem error from a nested call is an unclassified error of the enclosing body, because idem cannot see whether that
-    /// body had a side effect of its own first. If it had none, `reject` the idem errors for which
+    /// An idem error from a nested call is an unclassified error of the enclosing body, because idem cannot see whether
+    /// that body had a side effect of its own first. If it had none, `reject` the idem errors for which
     /// [`may_have_run`](crate::Error::may_have_run) is `false`.
     #[must_use]
     pub const fn at_most_once(mut self) -> Self {
         self.is_at_most_once = true;
-        // Do not overwrite an explicit `OnCrash::Rerun`, so that validation can report that it contradicts `at_most_once`.
+        // Do not overwrite an explicit `OnCrash::Rerun`, so that validation can report that it contradicts
+        // `at_most_once`.
         if !self.asks_to_rerun() {
             self = self.on_crash(OnCrash::Refuse);
         }
@@ -257,7 +259,8 @@ impl Policy {
     /// Records that a call has finished, but stores no result. Use it for tokens and other secrets.
     ///
     /// A duplicate does not run. It fails with [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and
-    /// [status](crate::Error::status) 409, and metrics count it as a replay. This is a [`max_result`](Self::max_result) of 0.
+    /// [status](crate::Error::status) 409, and metrics count it as a replay. This is a [`max_result`](Self::max_result)
+    /// of 0.
     ///
     /// A queue consumer dead-letters such a duplicate, so return `()` from its handler instead.
     #[must_use]
@@ -293,8 +296,9 @@ impl Policy {
         self.claim_durability(level).result_durability(level)
     }
 
-    /// Starts the body only once its claim has reached `level`. If it does not, the claim is released and the call fails
-    /// with [`NotDurable`](crate::ErrorKind::NotDurable). That claim does not count toward [`max_attempts`](Self::max_attempts).
+    /// Starts the body only once its claim has reached `level`. If it does not, the claim is released and the call
+    /// fails with [`NotDurable`](crate::ErrorKind::NotDurable). That claim does not count toward
+    /// [`max_attempts`](Self::max_attempts).
     #[must_use]
     pub const fn claim_durability(mut self, level: Durability) -> Self {
         self.claim_durability = level;
@@ -302,7 +306,8 @@ impl Policy {
     }
 
     /// Waits for results, replayed results and unknown outcomes to reach `level`. If a result does not,
-    /// [`Outcome::is_durable`](crate::Outcome::is_durable) is `false` and [`on_unrecorded`](Self::on_unrecorded) applies.
+    /// [`Outcome::is_durable`](crate::Outcome::is_durable) is `false` and [`on_unrecorded`](Self::on_unrecorded)
+    /// applies.
     #[must_use]
     pub const fn result_durability(mut self, level: Durability) -> Self {
         self.result_durability = level;
@@ -323,8 +328,9 @@ impl Policy {
     /// Stops renewing the lease after this duration, so that another call can take over from a hung body. By default,
     /// the lease is renewed for as long as the body runs.
     ///
-    /// This does not stop the body, which keeps its connections and permits. To cancel it when the lease has expired, also set
-    /// [`cancel_on(Loss::Expired)`](Self::cancel_on). A timeout inside the body is simpler where you can add one.
+    /// This does not stop the body, which keeps its connections and permits. To cancel it when the lease has expired,
+    /// also set [`cancel_on(Loss::Expired)`](Self::cancel_on). A timeout inside the body is simpler where you can add
+    /// one.
     #[must_use]
     pub const fn max_run(mut self, max_run: Duration) -> Self {
         self.max_run = Some(max_run);
@@ -333,8 +339,8 @@ impl Policy {
 
     /// Sets when a running body is cancelled. Default: [`Loss::Lost`], after another call has taken over.
     ///
-    /// By default, a body continues after its lease has expired, and a later renewal or result is accepted if no call has
-    /// taken over. If one has, the next renewal cancels the body at an await point, and the call fails with
+    /// By default, a body continues after its lease has expired, and a later renewal or result is accepted if no call
+    /// has taken over. If one has, the next renewal cancels the body at an await point, and the call fails with
     /// [`LeaseLost`](crate::ErrorKind::LeaseLost).
     ///
     /// With [`Loss::Expired`], the body is cancelled as soon as its lease expires. A long store outage then leaves
@@ -394,9 +400,9 @@ impl Policy {
         !matches!((self.claim_durability, self.result_durability), (Durability::Acknowledged, Durability::Acknowledged))
     }
 
-    /// Returns the TTL of an unfinished record in milliseconds. The record must outlast its lease, so that a later call can find
-    /// it and detect a crash. If the outcome may become unknown, the TTL is at least `UNKNOWN_TTL`, which gives an operator time
-    /// to resolve it.
+    /// Returns the TTL of an unfinished record in milliseconds. The record must outlast its lease, so that a later call
+    /// can find it and detect a crash. If the outcome may become unknown, the TTL is at least `UNKNOWN_TTL`, which
+    /// gives an operator time to resolve it.
     pub(crate) fn unfinished_ttl(&self, may_be_unknown: bool) -> u64 {
         let ttl = millis(self.retention).max(2 * millis(self.lease));
         if may_be_unknown { ttl.max(UNKNOWN_TTL) } else { ttl }

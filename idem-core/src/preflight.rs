@@ -81,13 +81,14 @@ impl fmt::Display for Grade {
 /// | `HostCrash` | Also `Fsynced`, or `appendfsync always` and `no-appendfsync-on-rewrite no` | Also `fsync` and `full_page_writes` |
 /// | `Failover` | `Replicated` to every replica | Synchronous replication, graded `Unknown` because idem cannot see which standby would be promoted |
 ///
-/// Each grade is that of the worst server, at the weaker of the policy's claim and result durability levels. Every replica is
-/// taken into account unless it has `replica-priority 0`, including a retired replica until `SENTINEL RESET` or `CLUSTER FORGET`
-/// removes it. A denied `CONFIG GET`, an unreadable replica or a long AOF rewrite can make a grade `Unknown`.
+/// Each grade is that of the worst server, at the weaker of the policy's claim and result durability levels. Every
+/// replica is taken into account unless it has `replica-priority 0`, including a retired replica until `SENTINEL RESET`
+/// or `CLUSTER FORGET` removes it. A denied `CONFIG GET`, an unreadable replica or a long AOF rewrite can make a grade
+/// `Unknown`.
 ///
-/// Read the [`warnings`](Self::warnings) too, because [`require`](Self::require) ignores them. With `appendfsync everysec`, `ServerCrash` is graded `Survives` with a
-/// warning: Redis delays writes to the AOF during a slow fsync, so a crash at that moment can lose up to 2 s of them. To rule that
-/// out, require `HostCrash`.
+/// Read the [`warnings`](Self::warnings) too, because [`require`](Self::require) ignores them. With
+/// `appendfsync everysec`, `ServerCrash` is graded `Survives` with a warning: Redis delays writes to the AOF during a
+/// slow fsync, so a crash at that moment can lose up to 2 s of them. To rule that out, require `HostCrash`.
 ///
 /// # Managed services
 ///
@@ -102,7 +103,8 @@ impl fmt::Display for Grade {
 /// | `min-replicas-to-write` | `INFO` | A warning |
 /// | `cluster-require-full-coverage` | `CONFIG GET` | A warning |
 ///
-/// Preflight cannot see durability in a managed service's storage layer or, without Sentinel or Cluster, a disconnected replica.
+/// Preflight cannot see durability in a managed service's storage layer or, without Sentinel or Cluster, a disconnected
+/// replica.
 #[derive(Debug, Clone, Default)]
 pub struct Preflight {
     findings: [Option<(Grade, String)>; Fault::ALL.len()],

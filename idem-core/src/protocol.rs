@@ -34,12 +34,13 @@ pub const UNKNOWN_TTL: u64 = 7 * 86_400_000;
 /// The TTL that an operator's write gives a record without an expiry: ten years, the longest retention.
 const LONGEST_TTL: u64 = 3650 * 86_400_000;
 
-/// The `Owner::floor` that marks a withdrawn takeover. A lease has expired once the record's TTL is at most its floor, and
-/// this value exceeds every TTL. It also shows that the attempt count is already decremented, so a repeated withdrawal
-/// changes nothing.
+/// The `Owner::floor` that marks a withdrawn takeover. A lease has expired once the record's TTL is at most its floor,
+/// and this value exceeds every TTL. It also shows that the attempt count is already decremented, so a repeated
+/// withdrawal changes nothing.
 const WITHDRAWN_FLOOR: u64 = 9_999_999_999_999;
 
-/// The `Owner::floor` of a tombstone: a released record that replaces a deleted result, so that no late write restores the result.
+/// The `Owner::floor` of a tombstone: a released record that replaces a deleted result, so that no late write restores
+/// the result.
 const TOMBSTONE_FLOOR: u64 = 9_999_999_999_998;
 
 /// A stored record and its remaining TTL.
@@ -114,12 +115,13 @@ impl Stored<'_> {
         Ok(left.saturating_sub(owner.floor))
     }
 
-    /// Returns whether the stored record predates `later` and is neither running nor finished. This happens after a failover
-    /// to a replica that had not received `later`. The owner of `later` can then treat the stored record as absent.
+    /// Returns whether the stored record predates `later` and is neither running nor finished. This happens after a
+    /// failover to a replica that had not received `later`. The owner of `later` can then treat the stored record as
+    /// absent.
     ///
-    /// A record with an attempt count of zero usually does not qualify, because an operator who frees a key resets the count,
-    /// so the record may be newer than `later`. It does qualify if no attempt had a side effect, as after a withdrawn first
-    /// claim.
+    /// A record with an attempt count of zero usually does not qualify, because an operator who frees a key resets the
+    /// count, so the record may be newer than `later`. It does qualify if no attempt had a side effect, as after a
+    /// withdrawn first claim.
     fn is_behind(&self, later: &Record) -> bool {
         let idle = match &self.record.state {
             State::InFlight(owner) => self.lease_left(owner) == Ok(0),

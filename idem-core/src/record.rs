@@ -20,8 +20,8 @@ pub use trace::TraceContext;
 /// The record that is stored for an identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The digest of the arguments that the key is bound to. It is `None` if the next claim may use any arguments, because
-    /// earlier attempts were rejected or were withdrawn before their body started.
+    /// The digest of the arguments that the key is bound to. It is `None` if the next claim may use any arguments,
+    /// because earlier attempts were rejected or were withdrawn before their body started.
     pub fingerprint: Option<Fingerprint>,
     /// The fencing token of the latest claim.
     pub fence: Fence,
@@ -61,8 +61,8 @@ pub enum Ending {
 pub struct Owner {
     /// Proves that a write comes from the owner of the claim.
     pub token: Token,
-    /// The record's remaining TTL, in milliseconds, at which the lease expires. A claim sets it to about the TTL minus the
-    /// lease, so a renewal extends the lease just by resetting the TTL.
+    /// The record's remaining TTL, in milliseconds, at which the lease expires. A claim sets it to about the TTL minus
+    /// the lease, so a renewal extends the lease just by resetting the TTL.
     pub floor: u64,
     /// What preceded this claim. In a released record, it is the origin that the next claim will get.
     pub origin: Origin,
@@ -87,8 +87,8 @@ pub enum Origin {
 /// A stored result.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Kept {
-    /// The payload's codec. If this is `None`, an empty payload means that no value could be stored, and any other payload
-    /// means that this build does not support the codec.
+    /// The payload's codec. If this is `None`, an empty payload means that no value could be stored, and any other
+    /// payload means that this build does not support the codec.
     pub codec: Option<Codec>,
     /// The encoded value.
     pub payload: Bytes,
@@ -100,11 +100,11 @@ pub struct Kept {
 ///
 /// A downstream store can reject writes from a superseded attempt by saving the token with the data and updating `WHERE
 /// fence <= $1`. This does not stop a takeover from repeating a write that already completed. For that, use a unique
-/// constraint on the key, or a [transaction](crate::Call::run_in). The comparison is `<=` so that one attempt can write more
-/// than once.
+/// constraint on the key, or a [transaction](crate::Call::run_in). The comparison is `<=` so that one attempt can write
+/// more than once.
 ///
-/// Tokens strictly increase while the record exists. A new record starts from the caller's clock in microseconds, so keep
-/// host clocks roughly synchronized.
+/// Tokens strictly increase while the record exists. A new record starts from the caller's clock in microseconds, so
+/// keep host clocks roughly synchronized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fence(u64);
 

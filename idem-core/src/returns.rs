@@ -1,6 +1,7 @@
 //! The result type of an operation, and the meaning of its errors.
 //!
-//! The code that is generic over a user's result type is confined to this thin layer, so that the engine itself is not generic.
+//! The code that is generic over a user's result type is confined to this thin layer, so that the engine itself is not
+//! generic.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -73,7 +74,8 @@ impl<E: From<Error>> CarriesIdem for E {
 /// Classifies an operation's errors by what they prove.
 ///
 /// An unclassified error releases the key for a retry with the same arguments, or blocks it under
-/// [`at_most_once`](crate::Policy::at_most_once). If several predicates match, the precedence is `unknown`, `keep`, `reject`.
+/// [`at_most_once`](crate::Policy::at_most_once). If several predicates match, the precedence is `unknown`, `keep`,
+/// `reject`.
 ///
 /// ```
 /// use idem::call::Errors;
@@ -142,9 +144,9 @@ impl<E> Errors<E> {
     /// duplicates fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept).
     ///
     /// If its `Serialize` impl fails, the error is treated as if this predicate had not selected it. A `#[serde(skip)]`
-    /// variant that wraps an idem error is therefore never stored. If your error type converts idem's errors into something
-    /// serializable, make sure that the predicate does not select them. Otherwise a transient failure of a nested call would
-    /// be stored as permanent.
+    /// variant that wraps an idem error is therefore never stored. If your error type converts idem's errors into
+    /// something serializable, make sure that the predicate does not select them. Otherwise a transient failure of a
+    /// nested call would be stored as permanent.
     #[must_use]
     pub const fn keep(mut self, which: fn(&E) -> bool) -> Self
     where
@@ -157,8 +159,8 @@ impl<E> Errors<E> {
     /// Selects errors that guarantee that no side effect happened, such as validation errors. The key then accepts
     /// different arguments.
     ///
-    /// This describes only the current attempt. If an earlier attempt crashed or failed with any other error, it may have
-    /// had a side effect, so the key stays bound to the original arguments.
+    /// This describes only the current attempt. If an earlier attempt crashed or failed with any other error, it may
+    /// have had a side effect, so the key stays bound to the original arguments.
     #[must_use]
     pub const fn reject(mut self, which: fn(&E) -> bool) -> Self {
         self.reject = Some(which);
@@ -171,7 +173,8 @@ impl<E> Errors<E> {
         }
         if let Some(keep) = self.keep.as_ref().filter(|keep| (keep.which)(error)) {
             match (keep.encode)(error, codec, max) {
-                // A `#[serde(skip)]` variant, such as one that wraps idem's own error, fails to serialize and is not stored.
+                // A `#[serde(skip)]` variant, such as one that wraps idem's own error, fails to serialize and is not
+                // stored.
                 Err(EncodeError::Serialize) => {}
                 encoded => return Verdict::Finished(Ending::Failed, encoded),
             }
@@ -199,13 +202,13 @@ pub struct Returns<R, E> {
     pub(crate) is_error: fn(&R) -> bool,
     /// The classification of the operation's errors.
     pub errors: Errors<E>,
-    /// Whether `errors` already accounts for `at_most_once`, as it does in idem-http. If so, an error that no predicate selects
-    /// releases the key even under `at_most_once`, instead of leaving the outcome unknown.
+    /// Whether `errors` already accounts for `at_most_once`, as it does in idem-http. If so, an error that no predicate
+    /// selects releases the key even under `at_most_once`, instead of leaving the outcome unknown.
     pub is_exhaustive: bool,
 }
 
-/// Creates the `Returns` for `R`. No other function that the attribute's expansion calls has the bound `R: Reply`, so the
-/// compiler reports an unsuitable return type once instead of once per function.
+/// Creates the `Returns` for `R`. No other function that the attribute's expansion calls has the bound `R: Reply`, so
+/// the compiler reports an unsuitable return type once instead of once per function.
 #[must_use]
 pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
     Returns {
@@ -260,7 +263,8 @@ impl<R, E> Returns<R, E> {
         }
     }
 
-    /// Decodes a stored result as the function's return value. A stored error fails to decode unless the operation uses `keep`.
+    /// Decodes a stored result as the function's return value. A stored error fails to decode unless the operation uses
+    /// `keep`.
     pub(crate) fn read(&self, ending: Ending, codec: Codec, payload: &[u8]) -> Result<R, DecodeError> {
         match (ending, &self.errors.keep) {
             (Ending::Completed, _) => (self.decode)(codec, payload),
@@ -273,8 +277,8 @@ impl<R, E> Returns<R, E> {
 impl<T, E> Returns<Result<T, E>, E> {
     /// Converts the result of `recover` to the function's return value, or to `None` if the body must run.
     ///
-    /// This takes the awaited result instead of the future. With a trait bound on the future, a `recover` of the wrong type
-    /// would cause several compiler errors instead of one.
+    /// This takes the awaited result instead of the future. With a trait bound on the future, a `recover` of the wrong
+    /// type would cause several compiler errors instead of one.
     pub fn recovered(&self, answer: Result<Option<T>, E>) -> Option<Result<T, E>> {
         answer.transpose()
     }
@@ -285,8 +289,8 @@ pub struct Typed<R>(PhantomData<fn() -> R>);
 
 impl<R> Typed<R> {
     /// Always returns `None`. The attribute starts the body's `async` block with
-    /// `if let Some(ret) = typed.never() { return ret; }`. That `return` never runs, but it tells the compiler that the block's
-    /// output is `R`, so the body gets the same coercions as in an ordinary function.
+    /// `if let Some(ret) = typed.never() { return ret; }`. That `return` never runs, but it tells the compiler that the
+    /// block's output is `R`, so the body gets the same coercions as in an ordinary function.
     #[must_use]
     pub const fn never(self) -> Option<R> {
         let Self(PhantomData) = self;

@@ -11,8 +11,8 @@ use crate::policy::{OnConflict, Policy};
 #[derive(Debug)]
 pub struct Site {
     pub(crate) name: &'static str,
-    /// Returns the type name of a closure inside the function, which starts with the function's full path. This is `None` if the
-    /// attribute has an explicit `name`.
+    /// Returns the type name of a closure inside the function, which starts with the function's full path. This is
+    /// `None` if the attribute has an explicit `name`.
     path: Option<fn() -> &'static str>,
     retention: Option<Duration>,
     lease: Option<Duration>,
@@ -33,8 +33,9 @@ impl Site {
         Self { name, path: None, retention: None, lease: None, wait: None, location, known_to }
     }
 
-    /// Marks the name as the default one, which is the module path and the function's name. The argument is a closure defined
-    /// inside that function. Its type name includes any enclosing `impl` block, which the attribute itself cannot see.
+    /// Marks the name as the default one, which is the module path and the function's name. The argument is a closure
+    /// defined inside that function. Its type name includes any enclosing `impl` block, which the attribute itself
+    /// cannot see.
     #[must_use]
     pub const fn unnamed<F: Fn() + Copy>(mut self, _: F) -> Self {
         self.path = Some(type_name::<F>);
@@ -76,7 +77,8 @@ impl Site {
         policy
     }
 
-    /// Returns whether the default name leaves out part of the function's path, so that another function may have it too.
+    /// Returns whether the default name leaves out part of the function's path, so that another function may have it
+    /// too.
     pub(crate) fn has_ambiguous_name(&self) -> bool {
         let unraw = |path: &str| path.replace("r#", "");
         self.path.is_some_and(|path| !unraw(path()).starts_with(&format!("{}::{{", unraw(self.name))))

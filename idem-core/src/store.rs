@@ -48,8 +48,9 @@ pub use transaction::Transaction;
 pub trait Store: fmt::Debug + Send + Sync + 'static {
     /// Receives the engine's [`store_timeout`](crate::EngineBuilder::store_timeout) when the engine is built.
     ///
-    /// The engine waits half of this time for the first try of a claim. A store that is still connecting can give up before
-    /// then, and report that nothing was sent instead of leaving the outcome in doubt. The default implementation does nothing.
+    /// The engine waits half of this time for the first try of a claim. A store that is still connecting can give up
+    /// before then, and report that nothing was sent instead of leaving the outcome in doubt. The default
+    /// implementation does nothing.
     fn set_timeout(&mut self, timeout: Duration) {
         let _ = timeout;
     }
@@ -69,10 +70,11 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Returns a number that identifies the server which holds the record of `identity`, without any I/O. The default is 0.
+    /// Returns a number that identifies the server which holds the record of `identity`, without any I/O. The default
+    /// is 0.
     ///
-    /// The engine limits requests and detects outages separately for each shard, so that an unresponsive server does not
-    /// delay the others. A record's shard may change, but there should be only about as many shards as servers.
+    /// The engine limits requests and detects outages separately for each shard, so that an unresponsive server does
+    /// not delay the others. A record's shard may change, but there should be only about as many shards as servers.
     fn shard(&self, identity: &Identity) -> u64 {
         let _ = identity;
         0
@@ -135,14 +137,15 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// Starts reading the result that `request` would replay, without claiming. Returns `None` if the store has no cheap way to
-    /// do that. Not public API.
+    /// Starts reading the result that `request` would replay, without claiming. Returns `None` if the store has no
+    /// cheap way to do that. Not public API.
     #[doc(hidden)]
     fn peek<'a>(&'a self, _request: &'a Claim) -> Option<BoxFuture<'a, Result<Option<Replay>, StoreError>>> {
         None
     }
 
-    /// Notifies the test kit that a body in a transaction has finished, which it cannot infer from store requests. Not public API.
+    /// Notifies the test kit that a body in a transaction has finished, which it cannot infer from store requests. Not
+    /// public API.
     #[doc(hidden)]
     fn on_transaction_body(&self) {}
 
@@ -168,13 +171,13 @@ pub enum StoreError {
     /// A [`RecordStore`] could not parse the record, so the step was not applied.
     #[error(transparent)]
     Corrupt(#[from] Corrupt),
-    /// The request had no effect, and retrying cannot help until the setup is corrected. The cause says how. The call fails
-    /// with [`ErrorKind::Config`](crate::ErrorKind::Config), regardless of the outage policy.
+    /// The request had no effect, and retrying cannot help until the setup is corrected. The cause says how. The call
+    /// fails with [`ErrorKind::Config`](crate::ErrorKind::Config), regardless of the outage policy.
     #[error("{0}")]
     Config(#[source] Cause),
     /// The server rejected the credentials or their permissions, so the step did not happen. The call fails with a
-    /// retryable [`ErrorKind::Store`](crate::ErrorKind::Store), because credentials may be rotating. This is not an outage,
-    /// so the body never runs [unprotected](crate::OnOutage::RunUnprotected).
+    /// retryable [`ErrorKind::Store`](crate::ErrorKind::Store), because credentials may be rotating. This is not an
+    /// outage, so the body never runs [unprotected](crate::OnOutage::RunUnprotected).
     #[error("the store denied access")]
     Denied(#[source] Cause),
 }
@@ -245,7 +248,8 @@ impl StoreError {
         if let Self::Unavailable(cause) | Self::Ambiguous(cause) = self { cause.downcast_ref() } else { None }
     }
 
-    /// Marks this error as caused by overload. `is_outage` is then `false`, so the call never runs unprotected because of it.
+    /// Marks this error as caused by overload. `is_outage` is then `false`, so the call never runs unprotected because
+    /// of it.
     pub(crate) fn into_overload(self) -> Self {
         match self {
             Self::Unavailable(cause) => Overloaded::Slow(cause).into(),
@@ -254,14 +258,14 @@ impl StoreError {
         }
     }
 
-    /// Returns whether the outage policy applies. It does not if the store is misconfigured, denies access, is overloaded
-    /// or is a full `MemoryStore`.
+    /// Returns whether the outage policy applies. It does not if the store is misconfigured, denies access, is
+    /// overloaded or is a full `MemoryStore`.
     pub(crate) fn is_outage(&self) -> bool {
         match self {
             Self::Config(_) | Self::Denied(_) => false,
             _ if self.overload().is_some() => false,
-            // If a reply was lost and the retry then failed for a reason other than an outage, the engine wraps the retry's
-            // error in `Ambiguous`. In that case the wrapped error decides.
+            // If a reply was lost and the retry then failed for a reason other than an outage, the engine wraps the
+            // retry's error in `Ambiguous`. In that case the wrapped error decides.
             Self::Ambiguous(cause) => cause.downcast_ref().is_none_or(Self::is_outage),
             Self::Unavailable(cause) => !cause.is::<memory::Full>(),
             Self::Corrupt(_) => true,

@@ -5,8 +5,8 @@
 //! curl -i 127.0.0.1:8080/orders -H 'idempotency-key: order-1' -d book
 //! ```
 //!
-//! The commit and the stored response are still two writes, so a crash between them lets a retry run again. To rule that
-//! out, call a function that has `tx = tx`.
+//! The commit and the stored response are still two writes, so a crash between them lets a retry run again. To rule
+//! that out, call a function that has `tx = tx`.
 
 use std::time::Duration;
 

@@ -5,7 +5,8 @@ use reqwest::{RequestBuilder, StatusCode};
 use serde_json::Value;
 use tower::retry::budget::{Budget, TpsBudget};
 
-/// Sends a request until it has a final response. All requests to one service share a `budget`, so that retries can't overload it.
+/// Sends a request until it has a final response. All requests to one service share a `budget`, so that retries can't
+/// overload it.
 async fn send(request: RequestBuilder, budget: &TpsBudget) -> reqwest::Result<(StatusCode, Bytes)> {
     // Generate the key outside the loop, because a new key would make a retry a new request.
     let request = request.header("idempotency-key", uuid::Uuid::new_v4().to_string());

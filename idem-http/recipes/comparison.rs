@@ -4,7 +4,8 @@ use idem::http::IdempotencyLayer;
 use prost::Message;
 use serde_json::value::RawValue;
 
-/// Returns the members of a JSON object except `ignored`. They stay text, because `serde_json::Value` rounds large numbers.
+/// Returns the members of a JSON object except `ignored`. They stay text, because `serde_json::Value` rounds large
+/// numbers.
 fn members_except(body: &[u8], ignored: &str) -> Option<BTreeMap<String, String>> {
     let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(body).ok()?;
     members.remove(ignored);
@@ -18,7 +19,8 @@ pub(crate) fn json_rpc(layer: IdempotencyLayer) -> IdempotencyLayer {
 
 /// For a unary gRPC method whose message `M` has map fields, which protobuf encodes in any order.
 ///
-/// Derive `Serialize` for `M` with prost-build's `type_attribute`. Other methods and compressed messages are compared as bytes.
+/// Derive `Serialize` for `M` with prost-build's `type_attribute`. Other methods and compressed messages are compared
+/// as bytes.
 pub(crate) fn grpc<M: Message + Default + serde::Serialize>(
     layer: IdempotencyLayer,
     path: &'static str,

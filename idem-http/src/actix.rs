@@ -1,8 +1,8 @@
 //! Serves actix-web's requests through the same code as the tower layer.
 //!
-//! The shared code requires `Send`, but actix-web's types are not `Send`, so they are wrapped in `SendWrapper`, which panics if
-//! it is used on another thread. That never happens, because even a handler that outlives its client is spawned on the same
-//! thread.
+//! The shared code requires `Send`, but actix-web's types are not `Send`, so they are wrapped in `SendWrapper`, which
+//! panics if it is used on another thread. That never happens, because even a handler that outlives its client is
+//! spawned on the same thread.
 
 mod convert;
 
@@ -45,9 +45,9 @@ impl IdempotencyLayer {
 
 /// An [`IdempotencyLayer`] as actix-web middleware, created by [`for_actix`](IdempotencyLayer::for_actix).
 ///
-/// The layer's functions receive a copy of the request head, and its options use the types of version 1 of the `http` crate. **The scope
-/// function cannot see actix-web's extensions**, so pass it the user with [`extension`](Self::extension), or every request with a key
-/// fails with 400.
+/// The layer's functions receive a copy of the request head, and its options use the types of version 1 of the `http`
+/// crate. **The scope function cannot see actix-web's extensions**, so pass it the user with
+/// [`extension`](Self::extension), or every request with a key fails with 400.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -61,7 +61,10 @@ impl IdempotencyLayer {
 /// #[derive(Clone)]
 /// struct Account(String);
 ///
-/// async fn authenticate(request: ServiceRequest, next: Next<impl MessageBody>) -> Result<ServiceResponse<impl MessageBody>, Error> {
+/// async fn authenticate(
+///     request: ServiceRequest,
+///     next: Next<impl MessageBody>,
+/// ) -> Result<ServiceResponse<impl MessageBody>, Error> {
 ///     request.extensions_mut().insert(Account("acme".into())); // a real service checks the credentials
 ///     next.call(request).await
 /// }
@@ -90,28 +93,33 @@ impl IdempotencyLayer {
 /// }
 /// ```
 ///
-/// Wrap sessions outside authentication, and flash messages inside this middleware. The [middleware order](crate#middleware-order) gives
-/// the reasons. Tests need actix-web's runtime, as with `#[actix_web::test]`.
+/// Wrap sessions outside authentication, and flash messages inside this middleware. The
+/// [middleware order](crate#middleware-order) gives the reasons. Tests need actix-web's runtime, as with
+/// `#[actix_web::test]`.
 ///
 /// # Graceful shutdown
 ///
-/// actix-web's own signal handling cancels running calls. On SIGTERM, a worker stops as soon as its connections have closed, which
-/// cancels the handlers and `detach`ed calls whose clients have disconnected. On Ctrl-C, it stops immediately. It is therefore too late
-/// to call [`Engine::shutdown`](idem_core::Engine::shutdown) after the server has returned.
+/// actix-web's own signal handling cancels running calls. On SIGTERM, a worker stops as soon as its connections have
+/// closed, which cancels the handlers and `detach`ed calls whose clients have disconnected. On Ctrl-C, it stops
+/// immediately. It is therefore too late to call [`Engine::shutdown`](idem_core::Engine::shutdown) after the server has
+/// returned.
 ///
-/// As in the example, give `HttpServer::shutdown_signal` (actix-web 4.11 or later) a future that waits for either signal, and then for
-/// `Engine::shutdown`. In the meantime, new requests with a key get 503.
+/// As in the example, give `HttpServer::shutdown_signal` (actix-web 4.11 or later) a future that waits for either
+/// signal, and then for `Engine::shutdown`. In the meantime, new requests with a key get 503.
 ///
 /// # Handlers and errors
 ///
-/// A handler finds its [`Attempt`] in the request's extensions, and can put a [`Verdict`](crate::Verdict) in the response's.
+/// A handler finds its [`Attempt`] in the request's extensions, and can put a [`Verdict`](crate::Verdict) in the
+/// response's.
 ///
-/// An `Err` from inner middleware gets the verdict of the response that it produces. If it is stored, duplicates get that response.
+/// An `Err` from inner middleware gets the verdict of the response that it produces. If it is stored, duplicates get
+/// that response.
 ///
 /// # Streamed uploads
 ///
-/// A duplicate of a [streamed upload](IdempotencyLayer::compare_nothing) gets its response before its body has been read. If your clients
-/// send the whole body before they read the response, raise `HttpServer::client_disconnect_timeout` from one second to the duration of an upload.
+/// A duplicate of a [streamed upload](IdempotencyLayer::compare_nothing) gets its response before its body has been
+/// read. If your clients send the whole body before they read the response, raise
+/// `HttpServer::client_disconnect_timeout` from one second to the duration of an upload.
 #[derive(Clone)]
 pub struct ActixMiddleware {
     config: Arc<Config>,
@@ -119,7 +127,8 @@ pub struct ActixMiddleware {
 }
 
 impl ActixMiddleware {
-    /// Adds the value that `find` returns to the extensions that the scope function and the layer's other functions see.
+    /// Adds the value that `find` returns to the extensions that the scope function and the layer's other functions
+    /// see.
     ///
     /// Those functions can't see actix-web's own extensions, so use this to pass them the authenticated user.
     #[must_use]
@@ -173,7 +182,8 @@ enum Original {
     #[default]
     Taken,
     Response(ServiceResponse<BodySize>),
-    /// An error from inner middleware, with the head of its response if the error cannot produce that response a second time.
+    /// An error from inner middleware, with the head of its response if the error cannot produce that response a second
+    /// time.
     Error(Error, Option<HttpResponse<BodySize>>),
 }
 
@@ -246,9 +256,9 @@ where
         }
         Err(error) if has_key => {
             let (copy, head) = convert::from_response(error.error_response());
-            // `InternalError::from_response` yields its response only once, and produces a bare 500 from then on. Render the
-            // error a second time to detect this, and if so, keep the head of the first response so that `respond` can rebuild
-            // the error.
+            // `InternalError::from_response` yields its response only once, and produces a bare 500 from then on.
+            // Render the error a second time to detect this, and if so, keep the head of the first response so that
+            // `respond` can rebuild the error.
             let is_spent = error.as_response_error().status_code() == StatusCode::INTERNAL_SERVER_ERROR
                 && error.error_response().headers().is_empty();
             (copy, Original::Error(error, is_spent.then_some(head)))
@@ -263,7 +273,8 @@ where
 fn respond(copy: Response<Body>, original: &Cell<Original>) -> Result<ServiceResponse, Error> {
     let is_fresh = copy.extensions().get::<Fresh>().is_some();
     match original.take() {
-        // Respond with the handler's original head, because the copy lacks its extensions and the error that a logger reports.
+        // Respond with the handler's original head, because the copy lacks its extensions and the error that a logger
+        // reports.
         Original::Response(head) if is_fresh => {
             Ok(head.map_body(|_, size| convert::response_body(copy.into_body(), size)))
         }
@@ -274,7 +285,8 @@ fn respond(copy: Response<Body>, original: &Cell<Original>) -> Result<ServiceRes
         }
         Original::Request(request) => Ok(request.into_response(convert::to_response(copy))),
         Original::Response(replaced) => Ok(replaced.into_response(convert::to_response(copy))),
-        // The request was dropped with its handler. A `ServiceResponse` needs the request, so return the response as an error.
+        // The request was dropped with its handler. A `ServiceResponse` needs the request, so return the response as an
+        // error.
         Original::Taken | Original::Error(..) => {
             Err(InternalError::from_response("the handler returned no response", convert::to_response(copy)).into())
         }

@@ -20,8 +20,8 @@ type IntoAxum = fn(Request<crate::Body>) -> Request<Body>;
 impl IdempotencyLayer {
     /// Forwards requests with axum's body type instead of [`Body`](crate::Body).
     ///
-    /// Call this last if `axum::middleware::from_fn`, which accepts no other type, follows this layer in one `ServiceBuilder`.
-    /// Separate calls to `Router::layer` don't need it.
+    /// Call this last if `axum::middleware::from_fn`, which accepts no other type, follows this layer in one
+    /// `ServiceBuilder`. Separate calls to `Router::layer` don't need it.
     #[must_use]
     pub fn for_axum(self) -> Stack<MapRequestLayer<IntoAxum>, Self> {
         Stack::new(MapRequestLayer::new(|request| request.map(Body::new)), self)
@@ -30,7 +30,8 @@ impl IdempotencyLayer {
 
 /// Extracts the `Idempotency-Key`, for handlers that call an annotated function instead of using the layer.
 ///
-/// A missing key is `None` and an invalid key is blank. Pass it on unchanged: the function fails with `InvalidKey` for both.
+/// A missing key is `None` and an invalid key is blank. Pass it on unchanged: the function fails with `InvalidKey` for
+/// both.
 ///
 /// ```
 /// use axum::{Extension, Json, Router, routing::post};

@@ -50,8 +50,8 @@ impl Body {
     }
 }
 
-/// Removes the `axum::Error` wrappers around `error`. Each conversion to axum's body type adds a wrapper, and axum does not
-/// recognize a length limit error that is wrapped more than twice.
+/// Removes the `axum::Error` wrappers around `error`. Each conversion to axum's body type adds a wrapper, and axum does
+/// not recognize a length limit error that is wrapped more than twice.
 fn unwrapped(error: BoxError) -> BoxError {
     error.downcast::<::axum::Error>().map_or_else(|error| error, |wrapper| unwrapped(wrapper.into_inner()))
 }

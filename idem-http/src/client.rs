@@ -53,7 +53,8 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Returns the reply. If the response head was already sent through `relay`, sends the rest there too and returns `None`.
+    /// Returns the reply. If the response head was already sent through `relay`, sends the rest there too and returns
+    /// `None`.
     pub(crate) fn deliver<E>(
         &self,
         config: &Config,
@@ -72,8 +73,8 @@ impl<'a> Client<'a> {
             }
         };
         let response = match recorded {
-            // Reply with an empty 200 instead of a problem, because a webhook's sender retries until it gets a success, and
-            // ignores the body.
+            // Reply with an empty 200 instead of a problem, because a webhook's sender retries until it gets a success,
+            // and ignores the body.
             Recorded::Replayed(stored) if stored.is_discarded() && config.is_webhook => {
                 replay(Response::new("").into(), self.request.as_deref(), config)
             }

@@ -47,8 +47,8 @@ pub(crate) struct Warnings {
 #[expect(clippy::struct_excessive_bools, reason = "they are independent options")]
 pub(crate) struct Config {
     pub(crate) engine: Engine,
-    /// `None` if all clients share their keys. A scope function that captures nothing is stored with its `TypeId`, which lets
-    /// nested layers recognize that they use the same function.
+    /// `None` if all clients share their keys. A scope function that captures nothing is stored with its `TypeId`,
+    /// which lets nested layers recognize that they use the same function.
     pub(crate) scope: Option<Arc<(Scope, Option<TypeId>)>>,
     pub(crate) name: Option<Cow<'static, str>>,
     pub(crate) header: Option<HeaderName>,
@@ -126,8 +126,8 @@ impl Config {
         }
     }
 
-    /// Under `at_most_once`, turns `Release` into `Unknown` for a 5xx, because a server error does not prove that the side
-    /// effect did not happen. This is not applied to a verdict that the handler has put in its response.
+    /// Under `at_most_once`, turns `Release` into `Unknown` for a 5xx, because a server error does not prove that the
+    /// side effect did not happen. This is not applied to a verdict that the handler has put in its response.
     pub(crate) fn blocking(&self, verdict: Verdict, status: StatusCode) -> Verdict {
         if verdict == Verdict::Release && status.is_server_error() { self.doubtful() } else { verdict }
     }
@@ -141,7 +141,8 @@ impl Config {
         self.is_required || (self.policy.get_at_most_once() && !self.policy.get_run_without_key())
     }
 
-    /// Whether a timeout inside the layer blocks the key. It may have cancelled the handler, so the crash policy decides.
+    /// Whether a timeout inside the layer blocks the key. It may have cancelled the handler, so the crash policy
+    /// decides.
     pub(crate) fn blocks_timeouts(&self) -> bool {
         self.policy.get_on_crash() != OnCrash::Rerun
     }

@@ -20,7 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// A request, which yields `None` if its response has gone through the relay.
 type Running<E> = BoxFuture<'static, Option<Reply<E>>>;
 
-/// Polls a future in its caller's task, so that it sees the caller's task-locals, and spawns it if it is dropped unfinished.
+/// Polls a future in its caller's task, so that it sees the caller's task-locals, and spawns it if it is dropped
+/// unfinished.
 pub(crate) struct Detachable<E: Send + 'static> {
     future: Option<Running<E>>,
     /// `None` if the future must stay on this thread's `LocalSet`.

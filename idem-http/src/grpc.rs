@@ -145,7 +145,8 @@ impl StatusReader {
         match self.protocol {
             Protocol::Native => self.has_message |= !data.is_empty(),
             Protocol::Web => self.web_frames(data),
-            // Decode four digits at a time. Each chunk is padded separately, so the body as a whole is not valid base64.
+            // Decode four digits at a time. Each chunk is padded separately, so the body as a whole is not valid
+            // base64.
             Protocol::WebText => {
                 for &digit in data {
                     self.digits.push(digit);
@@ -167,8 +168,8 @@ impl StatusReader {
             let Some((&byte, rest)) = data[skipped..].split_first() else { return };
             data = rest;
             self.frame.push(byte);
-            // If a frame header is complete and the highest bit of its flags is clear, a message follows, which is skipped. A
-            // frame with that bit set holds the trailers, and accumulates in `frame`.
+            // If a frame header is complete and the highest bit of its flags is clear, a message follows, which is
+            // skipped. A frame with that bit set holds the trailers, and accumulates in `frame`.
             if let Ok([0..=0x7f, length @ ..]) = <[u8; FRAME_HEADER]>::try_from(&self.frame[..]) {
                 self.has_message = true;
                 self.skip = u32::from_be_bytes(length) as usize;
@@ -177,8 +178,8 @@ impl StatusReader {
         }
     }
 
-    /// Applies `classify` to the HTTP equivalent of the gRPC status. A reply without a readable status gets `Keep`, so that the
-    /// handler does not run again.
+    /// Applies `classify` to the HTTP equivalent of the gRPC status. A reply without a readable status gets `Keep`, so
+    /// that the handler does not run again.
     pub(crate) fn verdict(mut self, config: &Config, classify: impl FnOnce(StatusCode) -> Verdict) -> Verdict {
         let frame = std::mem::take(&mut self.frame);
         let trailers = String::from_utf8_lossy(frame.get(FRAME_HEADER..).unwrap_or_default());
@@ -188,8 +189,8 @@ impl StatusReader {
         let Some(status) = self.code.map(http_status) else { return Verdict::Keep };
         match if self.is_problem { status.into() } else { classify(status) } {
             Verdict::Release if self.is_problem && !self.is_conflict => config.doubtful(),
-            // A handler that has sent a message has done some work, so the side effect may have happened despite the error
-            // status.
+            // A handler that has sent a message has done some work, so the side effect may have happened despite the
+            // error status.
             Verdict::Reject | Verdict::Release if self.has_message => config.doubtful(),
             verdict => verdict,
         }
@@ -207,8 +208,8 @@ fn http_status(code: u16) -> StatusCode {
         7 => StatusCode::FORBIDDEN,            // PERMISSION_DENIED
         14 => StatusCode::SERVICE_UNAVAILABLE, // UNAVAILABLE
         16 => StatusCode::UNAUTHORIZED,        // UNAUTHENTICATED
-        // RESOURCE_EXHAUSTED and OUT_OF_RANGE also map to 500 rather than to a 4xx, which would mean that there was no side
-        // effect. tonic reports them for an oversized reply, after the handler has run.
+        // RESOURCE_EXHAUSTED and OUT_OF_RANGE also map to 500 rather than to a 4xx, which would mean that there was no
+        // side effect. tonic reports them for an oversized reply, after the handler has run.
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }

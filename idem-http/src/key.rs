@@ -10,8 +10,8 @@ const LONGEST: usize = 255;
 
 /// Parses the values of a request's `Idempotency-Key` header, for frameworks that can't use the layer.
 ///
-/// Accepts a structured field string (RFC 9651), as the IETF draft specifies, and the bare text that most clients send. Returns
-/// `None` if there are no values.
+/// Accepts a structured field string (RFC 9651), as the IETF draft specifies, and the bare text that most clients send.
+/// Returns `None` if there are no values.
 ///
 /// # Errors
 ///

@@ -29,20 +29,21 @@ use crate::webhook;
 /// Create a layer with [`new`](Self::new), and [name](Self::name) it. Most routes need no other options than
 /// [`required`](Self::required) and [`policy`](Self::policy). Clones share the engine and start with the same options.
 ///
-/// Give each route one layer. On axum, apply it with `route_layer`, so that requests which match no route create no records. The
-/// [module documentation](crate) has an example, and explains the [middleware order](crate#middleware-order).
+/// Give each route one layer. On axum, apply it with `route_layer`, so that requests which match no route create no
+/// records. The [module documentation](crate) has an example, and explains the
+/// [middleware order](crate#middleware-order).
 ///
 /// # Authorization
 ///
-/// **A replay skips the handler, including its extractors and permission checks.** Authorize requests outside this layer or in
-/// [`with_async_scope`](Self::with_async_scope), and choose a scope whose members may all see each other's responses. If the users of a
-/// tenant have different permissions, scope by user.
+/// **A replay skips the handler, including its extractors and permission checks.** Authorize requests outside this
+/// layer or in [`with_async_scope`](Self::with_async_scope), and choose a scope whose members may all see each other's
+/// responses. If the users of a tenant have different permissions, scope by user.
 ///
 /// # Keys
 ///
-/// A key has 1 to 255 printable ASCII characters. It is either a quoted string, as the IETF draft specifies, or bare text without
-/// commas and quotes. Use [`validate_key`](Self::validate_key) to require a format, [`header`](Self::header) to read another header,
-/// and [`admit`](Self::admit) for any other rule.
+/// A key has 1 to 255 printable ASCII characters. It is either a quoted string, as the IETF draft specifies, or bare
+/// text without commas and quotes. Use [`validate_key`](Self::validate_key) to require a format,
+/// [`header`](Self::header) to read another header, and [`admit`](Self::admit) for any other rule.
 #[derive(Clone)]
 pub struct IdempotencyLayer(pub(crate) Arc<Config>);
 
@@ -53,8 +54,9 @@ fn stateless<F: 'static>(_: &F) -> Option<TypeId> {
 impl IdempotencyLayer {
     /// Creates a layer whose keys are scoped to a client, so that no client can get another's response.
     ///
-    /// `scope` returns the account or tenant, usually from an extension that authentication middleware has inserted. If it returns
-    /// `None`, a request with a key fails with 400. On actix-web, it sees only the extensions that `ActixMiddleware::extension` adds.
+    /// `scope` returns the account or tenant, usually from an extension that authentication middleware has inserted. If
+    /// it returns `None`, a request with a key fails with 400. On actix-web, it sees only the extensions that
+    /// `ActixMiddleware::extension` adds.
     ///
     /// Scopes are stored as text, so hash a token before you use it as one.
     ///
@@ -84,9 +86,9 @@ impl IdempotencyLayer {
 
     /// Creates a layer that finds the scope asynchronously, for example with an axum extractor.
     ///
-    /// `scope` receives a copy of the request head before the body is read. It runs for every request with a key, including
-    /// duplicates. Its `Err` is sent to the client and is not stored. Requests without a key skip it, so the handler must still
-    /// authenticate unless the key is [required](Self::required).
+    /// `scope` receives a copy of the request head before the body is read. It runs for every request with a key,
+    /// including duplicates. Its `Err` is sent to the client and is not stored. Requests without a key skip it, so the
+    /// handler must still authenticate unless the key is [required](Self::required).
     ///
     /// ```
     /// use axum::{extract::FromRequestParts, response::IntoResponse};
@@ -120,8 +122,8 @@ impl IdempotencyLayer {
 
     /// Creates a layer for a service that doesn't distinguish clients.
     ///
-    /// Anyone who knows a key can get its response, so keys must have at least 16 characters. This minimum does not apply to a
-    /// [`webhook`](Self::webhook), or inside a layer that has a scope.
+    /// Anyone who knows a key can get its response, so keys must have at least 16 characters. This minimum does not
+    /// apply to a [`webhook`](Self::webhook), or inside a layer that has a scope.
     #[must_use]
     pub fn shared(engine: &Engine) -> Self {
         Self::of(engine, None)
@@ -129,13 +131,15 @@ impl IdempotencyLayer {
 
     /// Sets the operation name. Records are stored under it, so name every layer and keep the name stable.
     ///
-    /// Several routes can share a name. A key that is reused on another of them then fails with 422, because the path differs.
+    /// Several routes can share a name. A key that is reused on another of them then fails with 422, because the path
+    /// differs.
     ///
     /// # The default name
     ///
-    /// An unnamed layer logs a warning once, and derives its name from the method and the route, such as `POST/orders/*/capture`. If
-    /// a change to the router changes that name, retries run again. On actix-web, even adding a route can do so, because middleware
-    /// on the `App` matches patterns without their methods: adding `GET /orders/{id}` can rename `POST /orders/import`.
+    /// An unnamed layer logs a warning once, and derives its name from the method and the route, such as
+    /// `POST/orders/*/capture`. If a change to the router changes that name, retries run again. On actix-web, even
+    /// adding a route can do so, because middleware on the `App` matches patterns without their methods: adding
+    /// `GET /orders/{id}` can rename `POST /orders/import`.
     ///
     /// | An unnamed layer that | Stores new keys under | Also looks under |
     /// |---|---|---|
@@ -143,14 +147,15 @@ impl IdempotencyLayer {
     /// | sees a route but has none of those, or has [`overlap`](Self::overlap) | `http` | the route |
     /// | sees no route, as around a whole `Router` or a `nest_service` | `http` | nothing |
     ///
-    /// A layer that sees a route also looks under that route with a trailing slash, which `nest_service` adds. A first request reads
-    /// each additional name twice, so an unnamed layer takes more round trips than a named one.
+    /// A layer that sees a route also looks under that route with a trailing slash, which `nest_service` adds. A first
+    /// request reads each additional name twice, so an unnamed layer takes more round trips than a named one.
     ///
     /// # Naming a deployed layer
     ///
-    /// To keep the existing records, give each route the name that it has now, as in `.name("POST/orders/*/capture")`, or use
-    /// `.name("http")` if the layer stores its keys there. Any other name needs a migration with
-    /// [`Fallback::renamed`](idem_core::Fallback::renamed). To give several routes one name, see [`overlap`](Self::overlap).
+    /// To keep the existing records, give each route the name that it has now, as in `.name("POST/orders/*/capture")`,
+    /// or use `.name("http")` if the layer stores its keys there. Any other name needs a migration with
+    /// [`Fallback::renamed`](idem_core::Fallback::renamed). To give several routes one name, see
+    /// [`overlap`](Self::overlap).
     #[must_use]
     pub fn name(self, name: impl Into<Cow<'static, str>>) -> Self {
         self.with(|config| config.name = Some(name.into()))
@@ -158,8 +163,8 @@ impl IdempotencyLayer {
 
     /// Responds with 400 to requests without a key, even under [`Policy::run_without_key`].
     ///
-    /// By default they run unprotected, and are counted with the outcome `without_key`. Under [`Policy::at_most_once`], the key is
-    /// required unless the policy also has `run_without_key`.
+    /// By default they run unprotected, and are counted with the outcome `without_key`. Under [`Policy::at_most_once`],
+    /// the key is required unless the policy also has `run_without_key`.
     #[must_use]
     pub fn required(self) -> Self {
         self.with(|config| config.is_required = true)
@@ -167,7 +172,8 @@ impl IdempotencyLayer {
 
     /// Sets the lease, the retention, the response size limit and the handling of conflicts and crashes.
     ///
-    /// The default is the policy of the enclosing layer or the engine. Start from [`Policy::inherit`] to change only some of its settings.
+    /// The default is the policy of the enclosing layer or the engine. Start from [`Policy::inherit`] to change only
+    /// some of its settings.
     ///
     /// ```
     /// use std::time::Duration;
@@ -179,14 +185,15 @@ impl IdempotencyLayer {
     /// let layer = IdempotencyLayer::shared(&Engine::in_memory()).name("api").policy(policy);
     /// ```
     ///
-    /// Under every crash policy, the record of a crashed request or an unknown outcome lasts for at least seven days, even if the
-    /// retention is shorter.
+    /// Under every crash policy, the record of a crashed request or an unknown outcome lasts for at least seven days,
+    /// even if the retention is shorter.
     ///
     /// # Responses that contain secrets
     ///
-    /// For a route that returns a token, set [`Policy::discard_result`]. No part of the response is then stored. A duplicate does not
-    /// run, and gets the 409 problem [`result_not_kept`](Problem#result_not_kept), or an empty 200 from a [`webhook`](Self::webhook). An
-    /// inner layer whose policy starts from [`Policy::new`] does not inherit this setting.
+    /// For a route that returns a token, set [`Policy::discard_result`]. No part of the response is then stored. A
+    /// duplicate does not run, and gets the 409 problem [`result_not_kept`](Problem#result_not_kept), or an empty 200
+    /// from a [`webhook`](Self::webhook). An inner layer whose policy starts from [`Policy::new`] does not inherit this
+    /// setting.
     #[must_use]
     pub fn policy(self, policy: Policy) -> Self {
         let policy = if self.0.is_webhook { webhook::policy(&self.0.engine, Some(policy)) } else { policy };
@@ -195,7 +202,8 @@ impl IdempotencyLayer {
 
     /// Changes the defaults to suit a webhook receiver. Other options still apply, before or after this one.
     ///
-    /// - The key is the `webhook-id` or `svix-id` header, and is required. For other senders, set [`header`](Self::header).
+    /// - The key is the `webhook-id` or `svix-id` header, and is required. For other senders, set
+    ///   [`header`](Self::header).
     /// - Each path and query is a separate endpoint, which handles a message once.
     /// - The body is not compared, because senders change timestamps between deliveries. As with
     ///   [`compare_nothing`](Self::compare_nothing), a large one is streamed.
@@ -211,16 +219,17 @@ impl IdempotencyLayer {
     ///
     /// # Endpoints
     ///
-    /// The endpoint is part of the stored key. If you add this preset to a deployed layer or change the URL, redeliveries of earlier
-    /// messages therefore run again. The host is ignored, so if it selects the endpoint, make it the scope.
+    /// The endpoint is part of the stored key. If you add this preset to a deployed layer or change the URL,
+    /// redeliveries of earlier messages therefore run again. The host is ignored, so if it selects the endpoint, make
+    /// it the scope.
     ///
     /// To handle a message again, forget the key that [`webhook_key`](crate::webhook_key) returns, or pass its ID to
     /// `idem forget`.
     ///
     /// # Signatures
     ///
-    /// Verify the sender's signature outside the layer. A signature usually does not cover the URL, so reject unexpected queries there
-    /// too. Otherwise anyone who has captured a delivery can run it again by adding a query.
+    /// Verify the sender's signature outside the layer. A signature usually does not cover the URL, so reject
+    /// unexpected queries there too. Otherwise anyone who has captured a delivery can run it again by adding a query.
     #[must_use]
     pub fn webhook(self) -> Self {
         let engine = self.0.engine.clone();
@@ -240,7 +249,8 @@ impl IdempotencyLayer {
         self.with(|config| config.methods = methods.into_iter().collect())
     }
 
-    /// Classifies responses that carry no [`Verdict`] of their own. A gRPC status is passed as its [HTTP equivalent](crate#grpc).
+    /// Classifies responses that carry no [`Verdict`] of their own. A gRPC status is passed as its
+    /// [HTTP equivalent](crate#grpc).
     ///
     /// ```
     /// use idem::Engine;
@@ -252,9 +262,9 @@ impl IdempotencyLayer {
     ///     .verdict(|status| if status.is_server_error() { Verdict::Keep } else { status.into() });
     /// ```
     ///
-    /// Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), a 408 or 504 blocks the key even if this function returns `Release` or
-    /// `Reject`. Under [`Policy::at_most_once`], so does any 5xx for which it returns `Release`. To allow a retry, put the verdict in
-    /// the response's extensions.
+    /// Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), a 408 or 504 blocks the key even if this function returns
+    /// `Release` or `Reject`. Under [`Policy::at_most_once`], so does any 5xx for which it returns `Release`. To allow
+    /// a retry, put the verdict in the response's extensions.
     #[must_use]
     pub fn verdict(self, verdict: fn(StatusCode) -> Verdict) -> Self {
         self.with_storage(|storage| storage.verdict = Some(verdict))
@@ -268,13 +278,18 @@ impl IdempotencyLayer {
     /// use serde_json::json;
     ///
     /// let layer = IdempotencyLayer::shared(&Engine::in_memory()).name("api").render_errors(|problem, _request| {
-    ///     let error = json!({"code": problem.code(), "message": problem.title(), "retryable": problem.is_retryable()});
+    ///     let error = json!({
+    ///         "code": problem.code(),
+    ///         "message": problem.title(),
+    ///         "retryable": problem.is_retryable(),
+    ///     });
     ///     (problem.status(), Json(error)).into_response()
     /// });
     /// ```
     ///
-    /// The layer adds `Retry-After` and `Cache-Control` if they are missing. gRPC clients need a `grpc-status` header, so they get
-    /// the default rendering if the response has none. Responses from the handler are not passed to `render`.
+    /// The layer adds `Retry-After` and `Cache-Control` if they are missing. gRPC clients need a `grpc-status` header,
+    /// so they get the default rendering if the response has none. Responses from the handler are not passed to
+    /// `render`.
     #[must_use]
     pub fn render_errors<B>(self, render: impl Fn(Problem, &Parts) -> Response<B> + Send + Sync + 'static) -> Self
     where
@@ -283,18 +298,22 @@ impl IdempotencyLayer {
         self.with(|config| config.render = Some(Arc::new(move |problem, parts| render(problem, parts).map(Body::new))))
     }
 
-    /// Sets the size limit, in bytes, for the body of a request with a key. A larger one fails with 413. The default is 2 MiB.
+    /// Sets the size limit, in bytes, for the body of a request with a key. A larger one fails with 413. The default is
+    /// 2 MiB.
     ///
-    /// The layer reads the whole body into memory before it calls the handler, so a broken upload has no side effect. An upload fails
-    /// if no data arrives for five minutes. This limit is independent of axum's `DefaultBodyLimit`, so raise both to accept larger bodies.
+    /// The layer reads the whole body into memory before it calls the handler, so a broken upload has no side effect.
+    /// An upload fails if no data arrives for five minutes. This limit is independent of axum's `DefaultBodyLimit`, so
+    /// raise both to accept larger bodies.
     ///
-    /// If you don't set a limit, a body above 2 MiB that is [not compared](Self::compare_nothing) is streamed instead of rejected.
+    /// If you don't set a limit, a body above 2 MiB that is [not compared](Self::compare_nothing) is streamed instead
+    /// of rejected.
     #[must_use]
     pub fn max_request(self, bytes: usize) -> Self {
         self.with(|config| config.max_request = Some(bytes))
     }
 
-    /// Responds with 400 to keys for which `accepts` returns `false`, such as the `undefined` of a faulty JavaScript client.
+    /// Responds with 400 to keys for which `accepts` returns `false`, such as the `undefined` of a faulty JavaScript
+    /// client.
     #[must_use]
     pub fn validate_key(self, accepts: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
         self.with(|config| config.key_checks.push(Arc::new(accepts)))
@@ -303,9 +322,9 @@ impl IdempotencyLayer {
     /// Decides for every request whether it is protected under a key, passes through, or is refused.
     ///
     /// `decide` also receives what the layer would do by itself, according to [`methods`](Self::methods),
-    /// [`header`](Self::header), [`required`](Self::required) and [`validate_key`](Self::validate_key). Return that value to
-    /// accept the default. If you call this method again, the next function receives the decision of this one. The scope is only
-    /// evaluated for a request that gets a key.
+    /// [`header`](Self::header), [`required`](Self::required) and [`validate_key`](Self::validate_key). Return that
+    /// value to accept the default. If you call this method again, the next function receives the decision of this one.
+    /// The scope is only evaluated for a request that gets a key.
     ///
     /// ```
     /// use idem::Engine;
@@ -332,8 +351,9 @@ impl IdempotencyLayer {
 
     /// Omits the response headers and trailers for which `omits` returns `true` from records and replays.
     ///
-    /// Credentials and hop-by-hop headers are [always omitted](crate::KeptResponse#omitted-headers). The fields that are needed to read
-    /// the body are always stored: `Content-Type`, `Content-Encoding`, `grpc-encoding` and `grpc-status`.
+    /// Credentials and hop-by-hop headers are [always omitted](crate::KeptResponse#omitted-headers). The fields that
+    /// are needed to read the body are always stored: `Content-Type`, `Content-Encoding`, `grpc-encoding` and
+    /// `grpc-status`.
     #[must_use]
     pub fn omit_headers(self, omits: impl Fn(&HeaderName) -> bool + Send + Sync + 'static) -> Self {
         self.with_storage(|storage| storage.omitted.push(Arc::new(omits)))
@@ -345,7 +365,8 @@ impl IdempotencyLayer {
         self.with(|config| config.replay_header = Some((name, value)))
     }
 
-    /// Adds request headers to the [comparison](crate#comparing-requests), so that a duplicate with other values fails with 422.
+    /// Adds request headers to the [comparison](crate#comparing-requests), so that a duplicate with other values fails
+    /// with 422.
     ///
     /// Values are compared byte for byte, except that `Host` ignores letter case and matches HTTP/2's `:authority`.
     #[must_use]
@@ -357,25 +378,27 @@ impl IdempotencyLayer {
         })
     }
 
-    /// Compares the value that `select` derives from the request head and body, instead of the query, content headers and body.
+    /// Compares the value that `select` derives from the request head and body, instead of the query, content headers
+    /// and body.
     ///
-    /// Use this if legitimate retries differ from the original request. The method and the path still have to match. Values are compared
-    /// by their [`Fingerprint`]. If `select` returns `None`, for example for a malformed body, the
-    /// [default comparison](crate#comparing-requests) applies. This replaces [`compare_nothing`](Self::compare_nothing).
+    /// Use this if legitimate retries differ from the original request. The method and the path still have to match.
+    /// Values are compared by their [`Fingerprint`]. If `select` returns `None`, for example for a malformed body, the
+    /// [default comparison](crate#comparing-requests) applies. This replaces
+    /// [`compare_nothing`](Self::compare_nothing).
     ///
     /// Don't select a `serde_json::Value`. It rounds numbers beyond 64 bits, so two different large amounts can match.
     ///
     /// # JSON-RPC and gRPC
     ///
-    /// These functions ignore the `id` of a JSON-RPC call, and the order of a protobuf map. The first needs the `raw_value` feature of
-    /// `serde_json`, and the second needs prost.
+    /// These functions ignore the `id` of a JSON-RPC call, and the order of a protobuf map. The first needs the
+    /// `raw_value` feature of `serde_json`, and the second needs prost.
     ///
     /// ```
     #[doc = include_str!("../recipes/comparison.rs")]
     /// ```
     ///
-    /// JSON-RPC errors have status 200 and are therefore stored, so give the transient ones a [`Verdict`]. If clients check that a
-    /// response has the `id` of their retry, annotate the method instead of using the layer.
+    /// JSON-RPC errors have status 200 and are therefore stored, so give the transient ones a [`Verdict`]. If clients
+    /// check that a response has the `id` of their retry, annotate the method instead of using the layer.
     #[must_use]
     pub fn compare_with<T: Serialize>(
         self,
@@ -387,11 +410,12 @@ impl IdempotencyLayer {
 
     /// Treats all requests with the same operation name, scope and key as duplicates, even if their paths differ.
     ///
-    /// Only [`compare_headers`](Self::compare_headers) still applies. This replaces [`compare_with`](Self::compare_with).
+    /// Only [`compare_headers`](Self::compare_headers) still applies. This replaces
+    /// [`compare_with`](Self::compare_with).
     ///
-    /// Unless you set [`max_request`](Self::max_request), a body larger than 2 MiB is streamed to the handler. If that upload breaks
-    /// or stalls for five minutes, the handler has already seen part of it, and runs again for the retry. It should therefore commit
-    /// only after the last byte.
+    /// Unless you set [`max_request`](Self::max_request), a body larger than 2 MiB is streamed to the handler. If that
+    /// upload breaks or stalls for five minutes, the handler has already seen part of it, and runs again for the retry.
+    /// It should therefore commit only after the last byte.
     #[must_use]
     pub fn compare_nothing(self) -> Self {
         self.with_comparison(|comparison| comparison.content = Content::Nothing)
@@ -399,17 +423,18 @@ impl IdempotencyLayer {
 
     /// Cancels the handler when the client disconnects or an outer timeout expires, as happens without the layer.
     ///
-    /// This counts as a crash: duplicates get 409 until the lease expires, and then [`Policy::on_crash`] applies. By default the
-    /// handler finishes in a background task and its response is stored.
+    /// This counts as a crash: duplicates get 409 until the lease expires, and then [`Policy::on_crash`] applies. By
+    /// default the handler finishes in a background task and its response is stored.
     #[must_use]
     pub fn cancel_on_disconnect(self) -> Self {
         self.with(|config| config.cancels = true)
     }
 
-    /// Gives the handler a clone of a task-local that is set outside the layer, so that it still has it after a disconnect.
+    /// Gives the handler a clone of a task-local that is set outside the layer, so that it still has it after a
+    /// disconnect.
     ///
-    /// A handler that [outlives its client](crate#timeouts-and-disconnects) moves to another task, and loses the task-locals that are
-    /// not named here. If it then panics for any reason, its outcome is recorded as unknown.
+    /// A handler that [outlives its client](crate#timeouts-and-disconnects) moves to another task, and loses the
+    /// task-locals that are not named here. If it then panics for any reason, its outcome is recorded as unknown.
     ///
     /// ```
     /// use idem::{Engine, http::IdempotencyLayer};
@@ -425,7 +450,8 @@ impl IdempotencyLayer {
 
     /// Lets annotated functions that the handler calls use the engine they would use without the layer.
     ///
-    /// By default they use the layer's engine. If other callers use a different one, a function can then run once on each.
+    /// By default they use the layer's engine. If other callers use a different one, a function can then run once on
+    /// each.
     #[must_use]
     pub fn keep_current_engine(self) -> Self {
         self.with(|config| config.keeps_engine = true)
@@ -433,17 +459,17 @@ impl IdempotencyLayer {
 
     /// Supplies the matched route and the original URI, for routers other than axum 0.8 and actix-web.
     ///
-    /// The route is a pattern such as `/orders/{id}` or `/orders/:id`. Never return the path, because the engine retains every
-    /// operation name. The URI includes any prefix that a nested router has stripped.
+    /// The route is a pattern such as `/orders/{id}` or `/orders/:id`. Never return the path, because the engine
+    /// retains every operation name. The URI includes any prefix that a nested router has stripped.
     ///
-    /// With this option, the layer also accepts a record that was fingerprinted without that prefix, as the layer may have stored
-    /// one before you set the option. Don't use one [`name`](Self::name) for both `/a` and a nested `/b/a`, or a request for
-    /// `/b/a` can get the response to `/a`.
+    /// With this option, the layer also accepts a record that was fingerprinted without that prefix, as the layer may
+    /// have stored one before you set the option. Don't use one [`name`](Self::name) for both `/a` and a nested `/b/a`,
+    /// or a request for `/b/a` can get the response to `/a`.
     ///
     /// # axum 0.7
     ///
-    /// **With axum 0.7, set this option even on a named layer.** Otherwise the layer sees only the stripped path, and cannot distinguish
-    /// nested routers.
+    /// **With axum 0.7, set this option even on a named layer.** Otherwise the layer sees only the stripped path, and
+    /// cannot distinguish nested routers.
     ///
     /// ```
     /// # use axum07 as axum;
@@ -455,8 +481,8 @@ impl IdempotencyLayer {
     /// });
     /// ```
     ///
-    /// To add this in a rolling deploy, see [`overlap`](Self::overlap). After you upgrade to axum 0.8, keep it until the records from
-    /// before you added it have expired.
+    /// To add this in a rolling deploy, see [`overlap`](Self::overlap). After you upgrade to axum 0.8, keep it until
+    /// the records from before you added it have expired.
     #[must_use]
     pub fn route(self, find: impl Fn(&Parts) -> (Option<&str>, Option<&Uri>) + Send + Sync + 'static) -> Self {
         self.with(|config| config.route = Some(Arc::new(find)))
@@ -471,15 +497,17 @@ impl IdempotencyLayer {
     ///
     /// # Adding a route
     ///
-    /// Set this for the one deploy that adds `route` or moves the layer into a router, so that old instances find the records of new
-    /// ones. Remove it in a later deploy. The records that are written until then still don't distinguish nested routers.
+    /// Set this for the one deploy that adds `route` or moves the layer into a router, so that old instances find the
+    /// records of new ones. Remove it in a later deploy. The records that are written until then still don't
+    /// distinguish nested routers.
     ///
     /// # Removing a route
     ///
-    /// Set this for one retention period before you move an unnamed layer out of a router, so that all of its records are under `http`.
+    /// Set this for one retention period before you move an unnamed layer out of a router, so that all of its records
+    /// are under `http`.
     ///
-    /// Do the same before you give one name to a layer that serves several routes. Afterwards, name it `http`, or migrate from `http` to
-    /// the new name with [`Fallback::renamed`](idem_core::Fallback::renamed).
+    /// Do the same before you give one name to a layer that serves several routes. Afterwards, name it `http`, or
+    /// migrate from `http` to the new name with [`Fallback::renamed`](idem_core::Fallback::renamed).
     #[must_use]
     pub fn overlap(self) -> Self {
         self.with(|config| config.overlaps = true)

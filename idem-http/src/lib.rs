@@ -1,8 +1,9 @@
 //! Middleware that runs a handler once per `Idempotency-Key` and replays its response to duplicates.
 //!
-//! [`IdempotencyLayer`] is a tower layer for axum, tonic and hyper, and `for_actix` turns it into middleware for actix-web. Applications
-//! use this crate as `idem::http`, through the `axum`, `tonic`, `actix-web` or `http` feature of `idem-rs`. This page is the reference.
-//! For an introduction with a complete program, read the HTTP page of the manual (`docs/http.md`).
+//! [`IdempotencyLayer`] is a tower layer for axum, tonic and hyper, and `for_actix` turns it into middleware for
+//! actix-web. Applications use this crate as `idem::http`, through the `axum`, `tonic`, `actix-web` or `http` feature
+//! of `idem-rs`. This page is the reference. For an introduction with a complete program, read the HTTP page of the
+//! manual (`docs/http.md`).
 //!
 //! ```
 //! use axum::{Router, extract::Request, middleware::{Next, from_fn}, response::Response, routing::post};
@@ -36,9 +37,9 @@
 //!
 //! # Middleware order
 //!
-//! Middleware outside the layer runs for every request. Middleware inside it runs only when the handler does, and its changes to the
-//! response are stored. On an axum `Router` and an actix-web `App`, the middleware that you add last is the outermost. In a tower
-//! `ServiceBuilder`, the first is.
+//! Middleware outside the layer runs for every request. Middleware inside it runs only when the handler does, and its
+//! changes to the response are stored. On an axum `Router` and an actix-web `App`, the middleware that you add last is
+//! the outermost. In a tower `ServiceBuilder`, the first is.
 //!
 //! | Middleware | Position | Reason |
 //! |---|---|---|
@@ -53,33 +54,35 @@
 //! | Concurrency limits | inside | Outside, they don't count the handlers whose clients have disconnected. |
 //! | Timeouts | inside, and also outside if you need one there | Only a timeout inside ends a hung handler. Put it inside any concurrency limit. See the next section. |
 //!
-//! If axum's `from_fn` follows the layer in one `ServiceBuilder`, call the layer's `for_axum` to restore the body type that it expects.
+//! If axum's `from_fn` follows the layer in one `ServiceBuilder`, call the layer's `for_axum` to restore the body type
+//! that it expects.
 //!
 //! # Timeouts and disconnects
 //!
-//! If the client disconnects or a timeout outside the layer expires, a request with a key finishes in a background task, and its
-//! response is stored for the retry. [`Engine::shutdown`](idem_core::Engine::shutdown) waits for that task. To cancel the handler
-//! instead, set [`cancel_on_disconnect`](IdempotencyLayer::cancel_on_disconnect).
+//! If the client disconnects or a timeout outside the layer expires, a request with a key finishes in a background
+//! task, and its response is stored for the retry. [`Engine::shutdown`](idem_core::Engine::shutdown) waits for that
+//! task. To cancel the handler instead, set [`cancel_on_disconnect`](IdempotencyLayer::cancel_on_disconnect).
 //!
-//! In the background task, the handler keeps its tracing span, its engine and its [`Attempt`](idem_core::Attempt), but only the
-//! task-locals that you name with [`task_local`](IdempotencyLayer::task_local). If the handler or its streaming body panics there, a
-//! missing task-local may be the cause, and a retry could repeat the side effect. The outcome is therefore recorded as unknown, which
-//! blocks the key under any crash policy.
+//! In the background task, the handler keeps its tracing span, its engine and its [`Attempt`](idem_core::Attempt), but
+//! only the task-locals that you name with [`task_local`](IdempotencyLayer::task_local). If the handler or its
+//! streaming body panics there, a missing task-local may be the cause, and a retry could repeat the side effect. The
+//! outcome is therefore recorded as unknown, which blocks the key under any crash policy.
 //!
-//! **Give every handler a deadline of its own**, such as a timeout on each request that it sends. No middleware outside the layer
-//! can cancel the handler, so a hung handler holds its key and its resources indefinitely. The layer logs a warning if one still
-//! runs two minutes after its client left.
+//! **Give every handler a deadline of its own**, such as a timeout on each request that it sends. No middleware outside
+//! the layer can cancel the handler, so a hung handler holds its key and its resources indefinitely. The layer logs a
+//! warning if one still runs two minutes after its client left.
 //!
-//! A timeout inside the layer cancels the handler, possibly after its side effect. By default, a retry then runs again. Under
-//! [`at_most_once`](idem_core::Policy::at_most_once) or [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), the key is blocked instead. The
-//! layer recognizes a timeout by a 408 or 504 response that carries no [`Verdict`], or by a boxed error of the inner service that is
-//! caused by tower's or tokio's `Elapsed` or by an I/O timeout. `at_most_once` also blocks the key after any other 5xx or error.
+//! A timeout inside the layer cancels the handler, possibly after its side effect. By default, a retry then runs again.
+//! Under [`at_most_once`](idem_core::Policy::at_most_once) or [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), the key
+//! is blocked instead. The layer recognizes a timeout by a 408 or 504 response that carries no [`Verdict`], or by a
+//! boxed error of the inner service that is caused by tower's or tokio's `Elapsed` or by an I/O timeout. `at_most_once`
+//! also blocks the key after any other 5xx or error.
 //!
 //! # Inside a handler
 //!
 //! The handler finds its [`Attempt`](idem_core::Attempt) in the request's extensions. Pass its
-//! [downstream key](idem_core::Attempt::downstream_key) to other services and to annotated functions, so that a second attempt does
-//! not repeat the steps that the first one finished:
+//! [downstream key](idem_core::Attempt::downstream_key) to other services and to annotated functions, so that a second
+//! attempt does not repeat the steps that the first one finished:
 //!
 //! ```
 //! use axum::Extension;
@@ -91,23 +94,23 @@
 //! }
 //! ```
 //!
-//! The downstream key stays the same when a client corrects a rejected request. An annotated function that uses it must therefore
-//! `reject` the errors that the client may correct, or the corrected call fails with `Mismatch`.
+//! The downstream key stays the same when a client corrects a rejected request. An annotated function that uses it must
+//! therefore `reject` the errors that the client may correct, or the corrected call fails with `Mismatch`.
 //!
 //! For payments, use [`Attempt::with_provider_key`](idem_core::Attempt::with_provider_key) instead, because a payment
 //! provider repeats a decline for as long as the key stays the same.
 //!
-//! A request that has a protected method but no key gets an unprotected `Attempt`, until the engine shuts down. A request with any
-//! other method gets none.
+//! A request that has a protected method but no key gets an unprotected `Attempt`, until the engine shuts down. A
+//! request with any other method gets none.
 //!
 //! Annotated functions that the handler or its streaming body calls use the layer's engine, unless you set
 //! [`keep_current_engine`](IdempotencyLayer::keep_current_engine).
 //!
 //! # Comparing requests
 //!
-//! A duplicate must have the same method, path, query, body, `Content-Type`, `Content-Encoding`, `Content-Range` and `grpc-encoding` as
-//! the original request. Otherwise it fails with 422. The comparison ignores differences that arise when a client encodes the same
-//! request again:
+//! A duplicate must have the same method, path, query, body, `Content-Type`, `Content-Encoding`, `Content-Range` and
+//! `grpc-encoding` as the original request. Otherwise it fails with 422. The comparison ignores differences that arise
+//! when a client encodes the same request again:
 //!
 //! | Part | Ignored | Significant |
 //! |---|---|---|
@@ -124,37 +127,41 @@
 //! - a part with more than 32 headers, or a body whose media type has more than 32 parameters;
 //! - JSON with a charset other than UTF-8, except ASCII text that is labelled `us-ascii` or `iso-8859-1`.
 //!
-//! `Host` is not compared, because a retry may reach the service under another name. **If the host selects a tenant or a resource, add
-//! it to the scope or to [`compare_headers`](IdempotencyLayer::compare_headers).** If legitimate retries differ from the original, select
-//! what must match with [`compare_with`](IdempotencyLayer::compare_with), or use [`compare_nothing`](IdempotencyLayer::compare_nothing).
-//! After you change the comparison, duplicates of earlier requests fail with 422 until their records expire.
+//! `Host` is not compared, because a retry may reach the service under another name. **If the host selects a tenant or
+//! a resource, add it to the scope or to [`compare_headers`](IdempotencyLayer::compare_headers).** If legitimate
+//! retries differ from the original, select what must match with [`compare_with`](IdempotencyLayer::compare_with), or
+//! use [`compare_nothing`](IdempotencyLayer::compare_nothing). After you change the comparison, duplicates of earlier
+//! requests fail with 422 until their records expire.
 //!
 //! To compare the body, the layer buffers it, up to [`max_request`](IdempotencyLayer::max_request).
 //!
 //! # Streaming responses
 //!
-//! A streaming body reaches the client as it is produced, and is stored when it ends. Until then, duplicates get 409. The layer
-//! reads up to [`max_result`](idem_core::Policy::max_result) bytes ahead of the client, so that a slow client cannot delay
-//! storing the response. After a disconnect, the layer continues to read for up to five minutes. If the lease is lost after the
-//! response head was sent, the body ends with an error.
+//! A streaming body reaches the client as it is produced, and is stored when it ends. Until then, duplicates get 409.
+//! The layer reads up to [`max_result`](idem_core::Policy::max_result) bytes ahead of the client, so that a slow client
+//! cannot delay storing the response. After a disconnect, the layer continues to read for up to five minutes. If the
+//! lease is lost after the response head was sent, the body ends with an error.
 //!
-//! Some responses cannot be stored. Their duplicates do not run, and get the 500 problem [`result_not_kept`](Problem#result_not_kept):
+//! Some responses cannot be stored. Their duplicates do not run, and get the 500 problem
+//! [`result_not_kept`](Problem#result_not_kept):
 //!
-//! - Server-sent events, and responses larger than `max_result`. Their bodies are dropped when the client disconnects, so **perform the
-//!   side effect before the stream starts**.
-//! - Bodies that fail, or that outlast the five minutes. If the head has not been sent yet, the first client gets the problem too.
+//! - Server-sent events, and responses larger than `max_result`. Their bodies are dropped when the client disconnects,
+//!   so **perform the side effect before the stream starts**.
+//! - Bodies that fail, or that outlast the five minutes. If the head has not been sent yet, the first client gets the
+//!   problem too.
 //!
 //! # gRPC
 //!
-//! Give the layer a [name](IdempotencyLayer::name), and pass it to tonic's `Server::builder().layer(…)`. Clients send the key as
-//! `idempotency-key` metadata. Every gRPC call is a `POST`, so use [`admit`](IdempotencyLayer::admit) to choose among methods.
-//! `GrpcWebLayer` can be on either side of the layer.
+//! Give the layer a [name](IdempotencyLayer::name), and pass it to tonic's `Server::builder().layer(…)`. Clients send
+//! the key as `idempotency-key` metadata. Every gRPC call is a `POST`, so use [`admit`](IdempotencyLayer::admit) to
+//! choose among methods. `GrpcWebLayer` can be on either side of the layer.
 //!
-//! Unary and server-streaming calls work. Don't send a key with a bidirectional call, because the layer buffers the request until it
-//! ends. An expired deadline acts as a disconnect.
+//! Unary and server-streaming calls work. Don't send a key with a bidirectional call, because the layer buffers the
+//! request until it ends. An expired deadline acts as a disconnect.
 //!
-//! Messages are compared as bytes. A `HashMap` field is encoded in random order, so a retry of such a message can fail as a different
-//! request. [`compare_with`](IdempotencyLayer::compare_with) has an example that decodes the message first.
+//! Messages are compared as bytes. A `HashMap` field is encoded in random order, so a retry of such a message can fail
+//! as a different request. [`compare_with`](IdempotencyLayer::compare_with) has an example that decodes the message
+//! first.
 //!
 //! The layer translates a call's status to HTTP, and passes that to [`verdict`](IdempotencyLayer::verdict):
 //!
@@ -171,31 +178,32 @@
 //! | `DEADLINE_EXCEEDED` | 504 | `Release`, or `Unknown` under `OnCrash::Refuse` |
 //! | all others | 500 | `Release` |
 //!
-//! If the handler has already sent a message, it has done some work, so `Reject` becomes `Release`. Under `at_most_once`, every `Release`
-//! becomes `Unknown`, except for a 409 without a message. The layer's own errors become
+//! If the handler has already sent a message, it has done some work, so `Reject` becomes `Release`. Under
+//! `at_most_once`, every `Release` becomes `Unknown`, except for a 409 without a message. The layer's own errors become
 //! gRPC statuses, as [`Problem`](Problem#grpc) describes.
 //!
 //! # Nested layers
 //!
-//! Give each route one idempotency layer. If a route needs other options, leave it out of the router's layer and give it a configured
-//! clone. Nesting works, but it takes more round trips, and adding or removing either layer can hide existing records.
+//! Give each route one idempotency layer. If a route needs other options, leave it out of the router's layer and give
+//! it a configured clone. Nesting works, but it takes more round trips, and adding or removing either layer can hide
+//! existing records.
 //!
 //! ## Which layer stores the response
 //!
-//! An inner layer has its own record if it has its own scope function, engine, name, header, policy, verdict or omitted headers. That
-//! record is stored under the scopes of both layers. The outer layer then stores no response, so middleware between the two runs for
-//! every duplicate before the inner layer replays it.
+//! An inner layer has its own record if it has its own scope function, engine, name, header, policy, verdict or omitted
+//! headers. That record is stored under the scopes of both layers. The outer layer then stores no response, so
+//! middleware between the two runs for every duplicate before the inner layer replays it.
 //!
-//! Any other inner layer, such as `outer.clone().required()`, only checks the request and leaves it to the outer one. **A replay then
-//! skips the middleware between the two, so authorize outside both.**
+//! Any other inner layer, such as `outer.clone().required()`, only checks the request and leaves it to the outer one.
+//! **A replay then skips the middleware between the two, so authorize outside both.**
 //!
 //! ## How options combine
 //!
-//! An inner layer inherits the policy, verdict, omitted headers, replay header, task-locals and `route` that it does not set. One
-//! without its own record cannot change the outer layer's `route`, `overlap` or `replay_header`.
+//! An inner layer inherits the policy, verdict, omitted headers, replay header, task-locals and `route` that it does
+//! not set. One without its own record cannot change the outer layer's `route`, `overlap` or `replay_header`.
 //!
-//! The outer layer claims the key first. If the inner layer has `OnConflict::Wait` or `OnOutage::RunUnprotected`, the outer one
-//! therefore needs it too. The inner layer logs a warning for each option that the outer one overrides.
+//! The outer layer claims the key first. If the inner layer has `OnConflict::Wait` or `OnOutage::RunUnprotected`, the
+//! outer one therefore needs it too. The inner layer logs a warning for each option that the outer one overrides.
 //!
 //! Set the `compare_*` options, `render_errors`, `cancel_on_disconnect` and `keep_current_engine` on the outer layer.
 //! These options cannot take effect on an inner layer. If an inner layer sets one that it does not share with the outer
@@ -203,25 +211,27 @@
 //!
 //! ## Limitations
 //!
-//! - Simultaneous requests with the same key and outer scope can get 409 or 422, even if they come from different users or could be replayed.
-//! - If the layers read different headers, the inner key identifies the request, and a retry must send the same headers as the original.
-//! - Under `at_most_once` or `OnCrash::Refuse`, a crash can block both records. Resolve the outer one with `run_again`, because a response that you store
-//!   there is replayed to everyone in the outer scope.
+//! - Simultaneous requests with the same key and outer scope can get 409 or 422, even if they come from different users
+//!   or could be replayed.
+//! - If the layers read different headers, the inner key identifies the request, and a retry must send the same headers
+//!   as the original.
+//! - Under `at_most_once` or `OnCrash::Refuse`, a crash can block both records. Resolve the outer one with `run_again`,
+//!   because a response that you store there is replayed to everyone in the outer scope.
 //!
 //! # Without the layer
 //!
-//! A handler can instead read the key with [`parse_key`] or axum's `KeyHeader` extractor, pass it to an annotated function, and return
-//! idem's errors as a [`Problem`]. The handler then runs for every request, including its permission checks, and only the function is
-//! deduplicated.
+//! A handler can instead read the key with [`parse_key`] or axum's `KeyHeader` extractor, pass it to an annotated
+//! function, and return idem's errors as a [`Problem`]. The handler then runs for every request, including its
+//! permission checks, and only the function is deduplicated.
 //!
 //! # Clients
 //!
-//! A client generates the key once per logical request, and sends it with every retry. If the response is a [`Problem`], its `retryable`
-//! member says whether to retry. Otherwise the client retries after a connection error, 408, 429 or 5xx, and after 409 only if the
-//! response has `Retry-After`.
+//! A client generates the key once per logical request, and sends it with every retry. If the response is a
+//! [`Problem`], its `retryable` member says whether to retry. Otherwise the client retries after a connection error,
+//! 408, 429 or 5xx, and after 409 only if the response has `Retry-After`.
 //!
-//! This client uses reqwest, with bytes, httpdate, rand, `serde_json`, uuid and tower's `retry` feature. For reqwest-middleware, see
-//! `examples/retrying_client.rs` in this crate's directory of the repository.
+//! This client uses reqwest, with bytes, httpdate, rand, `serde_json`, uuid and tower's `retry` feature. For
+//! reqwest-middleware, see `examples/retrying_client.rs` in this crate's directory of the repository.
 //!
 //! ```no_run
 #![doc = include_str!("../recipes/client.rs")]

@@ -1,6 +1,7 @@
 //! Parses media types, and normalizes the differences in spelling that RFC 9110 treats as insignificant.
 //!
-//! Stored fingerprints depend on exactly which values parse, so the grammar is frozen here, where no dependency update can change it.
+//! Stored fingerprints depend on exactly which values parse, so the grammar is frozen here, where no dependency update
+//! can change it.
 
 use http::{HeaderMap, header};
 

@@ -1,7 +1,8 @@
 //! Coordinates idempotency layers that are nested inside each other.
 //!
-//! The outer layer claims first, because it can't know that there is an inner one. An inner layer with its own settings has its own
-//! record, under the scopes of both, and the outer layer then stores nothing. Any other inner layer only forwards the request.
+//! The outer layer claims first, because it can't know that there is an inner one. An inner layer with its own settings
+//! has its own record, under the scopes of both, and the outer layer then stores nothing. Any other inner layer only
+//! forwards the request.
 
 mod compat;
 mod options;
@@ -31,10 +32,12 @@ pub(crate) struct Protection {
     address: Address,
     inner: Option<Box<Inner>>,
     task: Option<task::Id>,
-    /// Whether an inner layer has taken responsibility for the request, by giving it a record of its own or by refusing it.
-    /// This layer must then not store the response, because replaying it would bypass the middleware between the layers.
+    /// Whether an inner layer has taken responsibility for the request, by giving it a record of its own or by refusing
+    /// it. This layer must then not store the response, because replaying it would bypass the middleware between the
+    /// layers.
     is_handed_over: AtomicBool,
-    /// Whether a claim that was handed over ends as a rejected attempt, instead of being withdrawn. Only [`compat`] sets it.
+    /// Whether a claim that was handed over ends as a rejected attempt, instead of being withdrawn. Only [`compat`]
+    /// sets it.
     counts: AtomicBool,
     /// Whether the request has passed through an inner layer whose policy has `discard_result`.
     is_secret: AtomicBool,
@@ -93,8 +96,8 @@ impl Protection {
         self.is_handed_over.store(true, Relaxed);
     }
 
-    /// Assigns a separate record to the inner layer that `own` configures. Returns `None` if that layer needs no record,
-    /// because it would store the same response as this one.
+    /// Assigns a separate record to the inner layer that `own` configures. Returns `None` if that layer needs no
+    /// record, because it would store the same response as this one.
     pub(crate) async fn enclose(
         self: &Arc<Self>,
         own: &Config,
@@ -104,8 +107,8 @@ impl Protection {
         let mut scopes = self.scopes();
         let scope = scope_of(address);
         let has_key = self.address.key == address.key || !(own.derives_key() || self.config.derives_key());
-        // Compare the resulting scopes as well as the scope functions, because middleware between the layers can make the same
-        // function return a different scope.
+        // Compare the resulting scopes as well as the scope functions, because middleware between the layers can make
+        // the same function return a different scope.
         let has_scope = scope.is_empty() || scopes.last() == Some(&scope);
         let is_twin = has_key && has_scope && own.locates_like(&self.config);
         let has_record = !(is_twin && own.stores_like(&self.config));
@@ -115,9 +118,10 @@ impl Protection {
         }
         self.hand_over();
 
-        // The inner layer may once have been deployed without the outer layer, so also look for a record under the inner
-        // layer's scope alone. This is safe in two cases: the outer layer has no scope, or it has the same scope but another
-        // name. In any other case, the record found there could belong to another outer scope or to the outer layer itself.
+        // The inner layer may once have been deployed without the outer layer, so also look for a record under the
+        // inner layer's scope alone. This is safe in two cases: the outer layer has no scope, or it has the same scope
+        // but another name. In any other case, the record found there could belong to another outer scope or to the
+        // outer layer itself.
         let is_renamed = own.name.as_deref().is_some_and(|name| name != self.attempt.identity().name());
         let was_alone = match &scopes[..] {
             [outer] if *outer == scope => is_renamed && own.scopes_like(&self.config),

@@ -19,8 +19,8 @@ use crate::verdict::{FromProblem, Verdict};
 
 /// An error response in the `application/problem+json` format of [RFC 9457](https://www.rfc-editor.org/rfc/rfc9457).
 ///
-/// The layer responds with a problem when it can neither run the handler nor replay a response. Handlers can return one too,
-/// because every [`Error`] converts into it. A problem never shows a key, an argument or an operation name.
+/// The layer responds with a problem when it can neither run the handler nor replay a response. Handlers can return one
+/// too, because every [`Error`] converts into it. A problem never shows a key, an argument or an operation name.
 ///
 /// ```
 /// use idem::{Error, http::Problem, idempotent};
@@ -35,9 +35,9 @@ use crate::verdict::{FromProblem, Verdict};
 /// }
 /// ```
 ///
-/// On an [`at_most_once`](idem_core::Policy::at_most_once) route, a handler's `conflict`, `mismatch` or `invalid_key` problem leaves the
-/// route's key free, like other 4xx responses. Any other problem blocks it, because the handler may have had a side effect before
-/// the nested call failed. If it had none, add [`Verdict::Reject`] to the response.
+/// On an [`at_most_once`](idem_core::Policy::at_most_once) route, a handler's `conflict`, `mismatch` or `invalid_key`
+/// problem leaves the route's key free, like other 4xx responses. Any other problem blocks it, because the handler may
+/// have had a side effect before the nested call failed. If it had none, add [`Verdict::Reject`] to the response.
 ///
 /// To respond in another format, use [`render_errors`](crate::IdempotencyLayer::render_errors).
 ///
@@ -63,7 +63,8 @@ use crate::verdict::{FromProblem, Verdict};
 ///
 /// # gRPC
 ///
-/// A gRPC client receives a problem as a status. With the `tonic` feature, a problem also converts into a `tonic::Status`.
+/// A gRPC client receives a problem as a status. With the `tonic` feature, a problem also converts into a
+/// `tonic::Status`.
 ///
 /// | Problem | gRPC status |
 /// |---|---|
@@ -74,8 +75,9 @@ use crate::verdict::{FromProblem, Verdict};
 /// | 413 | `RESOURCE_EXHAUSTED` |
 /// | 500 | `INTERNAL` |
 ///
-/// The metadata has the code in `idempotent-problem`, and `true` or `false` in `idempotent-may-have-run`. `grpc-retry-pushback-ms` is
-/// negative if a retry cannot succeed, and otherwise holds [`retry_after`](Self::retry_after) if there is one.
+/// The metadata has the code in `idempotent-problem`, and `true` or `false` in `idempotent-may-have-run`.
+/// `grpc-retry-pushback-ms` is negative if a retry cannot succeed, and otherwise holds
+/// [`retry_after`](Self::retry_after) if there is one.
 #[derive(Debug, Clone)]
 pub struct Problem {
     documentation: &'static str,
@@ -180,10 +182,11 @@ impl Problem {
         self.is_retryable
     }
 
-    /// Returns whether any attempt with this key may have had its side effect, so that retrying with a new key could repeat it.
+    /// Returns whether any attempt with this key may have had its side effect, so that retrying with a new key could
+    /// repeat it.
     ///
-    /// Unlike [`Error::may_have_run`], this covers earlier attempts that this call knows nothing about. It is `false` only if the
-    /// layer or [`parse_key`](crate::parse_key) found the key itself missing or invalid.
+    /// Unlike [`Error::may_have_run`], this covers earlier attempts that this call knows nothing about. It is `false`
+    /// only if the layer or [`parse_key`](crate::parse_key) found the key itself missing or invalid.
     #[must_use]
     pub fn may_have_run(&self) -> bool {
         self.may_have_run
@@ -229,8 +232,8 @@ impl Problem {
     /// Adds the verdict and the headers that every response for this problem needs, including a custom one.
     pub(crate) fn annotate<B>(&self, mut response: Response<B>) -> Response<B> {
         response.extensions_mut().insert(Verdict::from(self.status));
-        // Under `at_most_once`, `FromProblem` turns a `Release` into `Unknown`, which blocks the key. Don't mark a conflict,
-        // because it asks the client to retry.
+        // Under `at_most_once`, `FromProblem` turns a `Release` into `Unknown`, which blocks the key. Don't mark a
+        // conflict, because it asks the client to retry.
         if self.code != ErrorKind::InFlight.as_str() {
             response.extensions_mut().insert(FromProblem);
         }
@@ -289,8 +292,8 @@ impl From<&Error> for Problem {
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        // This conversion is for errors of annotated functions, whose key can come from any part of the request. Replace the
-        // layer's texts, which refer to the `Idempotency-Key` header.
+        // This conversion is for errors of annotated functions, whose key can come from any part of the request.
+        // Replace the layer's texts, which refer to the `Idempotency-Key` header.
         let kind = error.kind();
         let problem = Self::of_layer(error);
         let (title, detail) = match kind {

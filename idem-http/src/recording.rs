@@ -18,13 +18,15 @@ use crate::relay::Relay;
 use crate::response::{self, KeptResponse};
 use crate::verdict::{FromProblem, Verdict};
 
-/// How long a stream is read after its client has disconnected. Without a limit, an endless one would hold its claim forever.
+/// How long a stream is read after its client has disconnected. Without a limit, an endless one would hold its claim
+/// forever.
 const DRAIN_LIMIT: Duration = Duration::from_secs(300);
 
 /// The result of the layer's call.
 pub(crate) enum Recorded {
     Fresh {
-        /// The part of the response that has not been streamed to the client yet, or the error with which its body failed.
+        /// The part of the response that has not been streamed to the client yet, or the error with which its body
+        /// failed.
         unsent: Result<Response<Body>, BoxError>,
         kept: Result<Kept, EncodeError>,
     },
@@ -176,8 +178,8 @@ impl Reader {
 
     async fn stream(&mut self, relay: &Relay) -> End {
         loop {
-            // If the length is known, hold back the last frame until the response is stored, so that a client that has received
-            // all of it can rely on a replay.
+            // If the length is known, hold back the last frame until the response is stored, so that a client that has
+            // received all of it can rely on a replay.
             if self.length != Some(self.read) || self.is_too_large() {
                 relay.send(Bytes::copy_from_slice(&self.data[self.sent..]));
                 self.sent = self.data.len();

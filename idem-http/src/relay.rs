@@ -20,8 +20,8 @@ enum Piece {
 }
 
 tokio::task_local! {
-    /// Passes the head of a streaming response from `Relay::open` to `catch_head`. A channel would have to be allocated for
-    /// every request, including those whose response does not stream.
+    /// Passes the head of a streaming response from `Relay::open` to `catch_head`. A channel would have to be allocated
+    /// for every request, including those whose response does not stream.
     static HEAD: Cell<Option<Box<Response<Body>>>>;
 }
 

@@ -21,7 +21,8 @@ pub(crate) struct Routing<'a> {
     config: &'a Config,
     parts: &'a Parts,
     route: Option<&'a str>,
-    /// Whether `route` came from the function given to `IdempotencyLayer::route`, rather than from axum 0.8 or actix-web.
+    /// Whether `route` came from the function given to `IdempotencyLayer::route`, rather than from axum 0.8 or
+    /// actix-web.
     is_supplied: bool,
     supplied_uri: Option<&'a Uri>,
 }
@@ -35,28 +36,30 @@ impl<'a> Routing<'a> {
         Self { config, parts, route, is_supplied: route != matched, supplied_uri }
     }
 
-    /// Returns an unnamed layer's name for new keys. It is never the path itself, because the engine retains every name.
+    /// Returns an unnamed layer's name for new keys. It is never the path itself, because the engine retains every
+    /// name.
     pub(crate) fn default_name(&self) -> Cow<'static, str> {
         self.route.filter(|_| self.uses_route()).map_or(UNROUTED.into(), |route| self.name_of(route).into())
     }
 
     fn uses_route(&self) -> bool {
-        // Earlier releases look for a record under one name only, and whether that name is the route depends on the `axum`
-        // feature. Follow the same rule, so that their instances find the records that this release writes.
+        // Earlier releases look for a record under one name only, and whether that name is the route depends on the
+        // `axum` feature. Follow the same rule, so that their instances find the records that this release writes.
         let knows_router = cfg!(feature = "axum") || self.config.route.is_some() || self.config.is_actix;
         knows_router && !self.config.overlaps && self.config.name.is_none() && self.route.is_some()
     }
 
-    /// Returns the other names under which this request may have been stored, by a build with other features or a layer that
-    /// was mounted differently. A name that other routes may also use is marked as shared, so that a record with a different
-    /// fingerprint is ignored there instead of causing a mismatch.
+    /// Returns the other names under which this request may have been stored, by a build with other features or a layer
+    /// that was mounted differently. A name that other routes may also use is marked as shared, so that a record with a
+    /// different fingerprint is ignored there instead of causing a mismatch.
     pub(crate) fn aliases(&self) -> Vec<Alias> {
         let (None, Some(route)) = (&self.config.name, self.route) else { return Vec::new() };
         let shared = || Alias::default().shared();
         let mut aliases =
             vec![if self.uses_route() { shared().name(UNROUTED) } else { Alias::default().name(self.name_of(route)) }];
-        // The root of a nested router has the route `/prefix` with `nest`, but `/prefix/` with `nest_service`. Any route may
-        // have been such a root in an earlier deployment, so also look under the name with the trailing slash added or removed.
+        // The root of a nested router has the route `/prefix` with `nest`, but `/prefix/` with `nest_service`. Any
+        // route may have been such a root in an earlier deployment, so also look under the name with the trailing slash
+        // added or removed.
         if route != "/" && (self.parts.uri.path() == "/" || !route.ends_with('/')) {
             let other = route.strip_suffix('/').map_or_else(|| self.name_of(route) + "/", |route| self.name_of(route));
             aliases.push(shared().name(other));
@@ -123,11 +126,12 @@ impl<'a> Routing<'a> {
         self.supplied_uri.filter(|_| !self.config.overlaps).unwrap_or_else(|| self.known_uri())
     }
 
-    /// Returns the other URIs that an existing fingerprint may have been computed from. A layer that didn't know the router saw the
-    /// URI without the prefix of a nested router.
+    /// Returns the other URIs that an existing fingerprint may have been computed from. A layer that didn't know the
+    /// router saw the URI without the prefix of a nested router.
     pub(crate) fn other_uris(&self) -> Vec<&'a Uri> {
-        // Accept the URI without its prefix only if the operation is named after the route, or the user has set `route`. Under
-        // a name that several routes use, `/b/a` stripped to `/a` would match the record of a request for `/a`.
+        // Accept the URI without its prefix only if the operation is named after the route, or the user has set
+        // `route`. Under a name that several routes use, `/b/a` stripped to `/a` would match the record of a request
+        // for `/a`.
         let stripped = (self.config.route.is_some() || self.uses_route()).then_some(&self.parts.uri);
         let all = self.supplied_uri.into_iter().chain([self.known_uri()]).chain(stripped);
         let mut others: Vec<_> = all.filter(|uri| *uri != self.uri()).collect();

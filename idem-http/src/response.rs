@@ -25,18 +25,18 @@ use crate::problem::Problem;
 /// }
 /// ```
 ///
-/// A stored response, including its headers, is limited to [`max_result`](idem_core::Policy::max_result) bytes. The module
-/// documentation describes [larger and streaming responses](crate#streaming-responses).
+/// A stored response, including its headers, is limited to [`max_result`](idem_core::Policy::max_result) bytes. The
+/// module documentation describes [larger and streaming responses](crate#streaming-responses).
 ///
 /// # Omitted headers
 ///
 /// These headers and trailers are neither stored nor replayed:
 ///
-/// - Cookies and credentials: `Set-Cookie`, `Set-Cookie2`, `Cookie`, `Clear-Site-Data`, `Authorization`, `Authentication-Info`,
-///   `WWW-Authenticate`, and the `Proxy-` counterparts of the last three.
+/// - Cookies and credentials: `Set-Cookie`, `Set-Cookie2`, `Cookie`, `Clear-Site-Data`, `Authorization`,
+///   `Authentication-Info`, `WWW-Authenticate`, and the `Proxy-` counterparts of the last three.
 /// - Hop-by-hop headers, including those that `Connection` lists.
-/// - Headers that describe one transmission: `Date`, `Age`, `Server-Timing`, `Content-Length` and `Trailer`. A replay gets its own
-///   where it needs them.
+/// - Headers that describe one transmission: `Date`, `Age`, `Server-Timing`, `Content-Length` and `Trailer`. A replay
+///   gets its own where it needs them.
 /// - Values that are marked with [`HeaderValue::set_sensitive`].
 /// - Whatever [`omit_headers`](crate::IdempotencyLayer::omit_headers) selects.
 ///
@@ -54,8 +54,8 @@ impl<B: Into<Bytes>> From<Response<B>> for KeptResponse {
 const DISCARDED: HeaderName = HeaderName::from_static("idempotent-discarded");
 
 impl KeptResponse {
-    /// Returns what is stored in place of a discarded response. It tells a layer without `discard_result`, such as an enclosing
-    /// one, that the response was discarded on purpose. Earlier releases replay it unchanged.
+    /// Returns what is stored in place of a discarded response. It tells a layer without `discard_result`, such as an
+    /// enclosing one, that the response was discarded on purpose. Earlier releases replay it unchanged.
     pub(crate) fn discarded() -> Self {
         let mut response = Problem::discarded().response();
         response.headers_mut().insert(DISCARDED, HeaderValue::from_static("true"));

@@ -84,8 +84,9 @@ fn execute<E: Send + 'static>(
     }
 }
 
-/// Records a panic as an unknown outcome if the request has moved from `task` to a background task. The move loses task-locals,
-/// which may be what caused the panic. Treating it as an ordinary crash would let a retry repeat the side effect.
+/// Records a panic as an unknown outcome if the request has moved from `task` to a background task. The move loses
+/// task-locals, which may be what caused the panic. Treating it as an ordinary crash would let a retry repeat the side
+/// effect.
 fn guarded<T, E>(
     attempt: Pin<&mut impl Future<Output = Result<T, Unstored<E>>>>,
     task: Option<task::Id>,
@@ -129,7 +130,8 @@ async fn judge<E: 'static>(
     if !protection.stores_response() {
         return Ok(Recorded::unread(response));
     }
-    // An error response that follows a broken upload says nothing about the request, so it must not be replayed to the retry.
+    // An error response that follows a broken upload says nothing about the request, so it must not be replayed to the
+    // retry.
     let is_retried = |status: StatusCode| {
         upload.as_ref().is_some_and(Failure::has_happened) && (status.is_client_error() || status.is_server_error())
     };

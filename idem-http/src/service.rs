@@ -103,8 +103,8 @@ async fn without_key<E>(config: Arc<Config>, handler: Handler<E>, parts: Parts, 
     }
     match reply {
         Some(reply) => reply,
-        // The engine did not run the handler, because it is shut down or misconfigured. A request without a key does not need
-        // the engine, so run the handler anyway.
+        // The engine did not run the handler, because it is shut down or misconfigured. A request without a key does
+        // not need the engine, so run the handler anyway.
         None => handling.await,
     }
 }
@@ -161,8 +161,8 @@ fn protect<E: Send + 'static>(
         let reply = match catch_head(|| running.poll_unpin(cx)) {
             (Poll::Ready(Some(reply)), _) => reply,
             (_, Some(head)) => {
-                // The response is streaming. Read and store the rest in a background task, so that this does not depend on the
-                // client reading the body.
+                // The response is streaming. Read and store the rest in a background task, so that this does not depend
+                // on the client reading the body.
                 running.detach();
                 Ok(*head)
             }

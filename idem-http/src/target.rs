@@ -13,7 +13,8 @@ use crate::fingerprint::former;
 use crate::request::Routing;
 use crate::upload::{Failure, Streamed};
 
-/// The locations of a record, and the request's fingerprint. New keys are claimed with the name and the scope of `operation`.
+/// The locations of a record, and the request's fingerprint. New keys are claimed with the name and the scope of
+/// `operation`.
 pub(crate) struct Address {
     pub(crate) operation: Operation,
     pub(crate) key: String,
@@ -65,8 +66,8 @@ impl Received {
 impl Former for Received {
     fn fingerprints(&self) -> Vec<Fingerprint> {
         let routing = Routing::of(&self.config, &self.parts);
-        // Release 0.1.1's fingerprint is lossy, but accepting it does not weaken the comparison for new records. It hashes a
-        // map, whereas the current fingerprint hashes text, so the two never match.
+        // Release 0.1.1's fingerprint is lossy, but accepting it does not weaken the comparison for new records. It
+        // hashes a map, whereas the current fingerprint hashes text, so the two never match.
         let former = |uri| former::of(&self.parts, uri, &self.body.as_ref()?.data);
         let others = routing.other_uris().into_iter();
         let others = others.flat_map(|uri| [former(uri), self.digest(uri).ok().and_then(fingerprint)]);

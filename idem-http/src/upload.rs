@@ -67,8 +67,8 @@ pub(crate) async fn receive(
     if config.max_request.is_some() || config.comparison().covers_body() {
         return Err(Problem::too_large());
     }
-    // Draining an unread body is unnecessary in three cases: actix-web drains it by itself, HTTP/2 can reset a single stream, and
-    // a client that sends `Expect` does not start its upload until the body is read.
+    // Draining an unread body is unnecessary in three cases: actix-web drains it by itself, HTTP/2 can reset a single
+    // stream, and a client that sends `Expect` does not start its upload until the body is read.
     let is_waiting = excess.is_empty() && parts.headers.contains_key(header::EXPECT);
     upload.lingers = !config.is_actix && parts.version < Version::HTTP_2 && !is_waiting;
     let failure = Failure::default();
@@ -85,8 +85,8 @@ struct Upload {
     /// How many of the announced bytes have not arrived.
     missing: u64,
     idle: Option<Pin<Box<Sleep>>>,
-    /// Whether to drain the body if it is dropped unread, as it is for a replay. Without draining, hyper closes the connection,
-    /// and a client that is still sending gets a reset instead of the response.
+    /// Whether to drain the body if it is dropped unread, as it is for a replay. Without draining, hyper closes the
+    /// connection, and a client that is still sending gets a reset instead of the response.
     lingers: bool,
 }
 
@@ -106,9 +106,9 @@ impl HttpBody for Upload {
             Some(Ok(frame)) => {
                 self.missing = self.missing.saturating_sub(frame.data_ref().map_or(0, Bytes::len) as u64);
             }
-            // Older versions of hyper end the body of a cancelled HTTP/2 request without an error, so fail if announced bytes
-            // are missing. The body's current size hint must agree, because a decompressed body may have announced its
-            // compressed length.
+            // Older versions of hyper end the body of a cancelled HTTP/2 request without an error, so fail if announced
+            // bytes are missing. The body's current size hint must agree, because a decompressed body may have
+            // announced its compressed length.
             None if mem::take(&mut self.missing) > 0 && self.body.size_hint().lower() > 0 => {
                 return failure(io::ErrorKind::UnexpectedEof, "the request body is incomplete");
             }

@@ -12,14 +12,16 @@ use http::StatusCode;
 /// | 307, 308, and 4xx except 408 and 409 | [`Reject`](Self::Reject) | runs | runs, if every earlier attempt was rejected |
 /// | 408, 409, 5xx, or an `Err` of the inner tower service | [`Release`](Self::Release) | runs | gets 422 |
 ///
-/// Under [`at_most_once`](idem_core::Policy::at_most_once), a 408, a 5xx or an `Err` is [`Unknown`](Self::Unknown) instead, so duplicates
-/// get 409. Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse) alone, only a [timeout](crate#timeouts-and-disconnects) is.
+/// Under [`at_most_once`](idem_core::Policy::at_most_once), a 408, a 5xx or an `Err` is [`Unknown`](Self::Unknown)
+/// instead, so duplicates get 409. Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse) alone, only a
+/// [timeout](crate#timeouts-and-disconnects) is.
 ///
 /// # Overriding the default
 ///
-/// [`IdempotencyLayer::verdict`](crate::IdempotencyLayer::verdict) replaces these defaults for a layer, and a verdict in a response's
-/// extensions overrides both. **A handler that returns an error after its side effect must set one**, or a duplicate repeats the side
-/// effect. `at_most_once` makes that unnecessary for a 5xx, but not for a 4xx, 307 or 308. With axum:
+/// [`IdempotencyLayer::verdict`](crate::IdempotencyLayer::verdict) replaces these defaults for a layer, and a verdict
+/// in a response's extensions overrides both. **A handler that returns an error after its side effect must set one**,
+/// or a duplicate repeats the side effect. `at_most_once` makes that unnecessary for a 5xx, but not for a 4xx, 307
+/// or 308. With axum:
 ///
 /// ```
 /// use axum::Extension;
@@ -36,24 +38,25 @@ pub enum Verdict {
     Keep,
     /// The side effect may have happened. A duplicate runs again, but a different request with this key fails with 422.
     Release,
-    /// This attempt had no side effect. A corrected request may reuse the key, unless an earlier attempt may have had one.
+    /// This attempt had no side effect. A corrected request may reuse the key, unless an earlier attempt may have had
+    /// one.
     Reject,
     /// The outcome is unknown. The key is blocked until its record expires or an operator calls
     /// [`Engine::resolve`](idem_core::Engine::resolve), for example with a [`KeptResponse`](crate::KeptResponse).
     Unknown,
 }
 
-/// Marks a response that was rendered from a [`Problem`](crate::Problem). A problem's verdict only describes the idem call that
-/// failed, and the handler may have had a side effect before that call. Under `at_most_once`, the `Release` of a marked
-/// response therefore becomes `Unknown`.
+/// Marks a response that was rendered from a [`Problem`](crate::Problem). A problem's verdict only describes the idem
+/// call that failed, and the handler may have had a side effect before that call. Under `at_most_once`, the `Release`
+/// of a marked response therefore becomes `Unknown`.
 #[derive(Clone, Copy)]
 pub(crate) struct FromProblem;
 
 impl From<StatusCode> for Verdict {
     fn from(status: StatusCode) -> Self {
         match status {
-            // Unlike other 4xx statuses, these don't rule out a side effect. After a 408, a timeout may have cancelled the
-            // handler midway. A 409 may be caused by what an earlier attempt has done.
+            // Unlike other 4xx statuses, these don't rule out a side effect. After a 408, a timeout may have cancelled
+            // the handler midway. A 409 may be caused by what an earlier attempt has done.
             StatusCode::REQUEST_TIMEOUT | StatusCode::CONFLICT => Self::Release,
             // These ask the client to send the same request, with its key, to another URI.
             StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => Self::Reject,

@@ -141,8 +141,8 @@ impl Value for Conversion {
 
 fn function(input: ParseStream<'_>, signature: &str, example: &str) -> Result<Expr> {
     match Expr::parse_value(input)? {
-        // `macro_rules!` wraps an expression in an invisible group. Accept any group, and leave it to the compiler to check
-        // that the expression is a suitable function.
+        // `macro_rules!` wraps an expression in an invisible group. Accept any group, and leave it to the compiler to
+        // check that the expression is a suitable function.
         expr @ (Expr::Path(_) | Expr::Closure(_) | Expr::Group(_)) => Ok(expr),
         other => Err(Error::new_spanned(
             other,

@@ -117,8 +117,8 @@ impl Boxed {
     }
 }
 
-/// Finds an argument that `body` still destructures, because another attribute has wrapped the statements of `#[async_trait]`.
-/// The generated code cannot access the names that its pattern binds.
+/// Finds an argument that `body` still destructures, because another attribute has wrapped the statements of
+/// `#[async_trait]`. The generated code cannot access the names that its pattern binds.
 pub(crate) fn hidden_argument(body: TokenStream) -> Option<Ident> {
     body.into_iter().find_map(|tree| {
         let TokenTree::Group(group) = tree else { return None };

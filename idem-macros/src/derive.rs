@@ -164,8 +164,8 @@ fn split(mut shape: Shape, fields: Vec<(Field, Mark)>, is_all_key: bool) -> Opti
             Mark::Skip => {}
         }
     }
-    // Hash the list of fingerprinted fields even if it is empty. If an empty list were left out, adding the first `Option`
-    // field to the type would change the fingerprint, even while that field is `None`.
+    // Hash the list of fingerprinted fields even if it is empty. If an empty list were left out, adding the first
+    // `Option` field to the type would change the fingerprint, even while that field is `None`.
     shape.rest = (!is_whole).then_some(rest);
     Some(shape)
 }

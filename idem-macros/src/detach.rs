@@ -116,8 +116,8 @@ fn cannot_copy(span: Span, what: &str) -> Error {
     Error::new(span, format!("`detach` copies borrowed arguments into a task, but cannot copy {what}"))
 }
 
-/// Returns whether `ty` is a shared reference whose target has to be copied into the task. Fails for `&mut`, and for a borrow
-/// inside another type. A borrow that the type's syntax does not show is left for the compiler to report.
+/// Returns whether `ty` is a shared reference whose target has to be copied into the task. Fails for `&mut`, and for a
+/// borrow inside another type. A borrow that the type's syntax does not show is left for the compiler to report.
 fn needs_copy(ty: &Type, generics: &Generics) -> Result<bool> {
     let (owned, is_borrowed) = match ungroup(ty) {
         Type::Reference(reference) if !is_static(reference.lifetime.as_ref()) => match reference.mutability {
@@ -170,13 +170,13 @@ impl<'ast> Visit<'ast> for Borrows<'_> {
     fn visit_parenthesized_generic_arguments(&mut self, _: &'ast ParenthesizedGenericArguments) {}
 
     fn visit_lifetime(&mut self, lifetime: &'ast Lifetime) {
-        // `#[async_trait]` adds the bound `'async_trait` to every `impl Trait`, even a `'static` one, so it does not indicate a
-        // borrow.
+        // `#[async_trait]` adds the bound `'async_trait` to every `impl Trait`, even a `'static` one, so it does not
+        // indicate a borrow.
         if lifetime.ident == "async_trait" {
             return;
         }
-        // Any other lifetime parameter without bounds is a borrow. This covers `'_` under `#[async_trait]`, which replaces each
-        // `'_` with a named parameter.
+        // Any other lifetime parameter without bounds is a borrow. This covers `'_` under `#[async_trait]`, which
+        // replaces each `'_` with a named parameter.
         let is_parameter =
             self.generics.lifetimes().any(|param| param.lifetime == *lifetime && param.bounds.is_empty());
         if lifetime.ident == "_" || is_parameter {
@@ -188,8 +188,8 @@ impl<'ast> Visit<'ast> for Borrows<'_> {
 /// `self` cannot be rebound, so the copy needs another name. `#[async_trait]` uses the same one.
 const RENAMED_SELF: &str = "__self";
 
-/// Renames the receiver in `tokens`. Nested functions and `use` declarations have a `self` of their own, and the fields of
-/// tracing's macros keep their names.
+/// Renames the receiver in `tokens`. Nested functions and `use` declarations have a `self` of their own, and the fields
+/// of tracing's macros keep their names.
 fn rename_self(tokens: TokenStream) -> TokenStream {
     let trees: Vec<TokenTree> = tokens.into_iter().collect();
     let mut renamed = TokenStream::new();
@@ -206,8 +206,8 @@ fn rename_self(tokens: TokenStream) -> TokenStream {
                 in_item = true;
                 tree.clone()
             }
-            // tracing names a shorthand field such as `%self.id` after its expression. Rewrite it as `self.id = %__self.id`, so
-            // that the field keeps its name.
+            // tracing names a shorthand field such as `%self.id` after its expression. Rewrite it as
+            // `self.id = %__self.id`, so that the field keeps its name.
             [_, rest @ ..] if starts_argument && (is_punct(tree, '%') || is_punct(tree, '?')) => {
                 if let Some((name, after)) = self_field(rest)
                     && after.first().is_none_or(|next| is_punct(next, ','))
@@ -238,8 +238,8 @@ fn self_field(trees: &[TokenTree]) -> Option<(&[TokenTree], &[TokenTree])> {
     Some(trees.split_at(1 + 2 * fields.chunks(2).take_while(is_field).count()))
 }
 
-/// Returns whether the `self` that starts `trees` begins a path, or names a field, as in `self.id = 7`. The receiver is a shared
-/// reference, so `self.id = 7` cannot be an assignment, and must be a field name in a macro such as tracing's.
+/// Returns whether the `self` that starts `trees` begins a path, or names a field, as in `self.id = 7`. The receiver is
+/// a shared reference, so `self.id = 7` cannot be an assignment, and must be a field name in a macro such as tracing's.
 fn is_a_name(trees: &[TokenTree], starts_argument: bool) -> bool {
     match (self_field(trees), trees) {
         (_, [_, first, second, ..]) if is_punct(first, ':') => is_punct(second, ':'),

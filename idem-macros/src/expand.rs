@@ -39,10 +39,11 @@
 //! If an argument is itself the key, it is fingerprinted with `IdempotencyKey::fingerprint` instead of `Serialize`. Any
 //! other key expression, such as `order.id`, adds nothing to the fingerprint: `.key_only(&order.id)`.
 //!
-//! With `tx = tx` the body borrows the transaction, and the last line becomes three: `claim_in`, `run_unleased`, `record_in`.
+//! With `tx = tx` the body borrows the transaction, and the last line becomes three: `claim_in`, `run_unleased`,
+//! `record_in`.
 //!
-//! With `detach`, `call` is still built in the caller's task, whose task-locals the key and the scope may read. The rest runs
-//! in a task of its own; see `detach.rs`.
+//! With `detach`, `call` is still built in the caller's task, whose task-locals the key and the scope may read. The
+//! rest runs in a task of its own; see `detach.rs`.
 //!
 //! Every path is absolute, because the function's module may import or define any name. Locals have mixed-site spans,
 //! which hide them from the body and the user's expressions. That hygiene does not cover items, so they get their own
@@ -84,7 +85,8 @@ pub(crate) fn expand(operation: &Operation) -> TokenStream {
     let warnings = [transaction_warnings(operation), recover_warning(operation)];
     let statements = quote_spanned!(here=> #(#warnings)* let site = #site; #returns #call #statements);
     let block = match &function.body {
-        // Reuses the span of the user's braces. Otherwise, diagnostics about the whole function would point at its body.
+        // Reuses the span of the user's braces. Otherwise, diagnostics about the whole function would point at its
+        // body.
         Body::Plain { span, .. } => braced(statements, *span),
         Body::Boxed(boxed) => {
             let Boxed { head, future, unpacked, .. } = &**boxed;
@@ -96,9 +98,9 @@ pub(crate) fn expand(operation: &Operation) -> TokenStream {
     quote!(#(#attrs)* #vis #sig #block)
 }
 
-/// Warns about each `&mut` transaction argument that `tx` does not name. Such an argument is normally an error, but `skip_all`
-/// and `fingerprint` bypass that check. A macro cannot emit warnings directly, so this generates a call to a deprecated
-/// function.
+/// Warns about each `&mut` transaction argument that `tx` does not name. Such an argument is normally an error, but
+/// `skip_all` and `fingerprint` bypass that check. A macro cannot emit warnings directly, so this generates a call to a
+/// deprecated function.
 fn transaction_warnings(operation: &Operation) -> TokenStream {
     let is_unchecked = |binding: &&Binding| {
         operation.compares_nothing
@@ -112,8 +114,8 @@ fn transaction_warnings(operation: &Operation) -> TokenStream {
     operation.arguments.iter().map(|argument| &argument.binding).filter(is_unchecked).map(warning).collect()
 }
 
-/// Warns about a `recover` without `at_most_once` or `unknown`, which would run only after a crash and not after an error. A
-/// user who intends that can write `unknown = |_| false`.
+/// Warns about a `recover` without `at_most_once` or `unknown`, which would run only after a crash and not after an
+/// error. A user who intends that can write `unknown = |_| false`.
 fn recover_warning(Operation { options, krate, .. }: &Operation) -> TokenStream {
     let recover = options.recover.iter().filter(|_| !options.at_most_once && options.unknown.is_none());
     let warning = |recover: &Expr| {
@@ -123,7 +125,8 @@ fn recover_warning(Operation { options, krate, .. }: &Operation) -> TokenStream 
     recover.map(warning).collect()
 }
 
-/// Generates the `let call = …;` statements, which evaluate the key, the options and the arguments without keeping a borrow.
+/// Generates the `let call = …;` statements, which evaluate the key, the options and the arguments without keeping a
+/// borrow.
 ///
 /// Each step is a separate statement, so that temporaries such as lock guards are dropped before the next step, and so
 /// that an argument's `#[cfg]` can apply to its step.
@@ -158,7 +161,8 @@ fn call(operation: &Operation) -> TokenStream {
     }
 }
 
-/// Generates a block that defines the function's static `Site`, with its name and durations, and evaluates to a reference to it.
+/// Generates a block that defines the function's static `Site`, with its name and durations, and evaluates to a
+/// reference to it.
 fn site(operation: &Operation) -> TokenStream {
     let here = Span::mixed_site();
     let krate = &operation.krate;
@@ -293,7 +297,8 @@ fn recover(recover: &Expr) -> TokenStream {
 
 /// Generates the steps of a call in the transaction `tx`: claim, run and record. The body borrows `tx` while it runs.
 fn run_in(tx: &Ident, is_shared: bool, body: &TokenStream) -> TokenStream {
-    // For a `&T` argument, `Transaction` is implemented for `&T` rather than `T`, so borrow a copy of the reference mutably.
+    // For a `&T` argument, `Transaction` is implemented for `&T` rather than `T`, so borrow a copy of the reference
+    // mutably.
     let borrow = |span| if is_shared { quote_spanned!(span=> &mut { #tx }) } else { quote_spanned!(span=> &mut *#tx) };
     let at_name = tx.span().resolved_at(Span::mixed_site());
     let claiming = borrow(at_name);
@@ -315,8 +320,8 @@ fn run_in(tx: &Ident, is_shared: bool, body: &TokenStream) -> TokenStream {
     }
 }
 
-/// Returns `path` with every token located at `span`, for diagnostics. The tokens keep their hygiene, because a `$crate` in the
-/// path needs it to resolve.
+/// Returns `path` with every token located at `span`, for diagnostics. The tokens keep their hygiene, because a
+/// `$crate` in the path needs it to resolve.
 fn located_at(path: &Path, span: Span) -> TokenStream {
     let tokens = path.to_token_stream().into_iter();
     tokens
@@ -355,12 +360,13 @@ fn body(operation: &Operation) -> TokenStream {
     quote_spanned!(here=> let body = ::core::pin::pin!(#future);)
 }
 
-/// Generates `let mut order = order;`, which moves the whole argument into the body and preserves the original drop order.
+/// Generates `let mut order = order;`, which moves the whole argument into the body and preserves the original drop
+/// order.
 fn rebind(Argument { binding, is_used, .. }: &Argument, tx: Option<&Ident>) -> TokenStream {
     let Binding { attrs, expects, mutability, ident, .. } = binding;
     let here = Span::mixed_site();
-    // Allow `unused_variables` only if the attribute or the fingerprint has used the argument. The lint must still fire for an
-    // argument that is used neither there nor in the body.
+    // Allow `unused_variables` only if the attribute or the fingerprint has used the argument. The lint must still fire
+    // for an argument that is used neither there nor in the body.
     let used = is_used.then(|| quote_spanned!(here=> unused_variables,));
     let underscored = is_underscored(ident)
         .then(|| quote_spanned!(here=> clippy::used_underscore_binding, clippy::no_effect_underscore_binding,));

@@ -126,7 +126,8 @@ pub(crate) struct Binding {
     pub(crate) mutability: Option<Token![mut]>,
     /// The argument's `#[cfg]` and lint level attributes, which are repeated on every use of the binding.
     pub(crate) attrs: Vec<Attribute>,
-    /// The argument's `#[expect]` attributes. They move to the rebinding in the body, the only place that can fulfill them.
+    /// The argument's `#[expect]` attributes. They move to the rebinding in the body, the only place that can fulfill
+    /// them.
     pub(crate) expects: Vec<Attribute>,
     /// The `T` of an `&mut T` argument.
     pub(crate) exclusive: Option<Type>,

@@ -215,8 +215,8 @@ fn returns(function: &Function) -> Result<Type> {
              From<idem::Error>`",
         ));
     };
-    // Reject a borrowed result here. The compiler's own error would point at the attribute, and only say that `Deserialize` is
-    // "not general enough".
+    // Reject a borrowed result here. The compiler's own error would point at the attribute, and only say that
+    // `Deserialize` is "not general enough".
     if let Some(kept) = first_type_argument(ty) {
         let mut borrows = Borrows(None);
         borrows.visit_type(kept);
@@ -378,7 +378,8 @@ fn list<'a>(bindings: impl Iterator<Item = &'a Binding>) -> String {
     bindings.map(|binding| format!("`{}`", binding.ident)).collect::<Vec<_>>().join(", ")
 }
 
-/// Rejects `.await` and `return` in an expression that the function evaluates before it contacts the store. `?` is allowed.
+/// Rejects `.await` and `return` in an expression that the function evaluates before it contacts the store. `?` is
+/// allowed.
 fn require_plain(words: &Words, what: &str) -> Result<()> {
     if let Some(word) = words.keyword("await") {
         let article = if what == "engine" { "an" } else { "a" };

@@ -5,13 +5,13 @@ use crate::error::PostgresError;
 /// Runs idem's statements in the transaction of a Postgres driver or ORM.
 ///
 /// idem implements this trait for sqlx, tokio-postgres and deadpool-postgres, so you only need to
-/// [implement it](#supporting-another-driver) for another driver. The other sections describe how a call with `tx = tx` or
-/// [`Call::run_in`](idem_core::Call::run_in) behaves on Postgres, and apply to every driver.
+/// [implement it](#supporting-another-driver) for another driver. The other sections describe how a call with `tx = tx`
+/// or [`Call::run_in`](idem_core::Call::run_in) behaves on Postgres, and apply to every driver.
 ///
 /// # Failures
 ///
-/// The body runs inside a savepoint, and the transaction cannot commit until the call has finished. This also holds for a call
-/// that has no key and runs under `run_without_key`.
+/// The body runs inside a savepoint, and the transaction cannot commit until the call has finished. This also holds for
+/// a call that has no key and runs under `run_without_key`.
 ///
 /// | Situation | The call | The transaction |
 /// |---|---|---|
@@ -21,13 +21,14 @@ use crate::error::PostgresError;
 /// | The body rolls back the transaction | Fails with `Store` and stores nothing | Has ended |
 /// | The body is cancelled or panics | Does not return | Rejects further calls and `COMMIT` |
 ///
-/// Roll back before you wait to retry, because an open transaction holds a connection and locks. [`PostgresError`] explains
-/// which failures can be retried.
+/// Roll back before you wait to retry, because an open transaction holds a connection and locks. [`PostgresError`]
+/// explains which failures can be retried.
 ///
 /// # Cancellation
 ///
-/// After a body was cancelled, `COMMIT` rolls everything back. It fails with SQLSTATE `22P02` and the message "idem: cannot
-/// commit an unfinished call". To keep your other work after a timeout, make the call in a savepoint of your own:
+/// After a body was cancelled, `COMMIT` rolls everything back. It fails with SQLSTATE `22P02` and the message "idem:
+/// cannot commit an unfinished call". To keep your other work after a timeout, make the call in a savepoint of your
+/// own:
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -51,56 +52,57 @@ use crate::error::PostgresError;
 ///
 /// # What to avoid during a call
 ///
-/// - Do not end the transaction in the body, because the statements that follow a `ROLLBACK` commit individually. sqlx 0.8
-///   sends such a `ROLLBACK` if you cancel a nested `begin()`.
+/// - Do not end the transaction in the body, because the statements that follow a `ROLLBACK` commit individually. sqlx
+///   0.8 sends such a `ROLLBACK` if you cancel a nested `begin()`.
 /// - Do not run `CLOSE ALL` in the body. It closes the cursor with which idem keeps an unfinished call from committing.
-/// - Do not use a shared `&Transaction` concurrently with a call, because rolling back the body would undo those statements
-///   too. idem rejects calls that overlap in one transaction, but one call can be nested in another.
+/// - Do not use a shared `&Transaction` concurrently with a call, because rolling back the body would undo those
+///   statements too. idem rejects calls that overlap in one transaction, but one call can be nested in another.
 ///
 /// # Policy options
 ///
-/// A transaction that rolls back leaves no record, so attempts are not counted. The engine's `max_attempts` does not apply,
-/// and setting it in the function's own policy fails with `Config`. The same holds for a durability level above
+/// A transaction that rolls back leaves no record, so attempts are not counted. The engine's `max_attempts` does not
+/// apply, and setting it in the function's own policy fails with `Config`. The same holds for a durability level above
 /// `Acknowledged`, because the result is as durable as your own commit.
 ///
-/// A call with `tx` cannot run `recover`. If a function relied on it before you added `tx`, set `OnCrash::Refuse` for as long
-/// as its [`before_tx`](idem_core::Fallback::before_tx) fallback is enabled. Otherwise, an attempt that crashed before the
-/// move runs again as a takeover. Its old record stays listed as unresolved until it expires or an operator resolves it.
+/// A call with `tx` cannot run `recover`. If a function relied on it before you added `tx`, set `OnCrash::Refuse` for
+/// as long as its [`before_tx`](idem_core::Fallback::before_tx) fallback is enabled. Otherwise, an attempt that crashed
+/// before the move runs again as a takeover. Its old record stays listed as unresolved until it expires or an operator
+/// resolves it.
 ///
 /// # Waiting for a duplicate
 ///
-/// A call waits if it has the attribute's `wait` option, or `OnConflict::Wait` in the function's own policy. The engine's
-/// `on_conflict` does not apply. The call replays the result if the other transaction commits, runs if that rolls back, and
-/// fails with `InFlight` at the limit. Cancelling a waiting call leaves the transaction usable.
+/// A call waits if it has the attribute's `wait` option, or `OnConflict::Wait` in the function's own policy. The
+/// engine's `on_conflict` does not apply. The call replays the result if the other transaction commits, runs if that
+/// rolls back, and fails with `InFlight` at the limit. Cancelling a waiting call leaves the transaction usable.
 ///
-/// A waiting call holds its connection and the locks that its transaction has taken so far. It polls, so Postgres cannot
-/// detect a deadlock that involves it. Keep the limit short, and make the call first in its transaction.
+/// A waiting call holds its connection and the locks that its transaction has taken so far. It polls, so Postgres
+/// cannot detect a deadlock that involves it. Keep the limit short, and make the call first in its transaction.
 ///
 /// # Isolation levels
 ///
 /// Every isolation level is safe, and `READ COMMITTED` needs the fewest retries. Set the level before the call.
 ///
-/// At a stricter level, the transaction's snapshot hides a result that was committed after the snapshot was taken. A waiting
-/// call then fails without running, either with `InFlight` or with `Store` and SQLSTATE `40001`. Retry it in a new
-/// transaction. `SERIALIZABLE` also aborts many unrelated transactions while idem's table is nearly empty.
+/// At a stricter level, the transaction's snapshot hides a result that was committed after the snapshot was taken. A
+/// waiting call then fails without running, either with `InFlight` or with `Store` and SQLSTATE `40001`. Retry it in a
+/// new transaction. `SERIALIZABLE` also aborts many unrelated transactions while idem's table is nearly empty.
 ///
 /// # Cost and limits
 ///
-/// A first call adds four round trips to its transaction, and a replay takes one. `OnConflict::Wait` adds one more to a first
-/// call, or two above `READ COMMITTED`.
+/// A first call adds four round trips to its transaction, and a replay takes one. `OnConflict::Wait` adds one more to a
+/// first call, or two above `READ COMMITTED`.
 ///
-/// Each call holds an advisory lock until the transaction ends. A thousand calls in one transaction work, but many more can
-/// exhaust the lock table, which Postgres reports as "out of shared memory". Each body also uses a subtransaction, and more
-/// than 64 of them overflow Postgres's subtransaction cache, which slows down concurrent readers.
+/// Each call holds an advisory lock until the transaction ends. A thousand calls in one transaction work, but many more
+/// can exhaust the lock table, which Postgres reports as "out of shared memory". Each body also uses a subtransaction,
+/// and more than 64 of them overflow Postgres's subtransaction cache, which slows down concurrent readers.
 ///
 /// # pgbouncer
 ///
 /// idem works in transaction mode, and is tested on pgbouncer 1.18. tokio-postgres needs no setup. For sqlx:
 ///
 /// 1. Set `ignore_startup_parameters = extra_float_digits` in pgbouncer.
-/// 2. Add `?statement-cache-capacity=0` to the URL, at the cost of more round trips. On sqlx 0.8, your own queries also need
-///    `.persistent(false)`. From pgbouncer 1.21, `max_prepared_statements` can replace this step, but idem's tests do not
-///    cover that.
+/// 2. Add `?statement-cache-capacity=0` to the URL, at the cost of more round trips. On sqlx 0.8, your own queries also
+///    need `.persistent(false)`. From pgbouncer 1.21, `max_prepared_statements` can replace this step, but idem's tests
+///    do not cover that.
 /// 3. Set any `search_path` on the role, because a `SET` in `after_connect` reaches only one server connection.
 ///
 /// # Supporting another driver

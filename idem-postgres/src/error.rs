@@ -10,14 +10,15 @@ const PGBOUNCER_REJECTIONS: [&str; 5] =
 
 /// The cause of a failed Postgres request.
 ///
-/// It holds the SQLSTATE and the primary message, but not the driver's error, whose details can contain keys and results.
+/// It holds the SQLSTATE and the primary message, but not the driver's error, whose details can contain keys and
+/// results.
 ///
-/// A call fails with `Config` if the schema, a grant or the transaction is missing. Other failures are `Store` errors, which
-/// can be retried. With `tx`, roll back after either kind: if Postgres has aborted the transaction, sqlx and tokio-postgres
-/// return `Ok` from `commit()` although nothing was written.
+/// A call fails with `Config` if the schema, a grant or the transaction is missing. Other failures are `Store` errors,
+/// which can be retried. With `tx`, roll back after either kind: if Postgres has aborted the transaction, sqlx and
+/// tokio-postgres return `Ok` from `commit()` although nothing was written.
 ///
-/// [`OnOutage::RunUnprotected`](idem_core::OnOutage::RunUnprotected) does not apply to a `Config` error or a rejected login.
-/// It does apply to a failing `after_connect` hook, because sqlx reports that as a timeout.
+/// [`OnOutage::RunUnprotected`](idem_core::OnOutage::RunUnprotected) does not apply to a `Config` error or a rejected
+/// login. It does apply to a failing `after_connect` hook, because sqlx reports that as a timeout.
 ///
 /// ```
 /// use idem::postgres::PostgresError;

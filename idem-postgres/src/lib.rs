@@ -1,8 +1,8 @@
 //! Postgres support for idem. Applications use this crate through `idem-rs`, as `idem::postgres`.
 //!
-//! Each driver feature implements [`Transaction`](idem_core::store::Transaction) for that driver's transactions, so that
-//! a result commits together with its side effect. [`Adapter`] does the same for other drivers. The sqlx features also
-//! provide `PostgresStore` for calls without a transaction. Both require [`SCHEMA`].
+//! Each driver feature implements [`Transaction`](idem_core::store::Transaction) for that driver's transactions, so
+//! that a result commits together with its side effect. [`Adapter`] does the same for other drivers. The sqlx features
+//! also provide `PostgresStore` for calls without a transaction. Both require [`SCHEMA`].
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod adapter;
@@ -25,49 +25,50 @@ pub use store::PostgresStore;
 
 /// The SQL script that installs or upgrades idem's tables and routines.
 ///
-/// It is safe to run at every startup, from many processes at once and under load. It installs into the first schema of the
-/// `search_path`, so each service or tenant can have its own table.
+/// It is safe to run at every startup, from many processes at once and under load. It installs into the first schema of
+/// the `search_path`, so each service or tenant can have its own table.
 ///
-/// idem requires Postgres 14 or later, although its tests run on only one version. Use the `UTF8` encoding, because a call
-/// fails with `Config` if the database cannot represent its key.
+/// idem requires Postgres 14 or later, although its tests run on only one version. Use the `UTF8` encoding, because a
+/// call fails with `Config` if the database cannot represent its key.
 ///
 /// # Privileges
 ///
-/// Installing needs `CREATE` on the schema, and upgrading also needs ownership of idem's routines. If the schema is already
-/// current, any role can run the script. The Postgres page of the manual lists the grants that calls need.
+/// Installing needs `CREATE` on the schema, and upgrading also needs ownership of idem's routines. If the schema is
+/// already current, any role can run the script. The Postgres page of the manual lists the grants that calls need.
 ///
 /// # Deleting expired records
 ///
-/// Calls ignore expired records, but do not delete those of other keys. Run `CALL idem_sweep()` about once an hour, outside
-/// any transaction. It deletes in batches of 10,000, and a call with `tx` may have to wait for the batch that holds its
-/// expired record.
+/// Calls ignore expired records, but do not delete those of other keys. Run `CALL idem_sweep()` about once an hour,
+/// outside any transaction. It deletes in batches of 10,000, and a call with `tx` may have to wait for the batch that
+/// holds its expired record.
 ///
 /// # Partitioning
 ///
-/// You can partition `idem_records` by hash of `identity`. Do not partition it by time, because a key must be unique across
-/// the whole table.
+/// You can partition `idem_records` by hash of `identity`. Do not partition it by time, because a key must be unique
+/// across the whole table.
 ///
 /// # Server settings
 ///
-/// An open transaction holds the keys of its calls. Set `idle_in_transaction_session_timeout = '1min'` to free the keys of a
-/// frozen or unreachable client. Set `client_connection_check_interval = '1s'` to free those of a client that disconnects
-/// during a long statement.
+/// An open transaction holds the keys of its calls. Set `idle_in_transaction_session_timeout = '1min'` to free the keys
+/// of a frozen or unreachable client. Set `client_connection_check_interval = '1s'` to free those of a client that
+/// disconnects during a long statement.
 ///
-/// A server crash with `synchronous_commit = off`, or a failover to an asynchronous replica, can lose your last transactions
-/// together with their results, even if you have already acknowledged their messages.
+/// A server crash with `synchronous_commit = off`, or a failover to an asynchronous replica, can lose your last
+/// transactions together with their results, even if you have already acknowledged their messages.
 ///
 /// # Messages out of order
 ///
-/// An old message that arrives after a newer one is not a duplicate, so a key does not stop it. Compare versions in the row
-/// that the message updates, and return `Ok` if no row changes:
+/// An old message that arrives after a newer one is not a duplicate, so a key does not stop it. Compare versions in the
+/// row that the message updates, and return `Ok` if no row changes:
 ///
 /// ```sql
 /// UPDATE orders SET status = $2, version = $3 WHERE id = $1 AND version < $3;
 /// ```
 ///
-/// If there is no such row, run `SELECT idem_advance('order-1', 3)` first in the same transaction. It records the version,
-/// and returns `true` if that is newer than all earlier ones for `order-1`. Another transaction that passes the same name
-/// waits until yours ends. The versions are stored in `idem_versions`, and `idem_sweep` does not delete them.
+/// If there is no such row, run `SELECT idem_advance('order-1', 3)` first in the same transaction. It records the
+/// version, and returns `true` if that is newer than all earlier ones for `order-1`. Another transaction that passes
+/// the same name waits until yours ends. The versions are stored in `idem_versions`, and `idem_sweep` does not delete
+/// them.
 pub const SCHEMA: &str = include_str!("../schema.sql");
 
 /// Used by [`impl_transaction!`]. Not public API.

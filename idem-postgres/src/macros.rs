@@ -2,8 +2,8 @@
 
 /// Makes a type that implements [`Adapter`](crate::Adapter) usable with `tx = tx` and `Call::run_in`.
 ///
-/// After `impl Adapter<MyOrm> for MyTransaction`, write `impl_transaction!(MyOrm, MyTransaction);`. This is a macro because
-/// the orphan rule forbids a blanket implementation.
+/// After `impl Adapter<MyOrm> for MyTransaction`, write `impl_transaction!(MyOrm, MyTransaction);`. This is a macro
+/// because the orphan rule forbids a blanket implementation.
 #[macro_export]
 macro_rules! impl_transaction {
     ($via:ty, $transaction:ty) => {

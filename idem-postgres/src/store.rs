@@ -42,41 +42,42 @@ use crate::transaction::CLAIM;
 /// }
 /// ```
 ///
-/// [`Engine::ready`](idem_core::Engine::ready) checks that the server is writable, and that the schema and grants are in place.
+/// [`Engine::ready`](idem_core::Engine::ready) checks that the server is writable, and that the schema and grants are
+/// in place.
 ///
 /// # Connections
 ///
-/// The store holds no connection while a body runs. It leaves no session state, works with any default isolation level, and
-/// enables `synchronous_commit` for its own writes.
+/// The store holds no connection while a body runs. It leaves no session state, works with any default isolation level,
+/// and enables `synchronous_commit` for its own writes.
 ///
-/// It replaces connections that are silent, terminated or read-only. After a failover, calls therefore resume as soon as the
-/// address leads to a writable server. Opening a connection may take five seconds longer than the engine's `store_timeout`.
-/// The call that needed it has failed by then, but later calls can use it.
+/// It replaces connections that are silent, terminated or read-only. After a failover, calls therefore resume as soon
+/// as the address leads to a writable server. Opening a connection may take five seconds longer than the engine's
+/// `store_timeout`. The call that needed it has failed by then, but later calls can use it.
 ///
 /// Behind pgbouncer, give the store a database entry of its own, and follow the steps for
-/// [sqlx](crate::Adapter#pgbouncer). In a shared pool, open transactions can hold every server connection. Renewals then
-/// stall, and a duplicate can take over a running call.
+/// [sqlx](crate::Adapter#pgbouncer). In a shared pool, open transactions can hold every server connection. Renewals
+/// then stall, and a duplicate can take over a running call.
 ///
 /// # Overload
 ///
-/// New claims leave a quarter of the connections, and at least two, to running calls, so that those can still renew their
-/// leases and store their results. Further claims wait in the engine's queue for as long as Postgres keeps replying, up to 30
-/// times `store_timeout`.
+/// New claims leave a quarter of the connections, and at least two, to running calls, so that those can still renew
+/// their leases and store their results. Further claims wait in the engine's queue for as long as Postgres keeps
+/// replying, up to 30 times `store_timeout`.
 ///
 /// # Stalled commits
 ///
-/// A commit that waits for an absent synchronous standby keeps its backend, even after the store has disconnected. Do not
-/// cancel it, because that exposes a write that has not been replicated.
+/// A commit that waits for an absent synchronous standby keeps its backend, even after the store has disconnected. Do
+/// not cancel it, because that exposes a write that has not been replicated.
 ///
-/// Once four commits are waiting, writes fail with `Store(Unavailable)` until those commits finish or the address leads to a
-/// new primary. Stored results are still replayed meanwhile. Writes that were already in flight can stall too, so allow each
-/// store twice its connections plus three in the server's `max_connections`. The store counts stalled commits in `pg_locks`
-/// and `pg_stat_activity`, so leave both readable.
+/// Once four commits are waiting, writes fail with `Store(Unavailable)` until those commits finish or the address leads
+/// to a new primary. Stored results are still replayed meanwhile. Writes that were already in flight can stall too, so
+/// allow each store twice its connections plus three in the server's `max_connections`. The store counts stalled
+/// commits in `pg_locks` and `pg_stat_activity`, so leave both readable.
 ///
 /// # Listing
 ///
-/// [`Engine::unresolved`](idem_core::Engine::unresolved) and the sampler read the table in physical order. They can miss or
-/// repeat a record that is updated, or moved by `VACUUM FULL`, while they run.
+/// [`Engine::unresolved`](idem_core::Engine::unresolved) and the sampler read the table in physical order. They can
+/// miss or repeat a record that is updated, or moved by `VACUUM FULL`, while they run.
 #[derive(Debug)]
 pub struct PostgresStore {
     connections: Connections,
@@ -86,9 +87,9 @@ pub struct PostgresStore {
 impl PostgresStore {
     /// Creates a store with up to eight connections of its own, configured like those of the sqlx 0.8 `pool`.
     ///
-    /// The store uses the pool's hooks and follows changes to its connect options. It never takes the pool's connections,
-    /// so bodies that exhaust the pool cannot block their own renewals. To choose the number of connections, or with
-    /// sqlx 0.9, use [`with_pool`](Self::with_pool).
+    /// The store uses the pool's hooks and follows changes to its connect options. It never takes the pool's
+    /// connections, so bodies that exhaust the pool cannot block their own renewals. To choose the number of
+    /// connections, or with sqlx 0.9, use [`with_pool`](Self::with_pool).
     ///
     /// # Panics
     ///
@@ -101,8 +102,8 @@ impl PostgresStore {
 
     /// Creates a store on a dedicated `PgPool` of sqlx 0.8 or 0.9. All of the pool's options apply.
     ///
-    /// Do not run other queries on this pool, because they could take the connections reserved for renewals. Keep a clone
-    /// to rotate credentials or to close it. `test_before_acquire(false)` saves a round trip per request.
+    /// Do not run other queries on this pool, because they could take the connections reserved for renewals. Keep a
+    /// clone to rotate credentials or to close it. `test_before_acquire(false)` saves a round trip per request.
     ///
     /// # Errors
     ///

@@ -1,8 +1,9 @@
 //! Calls in the caller's transaction, for every [`Adapter`].
 //!
-//! The body runs under a guard, which consists of a savepoint and a `WITH HOLD` cursor of the same name. Postgres evaluates
-//! such a cursor at `COMMIT`, and this one raises an error, so an unfinished call cannot commit. Finishing the call closes
-//! the cursor. Rolling back to the savepoint, or to an earlier one, discards it together with the body's writes.
+//! The body runs under a guard, which consists of a savepoint and a `WITH HOLD` cursor of the same name. Postgres
+//! evaluates such a cursor at `COMMIT`, and this one raises an error, so an unfinished call cannot commit. Finishing
+//! the call closes the cursor. Rolling back to the savepoint, or to an earlier one, discards it together with the
+//! body's writes.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::adapter::Adapter;
 use crate::error::{PostgresError, warn_of_old_schema};
 use crate::row::{Fields, Row};
 
-/// The reply while another transaction holds the key. A transaction has no lease, so the remaining time is only a guess.
+/// The reply while another transaction holds the key. A transaction has no lease, so the remaining time is only a
+/// guess.
 const LOCKED: ClaimReply = ClaimReply::InFlight { left: Duration::from_secs(1) };
 
 /// Returns whether the schema is current, whether guard `$2` is open, whether the lock was acquired, and the row.
@@ -30,8 +32,8 @@ const SUPERSEDE: &str = "
         SELECT identity FROM idem_records WHERE identity = convert_from($1, 'UTF8') AND record = $2 FOR UPDATE SKIP LOCKED)
     RETURNING ''::bytea";
 
-/// Builds a statement that inserts the record only if the call's own guard, `$4`, is open and the guard of a nested call, `$5`,
-/// is not. An empty `$4` skips this check.
+/// Builds a statement that inserts the record only if the call's own guard, `$4`, is open and the guard of a nested
+/// call, `$5`, is not. An empty `$4` skips this check.
 macro_rules! insert_record {
     ($clause:literal) => {
         concat!(
@@ -45,13 +47,13 @@ macro_rules! insert_record {
     };
 }
 
-/// The statements that store a result, tried in order until one writes or fails. The upsert in the middle is not enough by
-/// itself, because storing a second result for a key must raise a unique violation at every isolation level.
+/// The statements that store a result, tried in order until one writes or fails. The upsert in the middle is not enough
+/// by itself, because storing a second result for a key must raise a unique violation at every isolation level.
 const COMPLETE: [&str; 3] = [
     // The common case: a plain insert, which is skipped if the key has an expired row.
     insert_record!("AND (SELECT life > 0 FROM idem_claim(convert_from($1, 'UTF8'))) IS NOT FALSE"),
-    // Replaces an expired row, waiting for `idem_sweep` if that has locked it. The previous statement rounds the TTL (`life`)
-    // to milliseconds, so the extra millisecond covers a row whose TTL was rounded down to zero.
+    // Replaces an expired row, waiting for `idem_sweep` if that has locked it. The previous statement rounds the TTL
+    // (`life`) to milliseconds, so the extra millisecond covers a row whose TTL was rounded down to zero.
     insert_record!(
         "ON CONFLICT (identity) DO UPDATE SET record = excluded.record, expires_at = excluded.expires_at
         WHERE idem_records.expires_at < clock_timestamp() + interval '1 millisecond'"
@@ -68,15 +70,15 @@ const FIND: &str = "
     SELECT int8send((extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint) || record
     FROM idem_records WHERE identity = convert_from($1, 'UTF8')";
 
-/// Raises a serialization failure if the transaction's snapshot hides a committed record. If the key has no row at all, this
-/// may insert an empty, expired one, which `probe` then deletes.
+/// Raises a serialization failure if the transaction's snapshot hides a committed record. If the key has no row at all,
+/// this may insert an empty, expired one, which `probe` then deletes.
 const PROBE: &str = "
     INSERT INTO idem_records (identity, record, expires_at) SELECT convert_from($1, 'UTF8'), '', now()
     WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
     ON CONFLICT DO NOTHING RETURNING ''::bytea";
 
-/// The query of a guard's cursor. It casts its message to an integer, so evaluating it raises an error that quotes the message.
-/// The subquery keeps the planner from evaluating the cast early.
+/// The query of a guard's cursor. It casts its message to an integer, so evaluating it raises an error that quotes the
+/// message. The subquery keeps the planner from evaluating the cast early.
 const UNFINISHED: &str = "SELECT (SELECT 'idem: cannot commit an unfinished call; retry in a new transaction')::int";
 
 const UNIQUE_VIOLATION: &str = "23505";
@@ -101,8 +103,9 @@ pub async fn find_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<
     })
 }
 
-/// Locks a key without opening a guard. During a migration, a call locks its key under each of the operation's names, because a
-/// duplicate may store its result under a different name, and the table's primary key would not reject that second result.
+/// Locks a key without opening a guard. During a migration, a call locks its key under each of the operation's names,
+/// because a duplicate may store its result under a different name, and the table's primary key would not reject that
+/// second result.
 pub async fn lock_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<ClaimReply, StoreError> {
     let (reply, _) = decide(tx, request, "idem_unguarded").await?;
     if let ClaimReply::Acquired(_) = reply {
@@ -126,8 +129,8 @@ pub async fn enter_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim, depth: u3
     Ok(reply)
 }
 
-/// Checks whether the transaction's snapshot hides a committed record, and if so, returns the resulting serialization failure.
-/// That failure aborts the transaction, until the caller rolls back to the open guard with `undo_call`.
+/// Checks whether the transaction's snapshot hides a committed record, and if so, returns the resulting serialization
+/// failure. That failure aborts the transaction, until the caller rolls back to the open guard with `undo_call`.
 pub async fn probe_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<Option<Cause>, StoreError> {
     match probe(tx, request).await {
         Ok(()) => Ok(None),
@@ -239,8 +242,8 @@ async fn probe<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<(), Post
 async fn supersede<V, A: Adapter<V>>(tx: &mut A, request: &Claim, row: Option<Row>) -> Result<bool, StoreError> {
     let Some(row) = row else { return Ok(true) };
     let deleted = tx.query(SUPERSEDE, &[request.identity.text().as_bytes(), &row.bytes]).await;
-    // If an expired row was not deleted, `idem_sweep` has locked it. The call can still proceed, because `COMPLETE` replaces
-    // that row if it is still there.
+    // If an expired row was not deleted, `idem_sweep` has locked it. The call can still proceed, because `COMPLETE`
+    // replaces that row if it is still there.
     Ok(!deleted.map_err(PostgresError::uncommitted)?.is_empty() || row.ttl == 0)
 }
 

@@ -7,8 +7,8 @@ use idem_core::metrics::QUEUE_OLDEST_HANDLER_SECONDS;
 use idem_core::metrics::facade::gauge;
 use idem_core::metrics::oldest::{Oldest, Starts};
 
-/// The start times of each queue's running handlers. Consumers of one queue share a metric series, so an idle consumer must not
-/// overwrite the age that a stuck one reports.
+/// The start times of each queue's running handlers. Consumers of one queue share a metric series, so an idle consumer
+/// must not overwrite the age that a stuck one reports.
 static QUEUES: Mutex<BTreeMap<String, Weak<Starts>>> = Mutex::new(BTreeMap::new());
 
 pub(crate) fn oldest_handler(queue: &str) -> Arc<Oldest> {

@@ -128,11 +128,12 @@ impl<S: Source, E> Consumer<S, E> {
 
     /// Sets how many consecutive store errors pause the consumer. The default is 10, and the minimum is 2.
     ///
-    /// A paused consumer takes one message per second, or per initial backoff if that is shorter. `u32::MAX` disables pauses.
+    /// A paused consumer takes one message per second, or per initial backoff if that is shorter. `u32::MAX` disables
+    /// pauses.
     ///
-    /// If you call this method, that many consecutive unparsable messages also pause the consumer. They then stay queued
-    /// until a message parses. On Kafka, an unparsable record blocks its partition, so the pause ends only with a
-    /// deploy or with a valid record in another partition.
+    /// If you call this method, that many consecutive unparsable messages also pause the consumer. They then stay
+    /// queued until a message parses. On Kafka, an unparsable record blocks its partition, so the pause ends only with
+    /// a deploy or with a valid record in another partition.
     pub fn pause_after(mut self, messages: u32) -> Self {
         self.pause_after = Some(messages);
         self
@@ -140,8 +141,8 @@ impl<S: Source, E> Consumer<S, E> {
 
     /// Cancels a handler after `limit`, which counts as a failure of its message. By default, there is no limit.
     ///
-    /// An idempotent function that is cancelled counts as crashed, unless it uses `detach` or `tx`. Choose a limit well above the
-    /// engine's `store_timeout`, or a handler is cancelled before it can report that the store is down.
+    /// An idempotent function that is cancelled counts as crashed, unless it uses `detach` or `tx`. Choose a limit well
+    /// above the engine's `store_timeout`, or a handler is cancelled before it can report that the store is down.
     pub fn handler_timeout(mut self, limit: Duration) -> Self {
         self.handler_timeout = Some(limit);
         self
@@ -163,7 +164,8 @@ impl<S: Source, E> Consumer<S, E> {
         self
     }
 
-    /// Sets how many retries each successful message adds to the retry budget, which holds at most 100. The default is 0.2.
+    /// Sets how many retries each successful message adds to the retry budget, which holds at most 100. The default is
+    /// 0.2.
     ///
     /// While the budget is exhausted, the concurrency is halved and retries wait for at least half the maximum backoff.
     pub fn retry_budget(mut self, ratio: f64) -> Self {
@@ -186,8 +188,8 @@ impl<S: Source, E> Consumer<S, E> {
     ///
     /// # Errors
     ///
-    /// Fails immediately if a setting is invalid. If a source that cannot reconnect fails, or idem is not set up correctly,
-    /// the consumer shuts down gracefully and returns that error.
+    /// Fails immediately if a setting is invalid. If a source that cannot reconnect fails, or idem is not set up
+    /// correctly, the consumer shuts down gracefully and returns that error.
     ///
     /// # Cancellation
     ///

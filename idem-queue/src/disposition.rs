@@ -6,8 +6,8 @@ use std::{fmt, iter};
 
 use idem_core::{Error, ErrorKind};
 
-/// The errors that no retry can fix. Some of them mean that the operation has completed, but the message is still dead-lettered
-/// rather than acknowledged, because the handler's later steps were skipped.
+/// The errors that no retry can fix. Some of them mean that the operation has completed, but the message is still
+/// dead-lettered rather than acknowledged, because the handler's later steps were skipped.
 pub(crate) const TERMINAL: [ErrorKind; 8] = [
     ErrorKind::Mismatch,
     ErrorKind::InvalidKey,
@@ -90,8 +90,8 @@ impl Reason {
             .chain(TERMINAL.map(ErrorKind::as_str))
     }
 
-    /// Creates the reason for a payload that cannot be parsed. The consumer sets [`may_have_run`](Self::may_have_run) if
-    /// the message may have been delivered before.
+    /// Creates the reason for a payload that cannot be parsed. The consumer sets [`may_have_run`](Self::may_have_run)
+    /// if the message may have been delivered before.
     pub fn unparsable(detail: impl fmt::Display) -> Self {
         Self { may_have_run: false, ..Self::new(Self::UNPARSABLE, detail, None) }
     }
@@ -104,13 +104,15 @@ impl Reason {
         Self { code, detail, may_have_run: true, error: error.cloned() }
     }
 
-    /// Returns `unparsable`, `permanent`, `max_failures`, `crashed`, or the [name](idem_core::ErrorKind::as_str) of an idem error.
+    /// Returns `unparsable`, `permanent`, `max_failures`, `crashed`, or the [name](idem_core::ErrorKind::as_str) of an
+    /// idem error.
     #[must_use]
     pub fn code(&self) -> &'static str {
         self.code
     }
 
-    /// Returns `false` only if no handler has run for this copy of the message: it was unparsable on its first delivery.
+    /// Returns `false` only if no handler has run for this copy of the message: it was unparsable on its first
+    /// delivery.
     #[must_use]
     pub fn may_have_run(&self) -> bool {
         self.may_have_run

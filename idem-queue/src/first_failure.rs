@@ -1,14 +1,16 @@
 //! Carries the time of a message's first failure through its redrives.
 //!
-//! A redrive uses this time to skip messages whose idempotency records may have expired. The records of the steps that completed
-//! before the first failure keep aging, so dead-lettering the message again must not reset the time. Times are Unix milliseconds.
+//! A redrive uses this time to skip messages whose idempotency records may have expired. The records of the steps that
+//! completed before the first failure keep aging, so dead-lettering the message again must not reset the time. Times
+//! are Unix milliseconds.
 
 use crate::disposition::Reason;
 use crate::history::{History, unix_millis};
 use crate::message::Message;
 
-/// The header that carries the time. Earlier releases of idem strip the headers that start with [`Reason::HEADER_PREFIX`] when
-/// they dead-letter or redrive a message. This name avoids that prefix, so that they preserve the header.
+/// The header that carries the time. Earlier releases of idem strip the headers that start with
+/// [`Reason::HEADER_PREFIX`] when they dead-letter or redrive a message. This name avoids that prefix, so that they
+/// preserve the header.
 pub(crate) const HEADER: &str = "idem-first-failure";
 /// Stands for an unknown time. It is earlier than every real time, so a later failure never replaces it.
 pub(crate) const UNKNOWN: u64 = 0;

@@ -95,8 +95,8 @@ where
     }
 }
 
-/// A deserializer for a Kafka tombstone, which yields `None` for an `Option` and fails for any other type. Treating a tombstone
-/// as JSON `null` would be wrong, because `Value` and `()` accept `null` too.
+/// A deserializer for a Kafka tombstone, which yields `None` for an `Option` and fails for any other type. Treating a
+/// tombstone as JSON `null` would be wrong, because `Value` and `()` accept `null` too.
 struct Tombstone;
 
 impl<'de> Deserializer<'de> for Tombstone {
@@ -140,8 +140,8 @@ impl<E: StdError + 'static> HandlerError<()> for E {
     }
 }
 
-// This covers `anyhow::Error` and boxed errors. A single impl for `Into<Box<dyn Error>>` could replace both impls, but after an
-// `anyhow::Error` is boxed, its outermost error can no longer be downcast.
+// This covers `anyhow::Error` and boxed errors. A single impl for `Into<Box<dyn Error>>` could replace both impls, but
+// after an `anyhow::Error` is boxed, its outermost error can no longer be downcast.
 impl<E: AsRef<dyn StdError + Send + Sync>> HandlerError<Box<()>> for E {
     fn as_error(&self) -> &(dyn StdError + 'static) {
         self.as_ref()

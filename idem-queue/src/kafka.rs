@@ -62,7 +62,8 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 /// # }
 /// ```
 ///
-/// A failing record holds up its partition, so these rules retry it for about ten seconds instead of the default 15 minutes.
+/// A failing record holds up its partition, so these rules retry it for about ten seconds instead of the default 15
+/// minutes.
 ///
 /// # Setup
 ///
@@ -70,20 +71,22 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 /// `max.message.bytes`. Don't enable compaction for it, which keeps only one dead letter per key and rejects those
 /// without a key, and give it a `retention.ms` that outlasts an incident.
 ///
-/// Enable TLS and compression codecs on your own `rdkafka` dependency. With its `ssl` feature, call `openssl::init()` before
-/// you create a client. That disables OpenSSL's exit handler, which can crash the process if a client is still closing, as it
-/// is after you drop a running consumer or stop one while the cluster is unreachable.
+/// Enable TLS and compression codecs on your own `rdkafka` dependency. With its `ssl` feature, call `openssl::init()`
+/// before you create a client. That disables OpenSSL's exit handler, which can crash the process if a client is still
+/// closing, as it is after you drop a running consumer or stop one while the cluster is unreachable.
 ///
-/// The client reconnects by itself. Wrong credentials, and a consumed topic or group that is missing or forbidden, stop the
-/// consumer at startup, and are retried afterwards. There are two exceptions. OAuth failures are always retried, because an
-/// outage of the token endpoint looks the same as wrong credentials. With `group.protocol=consumer`, the consumer always logs
-/// a missing topic and waits for it.
+/// The client reconnects by itself. Wrong credentials, and a consumed topic or group that is missing or forbidden, stop
+/// the consumer at startup, and are retried afterwards. There are two exceptions. OAuth failures are always retried,
+/// because an outage of the token endpoint looks the same as wrong credentials. With `group.protocol=consumer`, the
+/// consumer always logs a missing topic and waits for it.
 ///
-/// A dead-letter topic that is missing, forbidden or compacted causes only a warning at startup. Kafka does not reveal whether
-/// a user who can describe that topic can also write to it, so only the first dead letter checks that permission.
+/// A dead-letter topic that is missing, forbidden or compacted causes only a warning at startup. Kafka does not reveal
+/// whether a user who can describe that topic can also write to it, so only the first dead letter checks that
+/// permission.
 ///
-/// A group that is deleted, or whose offsets expire, starts again at the beginning of the topic, and the records that are
-/// older than the retention run again. The adapter warns if a partition without an offset starts at a record older than a day.
+/// A group that is deleted, or whose offsets expire, starts again at the beginning of the topic, and the records that
+/// are older than the retention run again. The adapter warns if a partition without an offset starts at a record older
+/// than a day.
 ///
 /// Stop the consumers before you delete a topic and create it again. Otherwise, librdkafka keeps its old position and
 /// skips records.
@@ -100,13 +103,13 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 /// # Ordering and offsets
 ///
 /// Partitions are handled concurrently, and the records of each partition in order. A retry, or a dead letter that the
-/// broker rejects, therefore delays the rest of its partition. The adapter logs such a record at its first retry after ten
-/// seconds, and the alert `IdemHandlerStuck` fires after five minutes.
+/// broker rejects, therefore delays the rest of its partition. The adapter logs such a record at its first retry after
+/// ten seconds, and the alert `IdemHandlerStuck` fires after five minutes.
 ///
 /// An offset is stored only after its record has been handled or dead-lettered, and [`new`](Kafka::new) rejects
 /// settings that would defeat this. After a rebalance, even one during a shutdown, the new owner starts at the
-/// committed offset, and failure counts may restart. The offset of an idle partition also moves past transaction markers, so
-/// its lag reaches zero.
+/// committed offset, and failure counts may restart. The offset of an idle partition also moves past transaction
+/// markers, so its lag reaches zero.
 ///
 /// Polling continues during slow handlers and retries, so neither exceeds `max.poll.interval.ms`. In addition to
 /// librdkafka's prefetch queue, the adapter buffers about 2 MiB for each partition, and up to 64 MiB more for all of
@@ -116,10 +119,10 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 /// # Crashes
 ///
 /// Kafka has no delivery count, so the adapter counts [crashes](crate::Consumer#messages-that-crash-the-process) in the
-/// metadata of committed offsets. Counting costs two commits per record, so the adapter normally does it only for a partition's
-/// first record after a rebalance. If the partition's previous owner committed nothing after those two commits, that owner may
-/// have crashed, so the adapter counts crashes for every record for a minute. A record's first crashes may therefore go
-/// uncounted.
+/// metadata of committed offsets. Counting costs two commits per record, so the adapter normally does it only for a
+/// partition's first record after a rebalance. If the partition's previous owner committed nothing after those two
+/// commits, that owner may have crashed, so the adapter counts crashes for every record for a minute. A record's first
+/// crashes may therefore go uncounted.
 ///
 /// # Records
 ///
@@ -156,8 +159,8 @@ pub struct Kafka<C: ClientContext + 'static = DefaultClientContext> {
 impl Kafka {
     /// Creates a source whose consumer and dead-letter producer both use `config`.
     ///
-    /// Unless `config` sets them, `auto.offset.reset` is `earliest`, `fetch.queue.backoff.ms` is 10, `message.timeout.ms`
-    /// is 30 seconds, and only the broker limits the size of a dead letter.
+    /// Unless `config` sets them, `auto.offset.reset` is `earliest`, `fetch.queue.backoff.ms` is 10,
+    /// `message.timeout.ms` is 30 seconds, and only the broker limits the size of a dead letter.
     ///
     /// Unless `config` sets a codec, dead letters and their redriven copies are not compressed. A record that the
     /// broker rejects as too large is tried with gzip, lz4 and zstd, in that order, if your build of rdkafka has them.
@@ -196,9 +199,9 @@ impl<C: ClientContext + 'static> Kafka<C> {
 
     /// Also consumes `topic`, which you must create for this source and group alone, and redrives to it.
     ///
-    /// Use this if the main topic is compacted. Also use it if other clients read the main topic, since only this adapter
-    /// skips the records that were redriven for another group. Without a committed offset, `topic` is read from its
-    /// beginning, whatever `auto.offset.reset` says.
+    /// Use this if the main topic is compacted. Also use it if other clients read the main topic, since only this
+    /// adapter skips the records that were redriven for another group. Without a committed offset, `topic` is read from
+    /// its beginning, whatever `auto.offset.reset` says.
     #[must_use]
     pub fn redrive_topic(mut self, topic: &str) -> Self {
         self.route.redrive_topic = Some(topic.to_owned());

@@ -68,8 +68,8 @@ const INSERT: &str = "
 pub async fn enqueue(tx: &mut PgConnection, destination: &str, message: &Message) -> Result<String, sqlx::Error> {
     let (names, values): (Vec<&str>, Vec<&[u8]>) =
         message.headers.iter().map(|(name, value)| (&name[..], &value[..])).unzip();
-    // Check the lengths here, because violating the table's constraint would abort the caller's transaction, and Postgres would
-    // quote the payload in its error.
+    // Check the lengths here, because violating the table's constraint would abort the caller's transaction, and
+    // Postgres would quote the payload in its error.
     if names
         .iter()
         .copied()

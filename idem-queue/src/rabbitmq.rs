@@ -35,8 +35,8 @@ use link::{Link, TICK, WARNING_TICKS, persist};
 use recovery::Subscriber;
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(100);
-/// A retry, typically after a conflict, may wait in this process instead of a delay queue if it is due within this time of the
-/// message's arrival.
+/// A retry, typically after a conflict, may wait in this process instead of a delay queue if it is due within this time
+/// of the message's arrival.
 const SHORT_WAIT: Duration = Duration::from_secs(10);
 
 /// Consumes a RabbitMQ queue, using lapin 4.
@@ -70,9 +70,9 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// write permission on `amq.default`. The original is acknowledged only after the broker has confirmed the copy. If
 /// that confirmation is lost, the copy can become a duplicate.
 ///
-/// If the work queue is deleted, its consumers stop with an error, because declaring it again would not restore its bindings.
-/// Declare and bind it before you restart them. If the broker comes back with none of the queues, a source from
-/// [`connect`](Self::connect) logs a warning and declares them again.
+/// If the work queue is deleted, its consumers stop with an error, because declaring it again would not restore its
+/// bindings. Declare and bind it before you restart them. If the broker comes back with none of the queues, a source
+/// from [`connect`](Self::connect) logs a warning and declares them again.
 ///
 /// # The delivery limit
 ///
@@ -159,12 +159,14 @@ impl RabbitMq {
     /// is unreachable, this function and the source retry with backoff and log a warning. All [queues](Self#queues) are
     /// declared at once.
     ///
-    /// Don't use lapin's `enable_auto_recover`. The source replaces a failed connection without waiting for its recovery.
-    /// Leave heartbeats enabled, because an idle subscription has no other way to detect that its connection is dead.
+    /// Don't use lapin's `enable_auto_recover`. The source replaces a failed connection without waiting for its
+    /// recovery. Leave heartbeats enabled, because an idle subscription has no other way to detect that its connection
+    /// is dead.
     ///
     /// # Errors
     ///
-    /// Fails if the URL is invalid, or if the broker refuses the login, a declaration or a publish to the default exchange.
+    /// Fails if the URL is invalid, or if the broker refuses the login, a declaration or a publish to the default
+    /// exchange.
     pub async fn connect<F, E>(connect: impl Fn() -> F + Send + Sync + 'static, queue: &str) -> Result<Self, QueueError>
     where
         F: Future<Output = Result<Connection, E>> + Send + 'static,
@@ -177,9 +179,9 @@ impl RabbitMq {
 
     /// Declares `queue` and its dead-letter queue as quorum queues, unless they exist.
     ///
-    /// Prefer [`connect`](Self::connect). This source fails with its connection, and if it publishes a copy during a resource
-    /// alarm, it stalls until the alarm ends. With lapin's `enable_auto_recover`, it logs warnings while it waits for a recovery,
-    /// and fails if an acknowledgement that is never sent shows that the recovery is stuck.
+    /// Prefer [`connect`](Self::connect). This source fails with its connection, and if it publishes a copy during a
+    /// resource alarm, it stalls until the alarm ends. With lapin's `enable_auto_recover`, it logs warnings while it
+    /// waits for a recovery, and fails if an acknowledgement that is never sent shows that the recovery is stuck.
     ///
     /// This source declares each delay queue when it first needs it. On a classic queue, it does not count a message's
     /// repeated crashes. If you declare a quorum queue yourself, mind [the delivery limit](Self#the-delivery-limit).
@@ -207,14 +209,14 @@ impl RabbitMq {
     /// A message that exceeded the broker's delivery limit has the reason `crashed`. A dead letter with neither an
     /// `idem-dead-time` nor an `x-death` header is of unknown age.
     ///
-    /// AMQP cannot browse a queue, and a requeue counts toward the delivery limit. The dead letters that stay are therefore
-    /// replaced with copies in the same order. Even a dry run publishes, and waits for the end of a resource alarm.
-    /// To keep that order, a redrive that has replaced one dead letter also replaces those beyond its limit. To stop at
-    /// the limit instead, return `Break` from [`Redrive::on_progress`].
+    /// AMQP cannot browse a queue, and a requeue counts toward the delivery limit. The dead letters that stay are
+    /// therefore replaced with copies in the same order. Even a dry run publishes, and waits for the end of a resource
+    /// alarm. To keep that order, a redrive that has replaced one dead letter also replaces those beyond its limit. To
+    /// stop at the limit instead, return `Break` from [`Redrive::on_progress`].
     ///
-    /// An error or an exit of the process can duplicate a message, even in a dry run, but cannot lose one. If the future is
-    /// dropped, the current dead letter is settled in the background. If a redrive ends early, the dead letters that it has
-    /// replaced end up behind those that it has not reached.
+    /// An error or an exit of the process can duplicate a message, even in a dry run, but cannot lose one. If the
+    /// future is dropped, the current dead letter is settled in the background. If a redrive ends early, the dead
+    /// letters that it has replaced end up behind those that it has not reached.
     ///
     /// AMQP does not show a queue's settings. If you limit the length of a work queue that you declare yourself, set
     /// `overflow: reject-publish`, or redriven messages push out the oldest ones.
@@ -306,8 +308,8 @@ impl RabbitMq {
         while let Some(delivery) = consumer.next().await {
             held.push(Held { due: now, delivery: convert(delivery?) });
         }
-        // Hand the held messages back as copies. Closing the channel would requeue them too, but their next consumer would
-        // count that redelivery as a crash.
+        // Hand the held messages back as copies. Closing the channel would requeue them too, but their next consumer
+        // would count that redelivery as a crash.
         let copies = held
             .iter()
             .map(|Held { due, delivery }| self.broker.postpone(delivery, due.duration_since(now), delivery.crashes));
@@ -355,13 +357,13 @@ impl Source for RabbitMq {
                 break;
             };
             let delivery = delivery?;
-            // A classic queue flags a redelivery but does not count it, so republish the message with its crash count in a
-            // header, where the count survives the next crash. Skip this if the source has only one connection. Publishing
-            // during a resource alarm would block that connection, and stall a consumer that was restarted to relieve the
-            // alarm.
+            // A classic queue flags a redelivery but does not count it, so republish the message with its crash count
+            // in a header, where the count survives the next crash. Skip this if the source has only one connection.
+            // Publishing during a resource alarm would block that connection, and stall a consumer that was restarted
+            // to relieve the alarm.
             let is_uncounted = self.broker.link.reconnects() && properties::is_uncounted(&delivery.receipt.inner);
-            // A message whose delivery count was inflated in a delay queue is republished too. The copy starts with a fresh
-            // delivery count, so that later crashes are counted exactly.
+            // A message whose delivery count was inflated in a delay queue is republished too. The copy starts with a
+            // fresh delivery count, so that later crashes are counted exactly.
             let needs_copy = is_uncounted || properties::is_inflated(&delivery.receipt.inner);
             if !needs_copy || self.broker.postpone(&delivery, Duration::ZERO, delivery.crashes).await.is_err() {
                 return Ok(vec![delivery]);
@@ -378,9 +380,9 @@ impl Source for RabbitMq {
     async fn retry(&self, delivery: &Delivery<Receipt>, delay: Duration) -> Result<(), QueueError> {
         self.broker.delay_queue(delay)?;
         let due = Instant::now() + delay;
-        // A crash would lose the history of a message that waits in this process. Hold the message here only if its history has
-        // no failures, crashes or pending dead letter, and only while half of the prefetch window stays free for other
-        // messages.
+        // A crash would lose the history of a message that waits in this process. Hold the message here only if its
+        // history has no failures, crashes or pending dead letter, and only while half of the prefetch window stays
+        // free for other messages.
         let Delivery { crashes, history, .. } = delivery;
         let has_counts = *crashes > 0 || history.crashes > 0 || history.failures > 0 || history.verdict.is_some();
         let has_room = self.held().len() < usize::from(self.prefetch / 2);

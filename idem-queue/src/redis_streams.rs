@@ -75,8 +75,8 @@ const FIRST_CURSOR: &str = "-";
 ///
 /// # Deleted groups
 ///
-/// Creating a deleted group again would repeat the stream's old entries. Its consumers therefore stop with an error, and
-/// refuse to start until you create the group with `XGROUP CREATE`. If those entries are gone too, a source from
+/// Creating a deleted group again would repeat the stream's old entries. Its consumers therefore stop with an error,
+/// and refuse to start until you create the group with `XGROUP CREATE`. If those entries are gone too, a source from
 /// [`connect`](Self::connect) creates the group again and continues.
 ///
 /// # Permissions
@@ -103,8 +103,8 @@ struct Polling {
     /// Claims alternate with reads, so that neither retries nor new entries starve.
     has_just_claimed: bool,
     interval: Duration,
-    /// The maximum number of entries per request. It drops to one after a failed request, in case the reply was too large to
-    /// arrive within the client's timeout, and grows by one with each full reply.
+    /// The maximum number of entries per request. It drops to one after a failed request, in case the reply was too
+    /// large to arrive within the client's timeout, and grows by one with each full reply.
     batch: usize,
     membership: Membership,
 }
@@ -136,7 +136,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
     /// # Errors
     ///
     /// Fails if Redis rejects the credentials, denies access, or has a key of another type under the stream's name, and
-    /// if the group [was deleted](Self#deleted-groups). If Redis is down, the consumer returns such an error once it has connected.
+    /// if the group [was deleted](Self#deleted-groups). If Redis is down, the consumer returns such an error once it
+    /// has connected.
     pub async fn connect<F, E>(
         connect: impl Fn() -> F + Send + Sync + 'static,
         stream: &str,
@@ -152,8 +153,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
     /// Like [`connect`](Self::connect), but chooses where the group starts if it does not exist yet.
     ///
     /// As in `XGROUP CREATE`, `start` is `0` for the beginning of the stream, `$` for its end, or the id of the last
-    /// entry to skip. Prefer an id, or a Unix time in milliseconds, in code that stays deployed: if Redis loses its data
-    /// while no consumer runs, `$` also skips the entries that were added since.
+    /// entry to skip. Prefer an id, or a Unix time in milliseconds, in code that stays deployed: if Redis loses its
+    /// data while no consumer runs, `$` also skips the entries that were added since.
     pub async fn connect_at<F, E>(
         connect: impl Fn() -> F + Send + Sync + 'static,
         stream: &str,
@@ -215,7 +216,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
         })
     }
 
-    /// Sets the entry field that holds the payload. The default is `payload`, and names that start with `idem-` are reserved.
+    /// Sets the entry field that holds the payload. The default is `payload`, and names that start with `idem-` are
+    /// reserved.
     #[must_use]
     pub fn payload_field(mut self, name: impl Into<String>) -> Self {
         self.payload_field = name.into();
@@ -225,8 +227,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
     /// Sets how long a crashed consumer's entries stay hidden from the rest of the group, from 100 ms to 24 hours.
     ///
     /// The default is 30 seconds. Use the same value throughout the group, and make it at least as long as the lease.
-    /// It does not limit how long a handler can run. After a restart or outage of Redis, consumers wait this long, but at
-    /// most 30 seconds, before they take over each other's entries.
+    /// It does not limit how long a handler can run. After a restart or outage of Redis, consumers wait this long, but
+    /// at most 30 seconds, before they take over each other's entries.
     #[must_use]
     pub fn visibility_timeout(mut self, timeout: Duration) -> Self {
         self.group.visibility = timeout;
@@ -323,8 +325,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
             fetched.as_ref().map_or(1, |entries| polling.batch.saturating_add((entries.len() == max).into()));
         let entries = fetched.or_else(Failure::tolerate)?;
         let is_joined = polling.membership.is_joined(&self.group);
-        // Skip the entries that this consumer is still handling. If it stalled for longer than the visibility timeout, it can
-        // claim its own entries again.
+        // Skip the entries that this consumer is still handling. If it stalled for longer than the visibility timeout,
+        // it can claim its own entries again.
         let is_new = |entry: &Entry| lock(&self.in_flight)[entry.lane as usize].insert(entry.id.clone());
         let deliveries = entries.into_iter().filter(is_new).map(|mut entry| {
             let message = entry.message(&self.payload_field);
@@ -340,8 +342,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
 
     async fn ack(&self, delivery: &Delivery<Receipt>) -> Result<(), QueueError> {
         let Receipt { entry, is_claimed, requested_at, .. } = &delivery.receipt;
-        // Batch the ack of an entry that was recently delivered for the first time. It has no stored history to delete, and its
-        // visibility timeout is far from expiring.
+        // Batch the ack of an entry that was recently delivered for the first time. It has no stored history to delete,
+        // and its visibility timeout is far from expiring.
         if !is_claimed && requested_at.elapsed() < self.group.visibility / 3 {
             self.group.ack_later(entry.id.clone());
             Ok(())

@@ -16,11 +16,12 @@ use crate::history::unix_millis;
 
 /// The reason of a dead letter that idem did not write, or that a later release wrote.
 const OTHER: &str = "other";
-/// The reasons that are redriven by default, because they don't imply that an earlier run has left an idempotency record.
+/// The reasons that are redriven by default, because they don't imply that an earlier run has left an idempotency
+/// record.
 const DEFAULT_REASONS: [&str; 5] =
     [Reason::UNPARSABLE, Reason::PERMANENT, Reason::MAX_FAILURES, Reason::CRASHED, ErrorKind::InvalidKey.as_str()];
-/// The default for `newer_than`. It is only half of the default retention, because an idempotency record can be older than the
-/// first failure of its message.
+/// The default for `newer_than`. It is only half of the default retention, because an idempotency record can be older
+/// than the first failure of its message.
 const DEFAULT_AGE: Duration = Duration::from_secs(12 * 3600);
 
 /// Selects the dead letters to move back to their queue. Pass it to an adapter's `redrive_with` method.
@@ -29,9 +30,9 @@ const DEFAULT_AGE: Duration = Duration::from_secs(12 * 3600);
 /// redrive therefore skips the messages that first failed more than 12 hours ago, and those whose reason shows that the
 /// key has a record, such as `mismatch` and `unknown_outcome`.
 ///
-/// Run one redrive at a time for each consumer group, since concurrent ones can move a message twice. Create the source with the
-/// same names as your consumer does. On RabbitMQ and Redis, use the `existing` constructor, because the others create the queue
-/// or group that a misspelled name refers to.
+/// Run one redrive at a time for each consumer group, since concurrent ones can move a message twice. Create the source
+/// with the same names as your consumer does. On RabbitMQ and Redis, use the `existing` constructor, because the others
+/// create the queue or group that a misspelled name refers to.
 ///
 /// The command `idem redrive` does all this without a program of your own.
 ///
@@ -84,8 +85,8 @@ impl Redrive {
 
     /// Selects the messages that first failed less than `age` ago. The default is 12 hours.
     ///
-    /// A message keeps that time when it is redriven and fails again. A dead letter from idem 0.1.4 or earlier counts from
-    /// when it was written.
+    /// A message keeps that time when it is redriven and fails again. A dead letter from idem 0.1.4 or earlier counts
+    /// from when it was written.
     ///
     /// Keep this well below the retention, unless you know that no step of the handler has run. `Duration::MAX` also
     /// selects dead letters of unknown age.
@@ -108,10 +109,11 @@ impl Redrive {
         self
     }
 
-    /// Calls `callback` with the counts so far, whenever the redrive has read a dead letter. The callback must not block.
+    /// Calls `callback` with the counts so far, whenever the redrive has read a dead letter. The callback must not
+    /// block.
     ///
-    /// If it returns `Break`, the redrive finishes moving what it has selected and returns its report. Unlike an exit of
-    /// the process, this cannot duplicate a message.
+    /// If it returns `Break`, the redrive finishes moving what it has selected and returns its report. Unlike an exit
+    /// of the process, this cannot duplicate a message.
     pub fn on_progress(mut self, callback: impl Fn(&RedriveReport) -> ControlFlow<()> + Send + Sync + 'static) -> Self {
         self.progress = Some(Progress(Arc::new(AssertUnwindSafe(Box::new(callback)))));
         self
@@ -197,8 +199,8 @@ impl Selection {
         Self { redrive, now: unix_millis(), is_stopped: false, report: RedriveReport::default() }
     }
 
-    /// Returns a new selection with the same criteria, to find out which dead letters a redrive would move. It reports no
-    /// progress. Its dry-run mode is off, because `take` selects nothing in that mode.
+    /// Returns a new selection with the same criteria, to find out which dead letters a redrive would move. It reports
+    /// no progress. Its dry-run mode is off, because `take` selects nothing in that mode.
     #[cfg(feature = "rdkafka")]
     pub(crate) fn rehearsal(&self) -> Self {
         Self { now: self.now, ..Self::unchecked(Redrive { progress: None, ..self.redrive.clone().dry_run(false) }) }

@@ -33,9 +33,9 @@ const DEFAULT_MIN_AGE: Duration = Duration::from_secs(15 * 60);
 /// | `ShutDown` | Leave the message queued, and stop | No |
 /// | `NoEngine` or `Config` | The same, and [`Consumer::run`](crate::Consumer::run) returns an error | No |
 ///
-/// By default, a message is dead-lettered once it has failed 10 times and has been retried for 15 minutes. The rules do not
-/// see how an annotated function classifies its errors. Every retry replays an error that `keep` stores, and runs the body again
-/// after one that `reject` selects, so select final errors such as a declined card with `permanent` too.
+/// By default, a message is dead-lettered once it has failed 10 times and has been retried for 15 minutes. The rules do
+/// not see how an annotated function classifies its errors. Every retry replays an error that `keep` stores, and runs
+/// the body again after one that `reject` selects, so select final errors such as a declined card with `permanent` too.
 ///
 /// # Examples
 ///
@@ -111,7 +111,8 @@ impl<E> Rules<E> {
 
     /// Dead-letters a message once it has failed this many times.
     ///
-    /// The default is 10 failures and a [`min_age`](Self::min_age) of 15 minutes. Calling this method removes that default age.
+    /// The default is 10 failures and a [`min_age`](Self::min_age) of 15 minutes. Calling this method removes that
+    /// default age.
     ///
     /// # Panics
     ///
@@ -124,8 +125,8 @@ impl<E> Rules<E> {
         self
     }
 
-    /// Keeps retrying a message beyond [`max_failures`](Self::max_failures) until it has been retried for this long, so that
-    /// it outlasts a short outage that no rule recognizes.
+    /// Keeps retrying a message beyond [`max_failures`](Self::max_failures) until it has been retried for this long, so
+    /// that it outlasts a short outage that no rule recognizes.
     #[must_use]
     pub fn min_age(mut self, age: Duration) -> Self {
         self.min_age = Some(age);

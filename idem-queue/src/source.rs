@@ -21,7 +21,8 @@ pub struct Delivery<R> {
     ///
     /// The consumer uses this to find a message that crashes the process.
     pub crashes: u32,
-    /// Whether this group has certainly never received the message before, not even before a redrive. The default is `false`.
+    /// Whether this group has certainly never received the message before, not even before a redrive. The default is
+    /// `false`.
     pub is_first: bool,
 }
 
@@ -112,8 +113,8 @@ pub trait Publisher: Send + Sync {
     }
 }
 
-/// Waits for an adapter to disconnect from its broker. The timeout is shorter than the consumer's, so that an unreachable broker
-/// causes a warning instead of failing the shutdown.
+/// Waits for an adapter to disconnect from its broker. The timeout is shorter than the consumer's, so that an
+/// unreachable broker causes a warning instead of failing the shutdown.
 #[cfg(any(feature = "lapin", feature = "rdkafka", feature = "redis-streams"))]
 pub(crate) async fn close_or_warn<E>(queue: &str, closing: impl Future<Output = Result<(), E>>) {
     if !matches!(tokio::time::timeout(Duration::from_secs(8), closing).await, Ok(Ok(()))) {

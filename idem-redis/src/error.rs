@@ -66,7 +66,8 @@ pub enum RedisCause {
     UndeclaredReply,
     /// No sentinel or cluster node named a usable primary.
     NoPrimary,
-    /// The deployment does not match the store's configuration, or a check could not reach it. The message names the problem.
+    /// The deployment does not match the store's configuration, or a check could not reach it. The message names the
+    /// problem.
     Setup(String),
     /// A listing could have missed records because of a restart, failover or slot migration. Start it again.
     TopologyChanged,
@@ -202,8 +203,8 @@ impl RequestError {
         matches!(self, Self::Word("ERR" | "NOPERM") | Self::Syntax)
     }
 
-    /// Whether a server rejected the credentials, their permissions or the setup. This is not an outage, so the call must fail
-    /// even under `OnOutage::RunUnprotected`.
+    /// Whether a server rejected the credentials, their permissions or the setup. This is not an outage, so the call
+    /// must fail even under `OnOutage::RunUnprotected`.
     pub(crate) fn denies_access(&self) -> bool {
         matches!(self, Self::Word("NOAUTH" | "WRONGPASS" | "NOPERM") | Self::Misconfigured(_))
     }
@@ -293,11 +294,12 @@ impl RequestError {
     pub(crate) fn spoils_connections_older_than(&self) -> Option<Duration> {
         match self {
             Self::Word("READONLY" | "LOADING" | "MASTERDOWN") => Some(Duration::from_millis(50)),
-            // The login may be outdated. With a pool, redis-rs stops re-authenticating a connection after one failed `AUTH`,
-            // but a new connection gets the current credentials.
+            // The login may be outdated. With a pool, redis-rs stops re-authenticating a connection after one failed
+            // `AUTH`, but a new connection gets the current credentials.
             _ if self.denies_access() => Some(Duration::from_secs(1)),
-            // `NOREPLICAS` may come from an isolated primary that does not know it has been replaced, in which case a new
-            // connection may reach its successor. Its replicas may also just be down, so reconnect at most once a second.
+            // `NOREPLICAS` may come from an isolated primary that does not know it has been replaced, in which case a
+            // new connection may reach its successor. Its replicas may also just be down, so reconnect at most once a
+            // second.
             Self::Word("NOREPLICAS" | "MOVED") => Some(Duration::from_secs(1)),
             Self::Word(_) | Self::Syntax | Self::Redirected(_) | Self::Misconfigured(_) => None,
             Self::Unconnected(_) | Self::Unanswered(_) => Some(Duration::ZERO),

@@ -1,4 +1,5 @@
-//! Handles the common cases with plain commands, which cost the server less than scripts. The scripts decide all other cases.
+//! Handles the common cases with plain commands, which cost the server less than scripts. The scripts decide all other
+//! cases.
 
 use bytes::Bytes;
 use idem_core::protocol::{self, Claim, ClaimReply, Complete, Stored};
@@ -32,8 +33,8 @@ pub(crate) async fn claim(
         }),
         Ok(_) => Err(RequestError::undeclared()),
         Err(RequestError::Word("WRONGTYPE")) => Ok(Fast::Decided(ClaimReply::Corrupt(Corrupt::ForeignType))),
-        // The server rejects writes for now, but a duplicate can be replayed without writing. Fall back to the script, which
-        // reads the record before it tries to write.
+        // The server rejects writes for now, but a duplicate can be replayed without writing. Fall back to the script,
+        // which reads the record before it tries to write.
         Err(error) if error.suspends_writes() => Ok(Fast::Undecided),
         Err(RequestError::Syntax) => {
             route.connection.remember_no_fast_claim();
@@ -55,8 +56,8 @@ pub(crate) enum Fast {
 /// Returns the reply to a claim that found `record` in flight, or `None` if `claim.lua` has to decide, as it does once
 /// the lease has expired.
 ///
-/// Another call may have taken over in the meantime, so this reads the TTL and then the record again. No two claims write the
-/// same bytes, so if the record is unchanged, the TTL belongs to it.
+/// Another call may have taken over in the meantime, so this reads the TTL and then the record again. No two claims
+/// write the same bytes, so if the record is unchanged, the TTL belongs to it.
 pub(crate) async fn conflict(
     route: &mut Route<'_>,
     key: &str,

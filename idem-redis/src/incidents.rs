@@ -1,7 +1,7 @@
 //! Counts the events in which a server may have lost records: restarts, failovers and evictions.
 //!
-//! A lost record causes no error, because the next duplicate simply runs. The loss has to be inferred instead, from the `INFO`
-//! replies and the changes of primary that the rest of the store reports to this module.
+//! A lost record causes no error, because the next duplicate simply runs. The loss has to be inferred instead, from the
+//! `INFO` replies and the changes of primary that the rest of the store reports to this module.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -69,8 +69,8 @@ impl History {
         let reason = if let Some(before) = self.last.get(&address) {
             now.reason_since(before)
         } else {
-            // This address is new. A redirect can lead to a promoted replica before the slot map shows the failover, so check
-            // whether this server has inherited the replication id of a known primary.
+            // This address is new. A redirect can lead to a promoted replica before the slot map shows the failover, so
+            // check whether this server has inherited the replication id of a known primary.
             let old = self.last.iter().find(|(_, other)| now.succeeds.as_ref() == Some(&other.replid));
             let change = old.and_then(|(old, _)| old.clone()).zip(address.as_ref());
             change.is_some_and(|(old, new)| self.replace(&old, new)).then_some("failover")
@@ -134,14 +134,14 @@ impl Look {
     /// Returns why records may have been lost since the observation `before`.
     fn reason_since(&self, before: &Self) -> Option<&'static str> {
         if self.run_id != before.run_id {
-            // A different process is replying. If it started after the last observation, the server has restarted. Otherwise,
-            // another server has taken over. Both change the replication id, so only the uptime distinguishes them. The extra
-            // second allows for its rounding.
+            // A different process is replying. If it started after the last observation, the server has restarted.
+            // Otherwise, another server has taken over. Both change the replication id, so only the uptime
+            // distinguishes them. The extra second allows for its rounding.
             let is_younger = self.uptime <= self.at.duration_since(before.at) + Duration::from_secs(1);
             return Some(if is_younger { "restart" } else { "failover" });
         }
-        // A primary also changes its replication id when it gets its first replica, and after an hour without any. In those cases
-        // it has no previous id, whereas after a failover it does.
+        // A primary also changes its replication id when it gets its first replica, and after an hour without any. In
+        // those cases it has no previous id, whereas after a failover it does.
         if self.replid != before.replid && self.succeeds.is_some() {
             return Some("failover");
         }

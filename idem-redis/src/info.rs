@@ -58,8 +58,9 @@ impl Info {
         matches!(self.field("role"), Some("slave" | "replica"))
     }
 
-    /// Whether the server's version supports `SET … IFEQ`. Simply trying the command would send the result twice whenever it is
-    /// unsupported. Worse, a Redis-compatible server that ignores unknown options would overwrite another attempt's record.
+    /// Whether the server's version supports `SET … IFEQ`. Simply trying the command would send the result twice
+    /// whenever it is unsupported. Worse, a Redis-compatible server that ignores unknown options would overwrite
+    /// another attempt's record.
     pub(crate) fn has_ifeq(&self) -> bool {
         let version = |name| {
             let mut numbers = self.field(name)?.split('.').map(|number| number.parse::<u32>().ok());
@@ -68,7 +69,8 @@ impl Info {
         version("valkey_version") >= Some((8, 1)) || version("redis_version") >= Some((8, 4))
     }
 
-    /// Whether `WAITAOF` is known to reply only after the fsync. Redis 7.4.0 to 7.4.6 and Valkey can answer early with `everysec`.
+    /// Whether `WAITAOF` is known to reply only after the fsync. Redis 7.4.0 to 7.4.6 and Valkey can answer early with
+    /// `everysec`.
     pub(crate) fn has_sound_waitaof(&self) -> bool {
         let is_fork = ["valkey_version", "server_name"].iter().any(|name| self.field(name).is_some());
         let version = self.field("redis_version").filter(|_| !is_fork).unwrap_or_default();

@@ -22,7 +22,8 @@ impl Default for Keyspace {
 impl Keyspace {
     /// Creates the keyspace under `prefix`.
     ///
-    /// The prefix must not contain a brace, which would start the cluster hash tag too early and put all keys in one slot.
+    /// The prefix must not contain a brace, which would start the cluster hash tag too early and put all keys in one
+    /// slot.
     pub(crate) fn new(prefix: impl Into<String>) -> Result<Self, BuildError> {
         let prefix = prefix.into();
         if prefix.is_empty() || prefix.contains(|c: char| "{}".contains(c) || c.is_whitespace() || c.is_control()) {

@@ -1,6 +1,7 @@
 //! The Redis store of idem. Applications use it through the `idem-rs` crate.
 //!
-//! Each identity has one string, at `<prefix>:{<identity>}`. The scripts in `lua/` follow the rules of [`idem_core::protocol`].
+//! Each identity has one string, at `<prefix>:{<identity>}`. The scripts in `lua/` follow the rules of
+//! [`idem_core::protocol`].
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod address;

@@ -1,7 +1,8 @@
 //! Lists records by scanning one primary after another.
 //!
-//! A listing either includes every record that exists throughout, or fails. A `SCAN` cursor is only valid in the process that
-//! issued it, which is checked on every page. Keys must not move between primaries, which is checked on the last page.
+//! A listing either includes every record that exists throughout, or fails. A `SCAN` cursor is only valid in the
+//! process that issued it, which is checked on every page. Keys must not move between primaries, which is checked on
+//! the last page.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;

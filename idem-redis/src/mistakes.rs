@@ -1,4 +1,5 @@
-//! Configuration mistakes that a server's reply reveals. They are not outages, so they never cause a call to run unprotected.
+//! Configuration mistakes that a server's reply reveals. They are not outages, so they never cause a call to run
+//! unprotected.
 
 pub(crate) const ONLY_DATABASE_0: &str = "this cluster only has database 0; remove the database number from the URL";
 pub(crate) const NO_SUCH_DATABASE: &str = "the database number in the URL is out of range";

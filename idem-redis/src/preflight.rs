@@ -42,8 +42,8 @@ async fn examine(
     let key = &scratch_key(topology, keyspace, node)?;
     let mut server = Server::read(node).await?;
     if server.may_be_creating_aof {
-        // Only the first AOF rewrite creates the file, and `INFO` does not distinguish it from later rewrites. `WAITAOF` times
-        // out during the first rewrite, so a trial write that is fsynced shows that the file exists.
+        // Only the first AOF rewrite creates the file, and `INFO` does not distinguish it from later rewrites.
+        // `WAITAOF` times out during the first rewrite, so a trial write that is fsynced shows that the file exists.
         let fsynced = Durability::Fsynced { timeout: Duration::from_secs(2) };
         server.may_be_creating_aof = trial(topology, key, fsynced).await? != Wait::Reached;
     }
@@ -77,7 +77,8 @@ async fn examine(
     Ok(Primary { address: node.address().filter(|_| topology.is_cluster()), server, replicas, online, trial })
 }
 
-/// Finds the hostname that a node announces in a reply to `CLUSTER NODES`. It may be needed to verify the node's certificate.
+/// Finds the hostname that a node announces in a reply to `CLUSTER NODES`. It may be needed to verify the node's
+/// certificate.
 fn hostname_in<'a>(nodes: &'a str, Address { host, port }: &Address) -> Option<&'a str> {
     let (_, rest) = nodes.split_once(&format!(" {host}:{port}@"))?;
     rest.split(' ').next()?.split(',').nth(1).filter(|name| !name.is_empty())

@@ -1,5 +1,5 @@
-//! Reads one record with plain commands. Ordinary calls use this module to look for a record under a `Fallback`, so it must not
-//! need any ACL permission that calls don't already need.
+//! Reads one record with plain commands. Ordinary calls use this module to look for a record under a `Fallback`, so it
+//! must not need any ACL permission that calls don't already need.
 
 use idem_core::protocol::{self, Claim, ClaimReply, Reading, Replay, Stored};
 use idem_core::record::{Corrupt, Record, State};
@@ -33,8 +33,9 @@ pub(crate) async fn status(route: &mut Route<'_>, key: &str) -> Result<Reading, 
             Value::Int(left) => u64::try_from(left).ok(),
             _ => return Err(RequestError::undeclared()),
         };
-        // The TTL decides whether a claim has crashed, but another call may have taken over between the `GET` and the `PTTL`.
-        // Read the record again: no two claims write the same bytes, so if it is unchanged, the TTL belongs to it.
+        // The TTL decides whether a claim has crashed, but another call may have taken over between the `GET` and the
+        // `PTTL`. Read the record again: no two claims write the same bytes, so if it is unchanged, the TTL belongs to
+        // it.
         if matches!(found.state, State::InFlight(_)) {
             current = record(route, key).await?;
             if !matches!(&current, Ok(Some(current)) if *current == found) {

@@ -14,8 +14,8 @@ const SCRIPT: &str = "return redis.call('GET', KEYS[1])";
 /// The TTL of the scratch key in milliseconds, in case the check ends before it deletes the key.
 pub(crate) const SCRATCH_TTL: &str = "10000";
 
-/// How many scratch keys to try in search of a key that hashes to a given primary. This is enough even if that primary owns a
-/// single slot.
+/// How many scratch keys to try in search of a key that hashes to a given primary. This is enough even if that primary
+/// owns a single slot.
 const CANDIDATES: u32 = 1 << 18;
 
 pub(crate) async fn check(topology: &Topology, keyspace: &Keyspace) -> Result<(), RequestError> {
@@ -55,8 +55,8 @@ async fn check_node(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Re
     for words in commands {
         match route.send(|| redis::cmd(words[0]).arg(&words[1..]).take()).await {
             Ok(_) | Err(RequestError::Word("NOSCRIPT")) => {}
-            // A server that rejects writes still replays results, so a service must be able to start. Redis checks permissions
-            // first, so this error also proves that the command is permitted.
+            // A server that rejects writes still replays results, so a service must be able to start. Redis checks
+            // permissions first, so this error also proves that the command is permitted.
             Err(error) if error.suspends_writes() => rejection = Some(RedisCause::from(error)),
             Err(error) => return Err(error.of_command(words[0])),
         }

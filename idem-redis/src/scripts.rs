@@ -45,8 +45,8 @@ impl Script {
         Self { digest: redis::Script::new(&text).get_hash().to_owned(), text }
     }
 
-    /// Calls the script by its digest, or by its text if the server doesn't know it. `SCRIPT LOAD` wouldn't help, because the
-    /// server may lose the script again. `room` is the approximate size of the arguments in bytes.
+    /// Calls the script by its digest, or by its text if the server doesn't know it. `SCRIPT LOAD` wouldn't help,
+    /// because the server may lose the script again. `room` is the approximate size of the arguments in bytes.
     async fn call(
         &self,
         route: &mut Route<'_>,
@@ -83,7 +83,8 @@ impl WordReply {
                 _ => Err(RequestError::undeclared()),
             },
             Ok(_) => Err(RequestError::undeclared()),
-            // If the key has another type, the script fails with the server's own error instead of returning a status word.
+            // If the key has another type, the script fails with the server's own error instead of returning a status
+            // word.
             Err(RequestError::Word("WRONGTYPE")) => {
                 Ok(Self { word: b"corrupt".to_vec(), value: Some(Value::BulkString(FOREIGN_TYPE.into())) })
             }

@@ -42,17 +42,18 @@ pub use builder::RedisStoreBuilder;
 ///
 /// # Checking the setup
 ///
-/// [`Engine::ready`](idem_core::Engine::ready) runs each command that calls need on every primary, and its error names the
-/// cause. It writes to the scratch key `<prefix>:{ready-<number>}`.
+/// [`Engine::ready`](idem_core::Engine::ready) runs each command that calls need on every primary, and its error names
+/// the cause. It writes to the scratch key `<prefix>:{ready-<number>}`.
 ///
-/// It only logs a warning if the server has an eviction policy, or if a cluster's user lacks `+asking`. It also only warns if the
-/// server rejects writes because it lacks memory, replicas or disk space. Such a server still replays results, so your service
-/// must be able to start. [`Engine::preflight`](idem_core::Engine::preflight) fails on such a server.
+/// It only logs a warning if the server has an eviction policy, or if a cluster's user lacks `+asking`. It also only
+/// warns if the server rejects writes because it lacks memory, replicas or disk space. Such a server still replays
+/// results, so your service must be able to start. [`Engine::preflight`](idem_core::Engine::preflight) fails on such a
+/// server.
 ///
 /// # Connections
 ///
-/// Concurrent calls share a connection, and their commands are pipelined automatically. Lease renewals have a separate one,
-/// so that a large result cannot delay them. Each tokio runtime has its own connections to each primary:
+/// Concurrent calls share a connection, and their commands are pipelined automatically. Lease renewals have a separate
+/// one, so that a large result cannot delay them. Each tokio runtime has its own connections to each primary:
 ///
 /// | Runtime | Connections | For each durability level in use |
 /// |---|---|---|
@@ -62,30 +63,31 @@ pub use builder::RedisStoreBuilder;
 ///
 /// A runtime also connects to each sentinel, and to the replicas or seeds from which it fetches the slot map.
 ///
-/// Every new connection verifies the server's role, and checks whether the server may have lost records in a restart or a
-/// failover. An eviction leaves connections open, so a connection that serves calls also sends `INFO` every 30 seconds while
-/// it is in use. [`STORE_INCIDENTS`](idem_core::metrics::STORE_INCIDENTS) counts what these checks find.
+/// Every new connection verifies the server's role, and checks whether the server may have lost records in a restart or
+/// a failover. An eviction leaves connections open, so a connection that serves calls also sends `INFO` every 30
+/// seconds while it is in use. [`STORE_INCIDENTS`](idem_core::metrics::STORE_INCIDENTS) counts what these checks find.
 ///
 /// # Timeouts
 ///
-/// A call waits for its connection for two fifths of the engine's [`store_timeout`](idem_core::EngineBuilder::store_timeout).
-/// Connecting takes several round trips, so raise that timeout, for example to 10 seconds, if a server is 100 ms away or
-/// more. After a call has given up, connecting continues in the background for up to 5 seconds. A pool's own connection
-/// timeout, which is 1 second by default, can end it sooner.
+/// A call waits for its connection for two fifths of the engine's
+/// [`store_timeout`](idem_core::EngineBuilder::store_timeout). Connecting takes several round trips, so raise that
+/// timeout, for example to 10 seconds, if a server is 100 ms away or more. After a call has given up, connecting
+/// continues in the background for up to 5 seconds. A pool's own connection timeout, which is 1 second by default, can
+/// end it sooner.
 ///
-/// The store paces large writes, but it cannot pace replies. `store_timeout` must therefore also cover the transfer of all
-/// the results that are replayed at the same time.
+/// The store paces large writes, but it cannot pace replies. `store_timeout` must therefore also cover the transfer of
+/// all the results that are replayed at the same time.
 ///
 /// # Denied requests
 ///
-/// If the server rejects the credentials or their permissions, a call fails with a retryable `Store` error. That is not an
-/// outage, so the body does not run under [`OnOutage::RunUnprotected`](idem_core::OnOutage::RunUnprotected). The same holds
-/// for a wrong database number, primary name or kind of server, and for a pool hook that the server rejects.
+/// If the server rejects the credentials or their permissions, a call fails with a retryable `Store` error. That is not
+/// an outage, so the body does not run under [`OnOutage::RunUnprotected`](idem_core::OnOutage::RunUnprotected). The
+/// same holds for a wrong database number, primary name or kind of server, and for a pool hook that the server rejects.
 ///
-/// The connection's login may be outdated, so the store replaces a connection on which a request was denied. This applies to
-/// calls, durability waits, listings and topology discovery. A connection that is less than a second old is kept, so a
-/// permanent denial costs at most one reconnect per second for each connection. If the login itself is rejected, the store
-/// retries it with a backoff of 25 to 500 ms.
+/// The connection's login may be outdated, so the store replaces a connection on which a request was denied. This
+/// applies to calls, durability waits, listings and topology discovery. A connection that is less than a second old is
+/// kept, so a permanent denial costs at most one reconnect per second for each connection. If the login itself is
+/// rejected, the store retries it with a backoff of 25 to 500 ms.
 ///
 /// The store can work without `INFO`, `CONFIG GET`, `CLUSTER NODES` and `ASKING`. A missing permission for one of them
 /// therefore causes no reconnect, unless `Durability::Fsynced` depends on it.
@@ -98,9 +100,9 @@ pub struct RedisStore {
 impl RedisStore {
     /// Creates a store on the standalone server of `pool`, with the key prefix `idem`.
     ///
-    /// The store uses the pool's address, credentials and TLS settings, but opens its own connections. Configure TLS and TCP
-    /// on the pool. In particular, enable `TCP_NODELAY` with redis-rs's `TcpSettings::set_nodelay`, or concurrent requests
-    /// will delay each other.
+    /// The store uses the pool's address, credentials and TLS settings, but opens its own connections. Configure TLS
+    /// and TCP on the pool. In particular, enable `TCP_NODELAY` with redis-rs's `TcpSettings::set_nodelay`, or
+    /// concurrent requests will delay each other.
     ///
     /// The store does not run the pool's `post_create` hooks, so its records go to the database in the pool's URL.
     /// **Pools that differ only in a `SELECT` hook therefore replay each other's results.** `Engine::ready` and
@@ -120,15 +122,17 @@ impl RedisStore {
     ///
     /// # Errors
     ///
-    /// Returns [`BuildError::Url`] if `url` is invalid, and [`BuildError::Tls`] if it requires TLS and no TLS feature is enabled.
+    /// Returns [`BuildError::Url`] if `url` is invalid, and [`BuildError::Tls`] if it requires TLS and no TLS feature
+    /// is enabled.
     pub fn from_url(url: &str) -> Result<Self, BuildError> {
         RedisStoreBuilder::from_url(url)?.build()
     }
 
     /// Creates a store on the primary that Redis Sentinel reports, as agreed by a majority of `sentinels`.
     ///
-    /// The host of `url` is the name under which the sentinels monitor the primary. Its scheme and credentials apply to the
-    /// data nodes, and each sentinel's URL has its own. List all sentinels, because the store does not discover others.
+    /// The host of `url` is the name under which the sentinels monitor the primary. Its scheme and credentials apply to
+    /// the data nodes, and each sentinel's URL has its own. List all sentinels, because the store does not discover
+    /// others.
     ///
     /// ```no_run
     /// let sentinels = ["redis://sentinel-1:26379", "redis://sentinel-2:26379", "redis://sentinel-3:26379"];
@@ -205,8 +209,8 @@ impl Store for RedisStore {
     async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
-        // A retried write goes straight to the script. If the earlier try succeeded, `IFEQ` would fail without saying why, and
-        // the result would have to be sent a second time with the script.
+        // A retried write goes straight to the script. If the earlier try succeeded, `IFEQ` would fail without saying
+        // why, and the result would have to be sent a second time with the script.
         if !self.scripts_only
             && !request.is_retry
             && route.connection.has_ifeq()

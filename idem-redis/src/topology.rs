@@ -1,4 +1,5 @@
-//! Finds the server that owns a key: a standalone server, a cluster's primary, or the primary that Redis Sentinel reports.
+//! Finds the server that owns a key: a standalone server, a cluster's primary, or the primary that Redis Sentinel
+//! reports.
 
 mod cluster;
 mod layout;

@@ -101,8 +101,8 @@ impl<S> Simulation<'_, S> {
             let (run, mut trace, _) = self.first_call(call, plan)?;
             let mut finished = finish(run);
             if finished.as_ref().is_err_and(Failure::is_poisoned_lock) {
-                // Simulating the crash by unwinding may have poisoned a lock, which a real crash would not do. Repeat the run
-                // without unwinding, and report only a failure of that run.
+                // Simulating the crash by unwinding may have poisoned a lock, which a real crash would not do. Repeat
+                // the run without unwinding, and report only a failure of that run.
                 let (run, without_unwinding, _) = self.call_as_planned(call, plan)?;
                 finished = finish(run);
                 trace = without_unwinding;
@@ -116,8 +116,8 @@ impl<S> Simulation<'_, S> {
         }
     }
 
-    /// Makes each error point in `rehearsal`, the trace of a call without a crash or error, fail in turn. Passes each run and
-    /// its result to `finish`, and returns the number of runs.
+    /// Makes each error point in `rehearsal`, the trace of a call without a crash or error, fail in turn. Passes each
+    /// run and its result to `finish`, and returns the number of runs.
     pub(crate) fn each_error<T>(
         &self,
         call: &impl AsyncFn(&S) -> T,

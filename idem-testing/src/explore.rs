@@ -52,8 +52,9 @@ impl<S> Simulation<'_, S> {
     ///
     /// # Errors
     ///
-    /// Returns a [`Failure`] that names the point if `call` or `check` panics or exceeds a time limit, or if ten retries
-    /// return `Err`. Also fails if the call has more than 2,000 points, or reaches no crash point and waits for no I/O.
+    /// Returns a [`Failure`] that names the point if `call` or `check` panics or exceeds a time limit, or if ten
+    /// retries return `Err`. Also fails if the call has more than 2,000 points, or reaches no crash point and waits for
+    /// no I/O.
     #[allow(clippy::needless_pass_by_value, reason = "the lint exempts `Fn` arguments, but not `AsyncFn`")]
     pub fn explore<T, E: fmt::Debug>(
         &self,
@@ -80,8 +81,9 @@ impl<S> Simulation<'_, S> {
 
         let (run, rehearsal, result) = self.first_call(&call, Plan::default())?;
         finish(run, result).map_err(|failure| failure.context(&rehearsal))?;
-        // If the call has no crash points, report that only after all other checks have passed. A handler that spawns its side
-        // effect and never awaits it has no points either, and a failure caused by that bug is the more useful report.
+        // If the call has no crash points, report that only after all other checks have passed. A handler that spawns
+        // its side effect and never awaits it has no points either, and a failure caused by that bug is the more useful
+        // report.
         let has_points = require_points(&rehearsal, self.clock);
         // Every branch order runs without a fault first, so that a race is not blamed on a crash.
         let mut runs = 1;

@@ -34,11 +34,11 @@ const MAX_RETRIES: u32 = 60;
 ///
 /// The body of a picked request is buffered first. If it exceeds 2 MiB, the request is only sent once.
 ///
-/// [`counts`](Self::counts) reports the duplicates whose status differs from the original's. An equal status does not prove
-/// that the side effect happened once, so check your data too.
+/// [`counts`](Self::counts) reports the duplicates whose status differs from the original's. An equal status does not
+/// prove that the side effect happened once, so check your data too.
 ///
-/// An unprotected route really repeats its side effect, so never use the layer in production. The `testing` feature also
-/// enables tokio's `test-util`, so put it behind a feature of your own that only staging builds enable.
+/// An unprotected route really repeats its side effect, so never use the layer in production. The `testing` feature
+/// also enables tokio's `test-util`, so put it behind a feature of your own that only staging builds enable.
 ///
 /// ```
 /// use axum::{Router, routing::get};

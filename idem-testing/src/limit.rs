@@ -15,8 +15,8 @@ use tokio::runtime::Runtime;
 use crate::failure::Failure;
 
 const TICK: Duration = Duration::from_millis(100);
-/// How many times an overdue step is woken before its thread counts as blocked. Unlike a deadline, this count does not advance
-/// while a debugger has paused the process.
+/// How many times an overdue step is woken before its thread counts as blocked. Unlike a deadline, this count does not
+/// advance while a debugger has paused the process.
 const GRACE_TICKS: u32 = 100;
 /// The exit code of a failed Rust test.
 const FAILED: i32 = 101;
@@ -85,8 +85,8 @@ impl Watchdog {
         Watching(self)
     }
 
-    /// Drops the async tasks of `runtime`, and then waits for its blocking tasks. `Runtime::shutdown_timeout` does this in the
-    /// opposite order, so it would time out if a blocking task is waiting for an async task to end.
+    /// Drops the async tasks of `runtime`, and then waits for its blocking tasks. `Runtime::shutdown_timeout` does this
+    /// in the opposite order, so it would time out if a blocking task is waiting for an async task to end.
     pub(crate) fn shut_down(&self, runtime: Runtime) -> Result<(), Failure> {
         let (done, wait) = mpsc::channel::<()>();
         spawn(move || drop((runtime, done)))?;

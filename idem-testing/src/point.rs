@@ -13,7 +13,8 @@ use crate::clock::Clock;
 use crate::limit;
 use crate::trace::{Interruption, Point, Position, Trace, Visit};
 
-/// The most points that a call may have. The call is run again for each point, so the total time is quadratic in their number.
+/// The most points that a call may have. The call is run again for each point, so the total time is quadratic in their
+/// number.
 pub(crate) const MAX_POINTS: usize = 2000;
 
 thread_local! {
@@ -79,9 +80,9 @@ pub(crate) struct Plan {
     pub(crate) error: Option<usize>,
     /// The process crashes at the first point beyond this position, or else when the call returns.
     pub(crate) crash_after: Option<Position>,
-    /// Whether the crash unwinds the stack, instead of leaving the call pending forever. Only unwinding stops `join!` from
-    /// polling its next branch. However, it poisons locks and can be caught, so it is used only after a run without it has
-    /// shown that code keeps running after the crash.
+    /// Whether the crash unwinds the stack, instead of leaving the call pending forever. Only unwinding stops `join!`
+    /// from polling its next branch. However, it poisons locks and can be caught, so it is used only after a run
+    /// without it has shown that code keeps running after the crash.
     pub(crate) unwinds: bool,
 }
 
@@ -99,13 +100,14 @@ impl Point {
         with_tracker(|tracker| tracker.record(self));
     }
 
-    /// Records a point in synchronous code, which cannot suspend the call. Every run reaches such a point, so it counts toward
-    /// `Position::marks`.
+    /// Records a point in synchronous code, which cannot suspend the call. Every run reaches such a point, so it counts
+    /// toward `Position::marks`.
     pub(crate) fn mark(self) {
         let unwinds = with_tracker(|tracker| {
             tracker.visit(self);
-            // A crash normally takes effect when the call next suspends. I/O that is ready does not suspend, so the call could
-            // still commit its transaction. Set `ran_after_crash`, so that the run is repeated with unwinding.
+            // A crash normally takes effect when the call next suspends. I/O that is ready does not suspend, so the
+            // call could still commit its transaction. Set `ran_after_crash`, so that the run is repeated with
+            // unwinding.
             tracker.trace.ran_after_crash |= tracker.trace.crashed();
             tracker.trace.crashed() && tracker.plan.unwinds
         });
@@ -116,8 +118,8 @@ impl Point {
 
     /// Applies the plan, and returns whether the point fails.
     async fn visit(self) -> bool {
-        // Suspend once the time limit has passed, so that the watchdog can fail the step. The in-memory store never suspends,
-        // so a loop that polls it would never return to the runtime by itself.
+        // Suspend once the time limit has passed, so that the watchdog can fail the step. The in-memory store never
+        // suspends, so a loop that polls it would never return to the runtime by itself.
         if limit::has_expired() {
             pending::<()>().await;
         }

@@ -22,26 +22,27 @@ type Restart<'a, S> = dyn Fn(&mut World, S, Retry) -> Result<S, Failure> + 'a;
 /// The state stands for everything that outlives your process, such as a database or a payment provider. Whatever a
 /// crash would erase belongs in [`app`](Self::app). Start with [`explore`](Self::explore), which has an example.
 ///
-/// A simulation creates its own runtimes, so use it in a plain `#[test]`. Its engine has the default policy, so pass your
-/// production policy to [`engine`](Self::engine). To race two events, such as two webhooks for one order, `join!` them in the
-/// call that you explore, and return `Err` if either fails.
+/// A simulation creates its own runtimes, so use it in a plain `#[test]`. Its engine has the default policy, so pass
+/// your production policy to [`engine`](Self::engine). To race two events, such as two webhooks for one order, `join!`
+/// them in the call that you explore, and return `Err` if either fails.
 ///
 /// # Differences from a real crash
 ///
 /// - Destructors run, static variables survive, and `spawn_blocking` tasks finish.
-/// - If a crash has to stop the other branches of a `join!`, or follows the body of a `tx` call, it unwinds like a panic.
-/// - Unless you use [`with_io`](Self::with_io), a crash also ends the tasks that the setup spawned. Keep a fake's data in
-///   the state rather than in a task.
+/// - If a crash has to stop the other branches of a `join!`, or follows the body of a `tx` call, it unwinds like a
+///   panic.
+/// - Unless you use [`with_io`](Self::with_io), a crash also ends the tasks that the setup spawned. Keep a fake's data
+///   in the state rather than in a task.
 ///
 /// # What a simulation cannot find
 ///
 /// - Each run has at most one crash or error, and retries have none. A bug that needs two faults goes unnoticed.
-/// - Only tokio's clock skips ahead. A downstream key that is made from `SystemTime` in seconds will usually be the same in
-///   the retry, although it would differ in production.
+/// - Only tokio's clock skips ahead. A downstream key that is made from `SystemTime` in seconds will usually be the
+///   same in the retry, although it would differ in production.
 /// - A panic in a spawned task does not fail the simulation, so put assertions in the check.
 ///
-/// A step that never ends fails at the [`time_limit`](Self::time_limit). The usual causes are an endless `spawn_blocking`
-/// task and a retry loop that never sleeps.
+/// A step that never ends fails at the [`time_limit`](Self::time_limit). The usual causes are an endless
+/// `spawn_blocking` task and a retry loop that never sleeps.
 #[must_use = "a simulation does nothing until it is run"]
 pub struct Simulation<'a, S> {
     setup: Box<Setup<'a, S>>,
@@ -71,12 +72,12 @@ impl<'a, S> Simulation<'a, S> {
     /// The clock is real, except that it skips ahead to expire a lease. Background tasks get 20 ms before the state is
     /// checked, so a check that depends on one must wait for it. The engine's store stays in memory.
     ///
-    /// The end of every `tx` body is a crash point. So are waits for I/O, but their number varies between runs. To be certain
-    /// of a crash between two side effects, await a [`crash_point`](crate::crash_point) there. Errors and delays are only
-    /// injected at such named points.
+    /// The end of every `tx` body is a crash point. So are waits for I/O, but their number varies between runs. To be
+    /// certain of a crash between two side effects, await a [`crash_point`](crate::crash_point) there. Errors and
+    /// delays are only injected at such named points.
     ///
-    /// A retry that polls or uses `OnConflict::Wait` waits for the crashed call's lease in real time, so set a lease of about
-    /// a second with [`engine`](Self::engine).
+    /// A retry that polls or uses `OnConflict::Wait` waits for the crashed call's lease in real time, so set a lease of
+    /// about a second with [`engine`](Self::engine).
     ///
     /// ```no_run
     /// use idem::testing::Simulation;

@@ -16,14 +16,14 @@ use idem_core::{Durability, Identity, Store};
 use crate::faults::{Faults, StoreFault, StoreRequest};
 use crate::trace::Point;
 
-/// Separates a real identity from the random suffix of its *alias*, the identity that a record uses after a simulated loss.
-/// Identities are escaped, so a real one never contains this sequence.
+/// Separates a real identity from the random suffix of its *alias*, the identity that a record uses after a simulated
+/// loss. Identities are escaped, so a real one never contains this sequence.
 const ALIAS_MARK: &str = "%!";
 
 /// Wraps a [`Store`] so that it fails, delays requests, or loses replies or records on demand.
 ///
-/// Get a handle with [`faults`](Self::faults) before passing the store to an engine. The engine retries most requests, so a
-/// call may not notice a single fault. Use [`Faults::injected`] to confirm that it happened.
+/// Get a handle with [`faults`](Self::faults) before passing the store to an engine. The engine retries most requests,
+/// so a call may not notice a single fault. Use [`Faults::injected`] to confirm that it happened.
 ///
 /// Losing a record deletes nothing. The wrapper uses a different key for that record from then on, so other clients of
 /// the same server still see the old one.
@@ -68,7 +68,8 @@ impl<S: Store> FaultyStore<S> {
         identity: Option<&Identity>,
         send: impl Future<Output = Result<R, E>>,
     ) -> Result<R, E> {
-        // A renewal is not a crash point, because it happens in the background and says nothing about the handler's progress.
+        // A renewal is not a crash point, because it happens in the background and says nothing about the handler's
+        // progress.
         let is_crash_point = kind != StoreRequest::Renew;
         if is_crash_point {
             Point::Request(kind).pass().await;

@@ -113,8 +113,8 @@ impl Process {
             Clock::Simulated => builder.enable_time().start_paused(true),
             Clock::Real => builder.enable_all(),
         };
-        // `event_interval(1)` makes the runtime return to the main future after each task that it polls. The main future then
-        // notices a simulated crash before any other task can run.
+        // `event_interval(1)` makes the runtime return to the main future after each task that it polls. The main
+        // future then notices a simulated crash before any other task can run.
         Self::new(builder.event_interval(1).on_thread_park(|| Point::Idle.reach()), engine, watchdog)
     }
 
@@ -169,7 +169,8 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // If the runtime is still here, the run has failed. Don't wait for its blocking tasks, because one may never end.
+        // If the runtime is still here, the run has failed. Don't wait for its blocking tasks, because one may never
+        // end.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }

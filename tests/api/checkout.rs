@@ -1,5 +1,5 @@
-//! Takes the manual's payments through every sequence of a provider's failures. No order is charged twice, and each is paid in
-//! the end.
+//! Takes the manual's payments through every sequence of a provider's failures. No order is charged twice, and each is
+//! paid in the end.
 #![cfg(all(feature = "axum", feature = "macros", feature = "redis-streams"))]
 
 mod customer;
@@ -34,8 +34,8 @@ const MANUAL: [(Form, Protection); 8] = [
 
 /// Plays every sequence of up to `length` steps, and returns how many there were, or the first violation.
 ///
-/// An event has no effect if its request never reaches the provider, so one sequence stands for all that differ only in it.
-/// A 503 returns the same error as a timeout before the charge, so the same goes for what follows those two.
+/// An event has no effect if its request never reaches the provider, so one sequence stands for all that differ only in
+/// it. A 503 returns the same error as a timeout before the charge, so the same goes for what follows those two.
 async fn explore((form, protection): (Form, Protection), length: usize) -> Result<usize, (Violation, Vec<Step>)> {
     let mut prefixes = vec![Vec::new()];
     let mut played = 0;

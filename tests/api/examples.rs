@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 
 use test_support::RedisServer;
 
-/// The examples take the defaults, as a service would, and so an answer of the store that takes a second is an error to them:
-/// one plays at a time.
+/// The examples take the defaults, as a service would, and so an answer of the store that takes a second is an error to
+/// them: one plays at a time.
 static STAGE: Mutex<()> = Mutex::new(());
 
 /// What the example as built beside this test prints: `cargo test` builds all, `cargo test --test examples` does not.

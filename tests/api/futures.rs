@@ -1,4 +1,5 @@
-//! What an annotated function's future weighs: it is held for as long as the call runs, and moved with every future around.
+//! What an annotated function's future weighs: it is held for as long as the call runs, and moved with every future
+//! around.
 #![cfg(feature = "macros")]
 
 use idem::{Error, idempotent};

@@ -1,4 +1,5 @@
-//! Compares the tutorial's manifests with its programs. Doctests compile those programs, but with the workspace's dependencies.
+//! Compares the tutorial's manifests with its programs. Doctests compile those programs, but with the workspace's
+//! dependencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
 //! Every store in lockstep with `protocol/`: after every step of a random sequence, reply and stored record agree.
 //!
 //! Before each step the record and the rest of its life are read from the server and given to the pure function; so the
-//! two start from the same state, whatever the server's clock did. Leases end, records are lost, come back from an earlier
-//! time or are damaged, by commands of the test.
+//! two start from the same state, whatever the server's clock did. Leases end, records are lost, come back from an
+//! earlier time or are damaged, by commands of the test.
 
 mod action;
 mod place;
@@ -86,8 +86,8 @@ const REPLIES: [(&str, &str); 7] = [
     ("inspect", "InFlight Crashed Released Unknown Completed Failed Absent Corrupt"),
 ];
 
-/// Runs `cases` sequences, and as many again until every reply was met. `place_of` gives the place where the store keeps the record
-/// of an identity.
+/// Runs `cases` sequences, and as many again until every reply was met. `place_of` gives the place where the store
+/// keeps the record of an identity.
 fn in_lockstep<P: Place>(cases: u32, runtime: &Runtime, store: &impl Store, place_of: impl Fn(&str) -> P) {
     let case = Cell::new(0);
     let met = RefCell::new(BTreeSet::new());

@@ -18,8 +18,9 @@ pub(crate) async fn cancel_after<F: Future>(mut points: u32, future: F) -> Optio
     .await
 }
 
-/// Defines a test. `$connect(url)` returns a client whose method `$begin` opens a transaction. `$book(tx, order, fails)`
-/// is an idempotent function that inserts a payment, and then returns an error if `fails` is set.
+/// Defines a test. `$connect(url)` returns a client whose method `$begin` opens a transaction.
+/// `$book(tx, order, fails)` is an idempotent function that inserts a payment, and then returns an error if `fails` is
+/// set.
 macro_rules! atomicity_test {
     ($name:ident, $connect:path, $begin:ident, $book:path) => {
         #[tokio::test]
@@ -71,8 +72,8 @@ macro_rules! atomicity_test {
     };
 }
 
-/// Defines a test of `OnConflict::Wait`. `$connect` and `$begin` are as in `atomicity_test`, and `$lend` turns `$tx` into the
-/// argument of `run_in`.
+/// Defines a test of `OnConflict::Wait`. `$connect` and `$begin` are as in `atomicity_test`, and `$lend` turns `$tx`
+/// into the argument of `run_in`.
 macro_rules! waiting_test {
     ($name:ident, $connect:path, $begin:ident, |$tx:ident| $lend:expr) => {
         #[tokio::test]

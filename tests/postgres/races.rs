@@ -26,7 +26,8 @@ async fn each_order_is_paid_once_at_every_isolation_level() {
     for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
         db.run("TRUNCATE payments, idem_records").await;
         let begin = format!("BEGIN ISOLATION LEVEL {level}");
-        // Nobody tries an order twice in a row. If all calls for it were refused, every caller goes through the orders again.
+        // Nobody tries an order twice in a row. If all calls for it were refused, every caller goes through the orders
+        // again.
         while db.count("DISTINCT order_id").await < ORDERS {
             join_all((0..32).map(|_| async {
                 let mut connection = db.pool.acquire().await.expect("a connection");

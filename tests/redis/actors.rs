@@ -1,5 +1,5 @@
-//! Who acts in the stories about leases: an owner whose way to the server can be troubled, one who follows it, and looks at
-//! the lease between them.
+//! Who acts in the stories about leases: an owner whose way to the server can be troubled, one who follows it, and
+//! looks at the lease between them.
 
 use std::time::Duration;
 

@@ -125,8 +125,8 @@ async fn no_conflict_tells_to_wait_longer_than_a_lease_of_the_callers_own() {
     assert_eq!(owner.await.unwrap(), 1);
 }
 
-/// The claim looks at a crashed attempt's record. Before it can ask what is left of that lease, another call takes over and
-/// completes: the result is there, and nothing is in flight.
+/// The claim looks at a crashed attempt's record. Before it can ask what is left of that lease, another call takes over
+/// and completes: the result is there, and nothing is in flight.
 #[tokio::test]
 async fn a_record_that_changed_between_two_looks_is_no_conflict() {
     let server = server();

@@ -1,5 +1,5 @@
-//! Processes that end: shut down in order, or with runtimes that die under running calls. Each variant is a process of its
-//! own, which must end well, say nothing of a panic, and leave its key free after one lease.
+//! Processes that end: shut down in order, or with runtimes that die under running calls. Each variant is a process of
+//! its own, which must end well, say nothing of a panic, and leave its key free after one lease.
 
 use std::future::Future;
 use std::pin::Pin;

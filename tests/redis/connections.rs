@@ -236,7 +236,8 @@ async fn a_frozen_server_is_given_up_in_time_and_used_again_once_it_thaws() {
     assert_eq!(runs.count(), 4);
 }
 
-/// A freeze that one try outlasts, and one that takes several: what was sent meanwhile is all carried out after the thaw.
+/// A freeze that one try outlasts, and one that takes several: what was sent meanwhile is all carried out after the
+/// thaw.
 #[tokio::test]
 async fn a_completion_during_a_freeze_is_recorded_once() {
     for bound in [AMPLE, BOUND] {

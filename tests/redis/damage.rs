@@ -27,8 +27,8 @@ fn overwrite(server: &RedisServer, key: &str, at: &str, letter: &str) {
     assert!(length.is_some_and(|length| length >= 40), "no record of {key}");
 }
 
-/// A call finds the record of `key` unusable for the reason `why`, with the fast claim and with the script, whatever its
-/// arguments, and leaves it as it is.
+/// A call finds the record of `key` unusable for the reason `why`, with the fast claim and with the script, whatever
+/// its arguments, and leaves it as it is.
 async fn is_corrupt(server: &RedisServer, key: &str, why: &str) {
     let before = (dump(server, key), pttl(server, &record_of(key)) < 0);
     let runs = Runs::default();

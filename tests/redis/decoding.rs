@@ -252,7 +252,8 @@ async fn damaged_records_are_told_and_left_alone() {
     }
 }
 
-/// Such a record comes from a newer release, or from a build with more features. The fingerprint is compared all the same.
+/// Such a record comes from a newer release, or from a build with more features. The fingerprint is compared all the
+/// same.
 #[tokio::test]
 async fn a_codec_that_is_not_built_in_is_corrupt() {
     let server = server();

@@ -28,8 +28,8 @@ async fn dropped_after<F: Future>(polls: u32, future: F) -> Option<F::Output> {
     .await
 }
 
-/// The gauge of running bodies and the sum of all outcomes, read again and again: a snapshot takes what changed since the
-/// last one.
+/// The gauge of running bodies and the sum of all outcomes, read again and again: a snapshot takes what changed since
+/// the last one.
 struct InFlight {
     snapshots: Snapshotter,
     now: f64,

@@ -228,7 +228,8 @@ async fn a_body_that_runs_on_is_told_of_its_loss_and_its_write_is_refused() {
         usurp(&server, &b, 2).await;
         let sent = renewals(&monitor);
         assert_eq!(attempt.lost().await, Loss::Lost);
-        // The next renewal finds the loss. It can be sent again after a timeout, and each time again to load the script.
+        // The next renewal finds the loss. It can be sent again after a timeout, and each time again to load the
+        // script.
         assert!(renewals(&monitor) <= sent + 4);
         assert_eq!((attempt.loss(), attempt.remaining()), (Some(Loss::Lost), Duration::ZERO));
         tokio::time::sleep(LONG).await;

@@ -13,7 +13,8 @@ use crate::trouble::{
     fails_after, lease_is_over, record_of, result_of, set_full, trouble, until_it_runs,
 };
 
-/// What needs no write is answered while the server `cannot_write`; what does is refused with `word`, until it can again.
+/// What needs no write is answered while the server `cannot_write`; what does is refused with `word`, until it can
+/// again.
 async fn answers_what_it_can(server: &RedisServer, word: &str, cannot_write: impl AsyncFn(bool)) {
     let engine = engine_at(&server.url(), LONG_LEASE);
     let runs = Runs::default();

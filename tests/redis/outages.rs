@@ -163,8 +163,8 @@ async fn a_black_hole_met_while_connecting_is_unavailable() {
     works_again(&engine, "after", &Runs::default()).await;
 }
 
-/// A recorder that panics where a connection is counted, as rustls does where a connection is made and the program has no
-/// crypto provider.
+/// A recorder that panics where a connection is counted, as rustls does where a connection is made and the program has
+/// no crypto provider.
 pub(crate) struct Panics(pub(crate) &'static str);
 
 impl Recorder for Panics {

@@ -42,8 +42,8 @@ async fn ten_thousand_leases_are_renewed_by_one_renewer_and_none_is_lost() {
     drop(counts.take());
     let tasks = Handle::current().metrics().num_alive_tasks();
 
-    // All are held at once. Few begin or end at once: one task that is woken by thousands of futures polls them all, again
-    // and again, for the few that its budget lets go on.
+    // All are held at once. Few begin or end at once: one task that is woken by thousands of futures polls them all,
+    // again and again, for the few that its budget lets go on.
     let begin = Semaphore::new(FEW);
     let end = Semaphore::new(0);
     let leased = async |number: u32| {
@@ -127,8 +127,8 @@ fn one_engine_serves_runtimes_at_once_and_one_after_another() {
     let last = runtime(0);
     last.block_on(async {
         two_leases(&engine, "last").await;
-        // The others took their connections along. What is left: this one's and the renewer thread's, three each at most,
-        // and the look itself.
+        // The others took their connections along. What is left: this one's and the renewer thread's, three each at
+        // most, and the look itself.
         let connected = || {
             let clients = server.info("clients");
             let count =

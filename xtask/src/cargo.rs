@@ -10,7 +10,8 @@ use crate::error::Error;
 /// The environment for builds that only check Rust code. Optimizing librdkafka would take minutes.
 pub(crate) const UNOPTIMIZED_C: [(&str, &str); 2] = [("CFLAGS", "-O0 -g0"), ("CXXFLAGS", "-O0 -g0")];
 
-/// The root of the workspace. Cargo says where this package is when it runs it; the place it was built at is for a run without cargo.
+/// The root of the workspace. Cargo says where this package is when it runs it; the place it was built at is for a run
+/// without cargo.
 pub(crate) fn workspace_root() -> PathBuf {
     let xtask = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| OsString::from(env!("CARGO_MANIFEST_DIR")));
     let mut root = PathBuf::from(xtask);

@@ -59,7 +59,8 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
     Err(Error::Run { source: configure(chaos, args)?.exec(), program: "the chaos run".into() })
 }
 
-/// Runs the program that the tests have built, because a build of its package alone would compile its dependencies again.
+/// Runs the program that the tests have built, because a build of its package alone would compile its dependencies
+/// again.
 pub(crate) fn check_in_ci() -> Result<Outcome, Error> {
     let xtask = env::current_exe().map_err(|source| Error::Run { source, program: "the chaos run".into() })?;
     let mut chaos = configure(Command::new(xtask.with_file_name("chaos")), &CI)?;

@@ -26,7 +26,8 @@ pub(crate) struct Args {
     how: Vec<String>,
 }
 
-/// Comes back only on failure: the demo takes the place of this process, so its exit status is ours and a signal meant for us reaches it.
+/// Comes back only on failure: the demo takes the place of this process, so its exit status is ours and a signal meant
+/// for us reaches it.
 pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
     // To serve, it always has a server of its own: it restarts it.
     let needs_none = setup::is_set("REDIS_URL") && !args.serve;

@@ -34,8 +34,8 @@ pub(crate) fn lint() -> Result<Command, Error> {
     Ok(command)
 }
 
-/// The scripts in `dir`. Where there are none the answer is a file that does not exist, for the linter to fail on: with nothing, or with an empty
-/// directory, it would be content.
+/// The scripts in `dir`. Where there are none the answer is a file that does not exist, for the linter to fail on: with
+/// nothing, or with an empty directory, it would be content.
 fn scripts(dir: &Path) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = fs::read_dir(dir)
         .into_iter()

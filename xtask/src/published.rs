@@ -18,8 +18,8 @@ use crate::readme::write_package;
 
 use versions::Versions;
 
-/// Groups of features that must compile without the others. Those of a line have nothing in common but idem's core: a run for
-/// each feature would build most dependencies anew. README's program has the default ones.
+/// Groups of features that must compile without the others. Those of a line have nothing in common but idem's core: a
+/// run for each feature would build most dependencies anew. README's program has the default ones.
 ///
 /// Each group is resolved separately, and the last has the integrations that raise the versions of shared dependencies.
 const APART: [&str; 5] = [
@@ -113,7 +113,8 @@ impl Application {
         command
     }
 
-    /// Resolves from scratch and returns the lock file. `options` may be unstable; what they write is an ordinary lock file.
+    /// Resolves from scratch and returns the lock file. `options` may be unstable; what they write is an ordinary lock
+    /// file.
     fn resolve(&self, options: &[&str]) -> Result<String, Error> {
         prepare(self.cargo(&["generate-lockfile", "--quiet"]).args(options).env("RUSTC_BOOTSTRAP", "1"))?;
         self.lock()

@@ -1,6 +1,7 @@
 //! Builds README's code as a user's project, and runs it against a real Redis.
 //!
-//! The first `toml` block has the dependencies, and the second `rust` block is the payment. The guide has its metrics set-up and its test.
+//! The first `toml` block has the dependencies, and the second `rust` block is the payment. The guide has its metrics
+//! set-up and its test.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! A consumer that has read many fresh messages at once: one call after the other, all of them in one task, and by hand in two
-//! pipelines.
+//! A consumer that has read many fresh messages at once: one call after the other, all of them in one task, and by hand
+//! in two pipelines.
 
 use std::time::Instant;
 

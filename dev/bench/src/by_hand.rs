@@ -1,6 +1,6 @@
-//! The reference: the same two commands as somebody would write them who needs no more than this function. No fingerprint,
-//! no fence, no renewal, no takeover; but it does all the work that a caller sees, with keys and values as long as idem's,
-//! over shared connections.
+//! The reference: the same two commands as somebody would write them who needs no more than this function. No
+//! fingerprint, no fence, no renewal, no takeover; but it does all the work that a caller sees, with keys and values as
+//! long as idem's, over shared connections.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -45,7 +45,8 @@ struct Shared {
 }
 
 impl ByHand {
-    /// Without `at_once` (`TCP_NODELAY`) the kernel sends fewer, fuller packets. On a real network that costs up to a round trip.
+    /// Without `at_once` (`TCP_NODELAY`) the kernel sends fewer, fuller packets. On a real network that costs up to a
+    /// round trip.
     pub(crate) async fn connect(url: &str, at_once: bool) -> Result<Self, Failure> {
         let client = client(url, at_once)?;
         let config = AsyncConnectionConfig::new().set_response_timeout(Some(TIMEOUT));

@@ -1,5 +1,5 @@
-//! What idem costs in the process itself: on a store in memory, one call after the other, on one thread. By itself, measured
-//! by a Prometheus exporter, and traced as well; and from a cache in front of a Redis.
+//! What idem costs in the process itself: on a store in memory, one call after the other, on one thread. By itself,
+//! measured by a Prometheus exporter, and traced as well; and from a cache in front of a Redis.
 
 use std::time::{Duration, Instant};
 

@@ -22,7 +22,8 @@ pub(crate) struct Round {
     pub(crate) took: Vec<f32>,
 }
 
-/// Lets `callers`, each a task of its own, make one call after the other. `call` gets the caller's number and that of the call.
+/// Lets `callers`, each a task of its own, make one call after the other. `call` gets the caller's number and that of
+/// the call.
 pub(crate) async fn drive<C, F>(callers: usize, stop: Stop, call: C) -> Result<Round, Failure>
 where
     C: Fn(usize, usize) -> F + Clone + Send + 'static,

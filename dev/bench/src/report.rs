@@ -97,8 +97,8 @@ fn rounded(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }
 
-/// `bare_set` and `idem` are the figures to compare: the same 36 bytes of JSON under Redis keys of the same length, in which the user's key is 36
-/// characters and the rest is what idem puts around it.
+/// `bare_set` and `idem` are the figures to compare: the same 36 bytes of JSON under Redis keys of the same length, in
+/// which the user's key is 36 characters and the rest is what idem puts around it.
 #[derive(Serialize)]
 pub(crate) struct BytesPerKey {
     pub(crate) bare_set: f64,

@@ -1,7 +1,7 @@
 //! The phases of the `migration` setup, which renames both operations and moves them to another server.
 //!
-//! Workers roll forward and back at staggered times. Going more than one phase in either direction can require records to
-//! expire first, which would hide lost results, so each key stays within one pair of adjacent phases.
+//! Workers roll forward and back at staggered times. Going more than one phase in either direction can require records
+//! to expire first, which would hide lost results, so each key stays within one pair of adjacent phases.
 
 use idem::{Engine, Fallback, RedisStore};
 

@@ -1,4 +1,5 @@
-//! The payment gateway as one delivery finds it: willing or not, quick or slow, and interrupted where a scenario wants it.
+//! The payment gateway as one delivery finds it: willing or not, quick or slow, and interrupted where a scenario wants
+//! it.
 //!
 //! A real one would be an HTTP client. That the broker can stop it at two points is what makes the crashes of this demo
 //! happen at the right moment instead of perhaps.

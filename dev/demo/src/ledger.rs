@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// One charge that happened. What is known of its attempt goes into the same line as the effect, so that no crash can part
-/// the two.
+/// One charge that happened. What is known of its attempt goes into the same line as the effect, so that no crash can
+/// part the two.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) order: String,

@@ -1,7 +1,9 @@
-//! A small payment service that cannot charge an order twice without saying so, shown with real processes and a real Redis.
+//! A small payment service that cannot charge an order twice without saying so, shown with real processes and a real
+//! Redis.
 //!
-//! Worker processes charge orders against a ledger outside Redis; this process plays the broker, which delivers *at least
-//! once*, kills workers, restarts Redis, and in the end reads the ledger. Only the ledger decides the exit status.
+//! Worker processes charge orders against a ledger outside Redis; this process plays the broker, which delivers *at
+//! least once*, kills workers, restarts Redis, and in the end reads the ledger. Only the ledger decides the exit
+//! status.
 //!
 //! ```text
 //! cargo run -p demo                      # seven scenarios on Redis, then payments in Postgres

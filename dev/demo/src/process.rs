@@ -12,7 +12,8 @@ use crate::error::Error;
 use crate::wire::{Answer, Delivery, Report, Request};
 use crate::worker::URL_VARIABLE;
 
-/// How long a worker may say nothing where it must say something. Far more than it needs, so that only a bug gets there.
+/// How long a worker may say nothing where it must say something. Far more than it needs, so that only a bug gets
+/// there.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// How to start workers.
@@ -24,8 +25,8 @@ pub(crate) struct Setup {
     pub(crate) lease: Duration,
 }
 
-/// A running worker. Dropping it kills it, so that none outlives this process; should this process be killed itself, the end
-/// of its standard input ends the worker.
+/// A running worker. Dropping it kills it, so that none outlives this process; should this process be killed itself,
+/// the end of its standard input ends the worker.
 #[derive(Debug)]
 pub(crate) struct Worker {
     child: Child,

@@ -110,7 +110,8 @@ struct Lane<'a> {
     broker: Broker,
 }
 
-/// From when on a random delay runs until the kill. Aiming makes sure that every part of a charge is hit, on any machine.
+/// From when on a random delay runs until the kill. Aiming makes sure that every part of a charge is hit, on any
+/// machine.
 #[derive(Debug, Clone, Copy)]
 enum Aim {
     Delivered,
@@ -132,7 +133,8 @@ impl<'a> Lane<'a> {
             let aim = [Aim::Delivered, Aim::Charging, Aim::Charged][self.rng.random_range(0..3)];
             self.deliver_and_kill(&order, aim)?;
             while self.rng.random_range(0..KILL_AGAIN) == 0 && self.budget.take() {
-                // Not from the delivery on: the lease of the dead would still refuse it, and the kill would hit nothing.
+                // Not from the delivery on: the lease of the dead would still refuse it, and the kill would hit
+                // nothing.
                 let aim = [Aim::Charging, Aim::Charged][self.rng.random_range(0..2)];
                 self.deliver_and_kill(&order, aim)?;
             }

@@ -17,8 +17,8 @@ use crate::gateway::{Gateway, GatewayError};
 use crate::ledger::Ledger;
 use crate::wire::{Answer, Delivery, Report, Request, tell};
 
-/// Names the server. In the environment and not among the arguments, which everybody on the machine can read: a URL may hold
-/// a password.
+/// Names the server. In the environment and not among the arguments, which everybody on the machine can read: a URL may
+/// hold a password.
 pub(crate) const URL_VARIABLE: &str = "REDIS_URL";
 /// Long enough for a demo, short enough for what it leaves behind on a shared server when it is killed.
 const RETENTION: Duration = Duration::from_secs(600);
@@ -59,7 +59,8 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
             Request::Resume => resume.notify_one(),
         }
     }
-    // The broker is done with this worker, or dead. A charge that still runs ends here as in a crash: that is always safe.
+    // The broker is done with this worker, or dead. A charge that still runs ends here as in a crash: that is always
+    // safe.
     tell(&Report::Metrics(metrics.render()));
     Ok(())
 }

@@ -1,5 +1,6 @@
-//! Every state of small worlds: the protocol's pure functions, and workers whose messages are late, lost, doubled and out
-//! of order, people, and servers that lose something. A violated invariant is reported with the steps that led to it.
+//! Every state of small worlds: the protocol's pure functions, and workers whose messages are late, lost, doubled and
+//! out of order, people, and servers that lose something. A violated invariant is reported with the steps that led to
+//! it.
 
 #![cfg(test)]
 
@@ -258,8 +259,8 @@ fn three_workers_of_three_policies_and_no_memory_for_a_release() {
     println!("{}", holds(MIXED_CRAMPED, 130_000));
 }
 
-/// A fence is unique only while its record is there: two claims of one microsecond, and a loss between them. Whoever lost
-/// its record must not be told that its result is kept because another's of the same fence is.
+/// A fence is unique only while its record is there: two claims of one microsecond, and a loss between them. Whoever
+/// lost its record must not be told that its result is kept because another's of the same fence is.
 #[test]
 fn after_a_loss_a_claim_of_the_same_fence_is_not_taken_for_ones_own() {
     println!("{}", holds(World { workers: 2, skew: [0, 1, 0], vanishes: true, ..World::LEAN }, 6_000));

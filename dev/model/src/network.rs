@@ -18,7 +18,8 @@ pub(crate) enum Verb {
     Resolve,
 }
 
-/// A request in the network. What else a worker's carries is its own, which keeps it as long as the request is on its way.
+/// A request in the network. What else a worker's carries is its own, which keeps it as long as the request is on its
+/// way.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Request {
     pub(crate) verb: Verb,

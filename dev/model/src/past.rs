@@ -30,7 +30,8 @@ pub(crate) struct Past {
     pub(crate) gone: u8,
     /// Attempts that were recorded as unknown, or claimed to be asked for: nothing may run until somebody decided.
     pub(crate) questioned: u8,
-    /// Attempts of unknown outcome after which somebody decided to run all the same: by policy, after asking, or a person.
+    /// Attempts of unknown outcome after which somebody decided to run all the same: by policy, after asking, or a
+    /// person.
     pub(crate) decided: u8,
     /// What the replica knew of `granted` and `questioned` when it stopped following.
     pub(crate) known: u8,
@@ -100,9 +101,9 @@ impl Past {
         self.losses & !(Loss::Recounted as u8) == 0
     }
 
-    /// Whether every fence there was is known to whoever hands out the next: not where a record is deleted before its life
-    /// is over. Where one expires, messages from before it are lost too, and the clocks of the hosts do not differ by a
-    /// whole retention.
+    /// Whether every fence there was is known to whoever hands out the next: not where a record is deleted before its
+    /// life is over. Where one expires, messages from before it are lost too, and the clocks of the hosts do not differ
+    /// by a whole retention.
     pub(crate) fn remembers_fences(&self) -> bool {
         self.losses & !(Loss::Expired as u8 | Loss::Recounted as u8) == 0
     }

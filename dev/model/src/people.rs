@@ -1,4 +1,5 @@
-//! What people may do to a record: only to the attempt that they looked at, and nothing to one that runs, unless forced.
+//! What people may do to a record: only to the attempt that they looked at, and nothing to one that runs, unless
+//! forced.
 
 use crate::network::{BLOCK, CORRECT, DISCARD, FINISHED, FORGET_RUNNING, Request};
 use crate::past::Loss;

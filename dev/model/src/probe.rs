@@ -1,5 +1,5 @@
-//! No key is stuck: once its lease is over, a record lets a newcomer in, and an unknown outcome whoever asks or was sent by a
-//! person.
+//! No key is stuck: once its lease is over, a record lets a newcomer in, and an unknown outcome whoever asks or was
+//! sent by a person.
 
 use idem_core::protocol::OnCrash::{self, Recover, Refuse, Rerun};
 

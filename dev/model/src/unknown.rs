@@ -1,9 +1,9 @@
-//! An unknown outcome is never lost: an attempt that may have had its effect and was never answered for is known to whoever
-//! comes after, until somebody answered for it, or decided to go on all the same, or the identity is completed.
+//! An unknown outcome is never lost: an attempt that may have had its effect and was never answered for is known to
+//! whoever comes after, until somebody answered for it, or decided to go on all the same, or the identity is completed.
 //!
-//! These invariants hold through every loss for the attempts that the server can still know of. One that vanished with its
-//! record, or with its claim in a failover, is forgotten: that is what `vanished` is counted for, by its owner, if it is
-//! alive to see it.
+//! These invariants hold through every loss for the attempts that the server can still know of. One that vanished with
+//! its record, or with its claim in a failover, is forgotten: that is what `vanished` is counted for, by its owner, if
+//! it is alive to see it.
 
 use idem_core::protocol::OnCrash;
 

@@ -102,14 +102,15 @@ fn unfollowed(from: u8, state: &State) -> Verdict {
     need(holds, "told to hold still what another has followed")
 }
 
-/// What is written again must have been lost, and nobody may have come after it. After a loss that can only hold for those
-/// who know of that claim: who claims afresh then, under a lower fence as clocks differ or as a message came late, may be
-/// written over, once its lease is over or it gave up. That it may have had its effect is not forgotten even so.
+/// What is written again must have been lost, and nobody may have come after it. After a loss that can only hold for
+/// those who know of that claim: who claims afresh then, under a lower fence as clocks differ or as a message came
+/// late, may be written over, once its lease is over or it gave up. That it may have had its effect is not forgotten
+/// even so.
 fn restored(before: Rec, from: u8, state: &State) -> Verdict {
     let past = &state.past;
     need(!past.lost_nothing(), "written again although nothing was lost")?;
-    // Nor where a person deleted a result, or a release its record: nothing is left then to tell a message of before from
-    // one of after.
+    // Nor where a person deleted a result, or a release its record: nothing is left then to tell a message of before
+    // from one of after.
     let excused = [Loss::Vanished, Loss::Forgotten, Loss::Shed].into_iter().any(|loss| past.has_seen(loss));
     need(excused || past.last == from + 1, "written again after another claim, and no loss between")?;
     let mine = state.worker(from);

@@ -23,8 +23,8 @@ pub(crate) struct World {
     pub(crate) completions: u8,
     /// How many copies of a release reach the network.
     pub(crate) releases: u8,
-    /// Whether workers end without a word. One that does nothing more is as good as one that crashed: this only shows the
-    /// states in which nobody counts on it any more.
+    /// Whether workers end without a word. One that does nothing more is as good as one that crashed: this only shows
+    /// the states in which nobody counts on it any more.
     pub(crate) crashes: bool,
     /// How a body may end other than with a value.
     pub(crate) fails: bool,

@@ -11,7 +11,8 @@ const FORMING_LIMIT: Duration = Duration::from_secs(60);
 /// How long a master may be silent before its replica takes over. Tests wait for it.
 const NODE_TIMEOUT_MS: &str = "2000";
 
-/// A cluster of private servers, which end with this value. The slots are divided evenly among the masters, in their order.
+/// A cluster of private servers, which end with this value. The slots are divided evenly among the masters, in their
+/// order.
 #[derive(Debug)]
 pub struct Cluster {
     /// The masters as they were at the start.
@@ -72,7 +73,8 @@ impl Cluster {
         asked.and_then(|slot| usize::try_from(slot).ok()).ok_or(Error::NotRunning)
     }
 
-    /// Begins to move `slots` from one master to another: keys that are missing at the old one are asked for at the new one.
+    /// Begins to move `slots` from one master to another: keys that are missing at the old one are asked for at the new
+    /// one.
     pub fn begin_move(&self, slots: impl IntoIterator<Item = usize>, from: usize, to: usize) -> Result<(), Error> {
         let from = &self.masters[from];
         let to = &self.masters[to];

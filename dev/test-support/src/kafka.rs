@@ -58,7 +58,8 @@ pub enum Permission<'a> {
     Group(&'a str),
 }
 
-/// Brokers from the jars in the directory that `IDEM_KAFKA` names. They are killed when dropped, or when this process exits.
+/// Brokers from the jars in the directory that `IDEM_KAFKA` names. They are killed when dropped, or when this process
+/// exits.
 ///
 /// Nodes are numbered from 0, and each is also a controller. They keep their ports and data across restarts.
 #[derive(Debug)]
@@ -82,7 +83,8 @@ impl KafkaServer {
         Self::start_with(1, &[])
     }
 
-    /// Starts one node on which the SASL user has only the permissions from [`allow`](Self::allow). Other clients have all.
+    /// Starts one node on which the SASL user has only the permissions from [`allow`](Self::allow). Other clients have
+    /// all.
     pub fn start_with_acls() -> Result<Self, Error> {
         let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         Self::start_with(1, &[authorizer, "super.users=User:ANONYMOUS"])

@@ -1,7 +1,9 @@
-//! Private servers for the tests of this workspace (Redis, Postgres, Prometheus), and instruments to look into them and to trouble the way to them.
+//! Private servers for the tests of this workspace (Redis, Postgres, Prometheus), and instruments to look into them and
+//! to trouble the way to them.
 //!
-//! A test that needs Redis starts its own: on a port the system hands out, in its own directory, on loopback only. Nothing is shared, so tests run in
-//! parallel, may kill or freeze their server, and leave neither a process nor a directory behind, whether they pass, panic or are killed.
+//! A test that needs Redis starts its own: on a port the system hands out, in its own directory, on loopback only.
+//! Nothing is shared, so tests run in parallel, may kill or freeze their server, and leave neither a process nor a
+//! directory behind, whether they pass, panic or are killed.
 //!
 //! ```
 //! use test_support::{Monitor, RedisServer, Reply};
@@ -15,8 +17,8 @@
 //! # }
 //! ```
 //!
-//! Everything here blocks its thread: the calls are short, and a test on a single-threaded runtime that waits for a task of its own should yield to
-//! that runtime instead of calling [`expect_within`].
+//! Everything here blocks its thread: the calls are short, and a test on a single-threaded runtime that waits for a
+//! task of its own should yield to that runtime instead of calling [`expect_within`].
 
 pub mod chromium;
 mod cluster;

@@ -5,11 +5,12 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// Waits for the end of its input, which the system brings about however the owner ends. Portable and free of `unsafe`, unlike a
-/// parent-death signal, which besides hangs on a thread, not on a process.
+/// Waits for the end of its input, which the system brings about however the owner ends. Portable and free of `unsafe`,
+/// unlike a parent-death signal, which besides hangs on a thread, not on a process.
 const GUARD: &str = r#"trap '' HUP INT TERM; read -r _; kill -9 "$1" 2>/dev/null; rm -rf -- "$2""#;
 
-/// A small guard process, bound to this process by a pipe. While it is held, the end of this process ends the server too.
+/// A small guard process, bound to this process by a pipe. While it is held, the end of this process ends the server
+/// too.
 #[derive(Debug)]
 pub(crate) struct Lifeline {
     guard: Child,
@@ -35,7 +36,8 @@ impl Lifeline {
 
 impl Drop for Lifeline {
     fn drop(&mut self) {
-        // By signal and not by closing its input: the guard shall do nothing now. A failure means that it is gone already.
+        // By signal and not by closing its input: the guard shall do nothing now. A failure means that it is gone
+        // already.
         let _ = self.guard.kill();
         let _ = self.guard.wait();
     }

@@ -22,8 +22,9 @@ const MARKER: &str = "test-support-monitor";
 
 /// Listens to all that a server executes (`MONITOR`).
 ///
-/// Every method that returns commands first sends a marker and waits for it in the stream. Redis executes one command after the other, so what was
-/// answered before such a call is in its result, without a pause. Commands of [`RedisServer::command`] count like those of any other client.
+/// Every method that returns commands first sends a marker and waits for it in the stream. Redis executes one command
+/// after the other, so what was answered before such a call is in its result, without a pause. Commands of
+/// [`RedisServer::command`] count like those of any other client.
 #[derive(Debug)]
 pub struct Monitor {
     port: u16,
@@ -64,12 +65,14 @@ impl Monitor {
         Ok(Self { port, stream, shared, reader: Some(reader) })
     }
 
-    /// The commands that clients sent since the start or the last [`take`](Self::take), in the order of execution; not those that scripts ran.
+    /// The commands that clients sent since the start or the last [`take`](Self::take), in the order of execution; not
+    /// those that scripts ran.
     pub fn client_commands(&self) -> Result<Vec<Command>, Error> {
         Ok(of_clients(self.sync_and_lock()?.commands.clone()))
     }
 
-    /// As [`client_commands`](Self::client_commands), and with those of scripts: these have [`Command::is_from_script`] set.
+    /// As [`client_commands`](Self::client_commands), and with those of scripts: these have [`Command::is_from_script`]
+    /// set.
     pub fn all_commands(&self) -> Result<Vec<Command>, Error> {
         Ok(self.sync_and_lock()?.commands.clone())
     }

@@ -20,8 +20,8 @@ pub(crate) fn free_port() -> Result<u16, Error> {
     }
 }
 
-/// A free port for a server that binds it late, or again after a restart. It is below the range that the system assigns,
-/// so neither [`free_port`] nor an outgoing connection takes it in the meantime.
+/// A free port for a server that binds it late, or again after a restart. It is below the range that the system
+/// assigns, so neither [`free_port`] nor an outgoing connection takes it in the meantime.
 pub(crate) fn lasting_port() -> Result<u16, Error> {
     const FIRST: u16 = 12_000;
     const COUNT: u32 = 20_000;

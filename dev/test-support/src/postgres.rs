@@ -23,8 +23,8 @@ const LOG: &str = "postgres.log";
 /// The user and the group `nobody` of most systems. Postgres refuses to run as root.
 const NOBODY: u32 = 65534;
 
-/// The `postgres` of this machine: the one named by `IDEM_POSTGRES`, else one on `PATH` or in the usual places, else one of
-/// Debian's.
+/// The `postgres` of this machine: the one named by `IDEM_POSTGRES`, else one on `PATH` or in the usual places, else
+/// one of Debian's.
 #[must_use]
 pub fn find() -> Option<PathBuf> {
     named_or_found(PROGRAM_VARIABLE, PROGRAM).or_else(|| {
@@ -33,8 +33,8 @@ pub fn find() -> Option<PathBuf> {
     })
 }
 
-/// A private server: own port, own directory, loopback only, and nothing waits for the disk. It ends, and its directory goes,
-/// when the value is dropped and also when the process is killed.
+/// A private server: own port, own directory, loopback only, and nothing waits for the disk. It ends, and its directory
+/// goes, when the value is dropped and also when the process is killed.
 #[derive(Debug)]
 pub struct Postgres {
     // Before the directory: the process must be gone when its files are removed.
@@ -78,8 +78,8 @@ impl Postgres {
         Ok(Self { _process: process, port, dir })
     }
 
-    /// The same for tests. Without Postgres on this machine there is none, and the caller skips its test; not under `cargo xtask
-    /// test`, which installs it where it can, and names it.
+    /// The same for tests. Without Postgres on this machine there is none, and the caller skips its test; not under
+    /// `cargo xtask test`, which installs it where it can, and names it.
     ///
     /// # Panics
     /// When there is one that doesn't start.
@@ -129,8 +129,8 @@ pub struct PgBouncer {
 }
 
 impl PgBouncer {
-    /// Starts the program named by `IDEM_PGBOUNCER`, or the installed pgbouncer, in front of `server`. Returns `None` if
-    /// there is neither, and the caller skips its test.
+    /// Starts the program named by `IDEM_PGBOUNCER`, or the installed pgbouncer, in front of `server`. Returns `None`
+    /// if there is neither, and the caller skips its test.
     ///
     /// # Panics
     /// If pgbouncer fails to start.

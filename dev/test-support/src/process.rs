@@ -19,15 +19,16 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 /// A running server. It is ended at once when this is dropped, and also when the process that owns it is killed.
 #[derive(Debug)]
 pub(crate) struct Process {
-    // Before the child: once the child is reaped its number may belong to somebody else, so the guard must be gone by then.
+    // Before the child: once the child is reaped its number may belong to somebody else, so the guard must be gone by
+    // then.
     lifeline: Option<Lifeline>,
     child: Child,
     end: Signal,
 }
 
 impl Process {
-    /// Runs what `command` makes of a free port and waits until it is ready; on another port if somebody else was faster.
-    /// Gives that port as well. The server works in `dir` and writes to `log` there. `end` ends it at once.
+    /// Runs what `command` makes of a free port and waits until it is ready; on another port if somebody else was
+    /// faster. Gives that port as well. The server works in `dir` and writes to `log` there. `end` ends it at once.
     pub(crate) fn start(
         dir: &Path,
         log: &str,

@@ -22,8 +22,8 @@ pub fn find() -> Option<PathBuf> {
     named_or_found(PROGRAM_VARIABLE, PROGRAM)
 }
 
-/// A private server: own port, own directory, loopback only. It ends, and its directory goes, when the value is dropped and
-/// also when the process is killed.
+/// A private server: own port, own directory, loopback only. It ends, and its directory goes, when the value is dropped
+/// and also when the process is killed.
 #[derive(Debug)]
 pub struct Prometheus {
     // Before the directory: the process must be gone when its files are removed.

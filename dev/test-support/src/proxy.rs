@@ -40,11 +40,13 @@ pub struct Connections {
 
 /// Carries connections to a server on loopback, and hurts them on demand.
 ///
-/// Every fault works on connections that are open and on those to come, from the moment the call returns, until it is taken back. What has arrived
-/// passes three gates, in order: it is delayed, then held, then thrown away. Nothing overtakes. The end of a stream keeps its place behind the bytes
-/// before it; a black hole does not throw it away but keeps it back.
+/// Every fault works on connections that are open and on those to come, from the moment the call returns, until it is
+/// taken back. What has arrived passes three gates, in order: it is delayed, then held, then thrown away. Nothing
+/// overtakes. The end of a stream keeps its place behind the bytes before it; a black hole does not throw it away but
+/// keeps it back.
 ///
-/// The directions do not know of each other, as in a real network: what a client sent before it went away still reaches the server.
+/// The directions do not know of each other, as in a real network: what a client sent before it went away still reaches
+/// the server.
 ///
 /// ```
 /// use std::time::Duration;
@@ -94,13 +96,14 @@ impl Proxy {
         format!("redis://{}:{}", Ipv4Addr::LOCALHOST, self.port)
     }
 
-    /// Holds everything back for `delay` from when it arrived, so that the delays of pipelined chunks do not add up. It counts for what is on its way,
-    /// too: with a delay of zero, that is delivered at once.
+    /// Holds everything back for `delay` from when it arrived, so that the delays of pipelined chunks do not add up. It
+    /// counts for what is on its way, too: with a delay of zero, that is delivered at once.
     pub fn delay(&self, direction: Direction, delay: Duration) {
         self.shared.change(|state| state.way(direction).delay = delay);
     }
 
-    /// Limits the bandwidth that all connections share. Bytes wait in one unbounded queue, even after their connection closes.
+    /// Limits the bandwidth that all connections share. Bytes wait in one unbounded queue, even after their connection
+    /// closes.
     pub fn throttle(&self, direction: Direction, bits_per_second: u64) {
         self.shared.change(|state| state.way(direction).bits_per_second = Some(bits_per_second));
     }
@@ -116,7 +119,8 @@ impl Proxy {
         self.shared.change(|state| state.way(direction).black_hole = on);
     }
 
-    /// Keeps bytes back, or lets them go, in order: late messages. Those of a connection that is [`cut`](Self::cut) meanwhile are gone.
+    /// Keeps bytes back, or lets them go, in order: late messages. Those of a connection that is [`cut`](Self::cut)
+    /// meanwhile are gone.
     pub fn hold(&self, direction: Direction, on: bool) {
         self.shared.change(|state| state.way(direction).hold = on);
     }
@@ -156,7 +160,8 @@ impl Proxy {
         self.shared.swallowed(direction)
     }
 
-    /// Waits until at least `bytes` are kept back. It blocks the thread: in a single-threaded runtime look at [`held`](Self::held) instead.
+    /// Waits until at least `bytes` are kept back. It blocks the thread: in a single-threaded runtime look at
+    /// [`held`](Self::held) instead.
     ///
     /// # Panics
     /// When they are not within `limit`.

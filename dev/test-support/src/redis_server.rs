@@ -23,8 +23,8 @@ const PROGRAM: &str = "redis-server";
 const PORT_TRIES: u32 = 20;
 const START_LIMIT: Duration = Duration::from_secs(30);
 
-/// The `redis-server` of this machine: the one named by `IDEM_REDIS_SERVER` (taken at its word, so that a mistake in it shows), else the first on
-/// `PATH`, else one in the usual places.
+/// The `redis-server` of this machine: the one named by `IDEM_REDIS_SERVER` (taken at its word, so that a mistake in it
+/// shows), else the first on `PATH`, else one in the usual places.
 #[must_use]
 pub fn find() -> Option<PathBuf> {
     named_or_found(PROGRAM_VARIABLE, PROGRAM)
@@ -38,8 +38,8 @@ fn exit_without_server() -> ! {
     std::process::exit(2)
 }
 
-/// A private server: own port, own directory, loopback only. It ends, and its directory goes, when the value is dropped and also when the process is
-/// killed.
+/// A private server: own port, own directory, loopback only. It ends, and its directory goes, when the value is dropped
+/// and also when the process is killed.
 ///
 /// All methods take `&self`, so that a test can share the server with its tasks.
 #[derive(Debug)]
@@ -74,13 +74,15 @@ impl Builder {
         self.args([format!("--{name}").as_str(), value])
     }
 
-    /// Gives the server a configuration file with this text. Arguments win over it. Sentinels need one, which they also write to.
+    /// Gives the server a configuration file with this text. Arguments win over it. Sentinels need one, which they also
+    /// write to.
     pub fn config_file(mut self, text: impl Into<String>) -> Self {
         self.config = Some(text.into());
         self
     }
 
-    /// Adds arguments as they stand, such as `["--maxmemory", "1mb"]`. Later ones win over earlier ones and over this crate's own.
+    /// Adds arguments as they stand, such as `["--maxmemory", "1mb"]`. Later ones win over earlier ones and over this
+    /// crate's own.
     pub fn args<'a>(mut self, args: impl IntoIterator<Item = &'a str>) -> Self {
         self.args.extend(args.into_iter().map(str::to_owned));
         self
@@ -211,25 +213,28 @@ impl RedisServer {
         self.take_process().map(drop)
     }
 
-    /// Asks the server to end (`SIGTERM`) and waits until it has. Data survive only as far as the options say so (`appendonly`, `save`).
+    /// Asks the server to end (`SIGTERM`) and waits until it has. Data survive only as far as the options say so
+    /// (`appendonly`, `save`).
     pub fn stop(&self) -> Result<(), Error> {
         self.take_process()?.stop()
     }
 
-    /// Starts the server again on the same port and directory, and waits until it serves. A running server first writes all its data to disk; after
-    /// [`kill`](Self::kill) or [`stop`](Self::stop) the new one has what the old one left there.
+    /// Starts the server again on the same port and directory, and waits until it serves. A running server first writes
+    /// all its data to disk; after [`kill`](Self::kill) or [`stop`](Self::stop) the new one has what the old one left
+    /// there.
     pub fn restart(&self) -> Result<(), Error> {
         self.run_again(Readiness::Serving)
     }
 
-    /// As [`restart`](Self::restart), but returns as soon as the server answers, which may be with `LOADING` for as long as its data take (see the
-    /// directives `key-load-delay` and `loading-process-events-interval-bytes`, and turn off `rdbcompression`, else the data
-    /// rarely fill that interval).
+    /// As [`restart`](Self::restart), but returns as soon as the server answers, which may be with `LOADING` for as
+    /// long as its data take (see the directives `key-load-delay` and `loading-process-events-interval-bytes`, and turn
+    /// off `rdbcompression`, else the data rarely fill that interval).
     pub fn restart_while_loading(&self) -> Result<(), Error> {
         self.run_again(Readiness::Answering)
     }
 
-    /// Stops the server in its tracks (`SIGSTOP`): connections stay open, the system goes on accepting new ones, and nothing is answered.
+    /// Stops the server in its tracks (`SIGSTOP`): connections stay open, the system goes on accepting new ones, and
+    /// nothing is answered.
     pub fn freeze(&self) -> Result<(), Error> {
         self.process().as_ref().ok_or(Error::NotRunning)?.freeze()
     }

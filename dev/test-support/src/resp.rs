@@ -1,4 +1,5 @@
-//! A blocking client of the Redis protocol (RESP2), just large enough for tests: it shares no code with the client under test.
+//! A blocking client of the Redis protocol (RESP2), just large enough for tests: it shares no code with the client
+//! under test.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -34,7 +35,8 @@ impl Reply {
         }
     }
 
-    /// The text of a status or of a value; `None` for nil and for every other kind. Bytes that are no UTF-8 are replaced.
+    /// The text of a status or of a value; `None` for nil and for every other kind. Bytes that are no UTF-8 are
+    /// replaced.
     #[must_use]
     pub fn text(&self) -> Option<String> {
         match self {

@@ -3,11 +3,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Between two looks at a condition. Short enough not to slow a test, long enough to leave the processor to what is awaited.
+/// Between two looks at a condition. Short enough not to slow a test, long enough to leave the processor to what is
+/// awaited.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Looks at `condition` until it holds or `limit` has passed; tells which. The condition is looked at once more after the limit, so that a slow
-/// machine cannot turn a true condition into `false`.
+/// Looks at `condition` until it holds or `limit` has passed; tells which. The condition is looked at once more after
+/// the limit, so that a slow machine cannot turn a true condition into `false`.
 #[must_use]
 pub fn wait_until(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let start = Instant::now();
@@ -23,7 +24,8 @@ pub fn wait_until(limit: Duration, mut condition: impl FnMut() -> bool) -> bool 
 /// Waits until `condition` holds.
 ///
 /// # Panics
-/// When it does not within `limit`; the panic points at the caller. Choose a generous limit: it costs time only when the test fails.
+/// When it does not within `limit`; the panic points at the caller. Choose a generous limit: it costs time only when
+/// the test fails.
 #[track_caller]
 pub fn expect_within(limit: Duration, condition: impl FnMut() -> bool) {
     assert!(wait_until(limit, condition), "the condition did not hold within {limit:?}");

@@ -1,7 +1,7 @@
 //! An implementation of [`Source`] for standard Amazon SQS queues, to copy into your application.
 //!
-//! Pass it to a [`Consumer`](idem::queue::Consumer), as `tests/moto.rs` does. That test stops when the queue is empty. A service
-//! must stop on SIGTERM and then shut down the engine, as the example in `Consumer`'s documentation does.
+//! Pass it to a [`Consumer`](idem::queue::Consumer), as `tests/moto.rs` does. That test stops when the queue is empty.
+//! A service must stop on SIGTERM and then shut down the engine, as the example in `Consumer`'s documentation does.
 
 use std::time::Duration;
 

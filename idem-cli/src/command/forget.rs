@@ -47,7 +47,8 @@ pub(crate) async fn run(Args { target, running }: &Args, backend: &Backend, out:
     let mut expect = target.expect.clone();
     if expect.is_empty() {
         expect.extend(Change::Forget.usual_statuses());
-        // An attempt keeps its fencing token when it finishes, so only the prompt can show that there is a result by now.
+        // An attempt keeps its fencing token when it finishes, so only the prompt can show that there is a result by
+        // now.
         if !target.yes {
             expect.extend([Expect::Completed, Expect::Failed]);
         }

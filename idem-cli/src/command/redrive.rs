@@ -26,8 +26,8 @@ const AFTER_HELP: &str = "Examples:
 /// Without --yes, this only reports. Fix the cause first, or the messages are dead-lettered again. Run one redrive at a
 /// time for each group.
 ///
-/// Ctrl-C stops after the messages that are being moved, and repeating the command continues from there. If the process is
-/// killed or fails, it can duplicate those messages, but cannot lose them.
+/// Ctrl-C stops after the messages that are being moved, and repeating the command continues from there. If the process
+/// is killed or fails, it can duplicate those messages, but cannot lose them.
 ///
 /// This command connects to the broker and not to the store, so it takes none of the store's options except --timeout.
 #[derive(clap::Args)]
@@ -49,8 +49,8 @@ enum Broker {
 struct Options {
     /// Select these reasons, separated by commas [default: `unparsable,permanent,max_failures,crashed,invalid_key`]
     ///
-    /// The other reasons show that the key has a record. Select `unknown_outcome` or `exhausted` only after `idem resolve`.
-    /// A dead letter that idem did not write has the reason `other`.
+    /// The other reasons show that the key has a record. Select `unknown_outcome` or `exhausted` only after
+    /// `idem resolve`. A dead letter that idem did not write has the reason `other`.
     #[arg(long, value_name = "REASONS", value_delimiter = ',')]
     reason: Vec<String>,
     /// Select the messages that first failed less than this long ago, or `any`

@@ -116,7 +116,8 @@ impl Attempt {
         self.0.grant.origin.follows_takeover()
     }
 
-    /// Returns whether an earlier attempt may have had a side effect, which is true of any attempt that was not rejected.
+    /// Returns whether an earlier attempt may have had a side effect, which is true of any attempt that was not
+    /// rejected.
     #[doc(hidden)]
     #[must_use]
     pub fn may_repeat(&self) -> bool {
@@ -135,8 +136,9 @@ impl Attempt {
     /// The result is a hash of the identity and `downstream`, as 32 hexadecimal digits. It is the same for every
     /// attempt and in every process.
     ///
-    /// If the body runs again after a crash, the service recognizes the key and does not repeat the side effect. A service that
-    /// also repeats its refusals, as payment providers do, needs [`with_provider_key`](Self::with_provider_key) instead.
+    /// If the body runs again after a crash, the service recognizes the key and does not repeat the side effect. A
+    /// service that also repeats its refusals, as payment providers do, needs
+    /// [`with_provider_key`](Self::with_provider_key) instead.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {

@@ -1,7 +1,7 @@
 //! Tells admission control when a caller stops waiting for a detached call. Not public API.
 //!
-//! Admission control treats callers that give up as a sign of overload. A detached call keeps running without its caller, so
-//! the call itself cannot report this.
+//! Admission control treats callers that give up as a sign of overload. A detached call keeps running without its
+//! caller, so the call itself cannot report this.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use super::{Call, Operation};
 use crate::clock::Instant;
 use crate::telemetry::instruments::Instruments;
 
-/// A guard held by the caller of a detached call. Dropping it before the call has [ended](Self::on_end) counts as giving up.
+/// A guard held by the caller of a detached call. Dropping it before the call has [ended](Self::on_end) counts as
+/// giving up.
 #[derive(Default)]
 pub struct Caller(Option<Waiting>);
 

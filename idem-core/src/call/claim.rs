@@ -57,7 +57,8 @@ pub(crate) struct Claiming {
     former: Option<Arc<dyn Former>>,
     nesting: Nesting,
     span: CallSpan,
-    /// Whether any reply has shown a record of another attempt. If so, the call never runs unprotected during an outage.
+    /// Whether any reply has shown a record of another attempt. If so, the call never runs unprotected during an
+    /// outage.
     knows_record: AtomicBool,
     background: Handle,
     running: TaskTrackerToken,
@@ -68,7 +69,8 @@ pub(crate) struct Claiming {
 struct Target<'a> {
     engine: &'a Engine,
     identity: &'a Identity,
-    /// The record's current fencing token, if the claim's token must be that value plus one instead of coming from the clock.
+    /// The record's current fencing token, if the claim's token must be that value plus one instead of coming from the
+    /// clock.
     follows: Option<Fence>,
 }
 
@@ -150,7 +152,8 @@ impl Claiming {
         self.locations.as_deref().filter(|locations| locations.all.len() > 1)
     }
 
-    /// Converts the claim's result into a `Run`, or into a replay or an error. `at` is the index of the location that produced it.
+    /// Converts the claim's result into a `Run`, or into a replay or an error. `at` is the index of the location that
+    /// produced it.
     #[expect(clippy::result_large_err, reason = "it is moved once, and the large variant is the usual one")]
     fn own(mut self: Box<Self>, at: usize, won: Result<Won, Failure>) -> Result<Box<Run>, Answer> {
         self.report_hit(at);
@@ -212,8 +215,8 @@ impl Claiming {
         Box::new(Guarded { claim, pending })
     }
 
-    /// Claims the key, and waits for a concurrent call if the policy says so. Returns the index of the location that produced
-    /// the result, and the result.
+    /// Claims the key, and waits for a concurrent call if the policy says so. Returns the index of the location that
+    /// produced the result, and the result.
     async fn win(&self) -> (usize, Result<Won, Failure>) {
         if !self.span.has_identity() {
             return (0, Ok(Won::Unprotected));
@@ -252,7 +255,8 @@ impl Claiming {
         Target { engine: &self.engine, identity: &self.claim.identity, follows: None }
     }
 
-    /// Returns whether `failure` is an outage that the policy lets the call ignore. A misconfigured store is not an outage.
+    /// Returns whether `failure` is an outage that the policy lets the call ignore. A misconfigured store is not an
+    /// outage.
     fn tolerates(&self, failure: &Failure) -> bool {
         match failure {
             Failure::Store(error) if !error.is_outage() => false,
@@ -267,7 +271,8 @@ impl Claiming {
         }
     }
 
-    /// Claims `target`. If the reply arrives so late that too little of the lease remains to start the body, tries once more.
+    /// Claims `target`. If the reply arrives so late that too little of the lease remains to start the body, tries once
+    /// more.
     async fn claim_at(&self, target: Target<'_>) -> Result<Won, Failure> {
         for _ in 0..2 {
             let mut won = self.send(self.request(target, |_| ())).await;
@@ -302,7 +307,8 @@ impl Claiming {
 
     async fn send(&self, mut guarded: Box<Guarded>) -> Result<Won, Failure> {
         let Guarded { claim, pending } = &mut *guarded;
-        // A call with several locations has already passed admission control for its lookups, so its claim goes ahead of new calls.
+        // A call with several locations has already passed admission control for its lookups, so its claim goes ahead
+        // of new calls.
         let priority = if self.several_locations().is_some() { Priority::Begun } else { self.nesting.priority() };
         let reply = pending.claim(claim, priority, self.policy.max_result).await;
         let (sent, reply) = reply.map_err(|error| self.failure("claim", error))?;
@@ -323,8 +329,9 @@ impl Claiming {
         for former in all {
             match self.send(self.request(target, |claim| claim.fingerprint = former)).await {
                 Err(Failure::Mismatch) => {}
-                // The key has become free since the mismatch, so this claim has bound it to an outdated fingerprint. Withdraw
-                // the claim. `TooLate` makes `claim_at` start again with the current fingerprint, if it has a try left.
+                // The key has become free since the mismatch, so this claim has bound it to an outdated fingerprint.
+                // Withdraw the claim. `TooLate` makes `claim_at` start again with the current fingerprint, if it has a
+                // try left.
                 Ok(Won::Claim(mut guarded, grant, _)) if grant.origin.binds_key(grant.attempt) => {
                     guarded.pending.withdraw(None).await.map_err(Failure::Store)?;
                     return Err(Failure::TooLate);
@@ -335,8 +342,8 @@ impl Claiming {
         Err(Failure::Mismatch)
     }
 
-    /// Handles a claim that failed with `Exhausted`. If the record's outcome is unknown, claims again without `max_attempts`,
-    /// so that `recover` can still look the outcome up.
+    /// Handles a claim that failed with `Exhausted`. If the record's outcome is unknown, claims again without
+    /// `max_attempts`, so that `recover` can still look the outcome up.
     async fn send_for_lookup(&self, target: Target<'_>) -> Result<Won, Failure> {
         match self.inspect(target.engine, target.identity, Priority::Begun).await? {
             InspectReply::Known(record) if record.is_unresolved() => {
@@ -377,8 +384,9 @@ impl Claiming {
 
 /// Returns the `InFlight` failure for a key whose owner's lease expires in `left`.
 ///
-/// Owners renew after each third of the lease. If most of the lease remains, the owner is probably alive and may finish soon,
-/// so the caller is told to retry within a second. If less remains, the caller is told to wait until the lease expires.
+/// Owners renew after each third of the lease. If most of the lease remains, the owner is probably alive and may finish
+/// soon, so the caller is told to retry within a second. If less remains, the caller is told to wait until the lease
+/// expires.
 fn in_flight(left: Duration, lease: u64) -> Failure {
     let is_renewed = left >= Duration::from_millis(lease) * 3 / 5;
     Failure::InFlight { retry_after: if is_renewed { left.min(Duration::from_secs(1)) } else { left } }
@@ -392,7 +400,8 @@ mod tests {
         size_of::<F>()
     }
 
-    /// glibc's allocator caches freed blocks of up to 1,032 bytes. With a larger future, calls are several percent slower.
+    /// glibc's allocator caches freed blocks of up to 1,032 bytes. With a larger future, calls are several percent
+    /// slower.
     #[test]
     fn the_future_of_a_claim_fits_in_a_cached_block() {
         assert!(size(Claiming::claim) <= 1032, "{}", size(Claiming::claim));

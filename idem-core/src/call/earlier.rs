@@ -58,8 +58,8 @@ pub(super) struct Earlier {
     pub(super) aliases: Vec<Alias>,
     /// The key as release 0.1.0 wrote it, if that may differ.
     pub(super) first_key: Option<Key>,
-    /// The fingerprint as release 0.1.0 would build it. `None` if the arguments were given as one value, whose encoding has
-    /// not changed.
+    /// The fingerprint as release 0.1.0 would build it. `None` if the arguments were given as one value, whose encoding
+    /// has not changed.
     pub(super) first_arguments: Option<FingerprintBuilder>,
 }
 
@@ -81,8 +81,8 @@ impl Call {
         self
     }
 
-    /// Also accepts a record with one of the fingerprints that `former` computes. It is called only after a mismatch, and new
-    /// records always get the current fingerprint. Not public API.
+    /// Also accepts a record with one of the fingerprints that `former` computes. It is called only after a mismatch,
+    /// and new records always get the current fingerprint. Not public API.
     #[doc(hidden)]
     pub fn or_fingerprints(self, former: Arc<dyn Former>) -> Self {
         Self { former: Some(former), ..self }

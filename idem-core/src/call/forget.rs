@@ -14,13 +14,14 @@ const IN_FLIGHT: Failure = Failure::InFlight { retry_after: Duration::from_secs(
 
 impl Call {
     /// Frees this key and deletes any stored result, so that the next call runs, with any arguments. Returns `false` if
-    /// there was nothing to forget. This looks the record up, and then does what [`Amending::forget`](crate::Amending::forget) does.
+    /// there was nothing to forget. This looks the record up, and then does what
+    /// [`Amending::forget`](crate::Amending::forget) does.
     ///
     /// The key's text stays in the store, in a tombstone, until the record would have expired.
     ///
     /// The next call derives the same [downstream key](crate::Attempt::downstream_key), so a provider that deduplicates
-    /// would skip the new charge. A late duplicate of the old request also runs again. To avoid both, prefer a generation
-    /// in the key, such as `key = (order, revision)`, which needs no deletion.
+    /// would skip the new charge. A late duplicate of the old request also runs again. To avoid both, prefer a
+    /// generation in the key, such as `key = (order, revision)`, which needs no deletion.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {
@@ -35,8 +36,8 @@ impl Call {
     ///
     /// Fails with [`InFlight`](crate::ErrorKind::InFlight) while a call is running, and with
     /// [`UnknownOutcome`](crate::ErrorKind::UnknownOutcome) if the key needs to be [resolved](crate::Engine::resolve)
-    /// first. Nothing is deleted in either case. A [`Store`](crate::ErrorKind::Store) error, which can also come from a fallback
-    /// store, should be retried.
+    /// first. Nothing is deleted in either case. A [`Store`](crate::ErrorKind::Store) error, which can also come from a
+    /// fallback store, should be retried.
     pub async fn forget(self) -> Result<bool, Error> {
         let name = self.operation.name;
         let invalid = |failure| Error::new(name.clone(), None, failure);

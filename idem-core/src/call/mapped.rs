@@ -17,8 +17,9 @@ pub struct Mapped<C, E> {
 }
 
 impl Call {
-    /// Converts idem's errors with `map_err`, so that the body's error type does not need `From<idem::Error>`. The body's own
-    /// errors are returned unchanged. Call this last, after any [`errors`](Self::errors) or [`recover`](Self::recover).
+    /// Converts idem's errors with `map_err`, so that the body's error type does not need `From<idem::Error>`. The
+    /// body's own errors are returned unchanged. Call this last, after any [`errors`](Self::errors) or
+    /// [`recover`](Self::recover).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> std::io::Result<()> {

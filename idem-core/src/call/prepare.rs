@@ -61,7 +61,8 @@ impl Call {
         let mut own = self.operation.policy;
         if self.is_at_most_once {
             let policy = own.unwrap_or(Policy::inherit());
-            // The policy may be shared with other operations, so its `run_without_key` must not silently weaken this call.
+            // The policy may be shared with other operations, so its `run_without_key` must not silently weaken this
+            // call.
             if policy.runs_without_key && !policy.is_at_most_once {
                 return Err(ConfigError::AtMostOnce);
             }

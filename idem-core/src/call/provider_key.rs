@@ -16,11 +16,12 @@ use crate::store::StoreError;
 const MAX_TRIES: usize = 3;
 
 impl Attempt {
-    /// Sends a request with an idempotency key that stays the same while a payment is in doubt, and changes after a decline.
+    /// Sends a request with an idempotency key that stays the same while a payment is in doubt, and changes after a
+    /// decline.
     ///
-    /// Payment providers repeat their first reply to a key, even a decline, and refuse the key with different parameters. With
-    /// [`downstream_key`](Self::downstream_key), a declined order could therefore never be paid. The key that `request` receives
-    /// changes in two cases:
+    /// Payment providers repeat their first reply to a key, even a decline, and refuse the key with different
+    /// parameters. With [`downstream_key`](Self::downstream_key), a declined order could therefore never be paid. The
+    /// key that `request` receives changes in two cases:
     ///
     /// - `is_declined` selects the error of `request`.
     /// - A [`recover`](crate::Call::recover) lookup has found nothing, or an attempt was resolved as
@@ -49,15 +50,16 @@ impl Attempt {
     ///
     /// # Selecting declines
     ///
-    /// Select every final refusal that the provider repeats for a key, and nothing else. Such a reply proves that no request with
-    /// this key has succeeded. **Don't select a connection error**, even one that you [`reject`](crate::Errors::reject): this request
-    /// was not sent, but an earlier one with the same key may have charged the card. For the same reason, don't select the provider's
-    /// complaint that a key is in use or had different parameters.
+    /// Select every final refusal that the provider repeats for a key, and nothing else. Such a reply proves that no
+    /// request with this key has succeeded. **Don't select a connection error**, even one that you
+    /// [`reject`](crate::Errors::reject): this request was not sent, but an earlier one with the same key may have
+    /// charged the card. For the same reason, don't select the provider's complaint that a key is in use or had
+    /// different parameters.
     ///
     /// # Labels
     ///
-    /// Give each request of a body its own `label`. If several deployments share an account at the provider, put the deployment in
-    /// the label too, because their orders may have equal keys.
+    /// Give each request of a body its own `label`. If several deployments share an account at the provider, put the
+    /// deployment in the label too, because their orders may have equal keys.
     ///
     /// The first key is `downstream_key(label)`, so you can switch from that method in a rolling deploy. **Never change
     /// a label that is in use**, because a request in doubt would get a second key. Later keys append `-1`, `-2` and so
@@ -76,9 +78,10 @@ impl Attempt {
     ///
     /// # Errors
     ///
-    /// Returns the error of `request`, or a [`Store`](crate::ErrorKind::Store) error if the key cannot be read or changed. If the
-    /// key cannot be changed after a decline, the `Store` error is returned instead of the decline, so that the client retries
-    /// its request instead of sending another card under the old key. A custom store must implement `read` and `amend`.
+    /// Returns the error of `request`, or a [`Store`](crate::ErrorKind::Store) error if the key cannot be read or
+    /// changed. If the key cannot be changed after a decline, the `Store` error is returned instead of the decline, so
+    /// that the client retries its request instead of sending another card under the old key. A custom store must
+    /// implement `read` and `amend`.
     pub async fn with_provider_key<T, E, F>(
         &self,
         label: &str,

@@ -104,7 +104,8 @@ impl Run {
                     Reply::Refused
                 }
             };
-            // `OnUnrecorded::Fail` applies only to successes, because the body's own error is more useful than `Unrecorded`.
+            // `OnUnrecorded::Fail` applies only to successes, because the body's own error is more useful than
+            // `Unrecorded`.
             let is_required = ending == Ending::Completed && self.claim.policy.on_unrecorded == OnUnrecorded::Fail;
             if is_required && !matches!(reply, Reply::Durable | Reply::Excused) {
                 return Err(self.span.refuse(Failure::Unrecorded(kept)));
@@ -151,8 +152,8 @@ impl Run {
     fn release(&mut self, given_up: GivenUp) -> Boxed<'_, ()> {
         Box::pin(async move {
             let reply = self.send(Write::Release { claim: Arc::clone(&self.claim), given_up }).await;
-            // This is called only to notify the listener of the deprecated `observe`. The returned metadata is discarded,
-            // because an error has no `Outcome` to carry it.
+            // This is called only to notify the listener of the deprecated `observe`. The returned metadata is
+            // discarded, because an error has no `Outcome` to carry it.
             self.answered(false, Stored::No);
             match given_up {
                 GivenUp::Released => return self.span.end("failed"),

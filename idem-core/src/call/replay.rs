@@ -59,7 +59,8 @@ impl Answer {
         Self::Replayed(Replayed { engine, span, ending, codec, kept, answered, is_late })
     }
 
-    /// Converts the answer to the function's return type. Not inlined, so it is compiled once for all functions that return `R`.
+    /// Converts the answer to the function's return type. Not inlined, so it is compiled once for all functions that
+    /// return `R`.
     #[inline(never)]
     pub(crate) fn reply<R, E>(self, returns: &Returns<R, E>) -> R {
         let replayed = match self {

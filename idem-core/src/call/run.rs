@@ -29,8 +29,8 @@ pub(crate) struct Run {
     /// Whether this is a call without a key that blocks its transaction's commit until the call is finished or undone.
     pub(super) is_guarded: bool,
     pub(super) began: Option<Instant>,
-    /// Makes a shutdown wait for this call. It must be dropped after `pending`, whose drop may start a background write, or a
-    /// shutdown could find nothing running in between and return early.
+    /// Makes a shutdown wait for this call. It must be dropped after `pending`, whose drop may start a background
+    /// write, or a shutdown could find nothing running in between and return early.
     _running: TaskTrackerToken,
 }
 
@@ -82,8 +82,8 @@ impl Run {
         poll_fn(|cx| self.span.span().in_scope(|| attempt.enter(|| nested(|| body.as_mut().poll(cx))))).await
     }
 
-    /// Runs `recover` if an earlier outcome is unknown. Returns `Ok` if the body may run, or `Err` with the value that the
-    /// call returns instead.
+    /// Runs `recover` if an earlier outcome is unknown. Returns `Ok` if the body may run, or `Err` with the value that
+    /// the call returns instead.
     pub(crate) async fn recover<R, E>(
         mut self: Box<Self>,
         returns: &Returns<R, E>,
@@ -92,8 +92,8 @@ impl Run {
         if self.claim.grant.origin == Origin::Recovering {
             match self.until_lost(recover).await {
                 Ok(Some(answer)) => return Err(self.record_recovered(returns, answer).await),
-                // Too little of the lease remains, so another call may have taken over and run during the lookup. Dropping
-                // this call leaves the outcome unknown.
+                // Too little of the lease remains, so another call may have taken over and run during the lookup.
+                // Dropping this call leaves the outcome unknown.
                 Ok(None) if !self.claim.lease.is_worth_starting() => {
                     let failure = Failure::UnknownOutcome { fence: self.claim.grant.fence };
                     return Err(returns.refuse(self.span.refuse(failure)));
@@ -131,8 +131,8 @@ impl Run {
         .await
     }
 
-    /// Polls a body as `attempt` in the call's span, and then checks its lease. Not generic over the body, so it is compiled
-    /// only once.
+    /// Polls a body as `attempt` in the call's span, and then checks its lease. Not generic over the body, so it is
+    /// compiled only once.
     fn poll_as(
         &self,
         attempt: &Attempt,
@@ -160,8 +160,8 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        // Warn only if a body was cancelled under a lease. A panic prints its own message, and neither a transaction nor an
-        // unprotected call leaves a claim behind.
+        // Warn only if a body was cancelled under a lease. A panic prints its own message, and neither a transaction
+        // nor an unprotected call leaves a claim behind.
         let is_running = !self.span.has_ended() && !self.claim.is_ending() && self.began.is_some();
         if is_running && self.pending.is_renewed() && !panicking() && self.claim.instruments.drop_warning.is_due() {
             tracing::warn!(
@@ -174,7 +174,8 @@ impl Drop for Run {
     }
 }
 
-/// Polls `future` without inlining it. The caller is compiled once per body, so inlining would duplicate the future's code.
+/// Polls `future` without inlining it. The caller is compiled once per body, so inlining would duplicate the future's
+/// code.
 #[inline(never)]
 fn poll_apart<F: Future>(future: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
     future.poll(cx)

@@ -204,8 +204,8 @@ impl Drop for CallSpan {
 /// Logs, counts and returns the error of a call that found no engine.
 pub(crate) fn no_engine(operation: Cow<'static, str>) -> Error {
     let error = Error::new(operation.clone(), None, Failure::NoEngine);
-    // This log is often the only clue. When an existing test calls a newly annotated function, idem's error is converted to
-    // the function's own error type, which can hide the cause.
+    // This log is often the only clue. When an existing test calls a newly annotated function, idem's error is
+    // converted to the function's own error type, which can hide the cause.
     tracing::error!(
         %operation,
         "idem has no engine, so this function did not run: call `idem::install` when the program starts; in a test, write \

@@ -22,17 +22,18 @@ use crate::store::transaction::depth;
 impl Call {
     /// Runs `body` in the open transaction `tx` and stores its result there, unless a result is already stored.
     ///
-    /// The side effect and the result commit together when you commit `tx`, so there is no lease and no unknown outcome.
-    /// Make every side effect through `tx`. The engine's store is not used, except by a fallback lookup.
+    /// The side effect and the result commit together when you commit `tx`, so there is no lease and no unknown
+    /// outcome. Make every side effect through `tx`. The engine's store is not used, except by a fallback lookup.
     ///
     /// # Errors
     ///
-    /// Returns the body's error, or an [`Error`](crate::Error) converted to the body's error type. Nothing is stored. On
-    /// Postgres, a failed body is rolled back to a savepoint, so you can still commit your other work.
+    /// Returns the body's error, or an [`Error`](crate::Error) converted to the body's error type. Nothing is stored.
+    /// On Postgres, a failed body is rolled back to a savepoint, so you can still commit your other work.
     ///
     /// # Cancellation
     ///
-    /// Roll back after cancelling. On Postgres, committing an unfinished call fails and rolls back the whole transaction.
+    /// Roll back after cancelling. On Postgres, committing an unfinished call fails and rolls back the whole
+    /// transaction.
     pub async fn run_in<Via, X, R>(self, tx: &mut X, body: impl AsyncFnOnce(&mut X, Attempt) -> R) -> R
     where
         X: Transaction<Via> + ?Sized,
@@ -133,8 +134,8 @@ impl Run {
 
 /// Returns the engine's policy without the settings that do not apply to calls in a transaction.
 ///
-/// An operation's own policy can still choose to wait for a concurrent call, which holds the transaction's connection and
-/// locks meanwhile. If it enables any other setting that is reset here, the call fails.
+/// An operation's own policy can still choose to wait for a concurrent call, which holds the transaction's connection
+/// and locks meanwhile. If it enables any other setting that is reset here, the call fails.
 pub(super) fn inherited(policy: Policy) -> Policy {
     let on_crash = if policy.on_crash == OnCrash::Recover { OnCrash::Refuse } else { policy.on_crash };
     Policy { on_conflict: OnConflict::Refuse, max_attempts: None, on_crash, is_at_most_once: false, ..policy }

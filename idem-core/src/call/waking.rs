@@ -103,7 +103,8 @@ mod tests {
         });
         let others = async {
             sleep(Duration::from_millis(5)).await;
-            // The in-memory store does not see the simulated suspension, so its lease would not expire. Free the key instead.
+            // The in-memory store does not see the simulated suspension, so its lease would not expire. Free the key
+            // instead.
             engine
                 .amend(&identity, crate::protocol::Expected::InFlight(fence(&engine, &identity).await))
                 .forget()

@@ -65,7 +65,8 @@ impl Claimed {
         Attempt::new(Arc::clone(&self.0.claim))
     }
 
-    /// Runs `body`, and records its result unless `withdrawal` is requested. A shutdown waits for the body in either case.
+    /// Runs `body`, and records its result unless `withdrawal` is requested. A shutdown waits for the body in either
+    /// case.
     pub async fn run<R, E>(
         self,
         returns: &Returns<R, E>,
@@ -88,8 +89,8 @@ impl Claimed {
             None => None,
         };
         run.span.end("rejected");
-        // The claim's TTL may be long enough for an operator to resolve an unknown outcome. A withdrawn claim cannot have
-        // one, so its record gets the TTL of an ordinary release.
+        // The claim's TTL may be long enough for an operator to resolve an unknown outcome. A withdrawn claim cannot
+        // have one, so its record gets the TTL of an ordinary release.
         let ttl = run.claim.release(GivenUp::Rejected).ttl;
         Box::pin(run.withdraw(Some(ttl))).await;
         drop(settle);

@@ -1,4 +1,5 @@
-//! Measures how long the host has been suspended. Leases keep running during a suspension, but on Linux `Instant` stops.
+//! Measures how long the host has been suspended. Leases keep running during a suspension, but on Linux `Instant`
+//! stops.
 //!
 //! Reading a clock can cost more than the rest of an in-memory call, so calls use a cached value. It is refreshed by
 //! the first call in each second, by the renewer, and whenever the remaining time of a lease is queried.
@@ -33,8 +34,8 @@ impl Host {
 
     fn look(&self) -> Duration {
         let (start, began) = start();
-        // The suspension time is the elapsed boot time minus the elapsed monotonic time. The boot clock is read first, so a
-        // thread that is preempted between the two reads can only underestimate the suspension.
+        // The suspension time is the elapsed boot time minus the elapsed monotonic time. The boot clock is read first,
+        // so a thread that is preempted between the two reads can only underestimate the suspension.
         if let Some(now) = boot_time() {
             let awake = std::time::Instant::now().saturating_duration_since(start);
             let suspended = now.saturating_sub(began).saturating_sub(awake);
@@ -50,7 +51,8 @@ fn host<T>(ask: impl FnOnce(&Host) -> T) -> T {
     ask(&HOST)
 }
 
-/// Reads a clock that includes suspensions and has an arbitrary origin. Returns `None` if the platform has no such clock.
+/// Reads a clock that includes suspensions and has an arbitrary origin. Returns `None` if the platform has no such
+/// clock.
 #[cfg(all(not(test), any(target_os = "linux", target_os = "android")))]
 fn boot_time() -> Option<Duration> {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
@@ -73,8 +75,8 @@ pub(crate) fn suspended() -> Duration {
     host(Host::look)
 }
 
-/// Refreshes the cached suspension time unless that was already done in this wall-clock `second`. The wall clock keeps running
-/// during a suspension, so the first call after the host resumes normally sees a new second and refreshes.
+/// Refreshes the cached suspension time unless that was already done in this wall-clock `second`. The wall clock keeps
+/// running during a suspension, so the first call after the host resumes normally sees a new second and refreshes.
 pub(super) fn notice(second: u64) {
     host(|host| {
         if host.looked_in.load(Ordering::Relaxed) != second {
@@ -84,8 +86,9 @@ pub(super) fn notice(second: u64) {
     });
 }
 
-/// Returns whether `moment` may have passed, including during a suspension that has not been detected yet. This function runs
-/// before every poll of a body, so it reads only the boot clock and does not refresh the cached suspension time.
+/// Returns whether `moment` may have passed, including during a suspension that has not been detected yet. This
+/// function runs before every poll of a body, so it reads only the boot clock and does not refresh the cached
+/// suspension time.
 pub(crate) fn has_passed(moment: Instant) -> bool {
     let (start, began) = start();
     let at = moment.into_std().saturating_duration_since(start);

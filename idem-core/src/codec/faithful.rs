@@ -134,8 +134,8 @@ impl<F: Format> io::Write for &Sink<F> {
         if bytes.len() > self.max - written.len() {
             return self.full();
         }
-        // Reserve 128 spare bytes. Without them, a large string would fill the buffer exactly, and the few bytes that follow it
-        // would make the `Vec` double its capacity and copy everything.
+        // Reserve 128 spare bytes. Without them, a large string would fill the buffer exactly, and the few bytes that
+        // follow it would make the `Vec` double its capacity and copy everything.
         if bytes.len() > written.capacity() - written.len() {
             written.reserve(bytes.len() + 128);
         }
@@ -220,8 +220,8 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
         let sink = self.sink;
         let start = sink.len();
         let written = self.inner.serialize_some(&sink.watch(value))?;
-        // A `Some` whose content was written as null would be replayed as `None`. Only the content's `Serialize` knows what it
-        // writes, so check the bytes afterward.
+        // A `Some` whose content was written as null would be replayed as `None`. Only the content's `Serialize` knows
+        // what it writes, so check the bytes afterward.
         if sink.wrote_null(start) {
             return Err(sink.refuse(EncodeError::SomeOfNull));
         }
@@ -294,9 +294,9 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
     }
 }
 
-/// Converts `value` to the `f64` to write in its place: the one with the same short decimal form if that converts back to
-/// `value`, and otherwise the exact value. Serde sometimes parses an `f32` as an `f64` and then narrows it. That rounds twice,
-/// which can turn the short form of an `f32` into the neighboring `f32`.
+/// Converts `value` to the `f64` to write in its place: the one with the same short decimal form if that converts back
+/// to `value`, and otherwise the exact value. Serde sometimes parses an `f32` as an `f64` and then narrows it. That
+/// rounds twice, which can turn the short form of an `f32` into the neighboring `f32`.
 fn widened(value: f32) -> f64 {
     let exact = f64::from(value);
     let short = value.to_string().parse().unwrap_or(exact);

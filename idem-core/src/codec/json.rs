@@ -16,8 +16,8 @@ impl Format for Json {
     const NULL: &'static [u8] = b"null";
     const FLOATS_ARE_BITS: bool = false;
 
-    // Never pass on the declared length. Given a length of zero, `serde_json` writes the closing bracket at once, which produces
-    // invalid JSON if the value's `Serialize` then writes elements anyway.
+    // Never pass on the declared length. Given a length of zero, `serde_json` writes the closing bracket at once, which
+    // produces invalid JSON if the value's `Serialize` then writes elements anyway.
     fn opened_with(_: Option<usize>) -> Option<usize> {
         None
     }
@@ -33,8 +33,8 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T, max: usize) -> Result<Vec
     let mut writer = serde_json::Serializer::new(&sink);
     let written = value.serialize(Faithful::new(&mut writer, &sink));
     sink.finish(written.map_err(|why| match why.classify() {
-        // When serializing, `serde_json` itself fails only on a map key that is not text, which it classifies as `Syntax`. The
-        // other categories come from the value's `Serialize` or from the sink.
+        // When serializing, `serde_json` itself fails only on a map key that is not text, which it classifies as
+        // `Syntax`. The other categories come from the value's `Serialize` or from the sink.
         Category::Syntax => EncodeError::KeyNotText,
         Category::Io | Category::Data | Category::Eof => EncodeError::Serialize,
     }))
@@ -51,8 +51,9 @@ pub(super) fn decode<T: DeserializeOwned>(payload: &[u8], is_exact: fn(&T, &[u8]
 /// variant.
 static FLOATS_ARE_MAPS: LazyLock<bool> = LazyLock::new(|| serde_json::from_str::<Value>("1e999").is_ok());
 
-/// Returns `read`, the result of decoding `payload` directly, if `is_exact` confirms that no float was misread. Otherwise
-/// decodes `payload` again through a [`Value`], which preserves floats, and falls back to `read` if that fails.
+/// Returns `read`, the result of decoding `payload` directly, if `is_exact` confirms that no float was misread.
+/// Otherwise decodes `payload` again through a [`Value`], which preserves floats, and falls back to `read` if that
+/// fails.
 fn reread<T: DeserializeOwned>(
     read: serde_json::Result<T>,
     payload: &[u8],
@@ -69,8 +70,8 @@ pub(super) fn round_trips<T: Serialize>(value: &T, payload: &[u8]) -> bool {
     encode(value, payload.len()).is_ok_and(|written| written == payload)
 }
 
-/// Returns whether `payload` is free of floats, in which case decoding cannot have misread one. This replaces `round_trips`
-/// where the type may not implement `Serialize`.
+/// Returns whether `payload` is free of floats, in which case decoding cannot have misread one. This replaces
+/// `round_trips` where the type may not implement `Serialize`.
 pub(super) fn has_no_floats<T>(_: &T, payload: &[u8]) -> bool {
     fn has_float(value: &Value) -> bool {
         match value {

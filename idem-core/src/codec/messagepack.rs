@@ -1,8 +1,8 @@
 //! The MessagePack codec, which is more compact than JSON and can represent more Rust values.
 //!
-//! Structs are encoded with field names, so that a field with a default can be added later. Types that have both a compact and a
-//! human-readable form, such as IP addresses, use the human-readable one, as in JSON. Serde always expects that form when it
-//! decodes flattened fields and tagged enums.
+//! Structs are encoded with field names, so that a field with a default can be added later. Types that have both a
+//! compact and a human-readable form, such as IP addresses, use the human-readable one, as in JSON. Serde always
+//! expects that form when it decodes flattened fields and tagged enums.
 
 use rmp::{Marker, encode};
 use rmp_serde::decode::Error;
@@ -19,14 +19,15 @@ impl Format for MessagePack {
     const NULL: &'static [u8] = &[0xc0];
     const FLOATS_ARE_BITS: bool = true;
 
-    // Without a length, `rmp_serde` would collect the elements in its own buffer, which bypasses the size limit. Declare an
-    // unknown length as 0 instead. `Sink::close` corrects the header once the elements have been counted.
+    // Without a length, `rmp_serde` would collect the elements in its own buffer, which bypasses the size limit.
+    // Declare an unknown length as 0 instead. `Sink::close` corrects the header once the elements have been counted.
     fn opened_with(len: Option<usize>) -> Option<usize> {
         Some(len.unwrap_or(0))
     }
 
     fn head(kind: Kind, len: usize) -> Vec<u8> {
-        // Each element takes at least one byte, so a payload within the size limit never has more than `u32::MAX` elements.
+        // Each element takes at least one byte, so a payload within the size limit never has more than `u32::MAX`
+        // elements.
         let len = u32::try_from(len).unwrap_or(u32::MAX);
         let mut head = Vec::new();
         let written = match kind {
@@ -64,8 +65,8 @@ const DEPTH: usize = 128;
 
 /// Checks that a payload is exactly one value, is not nested too deeply, and declares no length that exceeds its data.
 ///
-/// This runs before decoding, because `rmp_serde` checks none of the three: it trusts declared lengths, follows enums to any
-/// depth, and ignores trailing bytes.
+/// This runs before decoding, because `rmp_serde` checks none of the three: it trusts declared lengths, follows enums
+/// to any depth, and ignores trailing bytes.
 fn check(payload: &[u8]) -> Result<(), DecodeReason> {
     let mut rest = payload;
     // The number of values that remain in the current container (`due`) and in each enclosing one (`around`).

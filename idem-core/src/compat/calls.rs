@@ -165,8 +165,8 @@ impl<E, A> Recovering<E, A> {
     }
 }
 
-/// Runs a claimed call in its own task. The `body` closure is called before spawning, so only the future that it returns must be
-/// `'static`, and the closure itself can borrow.
+/// Runs a claimed call in its own task. The `body` closure is called before spawning, so only the future that it
+/// returns must be `'static`, and the closure itself can borrow.
 async fn detach<R, E, F>(mut run: Box<Run>, returns: Returns<R, E>, body: impl FnOnce(Attempt) -> F) -> R
 where
     R: Send + 'static,

@@ -18,7 +18,8 @@ use super::intent::{Intent, answered, granted, replayed};
 ///
 /// # Panics
 ///
-/// Panics if the store confirms a write that it does not hold, reports one that it holds as changed, or modifies a record.
+/// Panics if the store confirms a write that it does not hold, reports one that it holds as changed, or modifies a
+/// record.
 pub async fn all(store: &impl Store) {
     let timeout = Duration::from_millis(10);
     let levels = [Durability::Replicated { replicas: 1, timeout }, Durability::Fsynced { timeout }];
@@ -48,8 +49,8 @@ impl<S: Store> Suite<'_, S> {
         join(join_all(results), self.records_without_a_result()).await;
     }
 
-    /// Asks the store to confirm each kind of write. Asserts that it confirms only `held`, the write that the record currently
-    /// holds, and that it does so only for `fence` and not for the neighboring fencing tokens.
+    /// Asks the store to confirm each kind of write. Asserts that it confirms only `held`, the write that the record
+    /// currently holds, and that it does so only for `fence` and not for the neighboring fencing tokens.
     async fn confirms_only(&self, claim: &Claim, fence: Fence, held: Option<Written>) {
         let writes = [Written::Claim(claim.token), Written::Claim(Token::random()), Written::Result, Written::Unknown];
         // Only `reaches` checks `Written::Released`, so that stores that predate this variant still pass `all`.

@@ -113,7 +113,8 @@ fn of(name: &str, key: &str) -> Intent {
     Intent { identity: Identity::new(name.to_owned(), None, &key), ..Intent::new() }
 }
 
-/// Returns the identity text of every listed record. If `name` is given, asserts that each record has an unknown outcome.
+/// Returns the identity text of every listed record. If `name` is given, asserts that each record has an unknown
+/// outcome.
 async fn listed(store: &impl Store, name: Option<String>) -> BTreeSet<String> {
     let mut met = BTreeSet::new();
     let mut from = None;

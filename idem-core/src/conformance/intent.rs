@@ -137,7 +137,8 @@ impl Intent {
         (claim, grant)
     }
 
-    /// Simulates a crash: claims the key, lets the lease expire, and sends a duplicate that records the outcome as unknown.
+    /// Simulates a crash: claims the key, lets the lease expire, and sends a duplicate that records the outcome as
+    /// unknown.
     pub(super) async fn recorded_as_unknown(&self, store: &impl Store) -> (Claim, Grant) {
         let (claim, grant) = self.won(store).await;
         self.lease_ends().await;
@@ -163,8 +164,8 @@ impl Intent {
 const LEASE: u64 = 300;
 const TTL: u64 = 60_000;
 
-/// Returns the claim and grant of a second attempt on a new identity. Scenarios send them to another identity, whose record is
-/// still at its first attempt, to simulate a failover to a replica that never received the second claim.
+/// Returns the claim and grant of a second attempt on a new identity. Scenarios send them to another identity, whose
+/// record is still at its first attempt, to simulate a failover to a replica that never received the second claim.
 pub(super) async fn won_twice(store: &impl Store) -> (Claim, Grant) {
     let intent = Intent::new();
     let (claim, grant) = intent.won(store).await;

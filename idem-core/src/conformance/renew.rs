@@ -61,8 +61,8 @@ async fn a_claim_that_was_followed_is_lost(store: &impl Store) {
     assert_eq!(granted(store.claim(&intent.claim()).await).origin, Origin::Takeover);
 }
 
-/// A delayed copy of the first claim is granted again with the same owner token. Requests that carry the earlier fencing
-/// token must then be refused.
+/// A delayed copy of the first claim is granted again with the same owner token. Requests that carry the earlier
+/// fencing token must then be refused.
 async fn a_token_that_won_twice_owns_by_its_latest_fence_only(store: &impl Store) {
     let intent = Intent::new();
     let (claim, first) = intent.won(store).await;

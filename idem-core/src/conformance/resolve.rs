@@ -106,7 +106,8 @@ async fn a_running_attempt_is_freed_only_if_that_is_asked_for(store: &impl Store
     follows(&intent, store, grant.fence).await;
 }
 
-/// Asserts that the next claim is attempt 1, has a fencing token above `fence`, and reports a possible earlier side effect.
+/// Asserts that the next claim is attempt 1, has a fencing token above `fence`, and reports a possible earlier side
+/// effect.
 async fn follows(intent: &Intent, store: &impl Store, fence: Fence) {
     let next = granted(store.claim(&intent.claim_from(Fence::new(0))).await);
     assert_eq!((next.attempt, next.origin), (1, Origin::AfterTakeover), "attempts are counted anew");

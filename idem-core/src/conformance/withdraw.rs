@@ -1,7 +1,7 @@
 //! Conformance scenarios for withdrawing a claim with [`Release::unused`].
 //!
-//! These are optional, so [`conformance::all`](super::all) does not run them. A store that fails them treats a withdrawn
-//! claim like a failed attempt, which counts toward `max_attempts` and binds the key to its arguments.
+//! These are optional, so [`conformance::all`](super::all) does not run them. A store that fails them treats a
+//! withdrawn claim like a failed attempt, which counts toward `max_attempts` and binds the key to its arguments.
 
 use crate::protocol::{Claim, ClaimReply, CompleteReply, GivenUp, InspectReply, OnCrash, Release, RenewReply, Status};
 use crate::record::{Fence, Origin};
@@ -47,8 +47,8 @@ async fn a_first_claim_leaves_only_its_fencing_token(store: &impl Store) {
 async fn earlier_attempts_keep_their_count_and_binding(store: &impl Store) {
     for given_up in [GivenUp::Released, GivenUp::Rejected] {
         let intent = Intent::new();
-        // The stored attempt count is in base 64. Count up to 64, so that a withdrawal has to undo a carry into the second
-        // digit.
+        // The stored attempt count is in base 64. Count up to 64, so that a withdrawal has to undo a carry into the
+        // second digit.
         for attempt in 1..=64 {
             let (claim, grant) = intent.won(store).await;
             answered(store.release(&Release { given_up, ..intent.release(&claim, Some(grant)) }).await);
@@ -97,8 +97,8 @@ async fn a_late_withdrawal_is_not_counted_either(store: &impl Store) {
     assert_eq!(withdraw(store, &takeover).await, (Status::Unknown, 1));
 }
 
-/// Simulates a failover after which the store has a withdrawn claim, but has lost the claim that followed it. The owner of the
-/// lost claim must be able to restore it by renewing or completing.
+/// Simulates a failover after which the store has a withdrawn claim, but has lost the claim that followed it. The owner
+/// of the lost claim must be able to restore it by renewing or completing.
 async fn a_lost_claim_is_restored_over_a_withdrawn_one(store: &impl Store) {
     let (lost, grant) = Intent::new().won(store).await;
     let renewing = Intent::new();

@@ -19,8 +19,8 @@ use crate::store::StoreError;
 impl Engine {
     /// Changes a record, provided that it has the `expected` status and fencing token.
     ///
-    /// The check and the write are one atomic step. The record gets a new fencing token, so that late workers and requests
-    /// based on the old one change nothing. Repeating an amendment is safe.
+    /// The check and the write are one atomic step. The record gets a new fencing token, so that late workers and
+    /// requests based on the old one change nothing. Repeating an amendment is safe.
     ///
     /// ```
     /// use idem::admin::{AmendReply, Expected};
@@ -57,7 +57,8 @@ impl Engine {
         Ok((unmatched, self))
     }
 
-    /// Creates a record in the location that takes new keys. Like a claim, this checks the other locations before and after writing.
+    /// Creates a record in the location that takes new keys. Like a claim, this checks the other locations before and
+    /// after writing.
     async fn amend_absent(&self, request: &mut Amend) -> Result<(AmendReply, &Self), Error> {
         let name = request.identity.shared_name();
         let mut others = self.records_of(&request.identity);
@@ -78,7 +79,8 @@ impl Engine {
         if let (AmendReply::Amended(fence), Amendment::Finished(ending, _)) = (reply, &request.amendment)
             && has_record(&others).await?
         {
-            // A call has just started in another location. Undo the write, which would otherwise hide that call's result.
+            // A call has just started in another location. Undo the write, which would otherwise hide that call's
+            // result.
             let written = if *ending == Ending::Completed { Expected::Completed } else { Expected::Failed };
             let undo = Amend::new(request.identity.clone(), written(fence), Amendment::Forget, fence, request.ttl);
             holder.send_amend(&undo).await?;
@@ -120,7 +122,8 @@ pub struct Amending<'a> {
 impl Amending<'_> {
     /// Sets the record's TTL, clamped to between 1 ms and ten years, even if the amendment has already been applied.
     ///
-    /// By default, the TTL never shrinks. A replaced result keeps it, and a first result gets at least the engine's retention.
+    /// By default, the TTL never shrinks. A replaced result keeps it, and a first result gets at least the engine's
+    /// retention.
     pub fn retention(mut self, retention: Duration) -> Self {
         self.options.set_retention(retention);
         self
@@ -133,8 +136,8 @@ impl Amending<'_> {
         self
     }
 
-    /// Stores `value`, which must have the operation's `Ok` type. If the key is not bound to arguments, duplicates with any
-    /// arguments receive it.
+    /// Stores `value`, which must have the operation's `Ok` type. If the key is not bound to arguments, duplicates with
+    /// any arguments receive it.
     pub async fn completed<T: Keepable>(self, value: &T) -> Result<AmendReply, Error> {
         let kept = self.engine.encode(self.identity, value)?;
         self.write(Amendment::Finished(Ending::Completed, kept), Written::Result).await
@@ -158,12 +161,12 @@ impl Amending<'_> {
         self.write(Amendment::Unknown, Written::Unknown).await
     }
 
-    /// Frees the key, so that the next call runs as its first attempt, with any arguments. If the side effect has happened,
-    /// that call repeats it. `idem forget` and [`Call::forget`](crate::Call::forget) do the same.
+    /// Frees the key, so that the next call runs as its first attempt, with any arguments. If the side effect has
+    /// happened, that call repeats it. `idem forget` and [`Call::forget`](crate::Call::forget) do the same.
     ///
-    /// A stored result is deleted, and a second `forget` of it replies with [`AmendReply::Absent`]. The key's text stays in
-    /// the store until the record would have expired, so that a late write cannot undo the change. An attempt that is still
-    /// running loses its lease, but may run concurrently with the next call until its worker notices.
+    /// A stored result is deleted, and a second `forget` of it replies with [`AmendReply::Absent`]. The key's text
+    /// stays in the store until the record would have expired, so that a late write cannot undo the change. An attempt
+    /// that is still running loses its lease, but may run concurrently with the next call until its worker notices.
     ///
     /// During a migration, the key's records in the other locations are forgotten too. The expected record is forgotten
     /// last, so calls see no change if this fails partway.

@@ -62,7 +62,8 @@ impl EngineBuilder {
     /// Sets the codec for new results. Existing results are decoded with the codec that wrote them. Default: JSON.
     ///
     /// Before you select MessagePack, deploy the `messagepack` feature to every process that reads the records. A build
-    /// without it fails duplicates of those results with [`Corrupt`](crate::ErrorKind::Corrupt), and does not run the body.
+    /// without it fails duplicates of those results with [`Corrupt`](crate::ErrorKind::Corrupt), and does not run the
+    /// body.
     pub fn codec(mut self, codec: Codec) -> Self {
         self.settings.codec = codec;
         self
@@ -103,9 +104,10 @@ impl EngineBuilder {
     /// continent. Requests that may carry a large result get an extra second per 10 MB beyond the first MiB, up to 10
     /// s. Because a claim may return a stored result, its allowance is based on [`Policy::max_result`].
     ///
-    /// In a burst, requests wait in order until the store has room, for at most 30 times this timeout. They then fail with
-    /// a retryable [`Store`](crate::ErrorKind::Store) error. If the store stops replying, they fail after about one timeout.
-    /// While an operation's callers keep giving up, its new calls fail at once instead of joining a long queue.
+    /// In a burst, requests wait in order until the store has room, for at most 30 times this timeout. They then fail
+    /// with a retryable [`Store`](crate::ErrorKind::Store) error. If the store stops replying, they fail after about
+    /// one timeout. While an operation's callers keep giving up, its new calls fail at once instead of joining a long
+    /// queue.
     pub fn store_timeout(mut self, timeout: Duration) -> Self {
         self.store_timeout = timeout;
         self
@@ -134,8 +136,8 @@ impl EngineBuilder {
 
     /// Builds the engine without validating its settings.
     pub(crate) fn build_valid(self) -> Engine {
-        // The engines of fallback stores share the tracker, so that a shutdown also waits for calls whose records are in
-        // those stores.
+        // The engines of fallback stores share the tracker, so that a shutdown also waits for calls whose records are
+        // in those stores.
         let running = TaskTracker::new();
         let build = |store, required, fallbacks| {
             Engine::built(

@@ -30,11 +30,11 @@ pub(super) enum Required {
     Policy,
     /// This level, for calls whose policy sets any level above `Acknowledged`.
     Level(Durability),
-    /// This level, for every call. It applies to a fallback store whose level the engine's current store does not support,
-    /// which means that no policy can request the level.
+    /// This level, for every call. It applies to a fallback store whose level the engine's current store does not
+    /// support, which means that no policy can request the level.
     Always(Durability),
-    /// The policy's level, but writes may miss it until the store has reached it once. This is the default for a fallback
-    /// store, which may never have had replicas or an append-only file.
+    /// The policy's level, but writes may miss it until the store has reached it once. This is the default for a
+    /// fallback store, which may never have had replicas or an append-only file.
     OnceProven { proven: Mutex<HashSet<Durability>>, warning: Once },
 }
 
@@ -63,7 +63,8 @@ impl Engine {
         if let Required::Always(level) = self.0.required { policy.durability(level) } else { policy }
     }
 
-    /// Returns whether a write to this store may miss the durability `level`. Logs a warning the first time it returns `true`.
+    /// Returns whether a write to this store may miss the durability `level`. Logs a warning the first time it returns
+    /// `true`.
     fn excuses(&self, level: Durability) -> bool {
         let Required::OnceProven { proven, warning } = &self.0.required else { return false };
         if proven.lock().unwrap_or_else(PoisonError::into_inner).contains(&level) {
@@ -78,9 +79,11 @@ impl Engine {
         true
     }
 
-    /// Waits until the write of the attempt with `fence` is durable. A failure is logged, and counted under the metric label `op`.
+    /// Waits until the write of the attempt with `fence` is durable. A failure is logged, and counted under the metric
+    /// label `op`.
     ///
-    /// Returns `Ok(false)` if the write is not durable, but this is a fallback store that does not have to provide the level.
+    /// Returns `Ok(false)` if the write is not durable, but this is a fallback store that does not have to provide the
+    /// level.
     pub(crate) async fn confirm(
         &self,
         op: &'static str,
@@ -135,8 +138,8 @@ impl Engine {
                 .then_some(false)
                 .ok_or(Failure::Policy(ConfigError::UnsupportedDurability));
         }
-        // The deadline allows twice the level's timeout, because the store may still be waiting for earlier writes to become
-        // durable, and starts on this request only afterwards.
+        // The deadline allows twice the level's timeout, because the store may still be waiting for earlier writes to
+        // become durable, and starts on this request only afterwards.
         let deadline = Instant::now() + 2 * request.level.timeout() + client.timeout();
         let send = || {
             let now = Instant::now();

@@ -9,8 +9,8 @@ use super::Engine;
 
 static INSTALLED: OnceLock<Engine> = OnceLock::new();
 
-/// The engines that [`test_engine!`](crate::test_engine) created, by runtime. Only tests initialize this, so other calls
-/// take no lock.
+/// The engines that [`test_engine!`](crate::test_engine) created, by runtime. Only tests initialize this, so other
+/// calls take no lock.
 static OF_TESTS: OnceLock<Mutex<Vec<(Id, Engine)>>> = OnceLock::new();
 
 tokio::task_local! {

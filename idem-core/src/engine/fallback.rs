@@ -11,10 +11,10 @@ use crate::store::{AnyStore, Store};
 
 /// Describes where records were stored before a migration, so that finished work does not run again.
 ///
-/// Pass it to [`EngineBuilder::fallback`](crate::EngineBuilder::fallback). Each call then checks the old location before it claims
-/// its key. If a record exists there, the call uses that record: a stored result is replayed, a running attempt is a conflict, an
-/// unknown outcome stays unknown, and a retry continues there with the same [downstream key](crate::Attempt::downstream_key).
-/// All other calls use the new location. Records are never copied.
+/// Pass it to [`EngineBuilder::fallback`](crate::EngineBuilder::fallback). Each call then checks the old location
+/// before it claims its key. If a record exists there, the call uses that record: a stored result is replayed, a
+/// running attempt is a conflict, an unknown outcome stays unknown, and a retry continues there with the same
+/// [downstream key](crate::Attempt::downstream_key). All other calls use the new location. Records are never copied.
 ///
 /// Add one fallback for each migration. Calls look under every old name in every old store.
 ///
@@ -33,22 +33,22 @@ use crate::store::{AnyStore, Store};
 /// # Rolling deploys
 ///
 /// A process without the fallback never checks the new location, so deploy in three steps: add the fallback with
-/// [`overlap`](Self::overlap), remove `overlap`, and remove the fallback once the old records have expired. Processes of
-/// consecutive steps can run side by side.
+/// [`overlap`](Self::overlap), remove `overlap`, and remove the fallback once the old records have expired. Processes
+/// of consecutive steps can run side by side.
 ///
-/// You can skip the first step only if you stop the old processes first. To abandon a migration after the second step, return to
-/// the first, and stay there until the new location's records have expired. A retry restarts its record's TTL, so watch
-/// [`FALLBACK_HITS`](crate::metrics::FALLBACK_HITS) to tell when a location is no longer used.
+/// You can skip the first step only if you stop the old processes first. To abandon a migration after the second step,
+/// return to the first, and stay there until the new location's records have expired. A retry restarts its record's
+/// TTL, so watch [`FALLBACK_HITS`](crate::metrics::FALLBACK_HITS) to tell when a location is no longer used.
 ///
 /// Add `tx` to a function, or rename an operation that uses it, in a migration of its own.
 ///
 /// # How a call finds its record
 ///
-/// If several locations have a record, the most restrictive one decides: finished, running, unknown, crashed, and then released.
-/// Errors, the administrative API and the sampler report records under the name that they were written with.
+/// If several locations have a record, the most restrictive one decides: finished, running, unknown, crashed, and then
+/// released. Errors, the administrative API and the sampler report records under the name that they were written with.
 ///
-/// A first call reads each additional location twice, and a duplicate once. A renamed `tx` call sends three more statements per
-/// name, or four above `READ COMMITTED`.
+/// A first call reads each additional location twice, and a duplicate once. A renamed `tx` call sends three more
+/// statements per name, or four above `READ COMMITTED`.
 ///
 /// After a rename, the downstream key can change in three cases:
 ///
@@ -58,14 +58,16 @@ use crate::store::{AnyStore, Store};
 ///
 /// # The old store
 ///
-/// Start the new store empty, because a copy of a running attempt later looks like a crash that the old code cannot see.
+/// Start the new store empty, because a copy of a running attempt later looks like a crash that the old code cannot
+/// see.
 ///
-/// The old store must stay writable until you remove the fallback, which [`Engine::ready`] checks. If either store is unavailable,
-/// calls fail with `Store`, unless the other one has their result. Under `OnOutage::RunUnprotected`, they continue without that
-/// store, unless they use `tx` or have already seen a record of their key.
+/// The old store must stay writable until you remove the fallback, which [`Engine::ready`] checks. If either store is
+/// unavailable, calls fail with `Store`, unless the other one has their result. Under `OnOutage::RunUnprotected`, they
+/// continue without that store, unless they use `tx` or have already seen a record of their key.
 ///
-/// If your policy has a durability level, set [`durability`](Self::durability) to the level that the old store provides, such as
-/// `Acknowledged` for a lone server. Postgres takes no level, so in a move to it, set the level only on the fallback.
+/// If your policy has a durability level, set [`durability`](Self::durability) to the level that the old store
+/// provides, such as `Acknowledged` for a lone server. Postgres takes no level, so in a move to it, set the level only
+/// on the fallback.
 #[derive(Debug, Default)]
 #[must_use = "a fallback has no effect until it is passed to `EngineBuilder::fallback`"]
 pub struct Fallback {
@@ -108,8 +110,8 @@ impl Fallback {
 
     /// Looks for records of the operation `to` under its previous name, `from`.
     ///
-    /// Call it once for each renamed operation. Together with [`store`](Self::store), `from` is the name in that store, and
-    /// other operations are looked up there under their current names.
+    /// Call it once for each renamed operation. Together with [`store`](Self::store), `from` is the name in that store,
+    /// and other operations are looked up there under their current names.
     pub fn renamed(mut self, from: impl Into<Cow<'static, str>>, to: impl Into<Cow<'static, str>>) -> Self {
         self.rule.renames.push((from.into(), to.into()));
         self
@@ -124,26 +126,26 @@ impl Fallback {
     /// Keeps claiming new keys in the old location, so that processes without this fallback can run side by side with
     /// this one. Records in the new location are honored too.
     ///
-    /// Remove this call once every process has the fallback. It cannot be combined with [`before_tx`](Self::before_tx) or
-    /// [`first_release`](Self::first_release).
+    /// Remove this call once every process has the fallback. It cannot be combined with [`before_tx`](Self::before_tx)
+    /// or [`first_release`](Self::first_release).
     pub fn overlap(mut self) -> Self {
         self.rule.overlaps = true;
         self
     }
 
-    /// Sets the durability level that the old [`store`](Self::store) provides. It replaces any level that a policy asks for. If
-    /// the engine's store does not support `level`, as in a move from Redis to Postgres, it applies to every call in the old
-    /// store.
+    /// Sets the durability level that the old [`store`](Self::store) provides. It replaces any level that a policy asks
+    /// for. If the engine's store does not support `level`, as in a move from Redis to Postgres, it applies to every
+    /// call in the old store.
     ///
-    /// By default, calls in the old store wait for the policy's level. Until that store has reached the level once, they
-    /// continue after the timeout, and [`Outcome::is_durable`](crate::Outcome::is_durable) is `false`.
+    /// By default, calls in the old store wait for the policy's level. Until that store has reached the level once,
+    /// they continue after the timeout, and [`Outcome::is_durable`](crate::Outcome::is_durable) is `false`.
     pub fn durability(mut self, level: Durability) -> Self {
         self.durability = Some(level);
         self
     }
 
-    /// Makes calls in a [transaction](crate::Call::run_in) look in the engine's store, which held their records before they used
-    /// `tx`. If the old record allows a retry, the retry runs and is recorded in the transaction.
+    /// Makes calls in a [transaction](crate::Call::run_in) look in the engine's store, which held their records before
+    /// they used `tx`. If the old record allows a retry, the retry runs and is recorded in the transaction.
     pub fn before_tx(mut self) -> Self {
         self.rule.before_tx = true;
         self
@@ -151,8 +153,9 @@ impl Fallback {
 
     /// Looks for the key text and fingerprints of idem 0.1.0.
     ///
-    /// That release could encode different keys as the same text, so only records claimed before `upgraded_at` are used. Choose a
-    /// fixed time shortly after its last process stopped. Calls whose encoding did not change send no additional request.
+    /// That release could encode different keys as the same text, so only records claimed before `upgraded_at` are
+    /// used. Choose a fixed time shortly after its last process stopped. Calls whose encoding did not change send no
+    /// additional request.
     pub fn first_release(mut self, upgraded_at: SystemTime) -> Self {
         let micros = upgraded_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros();
         self.rule.first_release = Some(Fence::new(u64::try_from(micros).unwrap_or(u64::MAX)));

@@ -8,7 +8,8 @@ use crate::protocol::locate::Finding;
 use crate::protocol::{Amend, AmendReply, Amendment, Expected, InspectReply, Inspection};
 use crate::record::{Corrupt, Fence};
 
-/// The records of one key in all of its locations, from least to most restrictive. The last one decides what a call does.
+/// The records of one key in all of its locations, from least to most restrictive. The last one decides what a call
+/// does.
 #[derive(Default)]
 pub(crate) struct Records<'a>(Vec<(&'a Engine, Identity, Inspection)>);
 
@@ -37,8 +38,8 @@ impl<'a> Records<'a> {
         self.0.iter().rev().map(|(.., known)| known)
     }
 
-    /// Forgets the records, provided that they have not changed. The most restrictive one is forgotten last, so that calls
-    /// see no change if this fails partway.
+    /// Forgets the records, provided that they have not changed. The most restrictive one is forgotten last, so that
+    /// calls see no change if this fails partway.
     pub(crate) async fn forget(self) -> Result<AmendReply, Error> {
         let mut reply = AmendReply::Absent;
         for (engine, identity, known) in self.0 {
@@ -64,7 +65,8 @@ impl Engine {
         let mut records = Records::default();
         let places = self.places(&name, name.clone(), false);
         for (engine, identity) in self.records_of(identity).into_iter().filter(|_| !self.fallbacks().is_empty()) {
-            // Skip locations that this operation's calls never check, because the name may belong to another operation there.
+            // Skip locations that this operation's calls never check, because the name may belong to another operation
+            // there.
             let is_used = places
                 .iter()
                 .any(|place| place.engine.map(Self::id) == Some(engine.id()) && place.name == identity.name());

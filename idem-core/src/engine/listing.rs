@@ -17,8 +17,8 @@ const ALL: &str = "all operations";
 impl Engine {
     /// Lists the records of the operation `name`, or of all operations, in no particular order.
     ///
-    /// This scans the whole store, and then the old names and stores of any [fallback](crate::Fallback). Records that change
-    /// meanwhile may be missing or appear twice. Calls in open transactions are not listed.
+    /// This scans the whole store, and then the old names and stores of any [fallback](crate::Fallback). Records that
+    /// change meanwhile may be missing or appear twice. Calls in open transactions are not listed.
     ///
     /// ```
     /// # async fn report(engine: &idem::Engine) -> Result<(), idem::Error> {

@@ -22,7 +22,8 @@ impl Names {
         Self { engine: ENGINES.fetch_add(1, Relaxed), sites: Mutex::default() }
     }
 
-    /// Fails if another function on this engine uses the name of `site`. After the first call, this costs one atomic load.
+    /// Fails if another function on this engine uses the name of `site`. After the first call, this costs one atomic
+    /// load.
     pub(crate) fn check(&self, site: &'static Site) -> Result<(), NameError> {
         if site.known_to.load(Relaxed) == self.engine {
             return Ok(());

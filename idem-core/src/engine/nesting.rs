@@ -1,4 +1,5 @@
-//! Tracks the calls that enclose a call, so that neither a shutdown nor overload refuses the nested calls of a running body.
+//! Tracks the calls that enclose a call, so that neither a shutdown nor overload refuses the nested calls of a running
+//! body.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};

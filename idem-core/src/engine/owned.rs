@@ -23,14 +23,15 @@ pub(crate) struct OwnedClaim {
     /// The engine whose store holds the claim.
     pub(crate) engine: Engine,
     pub(crate) claim: Claim,
-    /// The identity in an old location, if that is where the key's record was found. Downstream keys are derived from it, so
-    /// that they match those of earlier attempts. It may differ from the claim's identity.
+    /// The identity in an old location, if that is where the key's record was found. Downstream keys are derived from
+    /// it, so that they match those of earlier attempts. It may differ from the claim's identity.
     pub(crate) continues: Option<Box<Identity>>,
     pub(crate) grant: Grant,
     pub(crate) policy: Policy,
     pub(crate) lease: Lease,
     pub(crate) instruments: Arc<Instruments>,
-    /// The call's span, for the renewer's logs. Only the ID is held, so that a long-lived `Attempt` does not keep the span open.
+    /// The call's span, for the renewer's logs. Only the ID is held, so that a long-lived `Attempt` does not keep the
+    /// span open.
     pub(crate) span: Option<Id>,
     /// Whether the body has ended, in which case a renewal may find the recorded outcome instead of the claim.
     pub(crate) is_ending: AtomicBool,
@@ -49,8 +50,8 @@ impl OwnedClaim {
         self.is_ending.load(Ordering::Acquire)
     }
 
-    /// Sends one renewal. After `max_run` has elapsed, the renewal checks ownership but no longer extends the lease. `sent`
-    /// must be the current time. Returns `None` if the request fails or takes longer than `limit`.
+    /// Sends one renewal. After `max_run` has elapsed, the renewal checks ownership but no longer extends the lease.
+    /// `sent` must be the current time. Returns `None` if the request fails or takes longer than `limit`.
     pub(crate) async fn renew(
         &self,
         store: &Client,
@@ -76,8 +77,8 @@ impl OwnedClaim {
                 self.lease.extend(sent);
                 self.note_lost_record();
             }
-            // After the body has ended, `Lost` may only mean that this call's own outcome is recorded. The reply to that
-            // write then decides whether the claim was lost.
+            // After the body has ended, `Lost` may only mean that this call's own outcome is recorded. The reply to
+            // that write then decides whether the claim was lost.
             RenewReply::Lost if !self.is_ending() => self.lose(),
             _ => {}
         }

@@ -1,7 +1,8 @@
 //! Ensures that each claim is eventually withdrawn, released or completed in the store.
 //!
-//! Each claim has one [`Pending`] guard. Its pending write is a withdrawal until the body starts, nothing while the body
-//! runs, and then the outcome. If the guard is dropped before that write has finished, a background task continues it.
+//! Each claim has one [`Pending`] guard. Its pending write is a withdrawal until the body starts, nothing while the
+//! body runs, and then the outcome. If the guard is dropped before that write has finished, a background task continues
+//! it.
 
 mod state;
 mod write;
@@ -75,7 +76,8 @@ impl Pending {
         }
     }
 
-    /// Sends the claim, whose reply may carry a result of up to `max_result` bytes. Also returns the time at which it was first sent.
+    /// Sends the claim, whose reply may carry a result of up to `max_result` bytes. Also returns the time at which it
+    /// was first sent.
     pub(crate) async fn claim(
         &mut self,
         claim: &Claim,
@@ -90,8 +92,9 @@ impl Pending {
         let is_sent = !matches!(mem::take(&mut self.unanswered), Progress::Unsent);
         self.is_due = match &reply {
             Ok((_, ClaimReply::Acquired(_))) => true,
-            // An earlier try of this claim may have been granted, although its reply was lost. If a duplicate then took it
-            // for a crash, the unknown outcome has this claim's fencing token, and the claim must still be withdrawn.
+            // An earlier try of this claim may have been granted, although its reply was lost. If a duplicate then took
+            // it for a crash, the unknown outcome has this claim's fencing token, and the claim must still be
+            // withdrawn.
             Ok((_, ClaimReply::Unknown { fence })) => *fence >= claim.proposed,
             // A reply this late may be to a retry. The try that timed out can still arrive after the key is free again.
             Ok((sent, ClaimReply::InFlight { .. })) => sent.at.elapsed() >= self.engine.store().timeout() / 2,
@@ -115,8 +118,8 @@ impl Pending {
         self.is_due = false;
     }
 
-    /// Withdraws the claim, under which no side effect has happened. `ttl` replaces the TTL of its record. After an error,
-    /// the withdrawal continues in the background.
+    /// Withdraws the claim, under which no side effect has happened. `ttl` replaces the TTL of its record. After an
+    /// error, the withdrawal continues in the background.
     pub(crate) async fn withdraw(&mut self, ttl: Option<u64>) -> Result<(), StoreError> {
         if let (Write::Withdraw { request, .. }, Some(ttl)) = (&mut self.write, ttl) {
             request.ttl = ttl;
@@ -128,15 +131,16 @@ impl Pending {
         sent.map(drop)
     }
 
-    /// Makes `outcome` the pending write. If [`send`](Self::send) took it as an argument, that method's future would be too
-    /// large for the allocator's cache of small blocks.
+    /// Makes `outcome` the pending write. If [`send`](Self::send) took it as an argument, that method's future would be
+    /// too large for the allocator's cache of small blocks.
     pub(crate) fn set_outcome(&mut self, outcome: Write) {
         self.write = outcome;
         self.state = None;
         self.is_due = true;
     }
 
-    /// Sends the outcome. A result is retried while the lease lasts. For any other write, the caller waits for only one try.
+    /// Sends the outcome. A result is retried while the lease lasts. For any other write, the caller waits for only one
+    /// try.
     pub(crate) fn send(&mut self) -> impl Future<Output = Result<Reply, StoreError>> {
         let is_result = matches!(self.write, Write::Complete { .. });
         let state = self.state.insert(self.write.first_state());
@@ -233,8 +237,8 @@ impl Pending {
     }
 }
 
-/// The `goes_on` condition that stops `drive` after one try. It allows a second try after a disconnect, because the first may
-/// have used a connection that closed while idle, which fails immediately.
+/// The `goes_on` condition that stops `drive` after one try. It allows a second try after a disconnect, because the
+/// first may have used a connection that closed while idle, which fails immediately.
 fn once(state: &State, reply: Reply) -> bool {
     state.tries == 1 && reply == Reply::Disconnected
 }
@@ -245,8 +249,8 @@ impl Drop for Pending {
     }
 }
 
-/// A background write and its last reply. An unrecorded outcome is reported on drop, so that it is reported even if the task
-/// is cancelled.
+/// A background write and its last reply. An unrecorded outcome is reported on drop, so that it is reported even if the
+/// task is cancelled.
 struct Deferred(Pending, Option<Reply>);
 
 impl Drop for Deferred {

@@ -45,8 +45,8 @@ impl Engine {
         let mut places: Vec<_> = names.iter().map(|name| place(own, name)).collect();
         for Source { rule, engine } in sources() {
             if let Some(store) = engine.as_ref().or(rule.before_tx.then_some(self)) {
-                // If this migration renames another operation away from this call's name, the old store's records under that
-                // name belong to the other operation, so the name is skipped there.
+                // If this migration renames another operation away from this call's name, the old store's records under
+                // that name belong to the other operation, so the name is skipped there.
                 let is_freed = engine.is_some() && rule.frees(&names[0]);
                 let there = rule.renamed_to(&names[0]).chain(&in_old_stores[usize::from(is_freed)..]);
                 places.extend(there.map(|name| place(Some(store), name)));
@@ -57,7 +57,8 @@ impl Engine {
             let is_there = |store: &Self| engine.as_ref().is_none_or(|old| old.id() == store.id());
             let same = places.iter().filter(|place| place.cutoff.is_none() && place.engine.is_some_and(is_there));
             let first = same.flat_map(|place| {
-                // Release 0.1.0 removed `r#` from default names but not from explicit names, so look under both spellings.
+                // Release 0.1.0 removed `r#` from default names but not from explicit names, so look under both
+                // spellings.
                 [place.name.clone(), place.name.replace("::r#", "::").into()].map(|name| Place {
                     engine: place.engine,
                     name,
@@ -90,7 +91,8 @@ impl Engine {
         holders.filter_map(|(engine, name)| Some((engine, identity.renamed(name)?))).collect()
     }
 
-    /// Returns `name`, followed by its earlier names in the current store. With `anywhere`, names in old stores are included.
+    /// Returns `name`, followed by its earlier names in the current store. With `anywhere`, names in old stores are
+    /// included.
     fn names(&self, name: Name, anywhere: bool) -> Vec<Name> {
         let mut names = vec![name];
         let mut next = 0;

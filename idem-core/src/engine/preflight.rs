@@ -76,7 +76,8 @@ impl Engine {
         Ok(report)
     }
 
-    /// Fails if the store's setup rules out the durability level for claims. Success is cached, to keep health checks cheap.
+    /// Fails if the store's setup rules out the durability level for claims. Success is cached, to keep health checks
+    /// cheap.
     pub(super) async fn check_claim_level(&self) -> Result<(), Cause> {
         let level = match self.policy().claim_durability {
             _ if self.0.supports_claim_level.load(Ordering::Relaxed) => return Ok(()),
@@ -89,14 +90,16 @@ impl Engine {
         };
         match self.grade(level).await {
             Err(cause) if rules_out_level(&cause) => return Err(cause),
-            // Other errors do not fail the check, because a server that temporarily rejects writes can still replay results.
+            // Other errors do not fail the check, because a server that temporarily rejects writes can still replay
+            // results.
             Err(_) => {}
             Ok(_) => self.0.supports_claim_level.store(true, Ordering::Relaxed),
         }
         Ok(())
     }
 
-    /// Grades a fallback store. If it cannot provide the policy's durability level, it is graded at `Acknowledged` with a warning.
+    /// Grades a fallback store. If it cannot provide the policy's durability level, it is graded at `Acknowledged` with
+    /// a warning.
     async fn grade_old_store(&self, policy: Policy) -> Result<Preflight, Cause> {
         match self.grade_policy(policy).await {
             Err(cause) if rules_out_level(&cause) => {

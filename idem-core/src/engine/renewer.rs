@@ -1,6 +1,7 @@
 //! The renewer: one background task for each engine and runtime, which renews the claims of running calls.
 //!
-//! Each claim needs only a slab entry, instead of its own task or timer. The renewer scans the slab when a deadline is due.
+//! Each claim needs only a slab entry, instead of its own task or timer. The renewer scans the slab when a deadline is
+//! due.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
@@ -37,7 +38,8 @@ struct Claims {
 
 struct Entry {
     claim: Arc<OwnedClaim>,
-    /// The time of the next renewal. After `max_run`, renewals no longer extend the lease, but continue to detect a takeover.
+    /// The time of the next renewal. After `max_run`, renewals no longer extend the lease, but continue to detect a
+    /// takeover.
     renew_at: Option<Instant>,
     /// Counts the body in the gauge of the oldest running body, from its first renewal until it ends.
     long_run: Option<Running>,
@@ -144,12 +146,13 @@ impl Drop for Ended {
 async fn renew_all(shared: Arc<Shared>, of: Ended) {
     loop {
         let looks_at = {
-            // Hold the engine only inside this block, so that it can be dropped while this task sleeps. Dropping the engine
-            // wakes the task, which then returns here.
+            // Hold the engine only inside this block, so that it can be dropped while this task sleeps. Dropping the
+            // engine wakes the task, which then returns here.
             let Some(engine) = of.engine.upgrade() else { return };
             let mut claims = shared.lock();
             for (at, claim) in claims.due(Instant::now()) {
-                // Each renewal gets its own task, so that a panic in the store does not stop the renewals of other claims.
+                // Each renewal gets its own task, so that a panic in the store does not stop the renewals of other
+                // claims.
                 tokio::spawn(renew(engine.clone(), Arc::clone(&shared), at, claim));
             }
             claims.looks_at
@@ -193,8 +196,8 @@ impl Claims {
             let is_ending = claim.is_ending();
             if !is_ending && claim.lease.expire(now) {
                 claim.warn_of_expiry();
-                // Renew immediately. The monotonic clock stops while the host is suspended, so after a suspension `renew_at`
-                // can still be in the future although the lease has expired.
+                // Renew immediately. The monotonic clock stops while the host is suspended, so after a suspension
+                // `renew_at` can still be in the future although the lease has expired.
                 *renew_at = renew_at.map(|renew_at| renew_at.min(now));
             }
             if let Some(late) = renew_at.and_then(|renew_at| now.checked_duration_since(renew_at)) {
@@ -203,11 +206,13 @@ impl Claims {
                 if is_ending {
                     *long_run = None;
                 } else {
-                    // A body joins the gauge of the oldest running body only at its first renewal, so short calls skip that cost.
+                    // A body joins the gauge of the oldest running body only at its first renewal, so short calls skip
+                    // that cost.
                     long_run.get_or_insert_with(|| claim.instruments.oldest.register(claim.lease.began().at));
                     claim.instruments.oldest.report();
                 }
-                // The renewal's task normally overwrites this time. It is set here so that renewals continue if that task panics.
+                // The renewal's task normally overwrites this time. It is set here so that renewals continue if that
+                // task panics.
                 *renew_at = Some(now + period(claim) * 9 / 8);
             }
             let expires_at = (!is_ending && claim.lease.loss().is_none()).then(|| claim.lease.sure_until());

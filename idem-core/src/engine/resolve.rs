@@ -39,8 +39,8 @@ impl Engine {
         self.ask("inspect", identity, self.store().timeout(), |store| store.inspect(identity)).await
     }
 
-    /// Like [`inspect`](Self::inspect), but also returns the record with its stored result, and whether an open transaction
-    /// holds the key. [`Kept::decode`] decodes the result.
+    /// Like [`inspect`](Self::inspect), but also returns the record with its stored result, and whether an open
+    /// transaction holds the key. [`Kept::decode`] decodes the result.
     ///
     /// # Errors
     ///
@@ -63,12 +63,14 @@ impl Engine {
     /// Resolves an unknown outcome after you have determined what happened.
     ///
     /// `fence` identifies the attempt that you investigated, and comes from [`Error::fence`] or [`Engine::inspect`]. If
-    /// a newer attempt has started, nothing is changed. To change a record in any other state, use [`amend`](Self::amend).
+    /// a newer attempt has started, nothing is changed. To change a record in any other state, use
+    /// [`amend`](Self::amend).
     ///
-    /// Resolving is safe while the service is running. Check that the reply is [`Resolved`](ResolveReply::Resolved), because
-    /// nothing is written otherwise. A [`Store`](crate::ErrorKind::Store) error is safe to retry.
+    /// Resolving is safe while the service is running. Check that the reply is [`Resolved`](ResolveReply::Resolved),
+    /// because nothing is written otherwise. A [`Store`](crate::ErrorKind::Store) error is safe to retry.
     ///
-    /// A worker that was only slow resolves its own outcome when it finishes, unless `recover` or an operator got there first.
+    /// A worker that was only slow resolves its own outcome when it finishes, unless `recover` or an operator got there
+    /// first.
     ///
     /// ```
     /// use idem::admin::ResolveReply;
@@ -143,8 +145,8 @@ impl Engine {
         Box::pin(pages.try_flatten())
     }
 
-    /// Sends a request about `identity`, and retries once if the reply is lost. Retrying a write is safe, because the store
-    /// recognizes a change that the first request has already made.
+    /// Sends a request about `identity`, and retries once if the reply is lost. Retrying a write is safe, because the
+    /// store recognizes a change that the first request has already made.
     pub(super) async fn ask<'a, R>(
         &'a self,
         verb: &'static str,
@@ -157,7 +159,8 @@ impl Engine {
         reply.map_err(|error| failed(identity, Failure::NoAnswer(error)))
     }
 
-    /// Like [`ask`](Self::ask), for a request that a custom store may not implement. That is reported as a configuration error.
+    /// Like [`ask`](Self::ask), for a request that a custom store may not implement. That is reported as a
+    /// configuration error.
     pub(super) async fn ask_optional<'a, R>(
         &'a self,
         verb: &'static str,
@@ -214,10 +217,12 @@ impl Options {
         self.ttl = Some(millis(retention.clamp(Duration::from_millis(1), Policy::MAX_DURATION)));
     }
 
-    /// Returns the durability level to wait for, or an error if it is invalid or the engine's store does not support it.
+    /// Returns the durability level to wait for, or an error if it is invalid or the engine's store does not support
+    /// it.
     pub(super) fn level(self, engine: &Engine) -> Result<Durability, Failure> {
         let level = self.durability.unwrap_or(engine.settings().policy.result_durability);
-        // Validation limits a level's timeout by the lease. An operator's write has no lease, so use the longest possible lease.
+        // Validation limits a level's timeout by the lease. An operator's write has no lease, so use the longest
+        // possible lease.
         let policy = Policy::new().lease(Policy::MAX_DURATION).durability(level);
         policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy)?;
         Ok(level)
@@ -243,9 +248,9 @@ impl Resolving<'_> {
         self
     }
 
-    /// Sets the durability level that [`completed`](Self::completed) and [`failed`](Self::failed) wait for. If the result
-    /// does not reach it, they fail with [`NotDurable`](crate::ErrorKind::NotDurable) and can be retried. Default: the
-    /// [`result_durability`](Policy::result_durability) of the engine's policy.
+    /// Sets the durability level that [`completed`](Self::completed) and [`failed`](Self::failed) wait for. If the
+    /// result does not reach it, they fail with [`NotDurable`](crate::ErrorKind::NotDurable) and can be retried.
+    /// Default: the [`result_durability`](Policy::result_durability) of the engine's policy.
     pub fn durability(mut self, level: Durability) -> Self {
         self.options.durability = Some(level);
         self

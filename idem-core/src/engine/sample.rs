@@ -78,8 +78,8 @@ async fn sample(stores: Vec<WeakEngine>, interval: Duration) {
         for (store, is_failing) in stores.iter().zip(&mut failing) {
             let Some(()) = scan(store, &mut counted, is_failing).await else { return };
         }
-        // Only the first store, which is the current one, can make a sample fail. A fallback store that has been shut down
-        // must not stop the gauges from updating.
+        // Only the first store, which is the current one, can make a sample fail. A fallback store that has been shut
+        // down must not stop the gauges from updating.
         if failing[0] {
             for counted in counted.values_mut() {
                 *counted = Counted::default();
@@ -126,8 +126,8 @@ async fn scan(engine: &WeakEngine, counted: &mut HashMap<String, Counted>, is_fa
 
 /// Logs a failed scan as a warning, or at debug level if the store `is_known` to be failing.
 ///
-/// Missing permissions make every scan fail, so a warning each time would flood the log. The first failure needs one, because
-/// unresolved records go unreported until the store recovers.
+/// Missing permissions make every scan fail, so a warning each time would flood the log. The first failure needs one,
+/// because unresolved records go unreported until the store recovers.
 fn tell(error: &StoreError, is_known: bool) {
     let cause = error as &dyn StdError;
     if is_known {
@@ -137,7 +137,8 @@ fn tell(error: &StoreError, is_known: bool) {
     }
 }
 
-/// Fetches one page of records. Returns `None` if the engine has been dropped, because the sampler does not keep it alive.
+/// Fetches one page of records. Returns `None` if the engine has been dropped, because the sampler does not keep it
+/// alive.
 async fn page(engine: &WeakEngine, from: Option<Cursor>, asked: Instant) -> Option<Result<Page, StoreError>> {
     let engine = engine.upgrade()?;
     let times = engine.instrumentation().store();

@@ -1,8 +1,9 @@
-//! Finds an idem error inside a wrapper such as `#[error(transparent)]`, whose `source` calls the wrapped error's `source`.
+//! Finds an idem error inside a wrapper such as `#[error(transparent)]`, whose `source` calls the wrapped error's
+//! `source`.
 //!
-//! Walking the chain of sources skips the wrapped error, and the standard library has no stable way to request it. The walk does
-//! call `source` on the wrapped error, however, so idem's `Error::source` saves a clone of the error in the task-local
-//! `VISITED`, where `extract` picks it up.
+//! Walking the chain of sources skips the wrapped error, and the standard library has no stable way to request it. The
+//! walk does call `source` on the wrapped error, however, so idem's `Error::source` saves a clone of the error in the
+//! task-local `VISITED`, where `extract` picks it up.
 
 use std::cell::RefCell;
 use std::error::Error as StdError;
@@ -14,7 +15,8 @@ tokio::task_local! {
 }
 
 impl Error {
-    /// Returns the first idem error in `error` or its chain of sources. Use it with `anyhow::Error` or `Box<dyn Error>`.
+    /// Returns the first idem error in `error` or its chain of sources. Use it with `anyhow::Error` or
+    /// `Box<dyn Error>`.
     ///
     /// Unlike `downcast_ref`, this also finds an error in a `thiserror` variant that is marked `#[error(transparent)]`.
     ///

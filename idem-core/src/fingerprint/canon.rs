@@ -73,8 +73,8 @@ impl Canon {
         digest
     }
 
-    /// Writes a nested value. If its `Serialize` fails, the partial output is removed, because the enclosing value's `Serialize`
-    /// may ignore the error and continue writing.
+    /// Writes a nested value. If its `Serialize` fails, the partial output is removed, because the enclosing value's
+    /// `Serialize` may ignore the error and continue writing.
     pub(super) fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Refused> {
         let bytes = self.bytes.len();
         let entries = self.entries.len();
@@ -157,8 +157,8 @@ impl Canon {
         std::str::from_utf8(text).ok()
     }
 
-    /// Inserts the `Some` tag before the value at `start` if that value is a `None` or a tagged `Some`, so that `Some(None)`
-    /// differs from `None`. Any other `Some(x)` is written as plain `x`.
+    /// Inserts the `Some` tag before the value at `start` if that value is a `None` or a tagged `Some`, so that
+    /// `Some(None)` differs from `None`. Any other `Some(x)` is written as plain `x`.
     pub(super) fn mark_some(&mut self, start: usize) {
         if let Some(&(NONE | SOME)) = self.bytes.get(start) {
             self.bytes.insert(start, SOME);

@@ -38,9 +38,9 @@ impl Private {
     }
 }
 
-/// Writes a number as `serde_json` would parse it without `arbitrary_precision`, which turns an integer beyond 64 bits into a
-/// float. An integer that would lose digits as a float is written exactly instead, because two different amounts must not have
-/// the same fingerprint.
+/// Writes a number as `serde_json` would parse it without `arbitrary_precision`, which turns an integer beyond 64 bits
+/// into a float. An integer that would lose digits as a float is written exactly instead, because two different amounts
+/// must not have the same fingerprint.
 fn number(canon: &mut Canon, text: &str) {
     if let Ok(value) = text.parse::<u64>() {
         return canon.unsigned(value.into());
@@ -50,8 +50,8 @@ fn number(canon: &mut Canon, text: &str) {
     }
     let float = text.parse().unwrap_or(f64::NAN);
     let is_integer = text.bytes().all(|byte| matches!(byte, b'-' | b'0'..=b'9'));
-    // An integer loses no digits if its text is one of the two ways to print the float: its exact value, or its shortest digits
-    // padded with zeros, which is how JavaScript prints it.
+    // An integer loses no digits if its text is one of the two ways to print the float: its exact value, or its
+    // shortest digits padded with zeros, which is how JavaScript prints it.
     let loses_digits = is_integer && text != format!("{float:.0}") && text != float.to_string();
     if float.is_finite() && !loses_digits {
         canon.float(float);

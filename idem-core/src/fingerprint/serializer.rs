@@ -93,7 +93,8 @@ impl<'a> Serializer for &'a mut Canon {
         self.serialize_unit()
     }
 
-    // Encoded as text, so that changing a `String` argument to an enum does not change the fingerprints of existing requests.
+    // Encoded as text, so that changing a `String` argument to an enum does not change the fingerprints of existing
+    // requests.
     fn serialize_unit_variant(self, _: Name, _: u32, variant: Name) -> Written {
         self.serialize_str(variant)
     }
@@ -102,7 +103,8 @@ impl<'a> Serializer for &'a mut Canon {
         value.serialize(self)
     }
 
-    // Not encoded as a single-entry map, because the entry, including the variant name, would be dropped if its value is `None`.
+    // Not encoded as a single-entry map, because the entry, including the variant name, would be dropped if its value
+    // is `None`.
     fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: Name, _: u32, variant: Name, value: &T) -> Written {
         self.sized(VARIANT, variant.as_bytes());
         value.serialize(self)

@@ -5,7 +5,8 @@ use std::fmt;
 
 use crate::key::{IdempotencyKey, KeyWriter};
 
-/// Appends a part such as `2026-01-31T23:59:59.5`, without trailing zeros in the fraction. `zone` is `Z` for an instant.
+/// Appends a part such as `2026-01-31T23:59:59.5`, without trailing zeros in the fraction. `zone` is `Z` for an
+/// instant.
 fn write(key: &mut KeyWriter, date: impl fmt::Display, time: [u32; 3], nanos: u32, zone: &str) {
     // chrono represents a leap second as an extra billion nanoseconds in the preceding second.
     let [hour, minute, second] = [time[0], time[1], time[2] + nanos / 1_000_000_000];

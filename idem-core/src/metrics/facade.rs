@@ -3,8 +3,8 @@
 //! Each version has its own global and thread-local recorder, and an exporter installs itself in only one of them.
 //! Every handle here therefore wraps one handle per version, which does nothing if that version has no recorder.
 //!
-//! Registering a metric with labels allocates, so code that updates a metric on every call should register it once and keep the
-//! handle.
+//! Registering a metric with labels allocates, so code that updates a metric on every call should register it once and
+//! keep the handle.
 
 use std::borrow::Cow;
 
@@ -32,12 +32,12 @@ pub(super) enum Unit {
     Bytes,
 }
 
-/// Identifies a recorder, so that cached handles can be registered again when the current recorder changes. That happens when an
-/// application installs its recorder after the first call, or sets a recorder for one thread.
+/// Identifies a recorder, so that cached handles can be registered again when the current recorder changes. That
+/// happens when an application installs its recorder after the first call, or sets a recorder for one thread.
 ///
-/// The ID is the recorder's address and size. The size sets apart the no-op recorder, which is zero-sized, and the address is
-/// stable because the global recorder never moves. If a thread-local recorder is dropped and another is created at the same
-/// address, the two can have the same ID.
+/// The ID is the recorder's address and size. The size sets apart the no-op recorder, which is zero-sized, and the
+/// address is stable because the global recorder never moves. If a thread-local recorder is dropped and another is
+/// created at the same address, the two can have the same ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecorderId(usize, usize);
 

@@ -24,8 +24,8 @@ impl Policy {
             OnConflict::Refuse => Duration::ZERO,
         };
         let max_run = if let Some(max_run) = self.max_run { max_run } else { Duration::ZERO };
-        // Durability timeouts are limited by the lease, but an inherited lease is not known yet. Assume the longest lease for
-        // now. The policy is checked again after it has inherited the real one.
+        // Durability timeouts are limited by the lease, but an inherited lease is not known yet. Assume the longest
+        // lease for now. The policy is checked again after it has inherited the real one.
         let lease = if self.named.inherits(Setting::Lease) { Self::MAX_DURATION } else { self.lease };
         if less(self.lease, Self::MIN_LEASE) || less(Self::MAX_DURATION, self.lease) {
             Err(ConfigError::Lease)

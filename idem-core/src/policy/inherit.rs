@@ -100,7 +100,8 @@ impl Policy {
         self.named.has(Setting::OnCrash) && matches!(self.on_crash, OnCrash::Rerun)
     }
 
-    /// Returns the settings that were not set explicitly on this policy, and whose defaults protect less than `base` does.
+    /// Returns the settings that were not set explicitly on this policy, and whose defaults protect less than `base`
+    /// does.
     pub(crate) fn weakens(&self, base: &Self) -> impl Iterator<Item = &'static str> {
         let waits = |level| level != Durability::Acknowledged;
         let settings = [

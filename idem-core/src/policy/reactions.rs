@@ -12,11 +12,11 @@ pub enum OnConflict {
     /// Fail with [`InFlight`](crate::ErrorKind::InFlight) after this timeout.
     ///
     /// A waiting call averages fewer than 20 store requests per second, and notices the result within about 250 ms.
-    /// Waiting calls are not served in order, and any error other than `InFlight` ends the wait. The timeout can be at most
-    /// ten years.
+    /// Waiting calls are not served in order, and any error other than `InFlight` ends the wait. The timeout can be at
+    /// most ten years.
     ///
-    /// A call in a [transaction](crate::Call::run_in) keeps that transaction open while it waits, so it waits only if its
-    /// operation's own policy says so.
+    /// A call in a [transaction](crate::Call::run_in) keeps that transaction open while it waits, so it waits only if
+    /// its operation's own policy says so.
     Wait(Duration),
 }
 

@@ -25,8 +25,8 @@ pub struct Amend {
     pub ttl: u64,
     /// Whether to set exactly `ttl`, even if this shortens the TTL, and even if the amendment was already applied.
     pub is_ttl_exact: bool,
-    /// Whether [`Amendment::Forget`] also clears the fingerprint and any earlier crash, and leaves a tombstone instead of
-    /// deleting a finished record. [`Amending::forget`](crate::Amending::forget) sets this.
+    /// Whether [`Amendment::Forget`] also clears the fingerprint and any earlier crash, and leaves a tombstone instead
+    /// of deleting a finished record. [`Amending::forget`](crate::Amending::forget) sets this.
     pub resets: bool,
 }
 
@@ -38,8 +38,8 @@ pub enum Expected {
     Absent,
     /// The attempt is running. It can only be forgotten, and its body may then run concurrently with the next call.
     InFlight(Fence),
-    /// The attempt crashed, or its outcome is recorded as unknown. One variant covers both, because a duplicate can record a
-    /// crash as an unknown outcome at any time.
+    /// The attempt crashed, or its outcome is recorded as unknown. One variant covers both, because a duplicate can
+    /// record a crash as an unknown outcome at any time.
     Unknown(Fence),
     /// The attempt returned an error, or an operator freed the key.
     Released(Fence),
@@ -129,7 +129,8 @@ impl Amend {
         Record { fingerprint: None, fence: self.fence, attempt: 0, state: State::Released(owner) }
     }
 
-    /// Returns whether `record` already reflects this amendment, from this request or an earlier run of the same command.
+    /// Returns whether `record` already reflects this amendment, from this request or an earlier run of the same
+    /// command.
     fn is_applied(&self, record: &Record) -> bool {
         let follows = match self.expected {
             Expected::Absent => record.fingerprint == Some(Fingerprint::ANY),
@@ -153,8 +154,8 @@ impl Amend {
 
 /// Decides an amendment.
 ///
-/// The amended record gets a new fencing token. Every request that is based on the previous one therefore fails, whether it
-/// comes from a late owner, a delayed copy of a resolution or another operator.
+/// The amended record gets a new fencing token. Every request that is based on the previous one therefore fails,
+/// whether it comes from a late owner, a delayed copy of a resolution or another operator.
 #[must_use]
 pub fn amend(stored: Option<Stored<'_>>, request: &Amend) -> Step<AmendReply> {
     let amended = AmendReply::Amended(request.fence);

@@ -24,8 +24,8 @@ pub struct Claim {
     pub lease: u64,
     /// The TTL of the unfinished record in milliseconds; at least twice the lease.
     ///
-    /// With `OnCrash::Recover` it must be at least [`UNKNOWN_TTL`]. Release 0.1.0 marked an ordinary retry with the byte that
-    /// now marks a recovering claim, so only the long TTL tells the two apart.
+    /// With `OnCrash::Recover` it must be at least [`UNKNOWN_TTL`]. Release 0.1.0 marked an ordinary retry with the
+    /// byte that now marks a recovering claim, so only the long TTL tells the two apart.
     pub ttl: u64,
     /// What to do if this call finds a crashed attempt.
     pub on_crash: OnCrash,
@@ -41,8 +41,8 @@ pub enum OnCrash {
     Rerun,
     /// Record the outcome as unknown, which blocks the key until it is resolved or the record expires.
     Refuse,
-    /// Run `recover` to determine the outcome, then return the recovered result or run the body. The engine sets this for
-    /// an operation with `recover`. In the policy of any other operation, it is a `Config` error.
+    /// Run `recover` to determine the outcome, then return the recovered result or run the body. The engine sets this
+    /// for an operation with `recover`. In the policy of any other operation, it is a `Config` error.
     #[doc(hidden)]
     Recover,
 }
@@ -110,8 +110,8 @@ impl Claim {
 
     /// Returns the in-flight record that this claim writes when it is granted.
     pub(crate) fn record(&self, Grant { fence, attempt, origin }: Grant) -> Record {
-        // The lease expires when the record's TTL has fallen to `floor`. The server rounds to milliseconds, so 2 ms are added
-        // to ensure that the lease is never shorter than its owner assumes.
+        // The lease expires when the record's TTL has fallen to `floor`. The server rounds to milliseconds, so 2 ms are
+        // added to ensure that the lease is never shorter than its owner assumes.
         let floor = self.ttl.saturating_sub(self.lease + 2);
         let owner = Owner { token: self.token, floor, origin };
         Record { fingerprint: Some(self.fingerprint), fence, attempt, state: State::InFlight(owner) }
@@ -174,15 +174,16 @@ pub fn recognise(record: &Record, request: &Claim) -> Option<ClaimReply> {
     }
 }
 
-/// Decides a claim on an existing unfinished record. It can be granted only if the previous attempt has ended or crashed.
+/// Decides a claim on an existing unfinished record. It can be granted only if the previous attempt has ended or
+/// crashed.
 fn follow(stored: Stored<'_>, request: &Claim) -> Result<Step<ClaimReply>, Corrupt> {
     let record = stored.record;
     let origin = match &record.state {
         State::InFlight(owner) => {
             let left = stored.lease_left(owner)?;
             if left > 0 {
-                // The owner's lease may be longer than the caller's, or the server's clock may have jumped. The reported
-                // wait is therefore capped at the caller's own lease.
+                // The owner's lease may be longer than the caller's, or the server's clock may have jumped. The
+                // reported wait is therefore capped at the caller's own lease.
                 let left = Duration::from_millis(left.min(request.lease));
                 return Ok(Step::unchanged(ClaimReply::InFlight { left }));
             }

@@ -66,8 +66,8 @@ pub fn complete(stored: Option<Stored<'_>>, request: &Complete) -> Step<Complete
         State::InFlight(_) | State::Unknown(_) if stored.record.is_of_claim(&request.record) => {
             finish(CompleteReply::Completed)
         }
-        // The whole record is compared, because a fencing token is unique only while its record exists, and this record may
-        // have been lost and recreated.
+        // The whole record is compared, because a fencing token is unique only while its record exists, and this record
+        // may have been lost and recreated.
         State::Completed(_) | State::Failed(_) if *stored.record == request.finished() => {
             Step::unchanged(CompleteReply::Already)
         }

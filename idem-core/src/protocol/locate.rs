@@ -2,9 +2,9 @@
 //!
 //! During a migration, a key's record may be in several locations, each of which is a store and an operation name.
 //!
-//! A call with several locations applies [`locate`] twice. It first picks a target from its lookups. If it wins the claim
-//! there, it looks up the other locations again, and runs only if `locate` still picks that target. If two calls claim in
-//! different locations, the later call therefore sees the earlier call's claim and withdraws its own.
+//! A call with several locations applies [`locate`] twice. It first picks a target from its lookups. If it wins the
+//! claim there, it looks up the other locations again, and runs only if `locate` still picks that target. If two calls
+//! claim in different locations, the later call therefore sees the earlier call's claim and withdraws its own.
 
 use super::{ClaimReply, Grant, InspectReply, Status};
 use crate::record::Origin;
@@ -47,14 +47,15 @@ impl Finding {
         }
     }
 
-    /// Returns what the location held just before it issued `grant`. `self` comes from an earlier lookup and may be out of
-    /// date, so the result is based mainly on the grant's origin.
+    /// Returns what the location held just before it issued `grant`. `self` comes from an earlier lookup and may be out
+    /// of date, so the result is based mainly on the grant's origin.
     #[must_use]
     pub fn before(self, grant: Grant) -> Self {
         match grant.origin {
             Origin::Recovering => Self::Blocked,
             Origin::Takeover => Self::Crashed,
-            // An operator who frees a key resets its attempt count, so attempt 1 does not prove that the record was absent.
+            // An operator who frees a key resets its attempt count, so attempt 1 does not prove that the record was
+            // absent.
             Origin::Fresh if self == Self::Released => Self::Released,
             Origin::Fresh | Origin::AfterRejection if grant.attempt == 1 => Self::Absent,
             Origin::Fresh | Origin::AfterRejection | Origin::AfterTakeover => Self::Released,
@@ -76,9 +77,9 @@ impl Finding {
 ///
 /// `findings` starts with the current location, and `home` is the index of the location in which new keys are claimed.
 ///
-/// The location with the most restrictive record is chosen. A tie goes to `home`, which may be the only location that other
-/// processes know, or to the first tied location if `home` is not among them. A key without a record also goes to `home`.
-/// With `fails_open`, unreachable locations are ignored.
+/// The location with the most restrictive record is chosen. A tie goes to `home`, which may be the only location that
+/// other processes know, or to the first tied location if `home` is not among them. A key without a record also goes to
+/// `home`. With `fails_open`, unreachable locations are ignored.
 #[must_use]
 pub fn locate(findings: &[Finding], home: usize, fails_open: bool) -> Option<usize> {
     let highest = *findings.iter().max()?;

@@ -50,8 +50,8 @@ pub enum ReleaseReply {
 impl Release {
     /// Creates the request that withdraws a claim whose body never started.
     ///
-    /// The claim does not count as an attempt. If this claim bound the key to its fingerprint, the key accepts any arguments
-    /// again. An earlier crash or unknown outcome stays visible to the next call.
+    /// The claim does not count as an attempt. If this claim bound the key to its fingerprint, the key accepts any
+    /// arguments again. An earlier crash or unknown outcome stays visible to the next call.
     #[must_use]
     pub fn unused(claim: &Claim) -> Self {
         let identity = claim.identity.clone();
@@ -62,8 +62,9 @@ impl Release {
 }
 
 impl Origin {
-    /// Whether claim number `attempt` bound the key to its fingerprint, instead of inheriting the binding from an attempt that may
-    /// have had a side effect. Only such a claim can unbind the key by rejecting its arguments or withdrawing.
+    /// Whether claim number `attempt` bound the key to its fingerprint, instead of inheriting the binding from an
+    /// attempt that may have had a side effect. Only such a claim can unbind the key by rejecting its arguments or
+    /// withdrawing.
     pub(crate) const fn binds_key(self, attempt: u32) -> bool {
         matches!((self, attempt), (Self::Fresh, 1) | (Self::AfterRejection, _))
     }
@@ -131,8 +132,8 @@ fn released(record: &Record, owner: Owner, had_no_effect: bool) -> Record {
 /// The record is deleted, which frees the key but resets its attempt count and fingerprint. After a takeover, the lease
 /// is ended instead, so that the next call still finds a crash. Recording an unknown outcome requires memory.
 ///
-/// A store that can still overwrite a record with one of the same size should use [`release`] for withdrawals, as the Redis
-/// store does.
+/// A store that can still overwrite a record with one of the same size should use [`release`] for withdrawals, as the
+/// Redis store does.
 #[must_use]
 pub fn release_without_memory(stored: Option<Stored<'_>>, request: &Release) -> Option<Step<ReleaseReply>> {
     let step = release(stored, request);

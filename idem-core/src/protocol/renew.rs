@@ -79,8 +79,8 @@ pub fn renew(stored: Option<Stored<'_>>, request: &Renew) -> Step<RenewReply> {
 
 /// Returns the record to write when the lost claim `record` is restored over the `earlier` record that the store holds.
 ///
-/// If the outcome of `earlier` is unknown, the claim is marked as following a takeover. `earlier` may belong to a call that
-/// claimed after the failover and then crashed, so its side effect may have happened.
+/// If the outcome of `earlier` is unknown, the claim is marked as following a takeover. `earlier` may belong to a call
+/// that claimed after the failover and then crashed, so its side effect may have happened.
 fn over(earlier: &Record, record: &Record) -> Record {
     let is_answered = matches!(&earlier.state, State::Released(earlier) if !earlier.origin.follows_takeover());
     match &record.state {

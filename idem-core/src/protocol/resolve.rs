@@ -92,8 +92,8 @@ pub fn resolve(stored: Option<Stored<'_>>, request: &Resolve) -> Step<ResolveRep
     Step { reply: ResolveReply::Resolved, write: stored.rewrite(resolved, request.ttl, request.is_ttl_exact) }
 }
 
-/// Returns a released record with its attempt count reset, so that `max_attempts` does not refuse the next call. It keeps
-/// the fencing token and owner token, so that delayed requests are still refused.
+/// Returns a released record with its attempt count reset, so that `max_attempts` does not refuse the next call. It
+/// keeps the fencing token and owner token, so that delayed requests are still refused.
 pub(super) fn freed(record: &Record, owner: &Owner, origin: Origin) -> Record {
     Record { attempt: 0, state: State::Released(Owner { origin, ..*owner }), ..record.clone() }
 }

@@ -106,7 +106,8 @@ impl Record {
         let number = |field: Field| digits::read(field.of(bytes)).ok_or(Corrupt::Unreadable);
         let fingerprint = match (scheme, &state) {
             (SCHEME, _) => Some(Fingerprint::from_bytes(number(FINGERPRINT)?.to_be_bytes())),
-            // An unbound key is valid only after a rejection. If an attempt may have had a side effect, the key stays bound.
+            // An unbound key is valid only after a rejection. If an attempt may have had a side effect, the key stays
+            // bound.
             (OPEN, State::Released(owner))
                 if owner.origin == Origin::AfterRejection
                     && FINGERPRINT.of(bytes).iter().all(|&digit| digit == OPEN) =>
@@ -124,13 +125,15 @@ impl Record {
     }
 }
 
-/// Rewrites an unfinished record that has an origin letter of release 0.1.0. Mirrors `translate_origin` in `record.lua`.
+/// Rewrites an unfinished record that has an origin letter of release 0.1.0. Mirrors `translate_origin` in
+/// `record.lua`.
 ///
-/// That release wrote `s` for `AfterTakeover` (now `a`) and `d` for `Recovering` (now `r`). It used `r` for a claim that
-/// followed a release. Later releases write none of the combinations of state and origin below, so their records are unchanged.
+/// That release wrote `s` for `AfterTakeover` (now `a`) and `d` for `Recovering` (now `r`). It used `r` for a claim
+/// that followed a release. Later releases write none of the combinations of state and origin below, so their records
+/// are unchanged.
 fn translate_origin(bytes: &[u8]) -> Option<Bytes> {
-    /// The lowest floor (TTL minus lease) of a recovering claim, whose TTL is at least seven days and at least twice its lease.
-    /// An in-flight record with the origin `r` and a lower floor must therefore come from release 0.1.0.
+    /// The lowest floor (TTL minus lease) of a recovering claim, whose TTL is at least seven days and at least twice
+    /// its lease. An in-flight record with the origin `r` and a lower floor must therefore come from release 0.1.0.
     const MIN_RECOVERING_FLOOR: &[u8] = b"0000302399998";
 
     let mut record: [u8; UNFINISHED] = bytes.try_into().ok()?;
@@ -139,8 +142,8 @@ fn translate_origin(bytes: &[u8]) -> Option<Bytes> {
         (b'I' | b'U', b'd') => record[ORIGIN] = b'r',
         (b'R', b'r') => record[ORIGIN] = if record[3] == OPEN { b'n' } else { b'f' },
         (b'I', b'r') if FLOOR.of(bytes) < MIN_RECOVERING_FLOOR => record[ORIGIN] = b'f',
-        // A takeover that was released before its body started. The crash that it took over from is still unresolved, so make
-        // the record in flight with the highest possible floor, which reads as an expired lease.
+        // A takeover that was released before its body started. The crash that it took over from is still unresolved,
+        // so make the record in flight with the highest possible floor, which reads as an expired lease.
         (b'R', b't') if FLOOR.of(bytes).iter().all(u8::is_ascii_digit) => {
             record[1] = b'I';
             record[FLOOR.0..FLOOR.1].fill(b'9');
@@ -150,8 +153,8 @@ fn translate_origin(bytes: &[u8]) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(&record))
 }
 
-/// Encodes `Owner::floor` as fixed-width decimal. The other numbers are in base 64, but the Lua scripts do arithmetic with this
-/// one, so they must be able to parse it.
+/// Encodes `Owner::floor` as fixed-width decimal. The other numbers are in base 64, but the Lua scripts do arithmetic
+/// with this one, so they must be able to parse it.
 fn decimal(mut number: u64) -> [u8; FLOOR.width()] {
     let mut text = [b'0'; FLOOR.width()];
     for digit in text.iter_mut().rev() {
@@ -162,8 +165,8 @@ fn decimal(mut number: u64) -> [u8; FLOOR.width()] {
 }
 
 impl Kept {
-    /// Returns the trace context to store. A record marks the presence of a trace context with a different codec letter (see
-    /// `traced_letter`), so a result without a codec cannot store one.
+    /// Returns the trace context to store. A record marks the presence of a trace context with a different codec letter
+    /// (see `traced_letter`), so a result without a codec cannot store one.
     fn written_trace(&self) -> Option<TraceContext> {
         self.trace.filter(|_| self.codec.is_some())
     }

@@ -130,14 +130,14 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// The kind of request that caused an update. A store can use it to prioritize the update, and to guess the current record
-/// instead of reading it first. Not public API.
+/// The kind of request that caused an update. A store can use it to prioritize the update, and to guess the current
+/// record instead of reading it first. Not public API.
 #[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum UpdateHint<'a, R> {
-    /// A claim or an operator's write, which must not be applied while a call in an open transaction holds the key. In that
-    /// case, the store replies with `locked()`.
+    /// A claim or an operator's write, which must not be applied while a call in an open transaction holds the key. In
+    /// that case, the store replies with `locked()`.
     Claim {
         locked: fn() -> R,
     },
@@ -192,8 +192,9 @@ impl<S: RecordStore> Store for S {
     }
 
     async fn read(&self, identity: &Identity) -> Result<Reading, StoreError> {
-        // Check the lock before reading the record. If a transaction commits between the two requests, the reply then shows both
-        // its lock and its record. In the opposite order it would show neither, and the key would look unused.
+        // Check the lock before reading the record. If a transaction commits between the two requests, the reply then
+        // shows both its lock and its record. In the opposite order it would show neither, and the key would look
+        // unused.
         let is_locked = self.check_locked(identity).await?;
         let reply = self.update(identity, |stored| Step::unchanged(protocol::read(stored))).await;
         Ok(Reading { is_locked, ..or_corrupt(reply, Reading::from)? })
@@ -237,8 +238,8 @@ fn or_corrupt<R>(answer: Result<R, StoreError>, reply: fn(Corrupt) -> R) -> Resu
     }
 }
 
-/// Like `or_corrupt`, but replies with `newer` if the record has an unknown format version. This process cannot have written
-/// such a record, so a process with a newer release must have replaced the caller's claim.
+/// Like `or_corrupt`, but replies with `newer` if the record has an unknown format version. This process cannot have
+/// written such a record, so a process with a newer release must have replaced the caller's claim.
 fn or_newer<R>(answer: Result<R, StoreError>, newer: R, reply: fn(Corrupt) -> R) -> Result<R, StoreError> {
     match answer {
         Err(StoreError::Corrupt(Corrupt::UnknownVersion)) => Ok(newer),

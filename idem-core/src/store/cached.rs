@@ -43,8 +43,8 @@ pub struct CachedStore<S> {
     records: Cache<Identity, Cached, Weight>,
     max_age: Duration,
     asking: Mutex<Asking>,
-    /// Counts the calls to `resolve` and `amend`, with which an operator changes a record. If the count changes while a request
-    /// is in flight, its reply may describe the record before the change, so the reply is not cached.
+    /// Counts the calls to `resolve` and `amend`, with which an operator changes a record. If the count changes while a
+    /// request is in flight, its reply may describe the record before the change, so the reply is not cached.
     epoch: RwLock<u64>,
 }
 
@@ -108,7 +108,8 @@ impl<S: Store> CachedStore<S> {
         if age < self.max_age { known.reply(request, age) } else { None }
     }
 
-    /// Registers a claim for `identity` as in flight. If another one already is, waits for it to end and returns `None`.
+    /// Registers a claim for `identity` as in flight. If another one already is, waits for it to end and returns
+    /// `None`.
     async fn turn<'a>(&'a self, identity: &'a Identity) -> Option<Turn<'a>> {
         let mut other = match lock(&self.asking).entry(identity.clone()) {
             Entry::Occupied(other) => other.get().clone(),
@@ -137,8 +138,8 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// Evicts a cached record when dropped. This is a guard because a `resolve` or `amend` whose future is cancelled may still have
-/// changed the record in the store.
+/// Evicts a cached record when dropped. This is a guard because a `resolve` or `amend` whose future is cancelled may
+/// still have changed the record in the store.
 struct Invalidate<'a, S>(&'a CachedStore<S>, &'a Identity);
 
 impl<S> Drop for Invalidate<'_, S> {
@@ -207,8 +208,8 @@ impl<S: Store> Store for CachedStore<S> {
         if let Some(known) = Cached::after(&reply, request, sent) {
             match self.records.get(&request.identity).filter(|before| before.record == known.record) {
                 None => self.insert(&request.identity, known, epoch),
-                // The store has confirmed the cached result, so the entry is fresh for another `max_age`. A replay does not
-                // extend the record's retention, so carry over what remains of the known TTL.
+                // The store has confirmed the cached result, so the entry is fresh for another `max_age`. A replay does
+                // not extend the record's retention, so carry over what remains of the known TTL.
                 Some(before) if matches!(reply, ClaimReply::Replay(_)) => {
                     let age = millis(before.since.elapsed());
                     let life = before.life.map(|life| life.saturating_sub(age)).filter(|left| *left > 0);
@@ -221,8 +222,8 @@ impl<S: Store> Store for CachedStore<S> {
         Ok(reply)
     }
 
-    /// Renewals do not update the cache. A renewal's reply can arrive after the call has completed, and would then replace the
-    /// cached result with an in-flight record.
+    /// Renewals do not update the cache. A renewal's reply can arrive after the call has completed, and would then
+    /// replace the cached result with an in-flight record.
     async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {
         self.store.renew(request).await
     }

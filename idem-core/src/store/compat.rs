@@ -1,4 +1,5 @@
-//! Names that release 0.1.0 exported from `store`. Defining them in the crate's `compat` module would create an import cycle.
+//! Names that release 0.1.0 exported from `store`. Defining them in the crate's `compat` module would create an import
+//! cycle.
 
 #![allow(deprecated, reason = "the derives refer to the deprecated type")]
 

@@ -43,13 +43,13 @@ impl MemoryStore {
 
     /// Creates an empty store for at most `capacity` records.
     ///
-    /// A new key that needs room evicts the record that was finished or released first, whose duplicates then run again.
-    /// [`EVICTED_RECORDS`] counts these evictions. Running calls, crashed calls and unknown outcomes are never evicted. If
-    /// they fill the store, new keys fail with a retryable [`Store`](crate::ErrorKind::Store) error, even under
-    /// [`RunUnprotected`](crate::OnOutage::RunUnprotected).
+    /// A new key that needs room evicts the record that was finished or released first, whose duplicates then run
+    /// again. [`EVICTED_RECORDS`] counts these evictions. Running calls, crashed calls and unknown outcomes are never
+    /// evicted. If they fill the store, new keys fail with a retryable [`Store`](crate::ErrorKind::Store) error, even
+    /// under [`RunUnprotected`](crate::OnOutage::RunUnprotected).
     ///
-    /// A cancelled call counts as crashed. In a server, use the attribute's `detach`, so that clients that disconnect do
-    /// not fill the store.
+    /// A cancelled call counts as crashed. In a server, use the attribute's `detach`, so that clients that disconnect
+    /// do not fill the store.
     ///
     /// ```
     /// use idem::{Engine, MemoryStore};
@@ -68,7 +68,8 @@ impl MemoryStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        // A step writes only after everything that can panic, so the entries are consistent even if the mutex is poisoned.
+        // A step writes only after everything that can panic, so the entries are consistent even if the mutex is
+        // poisoned.
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -91,8 +92,8 @@ impl RecordStore for MemoryStore {
             Write::Put { record, life } => {
                 if !entries.contains(text) {
                     evicted = entries.make_room(now);
-                    // Only new claims are refused when the store is full. A result is stored even if that exceeds the capacity,
-                    // because results are evictable and the next claim restores the limit.
+                    // Only new claims are refused when the store is full. A result is stored even if that exceeds the
+                    // capacity, because results are evictable and the next claim restores the limit.
                     fits = !entries.is_full() || !matches!(record.state, State::InFlight(_));
                 }
                 if fits {

@@ -12,8 +12,8 @@ use super::{Cause, StoreError};
 /// `Via` is a marker type of the implementing crate, which lets that crate implement the trait for a driver's type. The
 /// compiler infers it.
 ///
-/// For a Postgres driver or ORM, implement `idem::postgres::Adapter` instead, which also prevents an unfinished call from
-/// committing. With a direct implementation, the caller must roll back after an error or a cancellation.
+/// For a Postgres driver or ORM, implement `idem::postgres::Adapter` instead, which also prevents an unfinished call
+/// from committing. With a direct implementation, the caller must roll back after an error or a cancellation.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a supported transaction type",
     label = "expected a Postgres transaction",
@@ -23,17 +23,17 @@ pub trait Transaction<Via>: Send {
     /// Decides a claim without writing a record or waiting for another transaction. An acquired claim holds until the
     /// transaction ends.
     ///
-    /// Under [`OnConflict::Wait`](crate::OnConflict::Wait), idem repeats this while it returns [`ClaimReply::InFlight`]. Return
-    /// an error if the transaction's snapshot hides a committed record. If that goes undetected, the body runs again, and only
-    /// [`complete`](Self::complete) can keep its side effect from committing.
+    /// Under [`OnConflict::Wait`](crate::OnConflict::Wait), idem repeats this while it returns
+    /// [`ClaimReply::InFlight`]. Return an error if the transaction's snapshot hides a committed record. If that goes
+    /// undetected, the body runs again, and only [`complete`](Self::complete) can keep its side effect from committing.
     ///
     /// # Errors
     ///
     /// Returns a [`StoreError`] if the transaction is no longer usable.
     fn claim(&mut self, request: &Claim) -> impl Future<Output = Result<ClaimReply, StoreError>> + Send;
 
-    /// Writes the [finished](Complete::finished) record. If another transaction has committed one since the claim, this returns
-    /// [`CompleteReply::Lost`] and the side effect must not be able to commit.
+    /// Writes the [finished](Complete::finished) record. If another transaction has committed one since the claim, this
+    /// returns [`CompleteReply::Lost`] and the side effect must not be able to commit.
     ///
     /// # Errors
     ///
@@ -46,15 +46,16 @@ pub trait Transaction<Via>: Send {
         async { self.claim(request).await.map(|reply| Finding::of_claim(&reply)) }
     }
 
-    /// Locks a key and replies as `claim` does, but leaves its record unchanged. A migration uses this when the result may be
-    /// stored under another name, so the claim may never be completed. Not public API.
+    /// Locks a key and replies as `claim` does, but leaves its record unchanged. A migration uses this when the result
+    /// may be stored under another name, so the claim may never be completed. Not public API.
     #[doc(hidden)]
     fn lock_call(&mut self, request: &Claim) -> impl Future<Output = Result<ClaimReply, StoreError>> + Send {
         self.claim(request)
     }
 
     /// Claims the key for a body that runs inside `depth` other transactional bodies. Once the claim is acquired, the
-    /// implementation may prevent the transaction from committing until `finish_call` or `undo_call` succeeds. Not public API.
+    /// implementation may prevent the transaction from committing until `finish_call` or `undo_call` succeeds. Not
+    /// public API.
     #[doc(hidden)]
     fn enter_call(
         &mut self,
@@ -64,8 +65,8 @@ pub trait Transaction<Via>: Send {
         self.claim(request)
     }
 
-    /// Checks, after `enter_call`, whether the transaction's snapshot may hide a record that a duplicate has committed. If so,
-    /// returns the database error that shows it. Not public API.
+    /// Checks, after `enter_call`, whether the transaction's snapshot may hide a record that a duplicate has committed.
+    /// If so, returns the database error that shows it. Not public API.
     #[doc(hidden)]
     fn probe_call(&mut self, _request: &Claim) -> impl Future<Output = Result<Option<Cause>, StoreError>> + Send {
         async { Ok(None) }
@@ -81,7 +82,8 @@ pub trait Transaction<Via>: Send {
         self.complete(request)
     }
 
-    /// Starts a call without a key. Returns whether it must end with `finish_keyless_call` or `undo_call`. Not public API.
+    /// Starts a call without a key. Returns whether it must end with `finish_keyless_call` or `undo_call`. Not public
+    /// API.
     #[doc(hidden)]
     fn enter_keyless_call(&mut self, _depth: u32) -> impl Future<Output = Result<bool, StoreError>> + Send {
         async { Ok(false) }
@@ -104,8 +106,8 @@ tokio::task_local! {
     static DEPTH: u32;
 }
 
-/// Returns how many transactional bodies enclose the running code. A call that finds an unfinished call in its transaction needs
-/// this to tell whether it is nested inside that call, or whether that call was cancelled.
+/// Returns how many transactional bodies enclose the running code. A call that finds an unfinished call in its
+/// transaction needs this to tell whether it is nested inside that call, or whether that call was cancelled.
 pub(crate) fn depth() -> u32 {
     DEPTH.try_with(|depth| *depth).unwrap_or(0)
 }

@@ -28,8 +28,8 @@ struct Registered {
     by_operation: BTreeMap<Cow<'static, str>, Arc<Instruments>>,
 }
 
-/// The time at which this process started counting each operation. Engines share an operation's time series, so an engine
-/// that is created later must not reset this time.
+/// The time at which this process started counting each operation. Engines share an operation's time series, so an
+/// engine that is created later must not reset this time.
 static COUNTED_SINCE: Mutex<BTreeMap<(RecorderId, Cow<'static, str>), Duration>> = Mutex::new(BTreeMap::new());
 
 /// The metrics of one operation.
@@ -65,7 +65,8 @@ const VERBS: [&str; 8] = ["claim", "renew", "complete", "release", "resolve", "i
 /// The `op` labels of the writes that wait for a durability level.
 const CONFIRMED: [&str; 5] = ["claim", "complete", "replay", "release", "resolve"];
 /// Every `outcome` label, most common first, because `Table` searches linearly. All their counters are registered at 0.
-/// Prometheus's `rate` counts only increases between samples, so it would miss the first call of a counter that appeared at 1.
+/// Prometheus's `rate` counts only increases between samples, so it would miss the first call of a counter that
+/// appeared at 1.
 #[rustfmt::skip]
 const OUTCOMES: [&str; 24] = [
     "executed", "replayed", "conflict", "failed", "rejected", "unknown", "recovered", "unprotected", "without_key",

@@ -1,4 +1,5 @@
-//! Stores the OpenTelemetry context of a call with its result, so that replays can link to it. Requires the `opentelemetry` feature.
+//! Stores the OpenTelemetry context of a call with its result, so that replays can link to it. Requires the
+//! `opentelemetry` feature.
 
 use tracing::Span;
 

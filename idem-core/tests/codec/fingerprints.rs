@@ -4,7 +4,8 @@ use idem_core::Fingerprint;
 use serde::Serialize;
 use serde_json::Value;
 
-/// With features of `serde_json` that any crate can switch on, a value keeps its numbers as text, and its fields in their order.
+/// With features of `serde_json` that any crate can switch on, a value keeps its numbers as text, and its fields in
+/// their order.
 #[test]
 fn json_has_the_fingerprint_of_what_it_says() {
     #[derive(Serialize)]

@@ -75,8 +75,8 @@ fn a_wide_integer_in_a_tagged_enum_is_not_kept() {
     assert!(matches!(&why, EncodeError::Unreadable(why) if why.reason() == DecodeReason::OtherType), "{why}");
 }
 
-/// The text of a number that `serde_json` keeps as text (its feature `arbitrary_precision`) is the value: not a digit may be
-/// lost, wherever it stands.
+/// The text of a number that `serde_json` keeps as text (its feature `arbitrary_precision`) is the value: not a digit
+/// may be lost, wherever it stands.
 #[test]
 fn numbers_that_are_kept_as_text_come_back_as_they_are_written() {
     #[derive(Serialize, Deserialize)]

@@ -1,4 +1,5 @@
-//! What a policy lets a call do about a conflict, an outage, or a result that cannot be recorded; and how an engine closes.
+//! What a policy lets a call do about a conflict, an outage, or a result that cannot be recorded; and how an engine
+//! closes.
 
 use std::time::Duration;
 

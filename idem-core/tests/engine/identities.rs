@@ -1,5 +1,5 @@
-//! Identities: keys that are put together of others never share a text, whoever wrote their parts; and where an identity
-//! is found again.
+//! Identities: keys that are put together of others never share a text, whoever wrote their parts; and where an
+//! identity is found again.
 
 use std::collections::HashMap;
 use std::fmt::Debug;

@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::support::server::{FAILS_OPEN, SECOND, Server, burst, call, ran_once, results};
 
-/// Three servers, which own the keys by their remainder. As on Redis, large results take turns on a 5 Mbit/s link, and other
-/// requests overtake them.
+/// Three servers, which own the keys by their remainder. As on Redis, large results take turns on a 5 Mbit/s link, and
+/// other requests overtake them.
 #[derive(Debug, Clone)]
 struct Cluster {
     servers: [Server; 3],

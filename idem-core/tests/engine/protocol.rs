@@ -58,7 +58,8 @@ fn a_takeover_is_remembered_until_an_attempt_completes() {
     );
 }
 
-/// A claim that was won by a takeover, and given up before anything ran under it: the crash before is the next caller's.
+/// A claim that was won by a takeover, and given up before anything ran under it: the crash before is the next
+/// caller's.
 #[test]
 fn a_takeover_under_which_nothing_ran_leaves_its_crash_to_who_comes_next() {
     let intent = Intent::of("edge");

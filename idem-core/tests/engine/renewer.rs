@@ -1,4 +1,5 @@
-//! When the renewer renews and releases, by a clock that only moves when nothing else does, on a store that can be troubled.
+//! When the renewer renews and releases, by a clock that only moves when nothing else does, on a store that can be
+//! troubled.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! A call in a transaction of the caller's, on a database that is made up here. `idem-postgres` has the tests on a real one.
+//! A call in a transaction of the caller's, on a database that is made up here. `idem-postgres` has the tests on a real
+//! one.
 
 use std::collections::HashMap;
 use std::sync::Mutex;

@@ -1,11 +1,12 @@
-//! The canonical form of a request: a sequence of atoms. Each has a tag and a length, so different sequences have different bytes.
+//! The canonical form of a request: a sequence of atoms. Each has a tag and a length, so different sequences have
+//! different bytes.
 
 use std::ops::Range;
 
 use crate::media::MediaType;
 
-/// The longest content that an atom holds directly. Longer content is replaced by its hash, so that uploads are not copied, and
-/// a nested object is not copied again in full each time an enclosing object is sorted.
+/// The longest content that an atom holds directly. Longer content is replaced by its hash, so that uploads are not
+/// copied, and a nested object is not copied again in full each time an enclosing object is sorted.
 const MAX_INLINE: u8 = 254;
 /// The length byte of an atom that holds a hash instead of its content.
 const HASHED: u8 = 255;
@@ -59,8 +60,8 @@ impl Canonical {
         is_written
     }
 
-    /// Replaces `fields`, which were written last, with one atom. They are sorted by their first atom, the name. Fields with equal
-    /// names keep their order.
+    /// Replaces `fields`, which were written last, with one atom. They are sorted by their first atom, the name. Fields
+    /// with equal names keep their order.
     pub(super) fn sort(&mut self, mut fields: Vec<Range<usize>>) {
         let start = fields.first().map_or(self.len(), |field| field.start);
         fields.sort_unstable_by_key(|field| (self.atom_at(field.start), field.start));

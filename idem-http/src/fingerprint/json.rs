@@ -1,7 +1,7 @@
 //! Canonicalizes JSON, ignoring white space, escapes and member order.
 //!
-//! `serde_json` validates the document and decodes its strings. Its data model rounds numbers and drops repeated members, so this
-//! module walks the validated text itself.
+//! `serde_json` validates the document and decodes its strings. Its data model rounds numbers and drops repeated
+//! members, so this module walks the validated text itself.
 
 use serde::de::IgnoredAny;
 

@@ -1,7 +1,8 @@
 //! Canonicalizes multipart bodies (RFC 2046, section 5.1.1), ignoring their boundary.
 //!
-//! Form parsers such as `multer` drop repeated headers and misread parts without headers, which would make different bodies match.
-//! What they accept also changes between versions, while stored fingerprints must not. This module therefore parses parts itself.
+//! Form parsers such as `multer` drop repeated headers and misread parts without headers, which would make different
+//! bodies match. What they accept also changes between versions, while stored fingerprints must not. This module
+//! therefore parses parts itself.
 
 use memchr::memchr;
 use memchr::memmem::Finder;
@@ -87,8 +88,8 @@ fn write_part(out: &mut Canonical, part: &[u8], depth: usize) -> bool {
     name.is_some()
 }
 
-/// Splits a part into its headers and its content. Every line must end with CRLF, because after a bare LF, form parsers disagree on
-/// where the content starts.
+/// Splits a part into its headers and its content. Every line must end with CRLF, because after a bare LF, form parsers
+/// disagree on where the content starts.
 fn parse_headers(mut rest: &[u8]) -> Option<(Vec<Header<'_>>, &[u8])> {
     let mut headers = Vec::new();
     while headers.len() <= MAX_HEADERS {
@@ -113,8 +114,8 @@ fn take_parsed(headers: &mut Vec<Header<'_>>, name: &str, parse: fn(&[u8]) -> Op
     Some(parsed)
 }
 
-/// Parses a `Content-Disposition`, which has the grammar of a media subtype with parameters. Returns `None` if it contains a
-/// backslash, because clients disagree on whether that is an escape.
+/// Parses a `Content-Disposition`, which has the grammar of a media subtype with parameters. Returns `None` if it
+/// contains a backslash, because clients disagree on whether that is an escape.
 fn parse_disposition(value: &[u8]) -> Option<MediaType> {
     if value.contains(&b'\\') { None } else { MediaType::parse(&[b"disposition/", value].concat()) }
 }

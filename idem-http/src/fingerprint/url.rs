@@ -29,8 +29,8 @@ pub(super) fn write_path(out: &mut Canonical, path: &str) {
 
 /// Decodes fields to bytes. Decoding them to text would make all invalid UTF-8 equal.
 pub(super) fn write_form(out: &mut Canonical, form: &[u8]) {
-    // No form encoder leaves spaces, control characters or quotes unescaped, so compare such content as bytes. It is probably
-    // JSON or text that was sent under curl's default content type.
+    // No form encoder leaves spaces, control characters or quotes unescaped, so compare such content as bytes. It is
+    // probably JSON or text that was sent under curl's default content type.
     if form.iter().any(|&byte| byte <= b' ' || byte == b'"') {
         return out.opaque(form);
     }
@@ -45,8 +45,8 @@ pub(super) fn write_form(out: &mut Canonical, form: &[u8]) {
     out.sort(fields);
 }
 
-/// Writes a field's name. The order of `item[][id]` and `item[][size]` determines which elements they belong to, so only the text
-/// before `[]` is used for sorting.
+/// Writes a field's name. The order of `item[][id]` and `item[][size]` determines which elements they belong to, so
+/// only the text before `[]` is used for sorting.
 pub(super) fn write_name(out: &mut Canonical, name: &[u8]) {
     let (list, element) = name.split_at(memmem::find(name, b"[]").unwrap_or(name.len()));
     out.atom(b'N', list);

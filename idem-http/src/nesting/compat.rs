@@ -1,9 +1,10 @@
-//! Keeps nested layers compatible with the records of release 0.1.3. This module only applies if the inner layer is a [`Twin`].
+//! Keeps nested layers compatible with the records of release 0.1.3. This module only applies if the inner layer is a
+//! [`Twin`].
 //!
-//! Release 0.1.3 stores a twin's requests in the outer layer's record. That release looks for the twin's own record while it
-//! holds the outer claim, and looks again if the outer record's attempt number changes. So that both releases can run together,
-//! a twin in this release leaves the outer claim in place, and each of its attempts also counts as an attempt in the outer
-//! record.
+//! Release 0.1.3 stores a twin's requests in the outer layer's record. That release looks for the twin's own record
+//! while it holds the outer claim, and looks again if the outer record's attempt number changes. So that both releases
+//! can run together, a twin in this release leaves the outer claim in place, and each of its attempts also counts as an
+//! attempt in the outer record.
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,15 +22,16 @@ use crate::target::{Address, Received};
 /// An inner layer with its own record, but with the name, scope and key of the outer layer.
 pub(super) struct Twin {
     outer: Arc<Protection>,
-    /// The call that writes the twin's own record. Set only if the twin may have to claim the outer record instead, to continue
-    /// a request that release 0.1.3 left unfinished there. `move_home` then uses this call to store the response.
+    /// The call that writes the twin's own record. Set only if the twin may have to claim the outer record instead, to
+    /// continue a request that release 0.1.3 left unfinished there. `move_home` then uses this call to store the
+    /// response.
     home: Mutex<Option<Call>>,
 }
 
 impl Twin {
-    /// Creates the twin. If the outer record has an earlier attempt and the twin has no record yet, the twin has to continue in
-    /// the outer record. In that case, this adds the outer record to the aliases of `address`, and withdraws the outer layer's
-    /// claim so that the twin can claim that record.
+    /// Creates the twin. If the outer record has an earlier attempt and the twin has no record yet, the twin has to
+    /// continue in the outer record. In that case, this adds the outer record to the aliases of `address`, and
+    /// withdraws the outer layer's claim so that the twin can claim that record.
     pub(super) async fn new(
         outer: &Arc<Protection>,
         address: &mut Address,
@@ -65,9 +67,9 @@ impl Twin {
         Ok(recorded)
     }
 
-    /// Whether `own` may be about to run after a crash, although it has `OnCrash::Refuse`. An outer layer without that policy
-    /// takes over a crashed claim. If that request then never reaches the twin, the twin does not get to block the key. An
-    /// operator who frees the key resets the attempt number, so this then returns `false`.
+    /// Whether `own` may be about to run after a crash, although it has `OnCrash::Refuse`. An outer layer without that
+    /// policy takes over a crashed claim. If that request then never reaches the twin, the twin does not get to block
+    /// the key. An operator who frees the key resets the attempt number, so this then returns `false`.
     fn may_follow_refused_crash(&self, own: &Protection) -> bool {
         let refuses = |layer: &Protection| layer.config.policy.get_on_crash() == OnCrash::Refuse;
         own.attempt.is_takeover() && own.attempt.number() > 1 && refuses(own) && !refuses(&self.outer)
@@ -91,8 +93,9 @@ impl Twin {
     }
 }
 
-/// Makes the handed-over claim of `layer` end as a rejected attempt, which counts in its record, instead of being withdrawn.
-/// The last attempt that `max_attempts` allows is not counted, because duplicates would then fail with `Exhausted`.
+/// Makes the handed-over claim of `layer` end as a rejected attempt, which counts in its record, instead of being
+/// withdrawn. The last attempt that `max_attempts` allows is not counted, because duplicates would then fail with
+/// `Exhausted`.
 fn count_attempt(layer: &Protection) {
     let limit = layer.config.policy.get_max_attempts();
     layer.counts.store(limit.is_none_or(|limit| layer.attempt.number() < limit.get()), Relaxed);

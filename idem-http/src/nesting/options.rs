@@ -12,8 +12,8 @@ impl Config {
         self.admit.is_some() || self.is_webhook
     }
 
-    /// Whether this layer adds nothing to the scope of `outer`. This compares the functions, because their results can be equal
-    /// by coincidence, as for user 1 of tenant 1.
+    /// Whether this layer adds nothing to the scope of `outer`. This compares the functions, because their results can
+    /// be equal by coincidence, as for user 1 of tenant 1.
     pub(super) fn scopes_like(&self, outer: &Self) -> bool {
         let stateless = |config: &Self| config.scope.as_ref()?.1;
         inherits(self.scope.as_ref(), outer.scope.as_ref())
@@ -33,8 +33,8 @@ impl Config {
         inherits(self.scope.as_ref(), outer.scope.as_ref()) && inherits(self.storage.as_ref(), outer.storage.as_ref())
     }
 
-    /// Combines these options with those of an enclosing layer. Fails with the name of an option that cannot take effect because
-    /// `outer` handles the request first.
+    /// Combines these options with those of an enclosing layer. Fails with the name of an option that cannot take
+    /// effect because `outer` handles the request first.
     pub(super) fn inside(&self, outer: &Self) -> Result<Self, &'static str> {
         let base = self.engine.policy();
         let storage = match (&self.storage, &outer.storage) {
@@ -64,8 +64,8 @@ impl Config {
         defeated.into_iter().find(|(_, is_defeated)| *is_defeated).map_or(Ok(combined), |(option, _)| Err(option))
     }
 
-    /// Warns of the options that can't take full effect because `outer` claims first. `is_twin` means that this layer has the
-    /// name, scope and key of `outer`, in which case `outer` holds its claim while this layer runs.
+    /// Warns of the options that can't take full effect because `outer` claims first. `is_twin` means that this layer
+    /// has the name, scope and key of `outer`, in which case `outer` holds its claim while this layer runs.
     pub(super) fn warn_of_overrides(&self, outer: &Self, is_twin: bool, has_record: bool) {
         let own = self.policy;
         let first = outer.policy;

@@ -20,7 +20,8 @@ use crate::grpc_status::{connect, order, shop};
 const ONCE: Policy = Policy::inherit().at_most_once();
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Returns the status of a second request with `body`, after a first one that got `response`. It is 200 if the handler ran.
+/// Returns the status of a second request with `body`, after a first one that got `response`. It is 200 if the handler
+/// ran.
 async fn after(
     layer: IdempotencyLayer,
     response: impl Fn() -> Response + Clone + Send + Sync + 'static,
@@ -114,7 +115,8 @@ async fn a_key_is_required_unless_the_policy_runs_without_one() {
     assert_eq!(after(shared().policy(ONCE.run_without_key()), || status(502).into_response(), "a").await, 409);
 }
 
-/// Lets four requests hang behind a concurrency limit of four, and returns whether a new one is served five minutes later.
+/// Lets four requests hang behind a concurrency limit of four, and returns whether a new one is served five minutes
+/// later.
 async fn recovers_from_hung_handlers(policy: Policy, deadline: Duration) -> bool {
     let permits = Arc::new(Semaphore::new(4));
     let hangs = Arc::new(AtomicBool::new(true));

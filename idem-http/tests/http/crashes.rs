@@ -70,7 +70,8 @@ async fn child_that_hangs() {
     std::future::pending::<()>().await;
 }
 
-/// The client's recipe gets through it: the broken connection, the conflicts until the lease is over, and then the response.
+/// The client's recipe gets through it: the broken connection, the conflicts until the lease is over, and then the
+/// response.
 #[tokio::test]
 async fn after_a_kill_the_next_try_takes_over() {
     let server = redis();

@@ -1,5 +1,5 @@
-//! The 49 scenarios of [idempot-js](https://github.com/idempot-dev/idempot-js) (`tests/spec/idempotency.feature`, August 2026), by
-//! what they ask for.
+//! The 49 scenarios of [idempot-js](https://github.com/idempot-dev/idempot-js) (`tests/spec/idempotency.feature`,
+//! August 2026), by what they ask for.
 
 use axum::Router;
 use axum::extract::State;
@@ -29,8 +29,8 @@ const LONG: &str = match std::str::from_utf8(&[b'a'; 256]) {
     Err(_) => "",
 };
 
-/// How many scenarios; what was before; the request's method, key and body; its status; whether a problem says `retryable`, or
-/// `None` if it is a response.
+/// How many scenarios; what was before; the request's method, key and body; its status; whether a problem says
+/// `retryable`, or `None` if it is a response.
 type Row = (usize, Before, Method, Option<&'static str>, &'static str, u16, Option<bool>);
 
 const KEPT: [Row; 14] = [

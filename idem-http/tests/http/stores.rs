@@ -32,7 +32,8 @@ async fn a_request_costs_two_commands_and_a_repeat_one() {
 #[tokio::test]
 async fn default_names_and_inner_layers_cost_a_few_more_commands() {
     assert_commands(|layer| routes().route_layer(layer), 7, 3).await;
-    // An inner layer with its own record adds a claim and a release. Claiming the released outer record takes two commands.
+    // An inner layer with its own record adds a claim and a release. Claiming the released outer record takes two
+    // commands.
     let nested = |inner: IdempotencyLayer, outer| routes().route_layer(inner).route_layer(outer);
     assert_commands(|layer| nested(layer.clone(), layer.name("shop")), 2, 1).await;
     assert_commands(|layer| nested(layer.clone().name("shop").policy(Policy::inherit()), layer.name("shop")), 4, 4)

@@ -24,7 +24,8 @@ pub trait SqlxPool: fmt::Debug + Send + Sync + 'static {
     /// Drops the idle connections without waiting for the server.
     fn discard_idle(&self);
 
-    /// Connects once. Unlike [`checkout`](Self::checkout), this does not retry, so it reports why a server is unreachable.
+    /// Connects once. Unlike [`checkout`](Self::checkout), this does not retry, so it reports why a server is
+    /// unreachable.
     fn probe(&self) -> Pending<'_, ()>;
 
     /// Acquires a connection.

@@ -15,9 +15,9 @@ impl Adapter<Sqlx> for PgConnection {
     }
 
     async fn query(&mut self, sql: &'static str, params: &[&[u8]]) -> Result<Vec<Vec<u8>>, PostgresError> {
-        // Even with its statement cache disabled, sqlx 0.8 creates a named prepared statement for a persistent query, which
-        // leaks the statement and breaks behind pgbouncer. A connection does not reveal whether its cache is enabled, so make
-        // the query persistent only if the cache already holds some of the application's statements.
+        // Even with its statement cache disabled, sqlx 0.8 creates a named prepared statement for a persistent query,
+        // which leaks the statement and breaks behind pgbouncer. A connection does not reveal whether its cache is
+        // enabled, so make the query persistent only if the cache already holds some of the application's statements.
         let cached = self.cached_statements_size() > 0;
         fetch(self, sql, params, cached).await
     }
@@ -53,8 +53,8 @@ impl SqlxPool for PgPool {
     }
 
     fn caches_statements(&self) -> bool {
-        // sqlx exposes the cache capacity only through `to_url_lossy`. That method panics on a host or user name that a URL
-        // cannot hold, so replace both with placeholders first.
+        // sqlx exposes the cache capacity only through `to_url_lossy`. That method panics on a host or user name that a
+        // URL cannot hold, so replace both with placeholders first.
         let options = (*self.connect_options()).clone().host("localhost").username("user");
         !options.to_url_lossy().query_pairs().any(|(name, value)| name == "statement-cache-capacity" && value == "0")
     }
@@ -91,8 +91,8 @@ impl Pooled for PoolConnection<Postgres> {
     }
 
     fn release(mut self: Box<Self>) -> Pending<'static, ()> {
-        // Return the connection explicitly, so that the caller can apply a timeout. If it were dropped instead, sqlx would run
-        // `return_to_pool` in a spawned task that has no timeout.
+        // Return the connection explicitly, so that the caller can apply a timeout. If it were dropped instead, sqlx
+        // would run `return_to_pool` in a spawned task that has no timeout.
         let returned = self.return_to_pool();
         Box::pin(async move {
             returned.await;

@@ -1,9 +1,9 @@
 //! Limits the number of Postgres backends that are stuck in writes which the store has abandoned.
 //!
-//! A commit that waits for a synchronous standby keeps its backend after the client disconnects, and cancelling it would expose
-//! an unreplicated write. To recognize such backends, each write holds an advisory lock on a unique number, its *tag*. Once
-//! `BUDGET` writes have been abandoned, the store writes again only after the server reports that some of their locks are gone.
-//! A new primary has none of those locks, so writes resume after a failover.
+//! A commit that waits for a synchronous standby keeps its backend after the client disconnects, and cancelling it
+//! would expose an unreplicated write. To recognize such backends, each write holds an advisory lock on a unique
+//! number, its *tag*. Once `BUDGET` writes have been abandoned, the store writes again only after the server reports
+//! that some of their locks are gone. A new primary has none of those locks, so writes resume after a failover.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,8 +21,8 @@ const BUDGET: usize = 4;
 /// How long to reject writes before querying the server again.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Returns those of the comma-separated tags `$1` that are still locked. A backend that only waits for its vanished client does
-/// not count, because it is no sign that new writes would get stuck.
+/// Returns those of the comma-separated tags `$1` that are still locked. A backend that only waits for its vanished
+/// client does not count, because it is no sign that new writes would get stuck.
 pub(super) const RUNNING: &str = "
     SELECT convert_to(tag, 'UTF8') FROM unnest(string_to_array(encode($1, 'escape'), ',')) AS tag
     WHERE tag::bigint IN (

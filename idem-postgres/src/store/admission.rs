@@ -20,9 +20,9 @@ pub(super) enum Priority {
     Renewal,
 }
 
-/// One FIFO queue per priority. A request takes a permit from its own queue, and then from the queue of each higher priority. A
-/// backlog therefore waits in its own queue, and at most one of its requests per connection can be ahead of a request of higher
-/// priority.
+/// One FIFO queue per priority. A request takes a permit from its own queue, and then from the queue of each higher
+/// priority. A backlog therefore waits in its own queue, and at most one of its requests per connection can be ahead of
+/// a request of higher priority.
 #[derive(Debug)]
 pub(super) struct Admission([Arc<Semaphore>; 3]);
 
@@ -32,17 +32,19 @@ impl Admission {
         Self([claims, connections - 1, connections].map(|permits| Arc::new(Semaphore::new(permits))))
     }
 
-    /// Waits for the right to use one connection, which lasts until the permits are dropped. Returns `None` if a claim is shed.
+    /// Waits for the right to use one connection, which lasts until the permits are dropped. Returns `None` if a claim
+    /// is shed.
     pub(super) async fn admit(&self, priority: Priority, store_timeout: Duration) -> Option<Vec<OwnedSemaphorePermit>> {
         let queues = &self.0[priority as usize..];
         if priority != Priority::Claim {
             return Some(pass(queues).await);
         }
-        // The engine abandons a claim after half the store timeout, and must then send a release in case the claim was written.
-        // Shed the claim earlier than that, so that the engine knows that nothing was sent and no release is needed.
+        // The engine abandons a claim after half the store timeout, and must then send a release in case the claim was
+        // written. Shed the claim earlier than that, so that the engine knows that nothing was sent and no release is
+        // needed.
         let admitted = timeout(store_timeout * 2 / 5, async {
-            // Under overload, a claim reaches the front of the first queue just before it times out. Give that queue a shorter
-            // timeout, so that a claim which gets through still has time to pass the remaining queues.
+            // Under overload, a claim reaches the front of the first queue just before it times out. Give that queue a
+            // shorter timeout, so that a claim which gets through still has time to pass the remaining queues.
             let mut permits = timeout(store_timeout / 3, pass(&queues[..1])).await.ok()?;
             permits.extend(pass(&queues[1..]).await);
             Some(permits)

@@ -13,8 +13,8 @@ use super::admission::{Admission, Priority};
 use crate::drivers::pool::{Pooled, SqlxPool};
 use crate::error::PostgresError;
 
-/// Starts a transaction with the same settings as `idem_swap`, for statements that don't use that function. The idle timeout
-/// frees the locks of a client that vanishes.
+/// Starts a transaction with the same settings as `idem_swap`, for statements that don't use that function. The idle
+/// timeout frees the locks of a client that vanishes.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL enable_seqscan = off; SET LOCAL jit = off; \
     SET LOCAL lock_timeout = '100ms'; SET LOCAL idle_in_transaction_session_timeout = '10s'";
 
@@ -22,11 +22,11 @@ const READ_ONLY: &str = "25006";
 pub(super) const NO_PRIVILEGE: &str = "42501";
 const LOCK_TIMEOUT: &str = "55P03";
 const LOCK_BACKOFF: Duration = Duration::from_millis(100);
-/// How many times a statement is retried on a new connection after reaching a read-only server. The second retry covers a stale
-/// connection that was being returned to the pool while the idle ones were discarded.
+/// How many times a statement is retried on a new connection after reaching a read-only server. The second retry covers
+/// a stale connection that was being returned to the pool while the idle ones were discarded.
 const RECONNECTS: u32 = 2;
-/// Extra time for opening a connection after its request has timed out, so that later calls can use the connection. Without
-/// this, a server that takes longer than the timeout to accept a connection could never be reached.
+/// Extra time for opening a connection after its request has timed out, so that later calls can use the connection.
+/// Without this, a server that takes longer than the timeout to accept a connection could never be reached.
 const CONNECT_GRACE: Duration = Duration::from_secs(5);
 
 type Reply = Result<Vec<Vec<u8>>, StoreError>;
@@ -111,15 +111,15 @@ impl Connections {
                 Budget::Exhausted => return Err(StoreError::Unavailable(Stalled.into())),
                 Budget::Uncertain { tags, was_exhausted } => {
                     if was_exhausted {
-                        // After its standby is promoted, the old primary still replies but never commits again. Drop the idle
-                        // connections, so that the query below opens a new one and can reach the new primary.
+                        // After its standby is promoted, the old primary still replies but never commits again. Drop
+                        // the idle connections, so that the query below opens a new one and can reach the new primary.
                         self.pool.discard_idle();
                     }
                     let params = vec![tags.join(",").into()];
                     let query = Statement { sql: RUNNING, params, priority, in_transaction: true, tag: None };
                     let running = match self.dispatch(query, Arc::clone(permits)).await {
-                        // This role cannot read the system views, so assume that the abandoned writes have finished. If they
-                        // stayed counted, the store would never write again.
+                        // This role cannot read the system views, so assume that the abandoned writes have finished. If
+                        // they stayed counted, the store would never write again.
                         Err(error) if sqlstate(&error) == Some(NO_PRIVILEGE) => {
                             tracing::warn!(
                                 "cannot limit abandoned writes; grant SELECT on pg_locks and pg_stat_activity"
@@ -151,8 +151,8 @@ impl Connections {
             Some(Err(error)) => return drop(caller.send(Err(error.unconnected()))),
             None => return,
         };
-        // Skip the statement if the caller stopped waiting during the checkout, because the request's lease may have expired by
-        // now.
+        // Skip the statement if the caller stopped waiting during the checkout, because the request's lease may have
+        // expired by now.
         if !caller.is_closed() {
             match self.watch(self.run(&mut *connection, statement), true, &mut caller).await {
                 Some(Err(error)) if is_disconnect(&error) || error.sqlstate() == Some(READ_ONLY) => {
@@ -180,8 +180,8 @@ impl Connections {
     /// Awaits `work`, or returns `None` once the timeout has elapsed and the caller has stopped waiting.
     ///
     /// `established` says whether `work` uses a connection that is already open. If such work is slow, the pool's idle
-    /// connections may be unresponsive too. They are discarded just before the engine retries, so that the retry opens a new
-    /// connection.
+    /// connections may be unresponsive too. They are discarded just before the engine retries, so that the retry opens
+    /// a new connection.
     async fn watch<F: Future>(
         &self,
         work: F,

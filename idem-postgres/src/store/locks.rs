@@ -14,8 +14,8 @@ const LOOK: &str = "
             AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
             AND ((classid::bigint << 32) | objid::bigint) = hashtextextended(convert_from($1, 'UTF8'), seed)))";
 
-/// Replaces `LOOK` for a role that cannot read `pg_locks`. This query tests the lock by briefly taking it, so a concurrent `tx`
-/// call can find the key in flight for a moment.
+/// Replaces `LOOK` for a role that cannot read `pg_locks`. This query tests the lock by briefly taking it, so a
+/// concurrent `tx` call can find the key in flight for a moment.
 const TRY: &str = "
     SELECT boolsend(NOT bool_and(pg_try_advisory_xact_lock_shared(hashtextextended(convert_from($1, 'UTF8'), seed))))
     FROM unnest(ARRAY[0, 'idem_records'::regclass::oid::bigint]) AS seed";

@@ -7,8 +7,8 @@ use idem_core::store::StoreError;
 use super::connections::Connections;
 use crate::row::Fields;
 
-/// Reads the settings that affect durability. The store raises `synchronous_commit` from `off` to `on` for its own writes, so
-/// `local` is the only value with which those writes do not wait for synchronous standbys.
+/// Reads the settings that affect durability. The store raises `synchronous_commit` from `off` to `on` for its own
+/// writes, so `local` is the only value with which those writes do not wait for synchronous standbys.
 const SETTINGS: &str = "
     SELECT boolsend(bool_and(relpersistence = 'p'))
         || boolsend(current_setting('fsync')::boolean)

@@ -1,8 +1,8 @@
 //! Updates a record by compare-and-swap.
 //!
-//! A single statement attempts a write and returns the row that it found. A claim assumes that there is no row, and a renewal
-//! or completion assumes that the claim's record is unchanged, so these common requests need no separate read. If the
-//! assumption was wrong, the request is decided again from the returned row.
+//! A single statement attempts a write and returns the row that it found. A claim assumes that there is no row, and a
+//! renewal or completion assumes that the claim's record is unchanged, so these common requests need no separate read.
+//! If the assumption was wrong, the request is decided again from the returned row.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -23,10 +23,10 @@ use crate::row::{Fields, Row};
 const FUNCTION: &str =
     "SELECT idem_swap($1, $2, $3, $4, $5) FROM pg_try_advisory_xact_lock_shared(encode($6, 'escape')::bigint)";
 
-/// The body of `idem_swap` as a plain statement, which also works on version 1 of the schema, where that function is missing.
-/// Returns whether it wrote, whether the key was free of open transactions, and the previous row. A claim takes the key's
-/// advisory locks of both schema versions. It takes them in shared mode, so that it conflicts only with the exclusive lock that
-/// `idem_claim` takes for a `tx` call.
+/// The body of `idem_swap` as a plain statement, which also works on version 1 of the schema, where that function is
+/// missing. Returns whether it wrote, whether the key was free of open transactions, and the previous row. A claim
+/// takes the key's advisory locks of both schema versions. It takes them in shared mode, so that it conflicts only with
+/// the exclusive lock that `idem_claim` takes for a `tx` call.
 const INLINE: &str =
     concat!(include_str!("swap.sql"), ", pg_try_advisory_xact_lock_shared(encode($6, 'escape')::bigint)");
 
@@ -40,8 +40,8 @@ const RECHECK: Duration = Duration::from_secs(60);
 /// The row that a decision is based on.
 #[derive(Default)]
 struct Expected {
-    /// What the statement compares with the current row: the `xmin` of a row that was read, the encoded record if it is only
-    /// assumed, or nothing if no row is expected.
+    /// What the statement compares with the current row: the `xmin` of a row that was read, the encoded record if it is
+    /// only assumed, or nothing if no row is expected.
     version: Bytes,
     live: Option<(Record, u64)>,
     is_assumed: bool,
@@ -49,8 +49,8 @@ struct Expected {
 
 impl Expected {
     fn assumed(record: Option<&Record>) -> Self {
-        // The real TTL is unknown, so use a placeholder of 1 ms. Renewing or completing one's own claim does not depend on the
-        // TTL.
+        // The real TTL is unknown, so use a placeholder of 1 ms. Renewing or completing one's own claim does not depend
+        // on the TTL.
         let live = record.map(|record| (record.clone(), 1));
         Self { version: record.map(Record::to_bytes).unwrap_or_default(), live, is_assumed: true }
     }
@@ -83,9 +83,9 @@ impl Swapper {
             Some(UpdateHint::Renew(record)) => (Expected::assumed(Some(record)), Priority::Renewal, None),
             Some(UpdateHint::Complete(record)) => (Expected::assumed(Some(record)), Priority::Normal, None),
             Some(_) => (Expected::assumed(None), Priority::Normal, None),
-            // Without a hint, start with a plain read, which lets operators inspect records on a replica or with only the
-            // SELECT privilege. The read has the priority of a claim, because a call with a migration fallback makes such a
-            // read before each claim.
+            // Without a hint, start with a plain read, which lets operators inspect records on a replica or with only
+            // the SELECT privilege. The read has the priority of a claim, because a call with a migration fallback
+            // makes such a read before each claim.
             None => {
                 let rows = connections.read_at(Priority::Claim, READ, &[identity.text()]).await?;
                 (Expected::found(Fields::first(rows))?, Priority::Normal, None)
@@ -111,7 +111,8 @@ impl Swapper {
                 ttl.to_string().into(),
             ];
             let mut fields = match self.swap(connections, params, priority).await {
-                // Writes are stalled, but the request may not need one, as in a replay. Read the actual row to find out.
+                // Writes are stalled, but the request may not need one, as in a replay. Read the actual row to find
+                // out.
                 Err(error) if expected.is_assumed && Stalled::caused(&error) => {
                     let rows = connections.read_at(priority, READ, &[identity.text()]).await?;
                     expected = Expected::found(Fields::first(rows))?;
@@ -149,8 +150,8 @@ impl Swapper {
     ) -> Result<Vec<Vec<u8>>, StoreError> {
         let missing_at = || self.missing_at.lock().unwrap_or_else(PoisonError::into_inner);
         let tag = Some(connections.abandoned.next_tag());
-        // An uncached statement is prepared and executed in two round trips. Wrap it in a transaction, because pgbouncer could
-        // otherwise send the two to different server connections.
+        // An uncached statement is prepared and executed in two round trips. Wrap it in a transaction, because
+        // pgbouncer could otherwise send the two to different server connections.
         let statement =
             Statement { sql: FUNCTION, params, priority, in_transaction: !connections.caches_statements, tag };
         let mut is_missing = false;
@@ -159,8 +160,8 @@ impl Swapper {
             match reply.as_ref().err().and_then(sqlstate) {
                 // The function does not exist, or this role has not been granted it yet.
                 Some("42883" | "42501") => is_missing = true,
-                // A serialization failure means that the default isolation level is stricter than the statement needs. Retry
-                // below, in a `READ COMMITTED` transaction.
+                // A serialization failure means that the default isolation level is stricter than the statement needs.
+                // Retry below, in a `READ COMMITTED` transaction.
                 Some("40001") => {}
                 _ => return reply,
             }

@@ -1,4 +1,5 @@
-//! Decides when received messages start, so that a message that crashes the process does not get its neighbors dead-lettered.
+//! Decides when received messages start, so that a message that crashes the process does not get its neighbors
+//! dead-lettered.
 //!
 //! A crash counts against every message that the consumer held. A message with repeated crashes is a *suspect*, and
 //! runs alone. If crashes continue, the consumer first requeues the other held messages, its *neighbors*, so that only
@@ -12,7 +13,8 @@ use tokio::time::Instant;
 use crate::history::History;
 use crate::source::Delivery;
 
-/// A message with at least this many crashes runs alone. A single crash is usually caused by a deploy or a host failure.
+/// A message with at least this many crashes runs alone. A single crash is usually caused by a deploy or a host
+/// failure.
 const RUNS_ALONE: u32 = 2;
 const IS_HELD_ALONE: u32 = 3;
 pub(super) const MAX_CRASHES: u32 = 5;
@@ -20,13 +22,15 @@ pub(super) const MAX_CRASHES: u32 = 5;
 /// The redelivery delay of a requeued neighbor, which keeps it from being prefetched again while the suspect runs.
 const NEIGHBOR_DELAY: Duration = Duration::from_secs(30);
 
-/// How long a suspect may hold up the consumer, both while it waits and while it runs. Lost connections count as crashes too,
-/// so a suspect may be a harmless message. Without a limit, one slow handler could then stop all other messages.
+/// How long a suspect may hold up the consumer, both while it waits and while it runs. Lost connections count as
+/// crashes too, so a suspect may be a harmless message. Without a limit, one slow handler could then stop all other
+/// messages.
 fn patience(crashes: u32) -> Duration {
     Duration::from_secs(if crashes < IS_HELD_ALONE { 5 } else { 60 })
 }
 
-/// Caps the crash count of a message that had no chance to run, so that another message's crash cannot push it to the limit.
+/// Caps the crash count of a message that had no chance to run, so that another message's crash cannot push it to the
+/// limit.
 pub(super) fn forgive(history: &mut History) {
     history.crashes = history.crashes.min(IS_HELD_ALONE);
 }
@@ -49,8 +53,8 @@ pub(super) struct Admission<R> {
     /// When other messages may start again, even if the suspect is still running.
     alone_until: Option<Instant>,
     waiting_since: Option<Instant>,
-    /// The number of handlers that were still running when a suspect stopped waiting for them, and that suspect's crash count.
-    /// Suspects with no more crashes than that do not wait for these handlers again.
+    /// The number of handlers that were still running when a suspect stopped waiting for them, and that suspect's crash
+    /// count. Suspects with no more crashes than that do not wait for these handlers again.
     slow: (usize, u32),
 }
 
@@ -110,8 +114,8 @@ impl<R> Admission<R> {
         if is_stopping && (is_suspect || must_wait) {
             return self.held.pop_front().map_or(Step::Wait, |delivery| Step::HandBack(delivery, Duration::ZERO));
         }
-        // The source's prefetch buffer may hold a message with more crashes than this one. Drain the buffer before starting
-        // anything, because a crash would also count against a message that is still waiting there.
+        // The source's prefetch buffer may hold a message with more crashes than this one. Drain the buffer before
+        // starting anything, because a crash would also count against a message that is still waiting there.
         if !self.is_drained && !is_suspect_running && !is_stopping {
             return Step::Drain;
         }
@@ -119,8 +123,8 @@ impl<R> Admission<R> {
             && crashes >= IS_HELD_ALONE
             && let Some(mut neighbor) = self.held.remove(1)
         {
-            // Cap the neighbor's crash count below `IS_HELD_ALONE`. The neighbors are redelivered together, and without the
-            // cap, each of them would in turn make the consumer requeue all the others.
+            // Cap the neighbor's crash count below `IS_HELD_ALONE`. The neighbors are redelivered together, and without
+            // the cap, each of them would in turn make the consumer requeue all the others.
             neighbor.history.crashes = neighbor.history.crashes.min(RUNS_ALONE);
             return Step::HandBack(neighbor, NEIGHBOR_DELAY);
         }

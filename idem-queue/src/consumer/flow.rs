@@ -12,7 +12,8 @@ const MAX_TOKENS: f64 = 100.0;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
     Running,
-    /// idem's store is down. The consumer probes with single messages until a handler returns anything but a store error.
+    /// idem's store is down. The consumer probes with single messages until a handler returns anything but a store
+    /// error.
     StoreDown,
     /// Too many consecutive messages did not parse. The consumer leaves them queued, and probes until one parses.
     Unparsable,
@@ -64,7 +65,8 @@ impl Flow {
         self.tokens < 1.0
     }
 
-    /// Charges a retry to the budget. If the budget is exhausted, the retry waits for at least half of `max` instead of `delay`.
+    /// Charges a retry to the budget. If the budget is exhausted, the retry waits for at least half of `max` instead of
+    /// `delay`.
     pub(super) fn spend(&mut self, delay: Duration, max: Duration) -> Duration {
         if self.is_over_budget() {
             return max / 2 + jitter(max / 2);

@@ -16,8 +16,8 @@ pub(super) struct Instruments {
 }
 
 impl Instruments {
-    /// Registers every series at zero. Prometheus does not treat a series' first value as an increase, so it would miss the
-    /// first event of a counter that started at one.
+    /// Registers every series at zero. Prometheus does not treat a series' first value as an increase, so it would miss
+    /// the first event of a counter that started at one.
     pub(super) fn new(queue: &str) -> Self {
         describe_metrics();
         let messages = |name: &'static str| {

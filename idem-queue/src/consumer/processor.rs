@@ -37,8 +37,8 @@ pub(super) struct Processor<'a, S, E> {
     pub(super) handler_timeout: Option<Duration>,
     pub(super) hook: Option<&'a Hook>,
     pub(super) flow: Mutex<Flow>,
-    /// The full reasons of dead letters that could not be written, kept for the next attempt to write them. The redelivered
-    /// message's history carries only the reason code, without the error text.
+    /// The full reasons of dead letters that could not be written, kept for the next attempt to write them. The
+    /// redelivered message's history carries only the reason code, without the error text.
     pub(super) unwritten: Mutex<HashMap<u64, Reason>>,
     pub(super) instruments: Instruments,
     pub(super) oldest: Arc<Oldest>,
@@ -132,7 +132,8 @@ impl<S: Source, E> Processor<'_, S, E> {
                 Disposition::Retry(self.rules.next_delay(history))
             }
             Verdict::Failure(_) | Verdict::Transient(_) => {
-                // Reset the crash count, because the body has run without crashing. A conflict or an outage would not prove that.
+                // Reset the crash count, because the body has run without crashing. A conflict or an outage would not
+                // prove that.
                 history.crashes = 0;
                 match self.rules.apply(verdict, history) {
                     Disposition::Retry(delay) => Disposition::Retry(flow.spend(delay, self.rules.backoff.max)),
@@ -180,8 +181,8 @@ impl<S: Source, E> Processor<'_, S, E> {
         }
     }
 
-    /// Waits until one extension interval after `last`, and then extends the visibility timeout of the deliveries that are
-    /// waiting to start. If their timeout expired, another consumer would receive them and count a crash.
+    /// Waits until one extension interval after `last`, and then extends the visibility timeout of the deliveries that
+    /// are waiting to start. If their timeout expired, another consumer would receive them and count a crash.
     pub(super) async fn extend_held(&self, admission: &Admission<S::Receipt>, last: Instant) {
         let due = self.source.extend_interval().and_then(|interval| last.checked_add(interval));
         let Some(due) = due else { return pending().await };

@@ -11,7 +11,8 @@ use crate::ages::oldest_handler;
 const FIRST_WARNING: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A partition that is blocked by a retried record. It counts as one running handler, so the alert for stuck handlers covers it.
+/// A partition that is blocked by a retried record. It counts as one running handler, so the alert for stuck handlers
+/// covers it.
 pub(super) struct Blockage {
     _running: Running,
     since: Instant,

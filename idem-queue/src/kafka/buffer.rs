@@ -1,9 +1,9 @@
 //! The records that a partition has received, and when to stop fetching more.
 //!
-//! Pausing a partition discards what librdkafka has prefetched, and resuming it takes up to a second. A partition is therefore
-//! paused only if it is stuck or has enough work buffered to cover that delay. A partition whose records are handled too
-//! quickly for that keeps fetching, into a memory reserve that all partitions share. When the reserve is used up, the poller
-//! stops reading, and librdkafka stops fetching once its own prefetch queue is full.
+//! Pausing a partition discards what librdkafka has prefetched, and resuming it takes up to a second. A partition is
+//! therefore paused only if it is stuck or has enough work buffered to cover that delay. A partition whose records are
+//! handled too quickly for that keeps fetching, into a memory reserve that all partitions share. When the reserve is
+//! used up, the poller stops reading, and librdkafka stops fetching once its own prefetch queue is full.
 //!
 //! A paused partition keeps its records, but they don't count toward the reserve. Otherwise, the poller would stop for
 //! a busy partition that has no room to buffer enough work for a pause, and the others would wait behind it.

@@ -1,12 +1,12 @@
 //! Counts crashes in the metadata of committed offsets, because Kafka has no delivery count.
 //!
-//! A record whose crashes are counted is called *watched*. Before its handler starts, its offset is committed with the crash
-//! count already incremented, so the increment remains if the process dies. When the record is settled, a second commit undoes
-//! the increment.
+//! A record whose crashes are counted is called *watched*. Before its handler starts, its offset is committed with the
+//! crash count already incremented, so the increment remains if the process dies. When the record is settled, a second
+//! commit undoes the increment.
 //!
 //! That costs two round trips, so normally only the first record after a partition is assigned is watched, and the next
-//! automatic commit erases the metadata. If a partition's new owner still finds metadata, the group may be in a crash loop, so
-//! that owner watches every record for a while.
+//! automatic commit erases the metadata. If a partition's new owner still finds metadata, the group may be in a crash
+//! loop, so that owner watches every record for a while.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Keeps the consumer's blocking calls away from the runtime.
 //!
-//! These calls may never return while the cluster is unreachable. A runtime waits for `spawn_blocking` tasks when it shuts down,
-//! so these calls run on detached threads, which let the process exit.
+//! These calls may never return while the cluster is unreachable. A runtime waits for `spawn_blocking` tasks when it
+//! shuts down, so these calls run on detached threads, which let the process exit.
 
 use std::ops::Deref;
 use std::thread;
@@ -12,11 +12,11 @@ use tokio::sync::{oneshot, watch};
 
 use super::context::Context;
 
-/// A handle that each Kafka client of a source holds until the client is destroyed. When the source closes, it signals this
-/// channel and waits until every receiver is dropped.
+/// A handle that each Kafka client of a source holds until the client is destroyed. When the source closes, it signals
+/// this channel and waits until every receiver is dropped.
 ///
-/// The source has to wait because librdkafka's threads use OpenSSL even without TLS, and can crash if the process exits while
-/// they are running.
+/// The source has to wait because librdkafka's threads use OpenSSL even without TLS, and can crash if the process exits
+/// while they are running.
 pub(super) type Open = watch::Receiver<()>;
 
 /// A consumer that commits the stored offsets and leaves the group in the background when it is dropped.

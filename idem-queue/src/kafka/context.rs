@@ -18,8 +18,8 @@ const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Context<C> {
     user: Arc<C>,
     pub(super) shared: Arc<Shared>,
-    /// The redrive topic, if it has to be rewound on assignment. That is the case when `auto.offset.reset` does not start at
-    /// the beginning, and so would skip the records that were redriven before the group's first commit.
+    /// The redrive topic, if it has to be rewound on assignment. That is the case when `auto.offset.reset` does not
+    /// start at the beginning, and so would skip the records that were redriven before the group's first commit.
     pub(super) rewound_topic: Option<String>,
 }
 

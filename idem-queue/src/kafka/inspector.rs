@@ -19,8 +19,9 @@ use super::route::Route;
 use super::settings;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The interval between attempts, and the shortest timeout of one attempt. The broker's refusal of a request often arrives only
-/// as a client event, and events are handled between attempts, so a single long attempt would report it late.
+/// The interval between attempts, and the shortest timeout of one attempt. The broker's refusal of a request often
+/// arrives only as a client event, and events are handled between attempts, so a single long attempt would report it
+/// late.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Kept short, because a source cannot close while it is checking its dead-letter topic.
@@ -44,7 +45,8 @@ impl<C: ClientContext + 'static> Inspector<C> {
             .set("auto.offset.reset", "earliest")
             .set("enable.auto.commit", "false")
             .set("enable.partition.eof", "true")
-            // Keep fetches short. A fetch at the end of a partition waits for new records, and delays every other request.
+            // Keep fetches short. A fetch at the end of a partition waits for new records, and delays every other
+            // request.
             .set("fetch.wait.max.ms", "10");
         if let Some(group) = group {
             config.set("group.id", group);

@@ -16,8 +16,8 @@ use super::record::Record;
 use crate::history::History;
 use crate::source::Delivery;
 
-/// How long every record of a partition is watched after its previous owner may have crashed. A record is *watched* if its
-/// crashes are counted in the metadata of committed offsets, as the `checkpoint` module describes.
+/// How long every record of a partition is watched after its previous owner may have crashed. A record is *watched* if
+/// its crashes are counted in the metadata of committed offsets, as the `checkpoint` module describes.
 const WATCH_PERIOD: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -38,7 +38,8 @@ impl PartitionId {
     }
 }
 
-/// A committed offset and the state of the record at that offset. The state is stored as the metadata `idem <crashes> <history>`.
+/// A committed offset and the state of the record at that offset. The state is stored as the metadata
+/// `idem <crashes> <history>`.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Checkpoint {
     pub(super) offset: i64,
@@ -87,8 +88,8 @@ pub(super) struct Partitions {
 #[derive(Default)]
 struct Partition {
     buffer: Buffer,
-    /// The sequence number of the partition's latest delivery. Numbers are never reused, so a receipt from before a rebalance
-    /// does not match, even if the partition was assigned to this consumer again.
+    /// The sequence number of the partition's latest delivery. Numbers are never reused, so a receipt from before a
+    /// rebalance does not match, even if the partition was assigned to this consumer again.
     ticket: u64,
     is_busy: bool,
     history: History,

@@ -26,8 +26,8 @@ use crate::error::QueueError;
 
 const REGULATE_INTERVAL: Duration = Duration::from_millis(50);
 const POSITION_INTERVAL: Duration = Duration::from_millis(500);
-/// How long after joining the group an access error still stops the consumer, unless a record has arrived. Joining alone does not
-/// prove read access, because only a fetch checks it.
+/// How long after joining the group an access error still stops the consumer, unless a record has arrived. Joining
+/// alone does not prove read access, because only a fetch checks it.
 const STARTUP_PERIOD: Duration = Duration::from_secs(10);
 /// Limits how often an error is logged. During an outage, librdkafka reports the same error many times per second.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -126,7 +126,8 @@ async fn poll<C: ClientContext + 'static>(client: &Client<C>, topic: &str, uses_
     }
 }
 
-/// Moves the offsets of idle partitions past transaction markers and aborted records, which would otherwise count as lag.
+/// Moves the offsets of idle partitions past transaction markers and aborted records, which would otherwise count as
+/// lag.
 ///
 /// The position is only safe to store between two polls, when every record before it has been buffered.
 fn store_idle_positions<C: ClientContext + 'static>(client: &Client<C>) {

@@ -20,7 +20,8 @@ type Create<C> = dyn Fn() -> KafkaResult<FutureProducer<C>> + Send + Sync;
 /// Publishes messages to the topic that the destination names. The id is sent in the `idem-id` header.
 ///
 /// A message is sent only after the previous one with the same key has been confirmed, so lower `linger.ms` if one key
-/// is busy. If Java producers write the same keys to the topic, set `partitioner=murmur2_random` to match their partitions.
+/// is busy. If Java producers write the same keys to the topic, set `partitioner=murmur2_random` to match their
+/// partitions.
 pub struct KafkaPublisher<C: ClientContext + 'static = DefaultClientContext> {
     producer: Mutex<FutureProducer<C>>,
     create: Option<Box<Create<C>>>,
@@ -41,7 +42,8 @@ impl KafkaPublisher {
 }
 
 impl<C: ClientContext + 'static> KafkaPublisher<C> {
-    /// Like [`connect`](KafkaPublisher::connect), but sends logs, statistics, errors and OAuth token requests to `context`.
+    /// Like [`connect`](KafkaPublisher::connect), but sends logs, statistics, errors and OAuth token requests to
+    /// `context`.
     pub fn connect_with_context(config: &ClientConfig, context: C) -> Result<Self, QueueError>
     where
         C: Clone,

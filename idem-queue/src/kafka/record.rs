@@ -11,8 +11,8 @@ use crate::disposition::Reason;
 use crate::first_failure;
 use crate::message::{ID_HEADER, Message};
 
-/// Holds the `<topic>/<group>` that a record was redriven for. Because the name starts with `idem-dead-`, every release of idem
-/// removes this header when it dead-letters the record.
+/// Holds the `<topic>/<group>` that a record was redriven for. Because the name starts with `idem-dead-`, every release
+/// of idem removes this header when it dead-letters the record.
 pub(super) const RECIPIENT_HEADER: &str = "idem-dead-redriven-for";
 
 /// The contents of a record. Unlike [`Message`], it distinguishes null from empty, so a tombstone survives a redrive.

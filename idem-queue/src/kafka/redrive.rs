@@ -1,7 +1,7 @@
 //! Copies a group's dead letters back to their topic.
 //!
-//! A first pass finds the dead letters that are waiting, so that a redrive can be refused before it has written anything.
-//! A second pass copies the selected ones in batches.
+//! A first pass finds the dead letters that are waiting, so that a redrive can be refused before it has written
+//! anything. A second pass copies the selected ones in batches.
 
 mod backlog;
 mod checks;
@@ -34,33 +34,35 @@ const BATCH_RECORDS: usize = 128;
 const BATCH_BYTES: usize = 4 << 20;
 
 impl<C: ClientContext + 'static> Kafka<C> {
-    /// Copies the dead letters of this `group.id` that `redrive` selects back to the group, with their failure counts reset.
+    /// Copies the dead letters of this `group.id` that `redrive` selects back to the group, with their failure counts
+    /// reset.
     ///
-    /// A copy goes to the partition that the record came from, or to the [`redrive_topic`](Self::redrive_topic) if there is
-    /// one, and the copies of each key stay in order. Dead letters that name no group are included.
+    /// A copy goes to the partition that the record came from, or to the [`redrive_topic`](Self::redrive_topic) if
+    /// there is one, and the copies of each key stay in order. Dead letters that name no group are included.
     ///
-    /// To remember what it has copied, the redrive commits offsets for the group `<group.id>.redrive`, and appends small
-    /// marker records to the dead-letter topic. This adapter skips them, and other readers of that topic can recognize them by
-    /// their `idem-dead-redriven` header. See [Permissions](Self#permissions) for the ACLs.
+    /// To remember what it has copied, the redrive commits offsets for the group `<group.id>.redrive`, and appends
+    /// small marker records to the dead-letter topic. This adapter skips them, and other readers of that topic can
+    /// recognize them by their `idem-dead-redriven` header. See [Permissions](Self#permissions) for the ACLs.
     ///
     /// # Compacted topics
     ///
-    /// On a compacted topic, a copy would replace the newer records of its key for every reader. The redrive therefore fails
-    /// before it writes anything, and you need a `redrive_topic` without compaction. If the user lacks `DescribeConfigs` on
-    /// the topic, or your context supplies OAuth tokens, the redrive cannot check. It then fails only if it has selected a
-    /// tombstone, and otherwise adds to the report's [`warnings`](RedriveReport::warnings).
+    /// On a compacted topic, a copy would replace the newer records of its key for every reader. The redrive therefore
+    /// fails before it writes anything, and you need a `redrive_topic` without compaction. If the user lacks
+    /// `DescribeConfigs` on the topic, or your context supplies OAuth tokens, the redrive cannot check. It then fails
+    /// only if it has selected a tombstone, and otherwise adds to the report's [`warnings`](RedriveReport::warnings).
     ///
     /// A dry run writes nothing. It reports these failures as warnings, and also warns if the group seems not to exist.
     ///
     /// # Errors
     ///
-    /// Fails with the name of a topic or group that is missing or forbidden. A copy has two more headers than the original. If
-    /// that exceeds the topic's `max.message.bytes`, the redrive fails at that dead letter until you raise the limit.
+    /// Fails with the name of a topic or group that is missing or forbidden. A copy has two more headers than the
+    /// original. If that exceeds the topic's `max.message.bytes`, the redrive fails at that dead letter until you raise
+    /// the limit.
     ///
     /// # Cancellation
     ///
-    /// If the future is dropped, the current batch is finished in the background. An error or an exit of the process can
-    /// duplicate a batch of up to 128 messages, but cannot lose one.
+    /// If the future is dropped, the current batch is finished in the background. An error or an exit of the process
+    /// can duplicate a batch of up to 128 messages, but cannot lose one.
     pub async fn redrive_with(&self, redrive: Redrive) -> Result<RedriveReport, QueueError> {
         self.copy_back(Selection::new(redrive)?, true).await
     }
@@ -68,8 +70,8 @@ impl<C: ClientContext + 'static> Kafka<C> {
     /// Copies up to `limit` of this group's dead letters back to the group, whatever their reason and age, and returns
     /// how many it copied.
     ///
-    /// This method writes no marker records, so it copies the same dead letters again once Kafka has expired the redrive's
-    /// offsets, by default after seven days.
+    /// This method writes no marker records, so it copies the same dead letters again once Kafka has expired the
+    /// redrive's offsets, by default after seven days.
     #[deprecated(since = "0.1.4", note = "use `redrive_with`, which selects dead letters by reason and age")]
     pub async fn redrive(&self, limit: usize) -> Result<usize, QueueError> {
         Ok(self.copy_back(Selection::everything(limit), false).await?.total_selected())
@@ -168,8 +170,8 @@ impl<C: ClientContext + 'static> Run<C> {
         selection: &mut Selection,
     ) -> Result<(), QueueError> {
         let Some(span) = backlog.span() else { return Ok(()) };
-        // The first batch has a single record. If the user lacks the permission to record progress, the redrive fails after
-        // that batch, so the next redrive duplicates only one record.
+        // The first batch has a single record. If the user lacks the permission to record progress, the redrive fails
+        // after that batch, so the next redrive duplicates only one record.
         let mut batch = Vec::new();
         let mut bytes = 0;
         let mut limit = 1;
@@ -179,8 +181,8 @@ impl<C: ClientContext + 'static> Run<C> {
             {
                 let topic = Arc::clone(&waiting.destination);
                 let mut record = self.route.redriven(Record::read(dead), &topic, waiting.letter);
-                // Let the producer choose a partition if the original one no longer exists, because the topic was recreated
-                // with fewer partitions.
+                // Let the producer choose a partition if the original one no longer exists, because the topic was
+                // recreated with fewer partitions.
                 record.partition =
                     record.partition.filter(|index| counts.get(&topic).is_some_and(|count| index < count));
                 bytes += record.size();

@@ -16,8 +16,9 @@ use crate::source::Delivery;
 
 const GROUP_HEADER: &str = "idem-dead-group";
 const ORIGIN_HEADER: &str = "idem-dead-origin";
-/// Holds the topic that a dead letter is redriven to. Several topics of one group can share a dead-letter partition, which has
-/// only one redrive offset. A redrive therefore cannot skip the other topics' dead letters, and has to know where each belongs.
+/// Holds the topic that a dead letter is redriven to. Several topics of one group can share a dead-letter partition,
+/// which has only one redrive offset. A redrive therefore cannot skip the other topics' dead letters, and has to know
+/// where each belongs.
 const RETURN_HEADER: &str = "idem-dead-redrive-topic";
 /// Holds the range of offsets that a marker record covers, as `<start>..<end>`.
 const MARKER_HEADER: &str = "idem-dead-redriven";
@@ -76,7 +77,8 @@ impl Route {
 
     /// Returns the record that redrives a dead letter to `topic`.
     pub(super) fn redriven(&self, mut dead: Record, topic: &str, letter: Letter) -> Record {
-        // Reuse the original partition, because the record's producer may use another partitioner, as Java clients do by default.
+        // Reuse the original partition, because the record's producer may use another partitioner, as Java clients do
+        // by default.
         let origin = dead.header(ORIGIN_HEADER).and_then(|origin| origin.strip_prefix(topic)?.strip_prefix('/'));
         dead.partition = origin.and_then(|origin| origin.split_once('/')?.0.parse().ok());
         let recipient = format!("{topic}/{}", self.group);
@@ -88,8 +90,9 @@ impl Route {
 
     /// Returns a marker record, which says that no dead letter of this group is waiting at these offsets.
     ///
-    /// The marker is addressed to the redrive group, so consumers and redrives that don't know about markers skip it. Markers
-    /// whose ranges start at the same offset share a key, so compaction keeps only the latest, which has the widest range.
+    /// The marker is addressed to the redrive group, so consumers and redrives that don't know about markers skip it.
+    /// Markers whose ranges start at the same offset share a key, so compaction keeps only the latest, which has the
+    /// widest range.
     pub(super) fn marker(&self, partition: i32, offsets: &Range<i64>) -> Record {
         let group = self.redrive_group();
         let mut marker = Record::from_message(&Message::default().with_key(format!("{group}/{}", offsets.start)));

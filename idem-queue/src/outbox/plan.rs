@@ -1,12 +1,12 @@
 //! Chooses the rows to publish next.
 //!
-//! A row must wait while an earlier row with its destination and key is unpublished. The table has no index on those columns,
-//! so finding such rows takes a scan. The result of a scan is kept as a *plan*, which lists the ids to publish. One plan serves
-//! many *rounds*, each of which is one transaction of the relay.
+//! A row must wait while an earlier row with its destination and key is unpublished. The table has no index on those
+//! columns, so finding such rows takes a scan. The result of a scan is kept as a *plan*, which lists the ids to
+//! publish. One plan serves many *rounds*, each of which is one transaction of the relay.
 //!
-//! A plan lists each key's rows in order, and every round reads the current state of its rows again. The plan therefore stays
-//! valid even if other relays publish in between: a row that is missing has been published, and a row that has been postponed
-//! blocks the later rows of its key.
+//! A plan lists each key's rows in order, and every round reads the current state of its rows again. The plan therefore
+//! stays valid even if other relays publish in between: a row that is missing has been published, and a row that has
+//! been postponed blocks the later rows of its key.
 
 use std::collections::{HashSet, VecDeque};
 use std::mem::take;
@@ -24,17 +24,19 @@ const LIFETIME: Duration = Duration::from_secs(1);
 /// The pause between scans, as a multiple of a scan's duration.
 const SCAN_PAUSE: f64 = 5.0;
 
-/// The fast path, which avoids a scan. Returns the lowest ids, or null if any row has been postponed for a retry. Rows can
-/// commit out of id order, so the query always starts at the beginning of the table.
+/// The fast path, which avoids a scan. Returns the lowest ids, or null if any row has been postponed for a retry. Rows
+/// can commit out of id order, so the query always starts at the beginning of the table.
 const FIRST: &str = "
     SELECT CASE WHEN (SELECT max(retry_at) FROM idem_outbox) = '-infinity'
                 THEN ARRAY(SELECT id FROM idem_outbox ORDER BY id LIMIT 1000) END";
-/// Returns the new rows that nothing blocks, the retries that are due, and the query's own duration. `$1` lists locked rows.
+/// Returns the new rows that nothing blocks, the retries that are due, and the query's own duration. `$1` lists locked
+/// rows.
 ///
 /// Retries are ranked by their number of failures, fewest first, and destinations take turns within a rank, so that
-/// undeliverable rows don't delay the others. Among equals, the row that became due last goes first. Rows with seven or more
-/// failures have reached the longest backoff. They share one rank, in which the row that became due first goes first. Without
-/// that cap on the rank, rows that failed throughout an outage would stay behind all other retries and starve.
+/// undeliverable rows don't delay the others. Among equals, the row that became due last goes first. Rows with seven or
+/// more failures have reached the longest backoff. They share one rank, in which the row that became due first goes
+/// first. Without that cap on the rank, rows that failed throughout an outage would stay behind all other retries and
+/// starve.
 const SCAN: &str = "
     WITH heads AS MATERIALIZED (
         SELECT DISTINCT ON (key, destination) key, destination, id, retry_at, failures FROM idem_outbox

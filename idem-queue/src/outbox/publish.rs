@@ -50,8 +50,8 @@ pub(super) async fn publish(publisher: &impl Publisher, mut rows: Vec<Row>) -> R
     report
 }
 
-/// Takes the first row of each key, and groups them by destination. A row that has failed is published alone, so that it cannot
-/// make a whole batch fail again.
+/// Takes the first row of each key, and groups them by destination. A row that has failed is published alone, so that
+/// it cannot make a whole batch fail again.
 fn take_batches(rows: &mut Vec<Row>) -> Vec<Vec<Row>> {
     let mut keys = HashSet::new();
     let mut batches = BTreeMap::<_, Vec<_>>::new();

@@ -22,8 +22,8 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
 /// The relay's backoff while the database or the broker is down. Each row also has its own backoff.
 const OUTAGE_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(100), max: Duration::from_secs(2) };
 
-/// Elects one relay per table with an advisory lock, whose first key is "idem" in ASCII, and reads the age of the oldest row.
-/// The idle timeout releases the lock if the relay freezes, and is longer than a publish can take.
+/// Elects one relay per table with an advisory lock, whose first key is "idem" in ASCII, and reads the age of the
+/// oldest row. The idle timeout releases the lock if the relay freezes, and is longer than a publish can take.
 const ELECT: &str = "
     SELECT pg_try_advisory_xact_lock(1768187245, 'idem_outbox'::regclass::oid::int),
            (SELECT extract(epoch FROM clock_timestamp() - created_at)::float8 FROM idem_outbox ORDER BY id LIMIT 1),
@@ -82,8 +82,9 @@ struct Retries {
     failed_rounds: u32,
     /// The maximum number of rows to retry in one round. It starts at one and doubles after each round of retries.
     ///
-    /// A bad row can close the publisher, which stops the relay and fails every other row of its round. If a restarted relay
-    /// retried a full round at once, those healthy rows would be sent with the bad row again, and fail after every restart.
+    /// A bad row can close the publisher, which stops the relay and fails every other row of its round. If a restarted
+    /// relay retried a full round at once, those healthy rows would be sent with the bad row again, and fail after
+    /// every restart.
     max_rows: usize,
 }
 
@@ -129,8 +130,8 @@ impl<P: Publisher> Relay<P> {
         let mut age = Age { seconds: 0.0, measured_at: Instant::now() };
         let mut failures = 0_u32;
         let mut plan = Plan::default();
-        // Delay the first retries, so that new rows are published first. A failing row may have stopped the previous relay, and
-        // retrying it could stop this relay too.
+        // Delay the first retries, so that new rows are published first. A failing row may have stopped the previous
+        // relay, and retrying it could stop this relay too.
         let mut retries =
             Retries { not_before: Instant::now() + Backoff::DEFAULT.initial, failed_rounds: 0, max_rows: 1 };
         loop {

@@ -19,7 +19,8 @@ use crate::error::{QueueError, require};
 use crate::source::Delivery;
 
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Limits the wait for the delay queues, so that an unresponsive one cannot keep the consumer from subscribing to the work queue.
+/// Limits the wait for the delay queues, so that an unresponsive one cannot keep the consumer from subscribing to the
+/// work queue.
 const DELAY_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Room for the headers that the broker adds to a copy. lapin closes a connection that receives an oversized frame.
 const BROKER_HEADER_BYTES: usize = 2048;
@@ -30,12 +31,12 @@ pub(super) struct Broker {
     pub(super) link: Link,
     pub(super) queue: String,
     pub(super) dead_queue: String,
-    /// Publishes copies, on a separate connection if possible. During a resource alarm, RabbitMQ stops reading from a connection
-    /// that publishes, which would also block acks.
+    /// Publishes copies, on a separate connection if possible. During a resource alarm, RabbitMQ stops reading from a
+    /// connection that publishes, which would also block acks.
     pub(super) publisher: RabbitMqPublisher,
     delays: Vec<DelayQueue>,
-    /// Whether an ack is still pending long after its channel was lost. lapin normally fails unsent frames before it reconnects,
-    /// so such an ack means that lapin is waiting to write to the broken socket, and will never recover.
+    /// Whether an ack is still pending long after its channel was lost. lapin normally fails unsent frames before it
+    /// reconnects, so such an ack means that lapin is waiting to write to the broken socket, and will never recover.
     has_stuck_ack: AtomicBool,
 }
 
@@ -57,7 +58,8 @@ impl Broker {
             tracing::warn!(queue = self.queue, "the queue may have been deleted; declaring it again, without bindings");
         }
         let connection = self.link.get().await?;
-        // Declare the work queue first. A dead-letter queue without a work queue then proves that the work queue was deleted.
+        // Declare the work queue first. A dead-letter queue without a work queue then proves that the work queue was
+        // deleted.
         for (name, target) in [(&self.queue, Some(self.dead_queue.as_str())), (&self.dead_queue, None)] {
             self.link.request(&connection, "declare", Box::pin(queues::ensure(&connection, name, target))).await?;
         }
@@ -79,8 +81,9 @@ impl Broker {
         self.link.request(&connection, "declare", Box::pin(queues::exists(&connection, name))).await
     }
 
-    /// Declares the queues again if the broker has lost its data, but fails if someone has deleted the work queue. Declaring that
-    /// queue again would not restore its bindings, and the consumer would look healthy while its messages go nowhere.
+    /// Declares the queues again if the broker has lost its data, but fails if someone has deleted the work queue.
+    /// Declaring that queue again would not restore its bindings, and the consumer would look healthy while its
+    /// messages go nowhere.
     async fn restore(&self, was_cancelled: bool) -> Result<(), QueueError> {
         let has_dead_queue = self.exists(&self.dead_queue).await?;
         if self.exists(&self.queue).await? {
@@ -101,8 +104,8 @@ impl Broker {
         let connection = self.link.get().await?;
         let declared = self.delays.iter().map(|delay| queues::ensure(&connection, &delay.name, Some(&self.queue)));
         timeout(DELAY_QUEUE_TIMEOUT, try_join_all(declared)).await.ok().transpose().map_err(QueueError::client)?;
-        // Test the permission with an empty routing key, which reaches no queue. Only a refusal is an error, because a consumer
-        // must be able to start during a resource alarm.
+        // Test the permission with an empty routing key, which reaches no queue. Only a refusal is an error, because a
+        // consumer must be able to start during a resource alarm.
         match timeout(COPY_TIMEOUT, self.send("", &[], BasicProperties::default())).await {
             Ok(Err(error)) if is_refusal(&error) => Err(error),
             _ => Ok(()),
@@ -113,8 +116,8 @@ impl Broker {
     pub(super) async fn subscribe(&self, prefetch: u16, was_cancelled: bool) -> Result<Subscriber, QueueError> {
         self.release().await;
         let connection = self.link.get().await?;
-        // A source from `RabbitMq::new` does not reconnect, and declares its delay queues on first use. It passes no `target`,
-        // so nothing is declared here, and a missing delay queue causes no warning.
+        // A source from `RabbitMq::new` does not reconnect, and declares its delay queues on first use. It passes no
+        // `target`, so nothing is declared here, and a missing delay queue causes no warning.
         let target = self.link.reconnects().then_some(self.queue.as_str());
         if target.is_some() {
             self.restore(was_cancelled).await?;

@@ -9,8 +9,8 @@ use crate::first_failure;
 use crate::history::{History, unix_millis};
 use crate::redrive::Letter;
 
-/// When the dead letter was written, in Unix milliseconds. Because the name starts with `idem-dead-`, every release of idem
-/// removes this header from a redriven message.
+/// When the dead letter was written, in Unix milliseconds. Because the name starts with `idem-dead-`, every release of
+/// idem removes this header from a redriven message.
 const TIME_HEADER: &str = "idem-dead-time";
 
 /// Returns the headers that record when a new dead letter was written and when its message first failed.
@@ -34,8 +34,8 @@ fn reason<'a>(letter: &'a Delivery, queue: &str) -> Option<&'a [u8]> {
     header(letter, Reason::HEADER).and_then(text).or_else(crashed)
 }
 
-/// Returns when the dead letter was written. Without idem's header, this is the time of the latest `x-death` entry. That entry
-/// may come from a delay queue, in which case the time is too early, but never too late.
+/// Returns when the dead letter was written. Without idem's header, this is the time of the latest `x-death` entry.
+/// That entry may come from a delay queue, in which case the time is too early, but never too late.
 fn time(letter: &Delivery) -> Option<u64> {
     let last_death = || deaths(letter).filter_map(|death| death.inner().get("time")?.as_timestamp()).max();
     number(letter, TIME_HEADER).or_else(|| last_death()?.checked_mul(1000))

@@ -45,14 +45,14 @@ impl DelayQueue {
         TIERS.map(tier).into()
     }
 
-    /// Returns whether `name` is a delay queue other than the shortest. A message waits in such a queue long enough for several
-    /// subscribers to receive it and exit, and each exit raises its delivery count.
+    /// Returns whether `name` is a delay queue other than the shortest. A message waits in such a queue long enough for
+    /// several subscribers to receive it and exit, and each exit raises its delivery count.
     pub(super) fn is_long(name: &str) -> bool {
         name.rsplit_once(".retry.").is_some_and(|(_, millis)| millis.parse().is_ok_and(|max| TIERS[1..].contains(&max)))
     }
 
-    /// Subscribes to this queue, unless a subscription is active. If `target` is set and the queue is missing, first declares
-    /// it so that its expired messages move to `target`.
+    /// Subscribes to this queue, unless a subscription is active. If `target` is set and the queue is missing, first
+    /// declares it so that its expired messages move to `target`.
     pub(super) async fn keep(&self, connection: &Connection, target: Option<&str>) -> lapin::Result<()> {
         let mut keeper = self.keeper.lock().await;
         keeper.task.try_join_next();
@@ -91,15 +91,15 @@ async fn stay_subscribed(
         _ = stopped => {}
     }
     channel.basic_cancel(consumer.tag(), BasicCancelOptions::default()).await?;
-    // Requeue the held message explicitly. Closing the channel would requeue it too, but it would then reach the work queue
-    // marked as a redelivery, which counts as a crash.
+    // Requeue the held message explicitly. Closing the channel would requeue it too, but it would then reach the work
+    // queue marked as a redelivery, which counts as a crash.
     channel.basic_nack(0, BasicNackOptions { multiple: true, requeue: true }).await?;
     channel.close(REPLY_SUCCESS, "OK".into()).await
 }
 
-/// Holds each message that the subscription receives for a quarter of its delay, and then requeues it so that it can expire. A
-/// requeued message keeps its deadline, so it expires after a few requeues, well before the queue's delivery limit. Even if it
-/// reached that limit, the broker would move it to the work queue rather than drop it.
+/// Holds each message that the subscription receives for a quarter of its delay, and then requeues it so that it can
+/// expire. A requeued message keeps its deadline, so it expires after a few requeues, well before the queue's delivery
+/// limit. Even if it reached that limit, the broker would move it to the work queue rather than drop it.
 async fn requeue_all(consumer: &mut lapin::Consumer, max: Duration) -> lapin::Result<()> {
     while let Some(delivery) = consumer.next().await.transpose()? {
         let millis = delivery.properties.expiration().as_ref().and_then(|millis| millis.as_str().parse().ok());

@@ -18,8 +18,8 @@ pub(super) fn is_deleted(error: &QueueError) -> bool {
     matches!(error, QueueError::Client(error) if error.is::<Deleted>())
 }
 
-/// Each kind of mistake in a URL, with the prefixes of the error messages that report it. lapin reports an invalid URL as an I/O
-/// error that only its text distinguishes from a failed DNS lookup.
+/// Each kind of mistake in a URL, with the prefixes of the error messages that report it. lapin reports an invalid URL
+/// as an I/O error that only its text distinguishes from a failed DNS lookup.
 const URL_MISTAKES: [(&str, &[&str]); 8] = [
     (
         "the RabbitMQ URL must start with `amqp://` or `amqps://`",

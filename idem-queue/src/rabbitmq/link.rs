@@ -71,9 +71,11 @@ impl Link {
         Ok(connection)
     }
 
-    /// Waits for a request on `connection`, until the connection is lost or a minute has passed outside a resource alarm.
+    /// Waits for a request on `connection`, until the connection is lost or a minute has passed outside a resource
+    /// alarm.
     ///
-    /// While lapin recovers a connection, it leaves requests pending, possibly forever, although none of them can succeed.
+    /// While lapin recovers a connection, it leaves requests pending, possibly forever, although none of them can
+    /// succeed.
     pub(super) async fn request<T>(
         &self,
         connection: &Arc<Connection>,
@@ -97,8 +99,8 @@ impl Link {
                 tracing::warn!(request = name, has_alarm, "still waiting for RabbitMQ");
             }
         }
-        // Discard the unresponsive connection, so that the next request opens a new one. If the lock is taken, another task is
-        // probably replacing it already.
+        // Discard the unresponsive connection, so that the next request opens a new one. If the lock is taken, another
+        // task is probably replacing it already.
         if let Self::Reconnecting(_, current) = self
             && let Ok(mut current) = current.try_lock()
         {

@@ -18,8 +18,8 @@ use crate::history::History;
 use crate::message::{KEY_HEADER, Message};
 
 const HISTORY_HEADER: &str = "idem-history";
-/// Counts the crashes that the history does not include yet. Because the name starts with `idem-history`, every release of idem
-/// removes this header from a retry.
+/// Counts the crashes that the history does not include yet. Because the name starts with `idem-history`, every release
+/// of idem removes this header from a retry.
 const CRASHES_HEADER: &str = "idem-history-crashes";
 const DELIVERY_COUNT_HEADER: &str = "x-delivery-count";
 /// The size of a content header frame without its properties.
@@ -27,8 +27,8 @@ const FRAME_OVERHEAD: usize = 20;
 /// The original routing key, which a retry or redrive would otherwise replace with the queue's name.
 const ROUTING_KEY_HEADER: &str = "idem-routing-key";
 const PERSISTENT: u8 = 2;
-/// The prefixes of headers that describe an earlier delivery, which a copy omits. If `x-death` were copied, the broker could
-/// mistake a retry for a dead-letter cycle and drop it.
+/// The prefixes of headers that describe an earlier delivery, which a copy omits. If `x-death` were copied, the broker
+/// could mistake a retry for a dead-letter cycle and drop it.
 const STALE_PREFIXES: [&str; 5] = [HISTORY_HEADER, "x-death", "x-first-death-", "x-last-death-", DELIVERY_COUNT_HEADER];
 
 pub(super) fn short(text: &str) -> Result<ShortString, QueueError> {
@@ -75,8 +75,9 @@ fn expose(properties: &BasicProperties, message: &mut Message) {
         timestamp => "idem-amqp-timestamp",
         kind => "idem-amqp-type",
         app_id => "idem-amqp-app-id",
-        // These two don't get the `idem-amqp-` prefix, which a publisher turns back into properties. As real properties, they
-        // could make a forwarded message expire or be rejected, whereas the broker ignores these headers.
+        // These two don't get the `idem-amqp-` prefix, which a publisher turns back into properties. As real
+        // properties, they could make a forwarded message expire or be rejected, whereas the broker ignores these
+        // headers.
         expiration => "idem-expiration",
         user_id => "idem-user-id",
     }
@@ -139,9 +140,9 @@ pub(super) fn crashes(delivery: &lapin::message::Delivery) -> u32 {
     count(delivery, CRASHES_HEADER).saturating_add(if delivery.redelivered { counted } else { 0 })
 }
 
-/// Returns whether the broker's delivery count may include deliveries from a delay queue. Sources subscribe to their delay
-/// queues, and each one that exits while it holds a waiting retry raises that retry's count. Those increments cannot be told
-/// apart from crashes.
+/// Returns whether the broker's delivery count may include deliveries from a delay queue. Sources subscribe to their
+/// delay queues, and each one that exits while it holds a waiting retry raises that retry's count. Those increments
+/// cannot be told apart from crashes.
 pub(super) fn is_inflated(delivery: &lapin::message::Delivery) -> bool {
     let origin = || header(delivery, "x-first-death-queue").and_then(scalar);
     delivery.redelivered
@@ -236,8 +237,8 @@ pub(super) fn renewal(letter: &lapin::message::Delivery) -> BasicProperties {
 
 /// Copies the properties of a delivery, except for the stale headers.
 ///
-/// Three values move to headers that the broker ignores: `expiration` would delete a dead letter, another user's `user_id` would
-/// be rejected, and `CC` would route the copy to more queues.
+/// Three values move to headers that the broker ignores: `expiration` would delete a dead letter, another user's
+/// `user_id` would be rejected, and `CC` would route the copy to more queues.
 fn copy_without(
     delivery: &lapin::message::Delivery,
     extra: &[(&'static str, String)],

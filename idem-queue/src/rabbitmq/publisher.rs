@@ -30,8 +30,9 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct RabbitMqPublisher {
     pub(super) link: Link,
     exchange: String,
-    /// The channels that no batch is using. lapin attaches a returned message to whichever confirm arrives next. If two batches
-    /// shared a channel, an unroutable message could therefore look delivered, so each batch borrows a channel exclusively.
+    /// The channels that no batch is using. lapin attaches a returned message to whichever confirm arrives next. If two
+    /// batches shared a channel, an unroutable message could therefore look delivered, so each batch borrows a channel
+    /// exclusively.
     idle: Mutex<Vec<Channel>>,
     permits: Semaphore,
 }

@@ -19,7 +19,8 @@ pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&
     }
     let mut arguments = FieldTable::default();
     arguments.insert("x-queue-type".into(), long("quorum"));
-    // Reject new messages when the queue is full. By default, a `max-length` policy deletes the oldest messages instead.
+    // Reject new messages when the queue is full. By default, a `max-length` policy deletes the oldest messages
+    // instead.
     arguments.insert("x-overflow".into(), long("reject-publish"));
     if let Some(target) = target {
         arguments.insert("x-dead-letter-exchange".into(), long(""));
@@ -38,8 +39,8 @@ pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&
 pub(super) async fn subscribe(connection: &Connection, name: &str, prefetch: u16) -> lapin::Result<Subscriber> {
     let channel = connection.create_channel().await?;
     channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
-    // Run the request in a spawned task, so that it completes even if the caller is cancelled. If it were cancelled, lapin
-    // would leak the subscription and its connection.
+    // Run the request in a spawned task, so that it completes even if the caller is cancelled. If it were cancelled,
+    // lapin would leak the subscription and its connection.
     let name = name.into();
     let subscribing = tokio::spawn(async move {
         let consumer =

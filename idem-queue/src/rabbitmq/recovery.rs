@@ -1,7 +1,7 @@
 //! Keeps lapin's automatic recovery from reviving what the adapter has dropped.
 //!
-//! lapin ignores the drop of a connection or channel that it is recovering. It later restores their subscriptions, which
-//! then hold messages that nobody reads.
+//! lapin ignores the drop of a connection or channel that it is recovering. It later restores their subscriptions,
+//! which then hold messages that nobody reads.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ impl Drop for OwnedConnection {
         }
         let connection = Arc::clone(&self.0);
         spawn(async move {
-            // Wake up on connection events, because lapin reports the reconnection before it restores the subscriptions.
+            // Wake up on connection events, because lapin reports the reconnection before it restores the
+            // subscriptions.
             let mut events = pin!(connection.events_listener());
             while is_recovering(&connection) {
                 let _ = timeout(CHECK_INTERVAL, events.next()).await;
@@ -40,7 +41,8 @@ fn is_recovering(connection: &Connection) -> bool {
     connection.status().reconnecting() || connection.status().connecting()
 }
 
-/// A subscription with a channel of its own. If it is dropped during a recovery, it is closed soon after the recovery ends.
+/// A subscription with a channel of its own. If it is dropped during a recovery, it is closed soon after the recovery
+/// ends.
 pub(super) struct Subscriber {
     pub(super) channel: Channel,
     pub(super) consumer: lapin::Consumer,
@@ -56,8 +58,8 @@ impl Drop for Subscriber {
             while channel.status().reconnecting() {
                 sleep(CHECK_INTERVAL).await;
             }
-            // Wait a little longer. lapin reopens the channel before it restores the subscription, and closing the channel
-            // between those steps would fail the recovery of the whole connection.
+            // Wait a little longer. lapin reopens the channel before it restores the subscription, and closing the
+            // channel between those steps would fail the recovery of the whole connection.
             sleep(CHECK_INTERVAL).await;
             let _ = channel.close(REPLY_SUCCESS, "OK".into()).await;
         });

@@ -1,8 +1,9 @@
 //! Moves selected dead letters to the work queue, and leaves the others in order.
 //!
-//! AMQP cannot browse a queue. A quorum queue counts each requeue toward its delivery limit, which a client cannot read, and
-//! shuffles the requeued messages. A dead letter that is not selected is therefore *renewed*: it is replaced with a copy at the
-//! end of the queue. The dead letters beyond the redrive's limit are renewed too, to preserve the order.
+//! AMQP cannot browse a queue. A quorum queue counts each requeue toward its delivery limit, which a client cannot
+//! read, and shuffles the requeued messages. A dead letter that is not selected is therefore *renewed*: it is replaced
+//! with a copy at the end of the queue. The dead letters beyond the redrive's limit are renewed too, to preserve the
+//! order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,8 +81,8 @@ async fn walk(
             break;
         }
     }
-    // Retry the copies that the dead-letter queue rejected because it was full. Their originals are still unacknowledged, and a
-    // full queue accepts messages again once enough of its messages are in that state.
+    // Retry the copies that the dead-letter queue rejected because it was full. Their originals are still
+    // unacknowledged, and a full queue accepts messages again once enough of its messages are in that state.
     let mut requeued = 0_usize;
     for letter in rejected {
         requeued += usize::from(renew(broker, &connection, letter).await?.is_some());

@@ -17,8 +17,8 @@ const ORIGIN_FIELD: &str = "idem-dead-origin";
 pub(super) enum Lane {
     /// The stream that producers write and all groups read.
     Shared,
-    /// The group's own stream, which holds copies of its redriven messages. A redrive does not make the original entry pending
-    /// again, because trimming the shared stream could delete that entry.
+    /// The group's own stream, which holds copies of its redriven messages. A redrive does not make the original entry
+    /// pending again, because trimming the shared stream could delete that entry.
     Redriven,
 }
 
@@ -78,8 +78,8 @@ impl Entry {
         first_failure::hide(Message { payload: payload.unwrap_or_default(), ..message })
     }
 
-    /// Builds an `XADD` that copies this entry's fields, and adds its origin and the time of its first failure. The reason
-    /// headers of an earlier dead letter are dropped.
+    /// Builds an `XADD` that copies this entry's fields, and adds its origin and the time of its first failure. The
+    /// reason headers of an earlier dead letter are dropped.
     pub(super) fn copy(&self, from: &str, to: &str, failed_at: u64) -> Cmd {
         let is_stale =
             |name: &Bytes| name.starts_with(Reason::HEADER_PREFIX.as_bytes()) || name == first_failure::HEADER;

@@ -25,13 +25,13 @@ pub(super) struct Group<C> {
     pub(super) name: String,
     pub(super) consumer: String,
     pub(super) visibility: Duration,
-    /// The id of the newest entry that this consumer has seen. Every script call passes it to Redis, where the script uses it
-    /// to tell a deleted group from a stream that was lost together with its group.
+    /// The id of the newest entry that this consumer has seen. Every script call passes it to Redis, where the script
+    /// uses it to tell a deleted group from a stream that was lost together with its group.
     newest: Mutex<Position>,
     /// Entries to acknowledge in one command with the next `receive`, `extend` or `close`.
     acks: Mutex<Vec<String>>,
-    /// Acks and retries that an outage interrupted. The consumer receives no new entries until these have been sent, which
-    /// bounds their number.
+    /// Acks and retries that an outage interrupted. The consumer receives no new entries until these have been sent,
+    /// which bounds their number.
     deferred: Mutex<Vec<(Lane, &'static str, Vec<String>)>>,
 }
 

@@ -9,8 +9,8 @@ use super::reconnect::Failure;
 use crate::error::{QueueError, require};
 
 const LOST: &str = "NOGROUP: the stream and its consumer group were lost; restart the consumer to create them";
-/// The longest time after an interruption for which this consumer does not take over other consumers' idle entries. It exceeds
-/// the time that a live consumer needs to notice a dead connection and replace it.
+/// The longest time after an interruption for which this consumer does not take over other consumers' idle entries. It
+/// exceeds the time that a live consumer needs to notice a dead connection and replace it.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// What a consumer knows about its group's past.
@@ -48,9 +48,9 @@ impl Membership {
     ) -> Result<(), Failure> {
         let interruptions = group.link.interruptions();
         let is_first = self.joined_at.is_none();
-        // Choose where to create the group if it is missing. After the first join, use `0`, because all the entries of a stream
-        // that was lost and created again are new to the group. A source that cannot reconnect passes an empty string instead,
-        // which forbids creating the group.
+        // Choose where to create the group if it is missing. After the first join, use `0`, because all the entries of
+        // a stream that was lost and created again are new to the group. A source that cannot reconnect passes an empty
+        // string instead, which forbids creating the group.
         let start = if is_first {
             &self.start
         } else if group.link.reconnects() {
@@ -67,14 +67,14 @@ impl Membership {
             }
             _ => {}
         }
-        // `newest` is empty if the ACL denies `XREVRANGE`. After an interruption, any entry may then have been delivered
-        // before, so the horizon is set to the maximum.
+        // `newest` is empty if the ACL denies `XREVRANGE`. After an interruption, any entry may then have been
+        // delivered before, so the horizon is set to the maximum.
         group.note(&newest);
         if interruptions > 0 {
             self.horizon = position(&newest).or(Some((u64::MAX, 0)));
         }
-        // Only a restart or a long interruption suspends takeovers. Live consumers keep their entries through a short one, and
-        // frequent connection resets must not prevent takeovers indefinitely.
+        // Only a restart or a long interruption suspends takeovers. Live consumers keep their entries through a short
+        // one, and frequent connection resets must not prevent takeovers indefinitely.
         let started = uptime.and_then(|seconds| Instant::now().checked_sub(Duration::from_secs(seconds)));
         let was_down = interruptions > 0 && self.last_reply.elapsed() > group.visibility / 6;
         self.available_since = if was_down { Some(Instant::now()) } else { self.available_since.max(started) };

@@ -43,7 +43,8 @@ impl<C> RedisStreamsPublisher<C> {
         Self { link, payload_field, allows_transactions: OnceLock::new(), failing_since: Mutex::new(None) }
     }
 
-    /// Sets the entry field that holds the payload. The default is `payload`, and names that start with `idem-` are reserved.
+    /// Sets the entry field that holds the payload. The default is `payload`, and names that start with `idem-` are
+    /// reserved.
     #[must_use]
     pub fn payload_field(mut self, name: impl Into<String>) -> Self {
         self.payload_field = name.into();
@@ -70,8 +71,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreamsPublisher<C> {
         Ok(Self::over(link))
     }
 
-    /// Returns whether the server accepts `MULTI`. This is tested with an empty transaction, because after a rejected `MULTI`,
-    /// Redis would still execute the commands of a real batch individually.
+    /// Returns whether the server accepts `MULTI`. This is tested with an empty transaction, because after a rejected
+    /// `MULTI`, Redis would still execute the commands of a real batch individually.
     async fn allows_transactions(&self, connection: &mut C) -> RedisResult<bool> {
         if let Some(known) = self.allows_transactions.get() {
             return Ok(*known);

@@ -17,14 +17,15 @@ use crate::error::QueueError;
 pub(super) type BoxError = Box<dyn StdError + Send + Sync>;
 type Attempt<C> = BoxFuture<'static, Result<C, BoxError>>;
 
-/// How long errors are retried on a connection that the user supplied. Not every connection type reconnects by itself, so
-/// errors that last this long are reported to the caller.
+/// How long errors are retried on a connection that the user supplied. Not every connection type reconnects by itself,
+/// so errors that last this long are reported to the caller.
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
-/// How long to wait for a reply before replacing the connection. This must be shorter than the outbox relay's publish timeout,
-/// or the relay would cancel each request first, and an unresponsive connection would never be replaced.
+/// How long to wait for a reply before replacing the connection. This must be shorter than the outbox relay's publish
+/// timeout, or the relay would cancel each request first, and an unresponsive connection would never be replaced.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a connection must last to reset the backoff. Connecting is not enough, because a replica accepts connections too.
+/// How long a connection must last to reset the backoff. Connecting is not enough, because a replica accepts
+/// connections too.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff { initial: Duration::from_millis(50), max: Duration::from_secs(2) };
 const NO_GROUP: &str = "NOGROUP";
@@ -43,8 +44,8 @@ impl From<QueueError> for Failure {
 
 impl From<RedisError> for Failure {
     fn from(error: RedisError) -> Self {
-        // Treat a missing group as an outage. That makes the consumer join the group again, which either recreates the group or
-        // fails.
+        // Treat a missing group as an outage. That makes the consumer join the group again, which either recreates the
+        // group or fails.
         let variant = if is_transient(&error) || has_code(&error, NO_GROUP) { Self::Outage } else { Self::Fatal };
         variant(QueueError::client(error))
     }
@@ -77,8 +78,8 @@ pub(super) fn is_outage(error: &RedisError) -> bool {
         || error.detail().is_some_and(|detail| detail.starts_with("max number of clients"))
 }
 
-/// Returns whether `error` has this code. The error's text is searched too, because when a command fails inside a script, Redis
-/// 6.2 reports its code only there.
+/// Returns whether `error` has this code. The error's text is searched too, because when a command fails inside a
+/// script, Redis 6.2 reports its code only there.
 fn has_code(error: &RedisError, code: &str) -> bool {
     error.code() == Some(code) || error.detail().is_some_and(|text| text.split([' ', '-']).any(|word| word == code))
 }
@@ -238,7 +239,8 @@ impl<C: Clone> Connector<C> {
             let mut state = lock(&self.state);
             match result {
                 Ok(connection) => (state.current, state.connected_at) = (Some(connection.into()), Some(Instant::now())),
-                // Fail only before the first connection. Credentials that worked before may be in the middle of a rotation.
+                // Fail only before the first connection. Credentials that worked before may be in the middle of a
+                // rotation.
                 Err(error) if state.connected_at.is_none() && is_misconfigured(&*error) => {
                     return Err(QueueError::Client(error));
                 }

@@ -110,8 +110,8 @@ async fn describe(client: &mut MultiplexedConnection) -> Result<Info, RequestErr
         info => return info.map(Info),
     }
     tracing::debug!("the server rejects INFO, so restarts and evictions will not be detected");
-    // Fall back to `HELLO`, which also reports the server's version, mode and role. It needs no ACL permission, and without
-    // arguments it does not change the connection's state.
+    // Fall back to `HELLO`, which also reports the server's version, mode and role. It needs no ACL permission, and
+    // without arguments it does not change the connection's state.
     let hello = client.send_packed_command(&redis::cmd("HELLO")).await.and_then(Value::extract_error);
     match hello.map_err(|error| RequestError::connecting(&error)) {
         Err(error) if error.is_denied() => Ok(Info::default()),

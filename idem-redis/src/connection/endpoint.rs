@@ -95,8 +95,9 @@ impl Direct {
         self.info.clone().set_addr(addr)
     }
 
-    /// Opens a connection. With TLS, a server at an IP address may have a certificate for that address or for a name, so both are
-    /// tried. The name is `tls_server_name` if that is set, and otherwise the hostname that the cluster announces.
+    /// Opens a connection. With TLS, a server at an IP address may have a certificate for that address or for a name,
+    /// so both are tried. The name is `tls_server_name` if that is set, and otherwise the hostname that the cluster
+    /// announces.
     async fn connect(&self) -> RedisResult<MultiplexedConnection> {
         let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
         let ConnectionAddr::TcpTls { host, port, .. } = self.info.addr() else {

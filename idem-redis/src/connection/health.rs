@@ -1,7 +1,7 @@
 //! Decides when a connection is retired, which means that new requests get a replacement.
 //!
-//! A timeout alone does not show whether a connection is slow or dead. A slow connection still delivers replies, so this module
-//! measures how long cancelled requests have waited without any reply arriving.
+//! A timeout alone does not show whether a connection is slow or dead. A slow connection still delivers replies, so
+//! this module measures how long cancelled requests have waited without any reply arriving.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,11 +17,12 @@ pub(super) const PATIENCE: Duration = Duration::from_millis(250);
 
 const MAX_PATIENCE: Duration = Duration::from_secs(4);
 
-/// A connection may stay silent for an extra microsecond per byte in flight, to allow for the transfer. This is the most that
-/// can be added.
+/// A connection may stay silent for an extra microsecond per byte in flight, to allow for the transfer. This is the
+/// most that can be added.
 const MAX_TRANSFER: Duration = Duration::from_secs(1);
 
-/// Groups a runtime's connections to one server. When one breaks, the others are probably stale too, so all are retired together.
+/// Groups a runtime's connections to one server. When one breaks, the others are probably stale too, so all are retired
+/// together.
 #[derive(Clone, Default)]
 pub(super) struct Generation(Arc<AtomicU64>);
 
@@ -56,8 +57,8 @@ impl Health {
         self.generation.0.load(Relaxed) == self.born_in && !self.is_silent.load(Relaxed)
     }
 
-    /// Returns how long this connection's replacement may stay silent before it is retired. The time doubles while reconnecting
-    /// doesn't help, as on a paused server.
+    /// Returns how long this connection's replacement may stay silent before it is retired. The time doubles while
+    /// reconnecting doesn't help, as on a paused server.
     pub(super) fn next_patience(&self) -> Duration {
         if self.is_silent.load(Relaxed) { (self.patience() * 2).min(MAX_PATIENCE) } else { PATIENCE }
     }
@@ -87,14 +88,14 @@ impl Health {
 
     pub(super) fn on_error(&self, error: &RequestError) {
         if error.spoils_connections_older_than().is_some_and(|age| self.created.elapsed() >= age) {
-            // Advance the generation, which retires all of its connections. If it has advanced since this connection was
-            // opened, leave it alone, so that a late error does not retire the replacements.
+            // Advance the generation, which retires all of its connections. If it has advanced since this connection
+            // was opened, leave it alone, so that a late error does not retire the replacements.
             let _ = self.generation.0.compare_exchange(self.born_in, self.born_in + 1, Relaxed, Relaxed);
         }
     }
 
-    /// Retires the connection and the rest of its generation, because its address or login may be outdated. Does nothing if the
-    /// connection is less than a second old, which limits the rate of reconnects.
+    /// Retires the connection and the rest of its generation, because its address or login may be outdated. Does
+    /// nothing if the connection is less than a second old, which limits the rate of reconnects.
     pub(super) fn give_up(&self) {
         self.on_error(&RequestError::Word("MOVED"));
     }
@@ -111,8 +112,8 @@ impl Health {
     }
 }
 
-/// Whether idem works without ACL permission for `command`. A denial normally suggests an outdated login and retires the
-/// connection, but a valid login may lack these permissions.
+/// Whether idem works without ACL permission for `command`. A denial normally suggests an outdated login and retires
+/// the connection, but a valid login may lack these permissions.
 pub(super) fn is_optional(command: &Cmd) -> bool {
     let mut words = command.args_iter();
     match words.next() {

@@ -18,8 +18,9 @@ pub(crate) struct Hooks(Arc<OnceLock<u32>>);
 
 impl Hooks {
     pub(super) async fn connect(&self, pool: &Pool) -> Result<MultiplexedConnection, RequestError> {
-        // If the pool is exhausted, connect without it and select the database that the hooks chose earlier. Running calls may
-        // hold all of the pool's connections, and would lose their leases if renewals had to wait for a free connection.
+        // If the pool is exhausted, connect without it and select the database that the hooks chose earlier. Running
+        // calls may hold all of the pool's connections, and would lose their leases if renewals had to wait for a free
+        // connection.
         let status = pool.status();
         if let Some(database) =
             self.0.get().filter(|_| status.size + status.waiting >= status.max_size + status.available)
@@ -42,8 +43,8 @@ impl Hooks {
 
 /// Takes a new connection out of `pool`. A used one could have another user's state, or belong to another runtime.
 async fn take_new(pool: &Pool) -> Result<MultiplexedConnection, RequestError> {
-    // Unlike `deadpool_redis::Pool`, the upgraded handle yields unwrapped `Object`s, whose metrics show whether a connection
-    // has been used before.
+    // Unlike `deadpool_redis::Pool`, the upgraded handle yields unwrapped `Object`s, whose metrics show whether a
+    // connection has been used before.
     let pool = pool.weak().upgrade().expect("the caller holds the pool");
     loop {
         let mut checkout = pin!(pool.get());

@@ -18,12 +18,12 @@ use super::waits::Waits;
 use crate::error::RequestError;
 use crate::info::Info;
 
-/// Once this many requests are in flight, further commands are queued for pipelining. With fewer requests, queueing would only
-/// add latency.
+/// Once this many requests are in flight, further commands are queued for pipelining. With fewer requests, queueing
+/// would only add latency.
 const BUSY: usize = 8;
 
-/// Commands of at least this size are queued even if the connection is not busy, because the queue limits how many bytes of
-/// large commands are in flight.
+/// Commands of at least this size are queued even if the connection is not busy, because the queue limits how many
+/// bytes of large commands are in flight.
 const LARGE_BYTES: usize = 32 << 10;
 
 /// A handle to a connection. A retired connection closes as soon as it has been replaced and its last caller has left.
@@ -33,8 +33,8 @@ pub(crate) struct Connection(Arc<State>);
 struct State {
     client: MultiplexedConnection,
     queue: Queue,
-    /// The separate connections for `WAIT` and `WAITAOF`. This connection owns them, so that if it is replaced because its
-    /// address now leads to another server, they are replaced too.
+    /// The separate connections for `WAIT` and `WAITAOF`. This connection owns them, so that if it is replaced because
+    /// its address now leads to another server, they are replaced too.
     waits: Mutex<Arc<Waits>>,
     /// The task that applies new credentials.
     rotation: OnceLock<AbortHandle>,
@@ -117,8 +117,8 @@ impl Connection {
         self.0.info.field("run_id").unwrap_or(&self.0.random_id)
     }
 
-    /// Retires the connection because its address or login is outdated, unless it is less than a second old. Returns whether it
-    /// is retired.
+    /// Retires the connection because its address or login is outdated, unless it is less than a second old. Returns
+    /// whether it is retired.
     pub(crate) fn give_up(&self) -> bool {
         self.0.health.give_up();
         !self.0.health.works()
@@ -132,7 +132,8 @@ impl Connection {
         let reply = if waiting.is_busy || bytes >= LARGE_BYTES {
             self.0.queue.send(command, bytes).await
         } else {
-            // Box the client's large future, so that it does not enlarge the future of `send` for commands that take the queue.
+            // Box the client's large future, so that it does not enlarge the future of `send` for commands that take
+            // the queue.
             let mut client = self.0.client.clone();
             let reply = Box::pin(client.send_packed_command(&command)).await;
             self.0.health.on_reply();

@@ -97,8 +97,8 @@ impl Node {
         here.slots[purpose as usize].get(&self.connector, &here.generation).await
     }
 
-    /// Sends a write and waits until it is as durable as `level` requires. The write is not sent on `calls` itself, but on a
-    /// separate connection that `calls` owns.
+    /// Sends a write and waits until it is as durable as `level` requires. The write is not sent on `calls` itself, but
+    /// on a separate connection that `calls` owns.
     pub(crate) fn send_and_wait(
         &self,
         calls: &Connection,
@@ -109,8 +109,8 @@ impl Node {
         calls.waits().send(&self.connector, command, asking, level)
     }
 
-    /// Sends read-only commands. They are sent again on a new connection if the existing connection is broken, or does not
-    /// reply within its round-trip time plus `patience`.
+    /// Sends read-only commands. They are sent again on a new connection if the existing connection is broken, or does
+    /// not reply within its round-trip time plus `patience`.
     pub(crate) async fn query<const N: usize>(
         &self,
         commands: [Cmd; N],
@@ -134,7 +134,8 @@ impl Node {
         look_for_incidents(&self.connector, connection).await;
     }
 
-    /// Replaces [`RedisCause::Closed`] with the reason, if another connection reveals it, and [locates](Self::locate) the error.
+    /// Replaces [`RedisCause::Closed`] with the reason, if another connection reveals it, and [locates](Self::locate)
+    /// the error.
     pub(crate) async fn explain(&self, error: RequestError) -> RequestError {
         self.locate(match (&error, self.address()) {
             (RequestError::Unconnected(RedisCause::Closed), Some(address)) if !self.endpoint().is_tls() => {
@@ -162,14 +163,15 @@ impl Node {
         }
         let here = Arc::<OfRuntime>::default();
         all.push((runtime.id(), Arc::clone(&here)));
-        // Release the lock before spawning. A runtime that is shutting down drops the new task at once, and `Canary::drop`
-        // takes the same lock, which would deadlock.
+        // Release the lock before spawning. A runtime that is shutting down drops the new task at once, and
+        // `Canary::drop` takes the same lock, which would deadlock.
         drop(all);
         let _ = here.canary.set(self.canary(&runtime));
         here
     }
 
-    /// Starts a task that watches for evictions until its runtime ends, and then removes the connections of that runtime.
+    /// Starts a task that watches for evictions until its runtime ends, and then removes the connections of that
+    /// runtime.
     fn canary(&self, runtime: &Handle) -> AbortHandle {
         let end = Canary { by_runtime: Arc::downgrade(&self.by_runtime), runtime: runtime.id() };
         runtime.spawn(end.watch(self.connector.clone())).abort_handle()
@@ -202,8 +204,8 @@ struct Canary {
 }
 
 impl Canary {
-    /// Checks periodically for evictions. A restart or failover is noticed on reconnecting, but an eviction leaves connections
-    /// open, so it has to be polled for. An idle connection is not checked.
+    /// Checks periodically for evictions. A restart or failover is noticed on reconnecting, but an eviction leaves
+    /// connections open, so it has to be polled for. An idle connection is not checked.
     async fn watch(self, connector: Connector) {
         let mut checked = 0;
         loop {

@@ -1,7 +1,7 @@
 //! Auto-pipelining: commands that are waiting at the same time are sent together.
 //!
-//! System calls and wake-ups cost more than the commands themselves, so a busy connection lets all ready tasks run before it
-//! sends. Small commands never wait for a timer or another reply. Large ones are paced by a [`Window`].
+//! System calls and wake-ups cost more than the commands themselves, so a busy connection lets all ready tasks run
+//! before it sends. Small commands never wait for a timer or another reply. Large ones are paced by a [`Window`].
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -27,7 +27,8 @@ const MAX_COMMANDS: usize = 32;
 /// A pipeline ends with the command that reaches this size.
 const MAX_BYTES: usize = 64 << 10;
 
-/// Commands of at least this size are paced: they stay in the queue until the `Window` has room for more bytes in flight.
+/// Commands of at least this size are paced: they stay in the queue until the `Window` has room for more bytes in
+/// flight.
 const PACED_BYTES: usize = 1 << 10;
 
 /// The queue in front of a connection. Dropping it aborts the pipelines in flight, which lets the socket close.
@@ -107,8 +108,8 @@ impl Sender {
         if queued.bytes < PACED_BYTES {
             self.small.push_back(queued);
         } else if matches!(queued.command.args_iter().next(), Some(Arg::Simple(b"EVAL"))) {
-            // Move `EVAL` to the front. It is only sent when the server lacks a script, and until it has loaded that script,
-            // each queued `EVALSHA` for the script would fail and have to be sent again.
+            // Move `EVAL` to the front. It is only sent when the server lacks a script, and until it has loaded that
+            // script, each queued `EVALSHA` for the script would fail and have to be sent again.
             self.paced.push_front(queued);
         } else {
             self.paced.push_back(queued);
@@ -158,8 +159,8 @@ impl Sender {
             }
             flight.map(|(flight, sent)| (flight, sent.elapsed()))
         });
-        // Poll the future once before spawning it. That poll hands the pipeline to the client, so pipelines are sent in order
-        // no matter which of their tasks runs first.
+        // Poll the future once before spawning it. That poll hands the pipeline to the client, so pipelines are sent in
+        // order no matter which of their tasks runs first.
         match tokio::task::unconstrained(&mut sending).now_or_never() {
             Some(done) => self.acknowledge(done),
             None => drop(self.in_flight.spawn(sending)),
@@ -167,8 +168,8 @@ impl Sender {
     }
 }
 
-/// Yields to the tasks that are ready now. `yield_now` would also wait for tasks that become ready meanwhile, which would make
-/// the server and the callers take turns instead of working concurrently.
+/// Yields to the tasks that are ready now. `yield_now` would also wait for tasks that become ready meanwhile, which
+/// would make the server and the callers take turns instead of working concurrently.
 async fn let_others_run() {
     let mut have_run = false;
     poll_fn(|cx| {

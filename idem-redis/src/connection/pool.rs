@@ -9,9 +9,9 @@ use super::connector::CONNECT_TIMEOUT;
 use super::endpoint::Endpoint;
 use super::node::{Node, Purpose};
 
-/// Writes `scratch_key`, which must be unique, on the store's connection and reads it on a pooled one. Returns a warning if the
-/// key is missing there, because the two connections then use different databases. Only applies if the store does not run the
-/// pool's hooks.
+/// Writes `scratch_key`, which must be unique, on the store's connection and reads it on a pooled one. Returns a
+/// warning if the key is missing there, because the two connections then use different databases. Only applies if the
+/// store does not run the pool's hooks.
 pub(crate) async fn check_database(node: &Node, scratch_key: &str) -> Option<&'static str> {
     let Endpoint::Pool { pool, hooks: None } = node.endpoint() else { return None };
     let probe = async {

@@ -1,8 +1,8 @@
 //! Sends writes in batches that share one `WAIT` or `WAITAOF`.
 //!
-//! `WAIT` and `WAITAOF` block their connection, so if several were queued on it, their timeouts would add up. Each durability
-//! level therefore has its own connection with one batch in flight, and the writes that arrive in the meantime form the next
-//! batch.
+//! `WAIT` and `WAITAOF` block their connection, so if several were queued on it, their timeouts would add up. Each
+//! durability level therefore has its own connection with one batch in flight, and the writes that arrive in the
+//! meantime form the next batch.
 
 mod fsync;
 
@@ -126,15 +126,16 @@ async fn send_batch(
     let mut replies = replies.into_iter();
     let reply_to = |write: &Write| {
         let reply = replies.nth(write.asking.into()).ok_or_else(RequestError::undeclared)?;
-        // Return the write's own error first. The outcome of the wait is meaningless for a write that failed or was redirected.
+        // Return the write's own error first. The outcome of the wait is meaningless for a write that failed or was
+        // redirected.
         Ok((reply.extract_error().map_err(|error| RequestError::sending(&error))?, wait.clone()?))
     };
     let outcomes: Vec<Waited> = batch.iter().map(reply_to).collect();
     for outcome in &outcomes {
         match outcome {
             Err(error) => connection.health.on_error(error),
-            // A denied `WAIT`, `WAITAOF` or fsync check arrives as `Unsupported` rather than as an error. The login may be
-            // outdated, so retire the connection as after any other denial.
+            // A denied `WAIT`, `WAITAOF` or fsync check arrives as `Unsupported` rather than as an error. The login may
+            // be outdated, so retire the connection as after any other denial.
             Ok((_, Wait::Unsupported(_))) => connection.health.give_up(),
             Ok(_) => {}
         }
@@ -203,8 +204,8 @@ type Answer = (Vec<Value>, Result<Wait, RequestError>);
 /// A connection that counts toward `idem_connections`.
 struct Open {
     client: MultiplexedConnection,
-    /// Has a `Generation` of its own, so that retiring this connection after a denied wait does not also retire the connections
-    /// of ordinary calls.
+    /// Has a `Generation` of its own, so that retiring this connection after a denied wait does not also retire the
+    /// connections of ordinary calls.
     health: Health,
     gauge: Gauge,
     has_sound_waitaof: bool,
@@ -261,8 +262,8 @@ impl Open {
                 (Disk::Hidden, _) | (_, Disk::Hidden) => Wait::Unsupported(fsync::NO_EVIDENCE),
                 (Disk::TimedOut, _) | (_, Disk::TimedOut) => Wait::TimedOut,
                 (Disk::Idle { rewrites: old, .. }, Disk::Idle { rewrites: new, .. }) if old == new => Wait::Reached,
-                // An AOF rewrite has started in the meantime. It begins with an fsync that `INFO` does not count as pending, so
-                // `Idle` proves nothing. Try again.
+                // An AOF rewrite has started in the meantime. It begins with an fsync that `INFO` does not count as
+                // pending, so `Idle` proves nothing. Try again.
                 _ => continue,
             };
             return Ok((replies, Ok(wait)));

@@ -1,7 +1,7 @@
 //! Limits the bytes in flight to what the link delivers promptly.
 //!
-//! A write that has reached the socket can't be cancelled, and it delays every command behind it. Holding large writes back lets
-//! small commands overtake them, and a write that times out before it is sent costs no bandwidth.
+//! A write that has reached the socket can't be cancelled, and it delays every command behind it. Holding large writes
+//! back lets small commands overtake them, and a write that times out before it is sent costs no bandwidth.
 
 use std::time::Duration;
 

@@ -80,8 +80,8 @@ impl Primary {
         self.server.info.field("connected_slaves")?.parse().ok()
     }
 
-    /// Suggests a `Durability::Replicated` level. It counts only connected replicas, because waiting for one that has been
-    /// decommissioned would make every call fail.
+    /// Suggests a `Durability::Replicated` level. It counts only connected replicas, because waiting for one that has
+    /// been decommissioned would make every call fail.
     fn replica_advice(&self, known: usize) -> String {
         let connected = self.connected().unwrap_or(known);
         let level = format!("use Durability::Replicated with `replicas: {}`", connected.max(1));
@@ -99,8 +99,8 @@ impl Primary {
     fn replica_count(&self) -> Option<usize> {
         let connected = self.connected();
         match self.replicas {
-            // The cluster or the sentinels may not have discovered every connected replica yet. `WAIT` counts those replicas
-            // too, so use the larger number.
+            // The cluster or the sentinels may not have discovered every connected replica yet. `WAIT` counts those
+            // replicas too, so use the larger number.
             Replicas::Cluster(known) | Replicas::Sentinel(known) => Some(known?.max(connected.unwrap_or(0))),
             Replicas::Unmanaged => connected,
         }
@@ -186,8 +186,8 @@ impl Server {
         ]
     }
 
-    /// Returns warnings about the fsync settings. Even a bad value of these settings can leave the grade at `Survives`, so a
-    /// setting that cannot be read only causes a warning too.
+    /// Returns warnings about the fsync settings. Even a bad value of these settings can leave the grade at `Survives`,
+    /// so a setting that cannot be read only causes a warning too.
     fn fsync_warnings(&self, level: Durability) -> impl Iterator<Item = &'static str> {
         let has_aof = self.server_crash().0;
         let is_fsynced = matches!(level, Durability::Fsynced { .. });

@@ -20,7 +20,8 @@ const REPLICA_LIMIT: Duration = Duration::from_secs(3);
 pub(super) struct Server {
     pub(super) info: Info,
     config: HashMap<String, String>,
-    /// Whether a pending AOF rewrite may be the server's first. Until the first rewrite finishes, a restart cannot load the AOF.
+    /// Whether a pending AOF rewrite may be the server's first. Until the first rewrite finishes, a restart cannot load
+    /// the AOF.
     pub(super) may_be_creating_aof: bool,
 }
 
@@ -57,8 +58,8 @@ impl Server {
         // A separate deployment, so that replicas affect neither routing nor the detection of incidents.
         let node = Node::new(endpoint?, &Deployment::new(Expected::Any));
         let replica = timeout(REPLICA_LIMIT, Self::read(&node)).await.ok()?.ok()?;
-        // Ignore a replica that is not in sync. It turns its AOF off during a full resynchronization, so it would appear to
-        // have none.
+        // Ignore a replica that is not in sync. It turns its AOF off during a full resynchronization, so it would
+        // appear to have none.
         let is_in_sync = replica.info.field("master_link_status") == Some("up");
         (is_in_sync && replica.info.field("master_replid") == self.info.field("master_replid")).then_some(replica)
     }

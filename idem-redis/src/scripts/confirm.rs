@@ -39,9 +39,10 @@ pub(crate) async fn confirm(route: &mut Route<'_>, key: &str, request: &Confirm)
         ("touched", Wait::TimedOut) => Ok(ConfirmReply::NotYet),
         ("touched", Wait::Unsupported(why)) => Err(StoreError::Config(RedisCause::Setup(why.into()).into())),
         ("changed", _) => {
-            // The script ran on the connection for durability waits, which may have reached a new primary while the connection
-            // for calls still leads to the old primary. That would explain the changed record, so retire the connection for
-            // calls. Don't do so after a release, because a released record often changes simply because a retry claims it.
+            // The script ran on the connection for durability waits, which may have reached a new primary while the
+            // connection for calls still leads to the old primary. That would explain the changed record, so retire the
+            // connection for calls. Don't do so after a release, because a released record often changes simply because
+            // a retry claims it.
             if request.written != Written::Released {
                 route.connection.give_up();
             }

@@ -27,7 +27,8 @@ pub(crate) async fn release(route: &mut Route<'_>, key: &str, request: &Release)
     })
 }
 
-/// Returns the name of `how` in `release.lua`. An unrecognized variant is recorded as an unknown outcome, which blocks the key.
+/// Returns the name of `how` in `release.lua`. An unrecognized variant is recorded as an unknown outcome, which blocks
+/// the key.
 const fn given_up(how: GivenUp) -> &'static str {
     match how {
         GivenUp::Released => "released",

@@ -17,8 +17,8 @@ use crate::topology::Topology;
 /// Connection settings also apply to the nodes that the store discovers. TLS settings apply to every `rediss://` URL,
 /// including those of sentinels. Certificates are fixed for the lifetime of the store.
 ///
-/// A pool has its own connection settings. On a builder from [`RedisStore::builder`], the TLS, keepalive and credentials
-/// options therefore make [`build`](Self::build) fail with [`BuildError::Pool`].
+/// A pool has its own connection settings. On a builder from [`RedisStore::builder`], the TLS, keepalive and
+/// credentials options therefore make [`build`](Self::build) fail with [`BuildError::Pool`].
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct RedisStoreBuilder {
     target: Target,
@@ -42,7 +42,8 @@ impl RedisStoreBuilder {
         Self::new(Target::Pool(pool))
     }
 
-    /// Creates a builder for the standalone server or cluster node at `url`, such as `redis://user:password@host:6379/0`.
+    /// Creates a builder for the standalone server or cluster node at `url`, such as
+    /// `redis://user:password@host:6379/0`.
     ///
     /// ```no_run
     /// use idem::redis::RedisStoreBuilder;
@@ -53,7 +54,8 @@ impl RedisStoreBuilder {
     ///
     /// # Errors
     ///
-    /// Returns [`BuildError::Url`] if `url` is invalid, and [`BuildError::Tls`] if it requires TLS and no TLS feature is enabled.
+    /// Returns [`BuildError::Url`] if `url` is invalid, and [`BuildError::Tls`] if it requires TLS and no TLS feature
+    /// is enabled.
     pub fn from_url(url: &str) -> Result<Self, BuildError> {
         Self::from_seeds([url])
     }
@@ -64,8 +66,8 @@ impl RedisStoreBuilder {
     ///
     /// # Errors
     ///
-    /// Returns [`BuildError::Seeds`] if the URLs differ in more than their host and port, and otherwise the same errors as
-    /// [`from_url`](Self::from_url).
+    /// Returns [`BuildError::Seeds`] if the URLs differ in more than their host and port, and otherwise the same errors
+    /// as [`from_url`](Self::from_url).
     pub fn from_seeds(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self, BuildError> {
         let seeds = parse_urls(urls)?;
         if !seeds.windows(2).all(|pair| have_same_settings(&pair[0], &pair[1])) {
@@ -90,8 +92,8 @@ impl RedisStoreBuilder {
 
     /// Sets the prefix of all keys. The default is `idem`.
     ///
-    /// Services with the same prefix share the records of operations with the same name, so give each environment on a server
-    /// its own prefix. It must not be empty, or contain a brace, whitespace or a control character.
+    /// Services with the same prefix share the records of operations with the same name, so give each environment on a
+    /// server its own prefix. It must not be empty, or contain a brace, whitespace or a control character.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
         self
@@ -111,13 +113,14 @@ impl RedisStoreBuilder {
 
     /// Runs the pool's `post_create` hooks on the store's connections.
     ///
-    /// To connect, the store briefly takes a slot of the pool and closes the pool's idle connections, so this option works
-    /// best with a dedicated pool. If the pool is exhausted later on, the store connects without the hooks, to the database
-    /// that they selected before. It needs the ACL permission `+client|info` to learn that database.
+    /// To connect, the store briefly takes a slot of the pool and closes the pool's idle connections, so this option
+    /// works best with a dedicated pool. If the pool is exhausted later on, the store connects without the hooks, to
+    /// the database that they selected before. It needs the ACL permission `+client|info` to learn that database.
     ///
-    /// Without this option, records are stored in the database of the pool's URL. If a hook selects another one, enabling the
-    /// option is a migration, and finished calls would run again without a [`Fallback`](idem_core::Fallback). Add
-    /// `Fallback::new().store(RedisStore::new(pool))` with the same pool, and follow the manual's steps for moving an operation.
+    /// Without this option, records are stored in the database of the pool's URL. If a hook selects another one,
+    /// enabling the option is a migration, and finished calls would run again without a
+    /// [`Fallback`](idem_core::Fallback). Add `Fallback::new().store(RedisStore::new(pool))` with the same pool, and
+    /// follow the manual's steps for moving an operation.
     pub fn run_pool_hooks(mut self) -> Self {
         self.runs_hooks = true;
         self
@@ -137,15 +140,16 @@ impl RedisStoreBuilder {
 
     /// Accepts a certificate for `name` from servers that are reached by IP address.
     ///
-    /// Clusters and sentinels usually announce IP addresses, which certificates rarely include. Without this setting, such a
-    /// server needs a certificate for its address or its `cluster-announce-hostname`. Servers that are reached by hostname
-    /// are always verified against that hostname.
+    /// Clusters and sentinels usually announce IP addresses, which certificates rarely include. Without this setting,
+    /// such a server needs a certificate for its address or its `cluster-announce-hostname`. Servers that are reached
+    /// by hostname are always verified against that hostname.
     pub fn tls_server_name(mut self, name: impl Into<String>) -> Self {
         self.settings.tls_server_name = Some(name.into());
         self
     }
 
-    /// Sets how long a connection is idle before TCP keepalive probes start, from 1 second to 9 hours. The default is 30 seconds.
+    /// Sets how long a connection is idle before TCP keepalive probes start, from 1 second to 9 hours. The default is
+    /// 30 seconds.
     pub fn tcp_keepalive(mut self, idle: Duration) -> Self {
         self.settings.keepalive = Some(idle);
         self
@@ -153,9 +157,9 @@ impl RedisStoreBuilder {
 
     /// Authenticates to data nodes with rotating credentials, such as IAM or Entra ID tokens.
     ///
-    /// `provider` can be any `StreamingCredentialsProvider` of redis-rs, including its Entra ID provider. Each subscription
-    /// must yield the current credentials immediately, and then every update. Open connections re-authenticate on each
-    /// update, and retry until the server accepts it.
+    /// `provider` can be any `StreamingCredentialsProvider` of redis-rs, including its Entra ID provider. Each
+    /// subscription must yield the current credentials immediately, and then every update. Open connections
+    /// re-authenticate on each update, and retry until the server accepts it.
     ///
     /// The URL must not contain a user or password, or [`build`](Self::build) fails with [`BuildError::Credentials`].
     /// Sentinels use the credentials in their own URLs.

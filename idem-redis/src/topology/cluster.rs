@@ -1,7 +1,7 @@
 //! Fetches a cluster's slot map, and decides which node to fetch it from.
 //!
-//! A node that is cut off from the cluster keeps serving an outdated map. Nodes are therefore queried in rotation for as long
-//! as refreshes are needed, and a node that has just failed a request comes last.
+//! A node that is cut off from the cluster keeps serving an outdated map. Nodes are therefore queried in rotation for
+//! as long as refreshes are needed, and a node that has just failed a request comes last.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,8 @@ const MEMORY: Duration = Duration::from_secs(5);
 /// `CLUSTER SLOTS` shares a connection with calls. If its reply is delayed by this long, that connection is replaced.
 pub(super) const QUERY_PATIENCE: Duration = Duration::from_secs(2);
 
-/// How the store learned of a node, in order of preference. Primaries come first because they usually have a connection.
+/// How the store learned of a node, in order of preference. Primaries come first because they usually have a
+/// connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
     Primary,
@@ -111,16 +112,16 @@ async fn fetch_from(node: &Node, source: Source, current: &Slots) -> Result<Slot
     if slots.0.is_empty() {
         return Err(RequestError::setup("the cluster has no slots assigned"));
     }
-    // A discovered address may since have been reused by another cluster, so its map must share a node with the current map.
-    // Seeds are exempt, because they define which cluster the store uses.
+    // A discovered address may since have been reused by another cluster, so its map must share a node with the current
+    // map. Seeds are exempt, because they define which cluster the store uses.
     if source != Source::Seed && !current.0.is_empty() && !current.shares_a_node_with(&slots) {
         return Err(RequestError::setup("a node's address now belongs to another cluster"));
     }
     Ok(slots)
 }
 
-/// Returns the map as `node` sees it. This uses `CLUSTER SLOTS`, because the newer `CLUSTER SHARDS` is missing from Redis 6.2
-/// and some managed services.
+/// Returns the map as `node` sees it. This uses `CLUSTER SLOTS`, because the newer `CLUSTER SHARDS` is missing from
+/// Redis 6.2 and some managed services.
 pub(super) async fn slots_of(node: &Node) -> Result<Slots, RequestError> {
     let [reply] = node.query([redis::cmd("CLUSTER").arg("SLOTS").take()], QUERY_PATIENCE).await?;
     Ok(Slots::parse(&reply?, node.address().as_ref()))
@@ -139,8 +140,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// Because refreshes reach every healthy node in turn, the store finds the current map even if only one healthy node
-        /// has it.
+        /// Because refreshes reach every healthy node in turn, the store finds the current map even if only one healthy
+        /// node has it.
         #[test]
         fn successive_refreshes_reach_every_healthy_node_and_no_failing_one(
             nodes in collection::vec(

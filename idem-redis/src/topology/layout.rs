@@ -16,8 +16,8 @@ use crate::keyspace::Keyspace;
 /// How many slots are probed in one pipeline, which delays calls by a few milliseconds.
 const PROBES_PER_PIPELINE: usize = 8192;
 
-/// For each slot, a number that hashes to it. `probe_slots` uses these as the hash tags of keys that must not exist. No record
-/// has such a key, because no identity is a bare number.
+/// For each slot, a number that hashes to it. `probe_slots` uses these as the hash tags of keys that must not exist. No
+/// record has such a key, because no identity is a bare number.
 static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     let mut tags = vec![0; usize::from(LAST_SLOT) + 1];
     for number in 0..110_000_u32 {
@@ -28,8 +28,8 @@ static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
 
 /// Returns the primaries and a digest that changes when keys move between servers.
 ///
-/// Fails unless these primaries hold all keys: they agree on who the primaries are, each slot has exactly one owner, and no
-/// slot is migrating.
+/// Fails unless these primaries hold all keys: they agree on who the primaries are, each slot has exactly one owner,
+/// and no slot is migrating.
 pub(crate) async fn layout(topology: &Topology, keyspace: &Keyspace) -> Result<(Vec<Arc<Node>>, u64), RequestError> {
     let primaries = topology.primaries().await?;
     let addresses: Vec<_> = primaries.iter().filter_map(|node| node.address()).collect();
@@ -64,7 +64,8 @@ pub(crate) async fn layout(topology: &Topology, keyspace: &Keyspace) -> Result<(
     Ok((primaries, digest.finish()))
 }
 
-/// Checks that `node` is the only primary if it belongs to a cluster, because a pool or a Unix socket can reach no other node.
+/// Checks that `node` is the only primary if it belongs to a cluster, because a pool or a Unix socket can reach no
+/// other node.
 async fn verify_alone(node: &Node, keyspace: &Keyspace) -> Result<(), RequestError> {
     let connection = node.connection(Purpose::Calls).await?;
     if connection.info().mode() != Some("cluster") {
@@ -77,8 +78,8 @@ async fn verify_alone(node: &Node, keyspace: &Keyspace) -> Result<(), RequestErr
     migration_marker(node, &slots.0, keyspace).await.map(drop)
 }
 
-/// Returns a value that changes after a slot migration, even if the slot has since moved back. This is the node's configuration
-/// epoch or, if `CLUSTER NODES` is denied, its `MIGRATE` statistics. Fails while a slot is migrating.
+/// Returns a value that changes after a slot migration, even if the slot has since moved back. This is the node's
+/// configuration epoch or, if `CLUSTER NODES` is denied, its `MIGRATE` statistics. Fails while a slot is migrating.
 async fn migration_marker(node: &Node, own: &[Range], keyspace: &Keyspace) -> Result<Option<String>, RequestError> {
     let [nodes] = node.query([redis::cmd("CLUSTER").arg("NODES").take()], QUERY_PATIENCE).await?;
     match nodes.map(text) {
@@ -96,8 +97,8 @@ async fn migration_marker(node: &Node, own: &[Range], keyspace: &Keyspace) -> Re
     }
 }
 
-/// Detects a migration without `CLUSTER NODES`, by requesting a nonexistent key in each slot. A node that is migrating a slot
-/// away redirects requests for the keys that it lacks.
+/// Detects a migration without `CLUSTER NODES`, by requesting a nonexistent key in each slot. A node that is migrating
+/// a slot away redirects requests for the keys that it lacks.
 async fn probe_slots(node: &Node, ranges: &[Range], keyspace: &Keyspace) -> Result<(), RequestError> {
     let connection = node.connection(Purpose::Calls).await?;
     let slots: Vec<_> = ranges.iter().flat_map(|range| range.slots.clone()).collect();

@@ -1,4 +1,5 @@
-//! The current owner of each slot, and the refreshes that keep it up to date. With Sentinel, one primary owns every slot.
+//! The current owner of each slot, and the refreshes that keep it up to date. With Sentinel, one primary owns every
+//! slot.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -17,14 +18,16 @@ use crate::connection::{Deployment, Endpoint, Node, Purpose};
 use crate::error::{RedisCause, RequestError};
 use crate::info::Expected;
 
-/// How often sentinels are polled while there are calls. Nothing else reveals a replaced primary that still accepts writes.
+/// How often sentinels are polled while there are calls. Nothing else reveals a replaced primary that still accepts
+/// writes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// If the sentinels last confirmed the primary this long ago, a call waits for a refresh.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
-/// The total time for which lease renewals wait for unresponsive sentinels, from the first such wait until a refresh succeeds.
-/// Renewals need a limit of their own because their timeout depends on the lease, and can be far shorter than a call's.
+/// The total time for which lease renewals wait for unresponsive sentinels, from the first such wait until a refresh
+/// succeeds. Renewals need a limit of their own because their timeout depends on the lease, and can be far shorter than
+/// a call's.
 const MAX_RENEWAL_DELAY: Duration = Duration::from_millis(300);
 
 /// The shortest time between two refreshes on a runtime, unless a node that was healthy starts to fail.
@@ -127,7 +130,8 @@ impl Map {
         self.last_owner(key)
     }
 
-    /// Returns the owner of `key`, after a refresh if necessary. While no sentinel replies, returns the last known primary.
+    /// Returns the owner of `key`, after a refresh if necessary. While no sentinel replies, returns the last known
+    /// primary.
     pub(super) async fn owner(
         self: &Arc<Self>,
         key: &str,
@@ -145,9 +149,9 @@ impl Map {
             let delay = self.write().renewals_delayed.get_or_insert_with(Instant::now).elapsed();
             let _ = tokio::time::timeout(limit.min(MAX_RENEWAL_DELAY).saturating_sub(delay), refresh).await;
         } else {
-            // If a call has just given up on the sentinels, use the last known primary without waiting. Under steady traffic
-            // there is always a refresh in flight, so waiting for it would delay every request for as long as the sentinels are
-            // silent.
+            // If a call has just given up on the sentinels, use the last known primary without waiting. Under steady
+            // traffic there is always a refresh in flight, so waiting for it would delay every request for as long as
+            // the sentinels are silent.
             let are_silent = self.read().bypassed.is_some_and(|at| at.elapsed() < POLL_INTERVAL);
             if are_silent || tokio::time::timeout(limit, refresh).await.is_err() {
                 self.write().bypassed = Some(Instant::now());
@@ -182,7 +186,8 @@ impl Map {
         self.start_refresh(false, patience)
     }
 
-    /// Refreshes because `node` failed a request. A recent refresh is not reused if its map may have come from that node.
+    /// Refreshes because `node` failed a request. A recent refresh is not reused if its map may have come from that
+    /// node.
     pub(super) fn refresh_without(self: &Arc<Self>, node: &Node, patience: Duration) -> Refreshed {
         self.start_refresh(self.is_cluster() && self.rotation.suspect(node), patience)
     }

@@ -18,13 +18,15 @@ use crate::error::{Redirect, RequestError};
 /// The engine's default `store_timeout`, for a store that is used without an engine.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The most redirects that one request follows. A request only needs more than two while nodes disagree about a slot's owner.
+/// The most redirects that one request follows. A request only needs more than two while nodes disagree about a slot's
+/// owner.
 const MAX_REDIRECTS: usize = 5;
 
 /// The servers of one store.
 pub(crate) struct Topology {
     map: Arc<Map>,
-    /// How long discovery waits for one server before it relies on others. A request waits twice as long for its connection.
+    /// How long discovery waits for one server before it relies on others. A request waits twice as long for its
+    /// connection.
     patience: Duration,
 }
 
@@ -43,9 +45,9 @@ impl Topology {
         Self { map: Arc::new(Map::new(seeds, sentinels)), patience: DEFAULT_TIMEOUT / 5 }
     }
 
-    /// Derives the connection timeouts from the engine's `timeout`. The engine abandons its first try after half of `timeout`,
-    /// without knowing whether the request was sent. The store gives up connecting sooner, after two fifths, so that it can
-    /// report that nothing was sent.
+    /// Derives the connection timeouts from the engine's `timeout`. The engine abandons its first try after half of
+    /// `timeout`, without knowing whether the request was sent. The store gives up connecting sooner, after two fifths,
+    /// so that it can report that nothing was sent.
     pub(crate) fn set_timeout(&mut self, timeout: Duration) {
         self.patience = timeout / 5;
     }
@@ -54,8 +56,8 @@ impl Topology {
         self.map.is_cluster()
     }
 
-    /// Returns the address of a standalone server, for error messages. Other topologies return `None`, because the error of a
-    /// failed discovery already lists the unreachable servers.
+    /// Returns the address of a standalone server, for error messages. Other topologies return `None`, because the
+    /// error of a failed discovery already lists the unreachable servers.
     pub(crate) fn location(&self) -> Option<String> {
         Some(format!("Redis {}", self.map.standalone()?.endpoint().location()))
     }
@@ -176,7 +178,8 @@ impl Route<'_> {
             Err(error) if error.may_be_a_failover() => Box::pin(self.follow(error, send)).await,
             reply => reply,
         };
-        // The timeout may indicate a failover: a replaced primary can keep accepting writes after its replicas have left it.
+        // The timeout may indicate a failover: a replaced primary can keep accepting writes after its replicas have
+        // left it.
         if matches!((&reply, level), (Ok((_, Wait::TimedOut)), Durability::Replicated { .. })) {
             if self.topology.map.standalone().is_some() {
                 self.connection.give_up();
@@ -187,10 +190,11 @@ impl Route<'_> {
         reply
     }
 
-    /// Handles the `error` of a request on this route. Calls `resend` for each redirect, and once if a refresh finds a new owner.
-    /// The second argument of `resend` says whether `ASKING` is required.
+    /// Handles the `error` of a request on this route. Calls `resend` for each redirect, and once if a refresh finds a
+    /// new owner. The second argument of `resend` says whether `ASKING` is required.
     ///
-    /// Only requests that the server did not execute are resent. The engine decides whether to retry a request that got no reply.
+    /// Only requests that the server did not execute are resent. The engine decides whether to retry a request that got
+    /// no reply.
     pub(crate) async fn follow<T, F: Future<Output = Result<T, RequestError>>>(
         &mut self,
         mut error: RequestError,
@@ -242,8 +246,8 @@ impl Route<'_> {
             let address = Address { host: host.clone(), port: to.port };
             self.topology.map.node(&address).filter(|_| address != own)
         });
-        // If a node redirects to its own address, that address now leads to another server. Retire the connection and use the
-        // same `Node` again, which reconnects.
+        // If a node redirects to its own address, that address now leads to another server. Retire the connection and
+        // use the same `Node` again, which reconnects.
         other.or_else(|| self.connection.give_up().then(|| Arc::clone(&self.node)))
     }
 }

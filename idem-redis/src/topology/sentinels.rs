@@ -20,8 +20,8 @@ use crate::mistakes;
 /// take this long.
 const MAX_GRACE: Duration = Duration::from_millis(400);
 
-/// How long the epoch of the last chosen primary is remembered. During this time, a minority of sentinels cannot select a primary
-/// with an older epoch. It is not remembered forever, because epochs can be reset.
+/// How long the epoch of the last chosen primary is remembered. During this time, a minority of sentinels cannot select
+/// a primary with an older epoch. It is not remembered forever, because epochs can be reset.
 const MEMORY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Sentinels {
@@ -48,7 +48,8 @@ impl Sentinels {
 
     /// Queries all sentinels concurrently, until a majority agrees or `patience` has passed since the first vote.
     pub(super) async fn primary(&self, patience: Duration) -> Result<Address, RequestError> {
-        // Give each existing connection half of `patience`, which leaves the other half for a retry on a new connection.
+        // Give each existing connection half of `patience`, which leaves the other half for a retry on a new
+        // connection.
         let mut pending: FuturesUnordered<_> = self.nodes.iter().map(|node| self.vote(node, patience / 2)).collect();
         let mut votes = Vec::new();
         let mut errors = Vec::new();
@@ -91,8 +92,8 @@ impl Sentinels {
     }
 
     async fn vote(&self, sentinel: &Node, patience: Duration) -> Result<Vote, RequestError> {
-        // Both commands are needed. Only `MASTER` returns the epoch, and only `GET-MASTER-ADDR-BY-NAME` returns the new primary
-        // while a failover is in progress.
+        // Both commands are needed. Only `MASTER` returns the epoch, and only `GET-MASTER-ADDR-BY-NAME` returns the new
+        // primary while a failover is in progress.
         let commands = ["MASTER", "GET-MASTER-ADDR-BY-NAME"];
         let commands = commands.map(|command| redis::cmd("SENTINEL").arg(command).arg(&self.name).take());
         let [state, address] = sentinel.query(commands, patience).await.map_err(|error| sentinel.locate(error))?;
@@ -113,7 +114,8 @@ impl Vote {
     }
 }
 
-/// Combines the errors of all sentinels. If any sentinel denied access, the result is `Misconfigured` rather than an outage.
+/// Combines the errors of all sentinels. If any sentinel denied access, the result is `Misconfigured` rather than an
+/// outage.
 fn no_votes(errors: Vec<RequestError>) -> RequestError {
     let is_denied = errors.iter().any(RequestError::denies_access);
     let causes: BTreeSet<_> = errors.into_iter().map(|error| RedisCause::from(error).to_string()).collect();

@@ -95,8 +95,8 @@ impl Member {
         let mut metadata: HashMap<String, String> = metadata.unwrap_or_default();
         let host = match text(host.clone()).as_str() {
             "" => source_host.to_owned(),
-            // The cluster is configured to announce hostnames, but this node has none. Use its IP address, because it need not be
-            // on the same host as the node that replied.
+            // The cluster is configured to announce hostnames, but this node has none. Use its IP address, because it
+            // need not be on the same host as the node that replied.
             "?" => metadata.remove("ip")?,
             host => host.to_owned(),
         };

@@ -65,7 +65,8 @@ impl Customer {
         Self { engine: engine.clone(), form, protection, payments, route, order, card: 0, history: History::default() }
     }
 
-    /// Sends one request per step, and then pays with the provider healthy. Returns whether the last step reached the provider.
+    /// Sends one request per step, and then pays with the provider healthy. Returns whether the last step reached the
+    /// provider.
     pub(super) async fn play(mut self, steps: &[Step]) -> Result<bool, Violation> {
         let provider = self.payments.provider.clone();
         let mut last = Answer::Declined;
@@ -101,7 +102,8 @@ impl Customer {
             self.forget().await;
             answer = self.pay().await?;
         }
-        // A provider refuses another card under a key that is in doubt, so only a patient client is sure to get through.
+        // A provider refuses another card under a key that is in doubt, so only a patient client is sure to get
+        // through.
         if answer == Answer::Paid || (has_only_key && !is_patient) {
             Ok(reached_provider)
         } else {

@@ -46,7 +46,8 @@ pub(super) enum PayError {
     Idem(#[from] idem::Error),
 }
 
-/// Serves one order. It repeats its first reply to an idempotency key, even a decline, and refuses that key with another card.
+/// Serves one order. It repeats its first reply to an idempotency key, even a decline, and refuses that key with
+/// another card.
 #[derive(Default)]
 pub(super) struct Provider(Mutex<State>);
 

@@ -8,7 +8,8 @@ use tokio::net::TcpStream;
 
 const REQUESTS_PER_PATH: usize = 16;
 
-/// Checks that requests finish after SIGTERM, even if their clients have disconnected, and that the next process replays them.
+/// Checks that requests finish after SIGTERM, even if their clients have disconnected, and that the next process
+/// replays them.
 pub(crate) async fn check_deploys(example: &str, paths: [&str; 2], json: &str) {
     let redis = RedisServer::start().expect("a Redis");
     let start = || Example::start(example, &["127.0.0.1:0"], &redis).expect("the example starts");

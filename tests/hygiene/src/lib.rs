@@ -1,8 +1,8 @@
 //! A user's crate with the strictest lints there are.
 //!
-//! What `#[idempotent]` and `#[derive(IdempotencyKey)]` expand to must set off none of them, wherever they stand; and the
-//! lints must go on seeing what the user wrote. Each `#[expect]` here is for a lint that has to fire in the body of an
-//! annotated function: where it does not, clippy says so.
+//! What `#[idempotent]` and `#[derive(IdempotencyKey)]` expand to must set off none of them, wherever they stand; and
+//! the lints must go on seeing what the user wrote. Each `#[expect]` here is for a lint that has to fire in the body of
+//! an annotated function: where it does not, clippy says so.
 //!
 //! Its tests call what must compile: `shapes` has one call for each shape of function, `behaviour` has what else holds.
 //!

@@ -1,4 +1,5 @@
-//! What a user wrote is still seen: each of these lints has to fire, or clippy says that the expectation is unfulfilled.
+//! What a user wrote is still seen: each of these lints has to fire, or clippy says that the expectation is
+//! unfulfilled.
 
 use ::idem::{Error, idempotent};
 

@@ -185,7 +185,8 @@ async fn killed_connections_are_replaced_under_64_callers() {
     }
 }
 
-/// As behind an endpoint that hides all nodes: it leads to another one by now, and the old one names it by that endpoint.
+/// As behind an endpoint that hides all nodes: it leads to another one by now, and the old one names it by that
+/// endpoint.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_redirect_that_leads_back_is_followed_by_a_new_connection() {
     let cluster = cluster(2, 0);

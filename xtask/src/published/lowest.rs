@@ -1,8 +1,8 @@
 //! Compiles the packages with the lowest dependency versions that their manifests allow.
 //!
-//! `-Z direct-minimal-versions` cannot do this: it resolves all features together and fails unless each of our bounds is
-//! as high as that of every other crate in the graph. Here, another crate may raise a version in one group of features, as
-//! long as some group compiles with the bound itself.
+//! `-Z direct-minimal-versions` cannot do this: it resolves all features together and fails unless each of our bounds
+//! is as high as that of every other crate in the graph. Here, another crate may raise a version in one group of
+//! features, as long as some group compiles with the bound itself.
 
 use std::fs;
 use std::path::PathBuf;
@@ -22,8 +22,8 @@ const NATIVE: &str = "tls-native-tls";
 /// C libraries whose build scripts are skipped, because `cargo check` links nothing.
 const UNBUILT: [&str; 2] = ["rdkafka", "zstd"];
 
-/// Every feature of `syn` that some macro uses, so that groups with the same versions share `syn` and the macros. README's
-/// program is built without this, so idem's own macros must still ask for what they need.
+/// Every feature of `syn` that some macro uses, so that groups with the same versions share `syn` and the macros.
+/// README's program is built without this, so idem's own macros must still ask for what they need.
 const SYN: &str = r#"[build-dependencies]
 syn-2 = { package = "syn", version = "2", features = ["full", "extra-traits", "fold", "visit", "visit-mut"] }
 syn-3 = { package = "syn", version = "3", features = ["full", "extra-traits", "fold", "visit", "visit-mut"] }
@@ -65,8 +65,8 @@ pub(super) fn check(packages: &[PathBuf], bounds: &Versions) -> Result<Outcome, 
     readme::run_program(&mut application.cargo(&["run", "--quiet", "--package", "readme"]))
 }
 
-/// Locks idem's direct dependencies to the lowest versions that resolve together, and removes those from `unproven`. All
-/// other crates get recent versions, because their bounds are not ours to test.
+/// Locks idem's direct dependencies to the lowest versions that resolve together, and removes those from `unproven`.
+/// All other crates get recent versions, because their bounds are not ours to test.
 fn lock_lowest(application: &Application, unproven: &mut Versions) -> Result<(), Error> {
     let lowest = versions::direct(&application.resolve(&["-Z", "minimal-versions"])?);
     let pins = lowest.iter().enumerate().map(|(index, (name, version))| {

@@ -24,7 +24,8 @@ use crate::load::{Stop, drive, per_second};
 use crate::open_loop::offer;
 use crate::side::Failure;
 
-/// In bits per second. It makes the store the bottleneck, and leaves the client time to start and refuse the excess calls.
+/// In bits per second. It makes the store the bottleneck, and leaves the client time to start and refuse the excess
+/// calls.
 const BANDWIDTH: u64 = 4_000_000;
 const BODY: Duration = Duration::from_secs(1);
 /// The queue grows until the first callers give up, which takes longer if the capacity was underestimated.

@@ -60,8 +60,8 @@ impl Sentinel {
         probe()
     }
 
-    /// Repeats `SENTINEL FAILOVER` until the primary has changed. A sentinel rejects it without an eligible replica, and abandons
-    /// it for good after `failover-timeout`, for example if the host stalls.
+    /// Repeats `SENTINEL FAILOVER` until the primary has changed. A sentinel rejects it without an eligible replica,
+    /// and abandons it for good after `failover-timeout`, for example if the host stalls.
     fn request_failover(&self) -> Result<(), Error> {
         wait_for("a planned Sentinel failover", || {
             let primary = self.agreed_primary();

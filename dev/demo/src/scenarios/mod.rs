@@ -31,8 +31,8 @@ const ALL: [Scenario; 8] = [
     restarted::SCENARIO,
 ];
 
-/// Long against the few milliseconds of a charge, so that a slow machine is not taken for a crash; short for who has to wait
-/// until a crash is believed.
+/// Long against the few milliseconds of a charge, so that a slow machine is not taken for a crash; short for who has to
+/// wait until a crash is believed.
 const LEASE: Duration = Duration::from_millis(500);
 const AMOUNT_CENTS: u64 = 4200;
 

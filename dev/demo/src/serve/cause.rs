@@ -181,7 +181,8 @@ impl Cause {
 
 const CHARGE: &str = "payments.charge";
 
-/// Computes where it should wait: nothing else runs on this thread meanwhile, and the claim of who waits is not renewed.
+/// Computes where it should wait: nothing else runs on this thread meanwhile, and the claim of who waits is not
+/// renewed.
 async fn block(shop: &Shop, order: &Order) -> Result<(), Error> {
     let blocked = super::shop::LEASE + Duration::from_secs(3);
     let report = |name| shop.engine.operation(name).key(order.id.as_str());

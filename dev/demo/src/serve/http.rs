@@ -1,5 +1,5 @@
-//! `/metrics`. A real service would let the exporter listen (`PrometheusBuilder::with_http_listener`); this one wants the
-//! port that the system picks.
+//! `/metrics`. A real service would let the exporter listen (`PrometheusBuilder::with_http_listener`); this one wants
+//! the port that the system picks.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};

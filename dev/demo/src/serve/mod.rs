@@ -67,7 +67,8 @@ pub(crate) struct Args {
 /// Serves until it is told to stop.
 pub(crate) fn run(args: &Args, out: Out) -> Result<(), Error> {
     let metrics = record()?;
-    // On a thread of its own, as the exporter's is: a runtime that is blocked must not keep its metrics from being seen.
+    // On a thread of its own, as the exporter's is: a runtime that is blocked must not keep its metrics from being
+    // seen.
     let address = http::serve(args.port, metrics)?;
     out.line(format_args!("metrics: http://{address}/metrics"));
     runtime(&args.provoke)?.block_on(async {

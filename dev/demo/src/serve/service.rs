@@ -37,7 +37,8 @@ impl Bank {
     }
 }
 
-/// Money that left and did not arrive is worse than money that leaves late: nothing runs again until a person has looked.
+/// Money that left and did not arrive is worse than money that leaves late: nothing runs again until a person has
+/// looked.
 const CAREFUL: Policy =
     Policy::new().lease(Duration::from_secs(2)).retention(super::shop::RETENTION).on_crash(OnCrash::Refuse).valid();
 

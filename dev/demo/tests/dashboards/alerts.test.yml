@@ -1,6 +1,7 @@
-# The rules as they are shipped, at their own pace, on made-up series (`promtool test rules`). In each the job "a" has the
-# cause and fires only after its time, and the others, which come close to it, never do. Of rare events the job "new" has
-# one as well, which its process began with. What real metrics do to a hastened copy of the same rules is in live.rs.
+# The rules as they are shipped, at their own pace, on made-up series (`promtool test rules`). In each the job "a" has
+# the cause and fires only after its time, and the others, which come close to it, never do. Of rare events the job
+# "new" has one as well, which its process began with. What real metrics do to a hastened copy of the same rules is in
+# live.rs.
 rule_files:
   - ../../../../dashboards/prometheus/rules.yml
   - ../../../../dashboards/prometheus/alerts.yml
@@ -253,8 +254,8 @@ tests:
       - expr: 'count by (job) (ALERTS{alertname="IdemRenewerLag", alertstate="firing"})'
         eval_time: 12m
         exp_samples: [{labels: '{job="a"}', value: 1}]
-  # One instance that dies of each message, and whose every life begins with taking over: its counter is 1 whenever it is
-  # seen.
+  # One instance that dies of each message, and whose every life begins with taking over: its counter is 1 whenever it
+  # is seen.
   - name: a crash loop
     interval: 15s
     input_series:

@@ -1,5 +1,5 @@
-# Incidents, replayed against the shipped rules at the usual scrape interval (`promtool test rules`). Job "a" has the incident,
-# and the other jobs have something similar that needs no alert.
+# Incidents, replayed against the shipped rules at the usual scrape interval (`promtool test rules`). Job "a" has the
+# incident, and the other jobs have something similar that needs no alert.
 rule_files:
   - ../../../../dashboards/prometheus/rules.yml
   - ../../../../dashboards/prometheus/alerts.yml
@@ -28,7 +28,8 @@ tests:
         eval_time: 20m
         exp_samples: [{labels: '{job="long"}', value: 1}]
       - {expr: 'max_over_time(ALERTS{job="b", alertstate="firing"}[20m])', eval_time: 20m, exp_samples: []}
-  # At 30m, clients of "a" start to send new keys. "b" ends a burst of duplicates, "c" imports a batch, and "d" goes quiet.
+  # At 30m, clients of "a" start to send new keys. "b" ends a burst of duplicates, "c" imports a batch, and "d" goes
+  # quiet.
   - name: IdemDuplicatesDropped
     interval: 1m
     input_series:
@@ -67,7 +68,8 @@ tests:
         eval_time: 9m
         exp_samples: [{labels: '{job="a"}', value: 1}]
       - {expr: 'count by (job) (ALERTS{alertname="IdemCallStuck", alertstate="firing"})', eval_time: 12m, exp_samples: []}
-  # At 10m, the sampler of "a" dies, the scans of "failing" start to fail, and "b" deploys. At 30m, "a" has a sampler again.
+  # At 10m, the sampler of "a" dies, the scans of "failing" start to fail, and "b" deploys. At 30m, "a" has a sampler
+  # again.
   - name: IdemSamplerStale
     interval: 1m
     input_series:
@@ -103,7 +105,8 @@ tests:
       - expr: 'count by (alertname, stage) (ALERTS{alertstate="firing"})'
         eval_time: 10m
         exp_samples: [{labels: '{alertname="IdemStoreErrors",stage="test"}', value: 1}, {labels: '{alertname="IdemTakeovers",stage="test"}', value: 1}]
-  # From 5m, a tenth of the requests of "a" fail, except for one scrape. "quiet" has three failed calls and then no more.
+  # From 5m, a tenth of the requests of "a" fail, except for one scrape. "quiet" has three failed calls and then no
+  # more.
   - name: a partial failure, and an outage that ends without traffic
     interval: 15s
     input_series:

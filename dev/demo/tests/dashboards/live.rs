@@ -137,8 +137,8 @@ fn query(watching: &Prometheus, expr: &str) -> Vec<Value> {
     }
 }
 
-/// The same rules, sixty times as fast: every duration in brackets, after `for:`, and before now (seconds after `time() - `)
-/// is a sixtieth. They are evaluated as often as Prometheus scrapes.
+/// The same rules, sixty times as fast: every duration in brackets, after `for:`, and before now (seconds after
+/// `time() - `) is a sixtieth. They are evaluated as often as Prometheus scrapes.
 fn hastened(rules: &str) -> String {
     let hastened = rules.lines().map(|line| {
         let (key, value) = line.split_once(": ").unwrap_or((line, ""));

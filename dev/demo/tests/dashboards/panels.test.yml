@@ -1,8 +1,8 @@
 # Known inputs, and what the dashboard's queries must return for them after 20.5 minutes. panels.rs runs each document.
 #
-# The jobs `shop` and `bank`, and the operations `pay` and `refund`, are selected. The test adds other jobs and operations
-# with different values. An input has one series per process, in promtool's notation with a sample each minute, so
-# `0+60x21` is one event per second. An expectation is a number, or numbers by labels; `{}` means no data.
+# The jobs `shop` and `bank`, and the operations `pay` and `refund`, are selected. The test adds other jobs and
+# operations with different values. An input has one series per process, in promtool's notation with a sample each
+# minute, so `0+60x21` is one event per second. An expectation is a number, or numbers by labels; `{}` means no data.
 name: every query, for a service with two processes
 jobs:
   shop:

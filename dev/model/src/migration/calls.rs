@@ -187,8 +187,8 @@ impl Rollout<'_> {
         need(!state.used[1 - held.at] || is_excused, "a key runs in both locations")
     }
 
-    /// Returns whether, after all calls have died, a new call in each phase gets a result without withdrawing a claim. An
-    /// unknown outcome counts as a result unless the call can recover it.
+    /// Returns whether, after all calls have died, a new call in each phase gets a result without withdrawing a claim.
+    /// An unknown outcome counts as a result unless the call can recover it.
     pub(super) fn makes_progress(&self, state: &State, records: &mut Records) -> bool {
         let expired = state.records.map(|id| records.apply(id, Change::ExpireLease));
         self.phases.chunks(1).all(|phases| {

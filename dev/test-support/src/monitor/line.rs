@@ -79,7 +79,8 @@ fn parse(line: &str) -> Option<Command> {
     let (at, rest) = line.split_once(" [")?;
     let (seconds, micros) = at.trim_start_matches('+').split_once('.')?;
     let at = Duration::from_secs(seconds.parse().ok()?) + Duration::from_micros(micros.parse().ok()?);
-    // The last word of an address may hold a bracket of its own (`[::1]:6379`); the quote after it cannot be part of it.
+    // The last word of an address may hold a bracket of its own (`[::1]:6379`); the quote after it cannot be part of
+    // it.
     let (origin, words) = rest.split_once("] \"")?;
     let (database, source) = origin.split_once(' ')?;
     Some(Command { at, database: database.parse().ok()?, source: source.to_owned(), words: unquote_all(words)? })
@@ -100,7 +101,8 @@ fn unquote_all(text: &str) -> Option<Vec<Vec<u8>>> {
     }
 }
 
-/// Reads one word up to its closing quote and gives what follows the quote. The escapes are those of Redis' `sdscatrepr`.
+/// Reads one word up to its closing quote and gives what follows the quote. The escapes are those of Redis'
+/// `sdscatrepr`.
 fn unquote(mut rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let mut word = Vec::new();
     loop {

@@ -15,7 +15,8 @@ const CHUNK: usize = 64 * 1024;
 /// How soon a cut is seen by a thread that writes to somebody who does not read.
 const WRITE_LIMIT: Duration = Duration::from_millis(50);
 
-/// Both ends. They close when the last owner is gone, and then with a reset: whoever has closed properly before does not notice.
+/// Both ends. They close when the last owner is gone, and then with a reset: whoever has closed properly before does
+/// not notice.
 #[derive(Debug)]
 pub(super) struct Sockets {
     client: TcpStream,

@@ -45,7 +45,8 @@ pub(super) enum Readiness {
 /// A running server. Dropping it ends it at once.
 #[derive(Debug)]
 pub(super) struct Process {
-    // Before the child: once the child is reaped its number may belong to somebody else, so the guard must be gone by then.
+    // Before the child: once the child is reaped its number may belong to somebody else, so the guard must be gone by
+    // then.
     lifeline: Option<Lifeline>,
     child: Child,
 }
@@ -160,7 +161,8 @@ impl Process {
         }
     }
 
-    /// Whether the process has stopped or ended; `None` while it runs. It looks without reaping, so that the number stays taken until `Drop`.
+    /// Whether the process has stopped or ended; `None` while it runs. It looks without reaping, so that the number
+    /// stays taken until `Drop`.
     fn state(&self) -> Result<Option<WaitIdStatus>, Error> {
         let options = WaitIdOptions::EXITED | WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         Ok(waitid(WaitId::Pid(self.pid()?), options).map_err(io::Error::from)?)
@@ -212,7 +214,8 @@ fn probe(port: u16, pid: u32) -> Probe {
     let (Ok(ping), Ok(info)) = (client.call(&["PING"]), client.call(&["INFO", "server"])) else {
         return Probe::Silent;
     };
-    // Without a text the server wants a password first; a stranger would have made the child end, which the caller sees.
+    // Without a text the server wants a password first; a stranger would have made the child end, which the caller
+    // sees.
     let ours = format!("process_id:{pid}");
     if let Some(info) = info.text()
         && !info.lines().any(|line| line.trim_end() == ours)

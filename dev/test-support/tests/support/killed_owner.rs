@@ -1,4 +1,5 @@
-//! The one case in which no `Drop` runs: the process that owns the server is killed. It must take the server and its directory along.
+//! The one case in which no `Drop` runs: the process that owns the server is killed. It must take the server and its
+//! directory along.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;

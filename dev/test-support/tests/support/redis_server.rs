@@ -143,7 +143,8 @@ fn a_frozen_server_can_be_killed_restarted_and_dropped() {
     assert!(!runs(pid));
 }
 
-/// At this delay the data would take half a minute, so that even a slow machine meets the server while it loads; then the delay is taken away.
+/// At this delay the data would take half a minute, so that even a slow machine meets the server while it loads; then
+/// the delay is taken away.
 #[test]
 fn a_loading_server_can_be_met() {
     let server = RedisServer::builder()
@@ -242,8 +243,8 @@ fn many_servers_start_at_once() {
     assert_eq!(ports.len(), 8);
 }
 
-/// Written by a child process: had this one the file open, a server that another test starts just then would inherit it, and the system runs no
-/// program that somebody may still write.
+/// Written by a child process: had this one the file open, a server that another test starts just then would inherit
+/// it, and the system runs no program that somebody may still write.
 fn executable(dir: &Path, script: &str) -> PathBuf {
     let path = dir.join("program");
     let written = Command::new("sh")

@@ -13,8 +13,8 @@ use crate::output::Output;
 
 /// Redrive a consumer group of a Kafka topic
 ///
-/// The user must be allowed to read and write the dead-letter topic, to read the group `<GROUP>.redrive`, and to write the
-/// topic. `DescribeConfigs` on the topic lets the command check that it is not compacted.
+/// The user must be allowed to read and write the dead-letter topic, to read the group `<GROUP>.redrive`, and to write
+/// the topic. `DescribeConfigs` on the topic lets the command check that it is not compacted.
 #[derive(clap::Args)]
 pub(super) struct Args {
     /// The topic that the consumers read
@@ -36,11 +36,12 @@ pub(super) struct Args {
     dead_letter_topic: Option<String>,
     /// The topic that the consumers name in `Kafka::redrive_topic`
     ///
-    /// Deploy them with it first, because nothing else reads the copies. A dead letter whose consumer had a redrive topic
-    /// always returns to that one, so the command stops if you name another or none.
+    /// Deploy them with it first, because nothing else reads the copies. A dead letter whose consumer had a redrive
+    /// topic always returns to that one, so the command stops if you name another or none.
     #[arg(long, value_name = "TOPIC")]
     redrive_topic: Option<String>,
-    /// Continue if the group seems not to exist, a dead letter returns to another topic, or compaction cannot be checked
+    /// Continue if the group seems not to exist, a dead letter returns to another topic, or compaction cannot be
+    /// checked
     ///
     /// On a compacted topic, a copy replaces the newer records of its key for every reader. A topic that is known to be
     /// compacted is always refused.

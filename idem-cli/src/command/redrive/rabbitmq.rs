@@ -14,8 +14,8 @@ pub(super) struct Args {
     queue: String,
     /// An amqp or amqps URL
     ///
-    /// To trust a private certificate authority on Linux, set `SSL_CERT_FILE`. Prefer the variable if the URL contains a
-    /// password.
+    /// To trust a private certificate authority on Linux, set `SSL_CERT_FILE`. Prefer the variable if the URL contains
+    /// a password.
     #[arg(long, env = "IDEM_BROKER_URL", hide_env_values = true, value_name = "URL")]
     broker: String,
     /// Report the reasons and ages too, which replaces each dead letter with a copy

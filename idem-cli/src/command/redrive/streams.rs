@@ -18,8 +18,8 @@ pub(super) struct Args {
     group: String,
     /// A redis or rediss URL
     ///
-    /// For a cluster, name any node. With Sentinel, name the current primary. To trust a private certificate authority, set
-    /// `SSL_CERT_FILE`. Prefer the variable if the URL contains a password.
+    /// For a cluster, name any node. With Sentinel, name the current primary. To trust a private certificate authority,
+    /// set `SSL_CERT_FILE`. Prefer the variable if the URL contains a password.
     #[arg(long, env = "IDEM_BROKER_URL", hide_env_values = true, value_name = "URL")]
     broker: String,
     #[command(flatten)]

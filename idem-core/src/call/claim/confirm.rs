@@ -1,6 +1,7 @@
 //! Confirms a claim or a replayed result at the policy's durability level.
 //!
-//! This runs after the call has applied its `on_outage` policy, so a failure here never lets the body run without a claim.
+//! This runs after the call has applied its `on_outage` policy, so a failure here never lets the body run without a
+//! claim.
 
 use std::pin::pin;
 

@@ -61,8 +61,8 @@ impl Claiming {
                 lookups[0] = Lookup::Found(Finding::Finished, None);
                 self.note(Finding::Finished);
             } else {
-                // Look up every location except `home`, where new keys are claimed. If none of them has a record, the call
-                // claims in `home`, and the reply to that claim reveals what `home` holds.
+                // Look up every location except `home`, where new keys are claimed. If none of them has a record, the
+                // call claims in `home`, and the reply to that claim reveals what `home` holds.
                 let others = self.refresh(locations, &mut lookups, |at| at != home, None);
                 if let (Some(peeked), ()) = join(self.peek(&locations.all[home]), others).await {
                     return (home, peeked.map(|replay| Won::Replay { replay, is_confirmed: true }));
@@ -95,8 +95,8 @@ impl Claiming {
                     tokio::time::sleep(pause.mul_f64(rand::random())).await;
                 }
                 Err(Failure::Mismatch) if locations.all[at].is_shared => lookups[at] = Lookup::Unrelated,
-                // The store is unavailable, and the policy tolerates that. Its lookup found nothing that prevents a run, so
-                // the call can claim in another location instead.
+                // The store is unavailable, and the policy tolerates that. Its lookup found nothing that prevents a
+                // run, so the call can claim in another location instead.
                 Err(failure) if self.tolerates(&failure) && found <= Finding::Released => {
                     lookups[at] = Lookup::Failed(failure);
                 }
@@ -135,8 +135,8 @@ impl Claiming {
         Target {
             engine: location.engine.as_ref().unwrap_or(&self.engine),
             identity: &location.identity,
-            // In a location with a cutoff, calls ignore records whose fencing token has reached the cutoff. A token from the
-            // clock would exceed it, so the claim increments the record's token instead.
+            // In a location with a cutoff, calls ignore records whose fencing token has reached the cutoff. A token
+            // from the clock would exceed it, so the claim increments the record's token instead.
             follows: location.cutoff.and(lookup.record()).map(|record| record.fence),
         }
     }
@@ -144,7 +144,8 @@ impl Claiming {
     /// Reads the stored result at `home`, if there is one. Such a result takes precedence over every other location, so
     /// reading it concurrently with the lookups saves a replay its second round trip.
     ///
-    /// If admission control refuses the request, the call fails. Any other error returns `None`, and the call claims as usual.
+    /// If admission control refuses the request, the call fails. Any other error returns `None`, and the call claims as
+    /// usual.
     async fn peek(&self, home: &Location) -> Option<Result<Replay, Failure>> {
         let Target { engine, identity, .. } = self.target(home, &Lookup::ABSENT);
         let request = Peek(Claim { identity: identity.clone(), ..self.claim });
@@ -184,9 +185,9 @@ impl Claiming {
         if record.zip(location.cutoff).is_some_and(|(record, cutoff)| record.fence >= cutoff) {
             return Ok(Lookup::ABSENT);
         }
-        // Two configured stores may be backed by the same data, so this record may be the call's own claim. An equal fencing
-        // token does not prove that, because two hosts can generate the same one. A renewal with a zero TTL checks the owner
-        // token without changing the record.
+        // Two configured stores may be backed by the same data, so this record may be the call's own claim. An equal
+        // fencing token does not prove that, because two hosts can generate the same one. A renewal with a zero TTL
+        // checks the owner token without changing the record.
         if let Some((record, (claim, grant))) = record.zip(held)
             && (record.fence, &location.identity) == (grant.fence, &claim.identity)
         {

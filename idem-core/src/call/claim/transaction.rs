@@ -62,9 +62,9 @@ impl Claiming {
         };
         waiting.report(self.span.instruments());
         match won {
-            // The transaction's snapshot hides later lease renewals. If this call has waited for an owner that runs outside a
-            // transaction, that owner can look crashed while it is still running. Report a conflict, so that the caller
-            // retries in a new transaction, which sees the owner's true state.
+            // The transaction's snapshot hides later lease renewals. If this call has waited for an owner that runs
+            // outside a transaction, that owner can look crashed while it is still running. Report a conflict, so that
+            // the caller retries in a new transaction, which sees the owner's true state.
             Err(Failure::UnknownOutcome { .. }) if waiting.has_paused() => {
                 (at, Err(Failure::InFlight { retry_after: Duration::ZERO }))
             }
@@ -94,8 +94,8 @@ impl Claiming {
         }
     }
 
-    /// Claims the key based on the record at `chosen`. If that record is in a store instead of the transaction, and allows a
-    /// retry, the retry is still recorded in `tx`.
+    /// Claims the key based on the record at `chosen`. If that record is in a store instead of the transaction, and
+    /// allows a retry, the retry is still recorded in `tx`.
     async fn enter_at<Via, X: Transaction<Via> + ?Sized>(
         &self,
         tx: &mut X,
@@ -105,8 +105,8 @@ impl Claiming {
     ) -> Result<Won, Failure> {
         let mut follows_crash = false;
         if chosen.engine.is_some() {
-            // Claim in the store first. This checks the fingerprint, applies the crash policy, and replaces the record's
-            // tokens, so that a slow previous owner can no longer write to it.
+            // Claim in the store first. This checks the fingerprint, applies the crash policy, and replaces the
+            // record's tokens, so that a slow previous owner can no longer write to it.
             let (mut guarded, grant) = match self.claim_at(self.target(chosen, lookup)).await? {
                 Won::Claim(guarded, grant, _) => (guarded, grant),
                 replay => return Ok(replay),
@@ -117,11 +117,12 @@ impl Claiming {
             follows_crash = grant.origin.follows_takeover();
         }
         // After a rename, duplicates may claim under different names of this operation, and cannot see each other's
-        // uncommitted claims. Each call therefore locks its key under the current name and every former name, in the same
-        // order.
+        // uncommitted claims. Each call therefore locks its key under the current name and every former name, in the
+        // same order.
         //
-        // If `chosen` has a record that prevents a run, such as a stored result, it goes first, so that the call returns
-        // before it locks any other name. Concurrent replays would fail with `InFlight` if they competed for those locks.
+        // If `chosen` has a record that prevents a run, such as a stored result, it goes first, so that the call
+        // returns before it locks any other name. Concurrent replays would fail with `InFlight` if they competed for
+        // those locks.
         let mut locks: Vec<_> = locations.all.iter().rev().filter(|location| location.engine.is_none()).collect();
         if locks.len() == 1 {
             locks.clear();
@@ -160,7 +161,8 @@ impl Claiming {
         if follows_crash && !grant.origin.follows_takeover() {
             grant.origin = Origin::Takeover;
         }
-        // The claim ends with the transaction, so its `Pending` guard never sends a write, and its lease is only a placeholder.
+        // The claim ends with the transaction, so its `Pending` guard never sends a write, and its lease is only a
+        // placeholder.
         let lease = Lease::since(Moment::now(), millis(Policy::MAX_DURATION));
         Ok(Won::Claim(self.guard(&self.engine, claim), grant, lease))
     }

@@ -8,7 +8,8 @@ use crate::metrics;
 use crate::policy::OnConflict;
 use crate::telemetry::instruments::Instruments;
 
-/// The first pause of the exponential backoff. With these bounds, a waiting call averages fewer than 20 commands per second.
+/// The first pause of the exponential backoff. With these bounds, a waiting call averages fewer than 20 commands per
+/// second.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(25);
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 

@@ -128,8 +128,8 @@ pub(super) fn next(before: State, reply: Reply, now: Instant) -> State {
     let mut state = State { step: step_after(&before, reply, now), ..before };
     match reply {
         Reply::Accepted => (state.has_reply, state.is_recorded) = (true, true),
-        // If the store accepted an unknown outcome and refuses it when it is resent, the outcome has been resolved, so it
-        // still counts as recorded. If the store refuses a resent result, the result has been lost.
+        // If the store accepted an unknown outcome and refuses it when it is resent, the outcome has been resolved, so
+        // it still counts as recorded. If the store refuses a resent result, the result has been lost.
         Reply::Refused | Reply::Superseded => {
             state.has_reply = true;
             state.is_recorded = state.is_recorded && state.kind == Kind::Unknown;
@@ -158,8 +158,8 @@ fn step_after(state: &State, reply: Reply, now: Instant) -> Step {
         // Resend the withdrawal, because a failover may promote a replica that has only the claim.
         (Reply::Accepted, Kind::Withdrawal) if state.needs_confirmation => Step::Send,
         (Reply::Accepted | Reply::NotYet, _) if state.needs_confirmation => Step::Confirm,
-        // A refusal is ambiguous here: the store may have lost the claim, or an earlier try may have released it already. A
-        // confirmation tells the two apart, because it checks that the record is released.
+        // A refusal is ambiguous here: the store may have lost the claim, or an earlier try may have released it
+        // already. A confirmation tells the two apart, because it checks that the record is released.
         (Reply::Refused, Kind::Release) if state.needs_confirmation && is_settling => Step::Confirm,
         _ => Step::Done,
     }

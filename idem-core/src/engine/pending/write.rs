@@ -22,8 +22,8 @@ use crate::store::client::Client;
 const MAX_DOUBLINGS: u8 = 4;
 /// For a result below this size, the timeout doubles only once. Longer timeouts would delay recovery from an outage.
 const SMALL_RESULT: usize = 16 << 10;
-/// The size from which a result is sent with `Priority::Large`, because a store may send smaller requests ahead of it. The
-/// Redis store does so from 1 KiB, which includes the key and the record's header.
+/// The size from which a result is sent with `Priority::Large`, because a store may send smaller requests ahead of it.
+/// The Redis store does so from 1 KiB, which includes the key and the record's header.
 const LARGE_RESULT: usize = 512;
 
 #[derive(Clone)]
@@ -120,13 +120,14 @@ impl Write {
     /// Returns the timeout of the next try.
     pub(super) fn limit(&self, client: &Client, timeouts: u8) -> Duration {
         let Self::Complete { claim, kept, .. } = self else { return client.timeout() };
-        // Keep this timeout at least as long as a claim's first timeout. Registering a timer that expires before all existing
-        // ones wakes tokio's timer driver, which would cost one wakeup per call.
+        // Keep this timeout at least as long as a claim's first timeout. Registering a timer that expires before all
+        // existing ones wakes tokio's timer driver, which would cost one wakeup per call.
         let first = client.timeout_for(kept.payload.len()).saturating_sub(client.timeout() / 2);
         if timeouts == 0 {
             return first;
         }
-        // A longer try uses at most half of the remaining lease, so that there is time to retry if its connection is dead.
+        // A longer try uses at most half of the remaining lease, so that there is time to retry if its connection is
+        // dead.
         let doublings = timeouts.min(if kept.payload.len() < SMALL_RESULT { 1 } else { MAX_DOUBLINGS });
         let left = claim.lease.remaining();
         let longest = first * (1 << doublings);
@@ -171,8 +172,8 @@ impl Request for Write {
             Self::Complete { claim, ending, kept, is_retry } => {
                 let sent = Instant::now();
                 let left = claim.lease.sure_until().saturating_duration_since(sent);
-                // A lost record may be restored only during the lease, so a request with `restore` must not arrive after
-                // the lease expires.
+                // A lost record may be restored only during the lease, so a request with `restore` must not arrive
+                // after the lease expires.
                 let (restore, limit) = if left.is_zero() { (false, limit) } else { (true, limit.min(left)) };
                 let request = Complete { restore, is_retry: *is_retry, ..claim.complete(*ending, kept.clone()) };
                 Ok(match via.reply("complete", sent, limit, via.client.store().complete(&request)).await? {

@@ -7,7 +7,8 @@ use crate::clock::Instant;
 use crate::protocol::Stored;
 use crate::record::{Record, State};
 
-/// The number of expired records to remove for each new one. It is more than one, so that the store shrinks after a burst.
+/// The number of expired records to remove for each new one. It is more than one, so that the store shrinks after a
+/// burst.
 const SWEEP: usize = 4;
 
 #[derive(Default)]

@@ -16,7 +16,8 @@ use tokio::time::{sleep, timeout};
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const FAILS_OPEN: Policy = Policy::new().on_outage(OnOutage::RunUnprotected);
 
-/// A store that serves a limited number of requests at a time. Like a real server, it also serves those that were cancelled.
+/// A store that serves a limited number of requests at a time. Like a real server, it also serves those that were
+/// cancelled.
 #[derive(Debug, Clone)]
 pub(crate) struct Server(pub(crate) Arc<Inner>);
 
@@ -26,7 +27,8 @@ pub(crate) struct Inner {
     workers: Arc<Semaphore>,
     seen: Mutex<HashSet<Identity>>,
     pub(crate) millis: AtomicU64,
-    /// The additional time for each request for a key after its first. On a slow link, a result takes longer than a claim.
+    /// The additional time for each request for a key after its first. On a slow link, a result takes longer than a
+    /// claim.
     pub(crate) result_millis: AtomicU64,
     /// Whether every tenth request takes only a third of the time.
     pub(crate) has_jitter: AtomicBool,

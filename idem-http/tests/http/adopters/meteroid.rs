@@ -1,4 +1,5 @@
-//! Meteroid: chosen RPCs take keys of 8 to 64 characters. Errors are stored too, and a header says where a reply came from.
+//! Meteroid: chosen RPCs take keys of 8 to 64 characters. Errors are stored too, and a header says where a reply came
+//! from.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};

@@ -1,4 +1,5 @@
-//! zero-to-production, a newsletter service. A form carries the key, and a second click waits for the first one's redirect.
+//! zero-to-production, a newsletter service. A form carries the key, and a second click waits for the first one's
+//! redirect.
 
 use actix_web::error::{ErrorBadRequest, ErrorInternalServerError, InternalError};
 use actix_web::http::StatusCode;

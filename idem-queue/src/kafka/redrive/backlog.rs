@@ -1,9 +1,10 @@
 //! The dead letters that are waiting in one partition.
 //!
-//! A dead letter cannot be removed from its topic, so the redrive has to remember what it has copied. The offset of the group
-//! `<group.id>.redrive` points at the first dead letter that is still waiting. That is not enough, because later dead letters may
-//! already have been copied, and Kafka expires the offset of an idle group. Copies are therefore followed by *markers* in the
-//! dead letters' partition, each of which names a range of offsets where nothing is waiting.
+//! A dead letter cannot be removed from its topic, so the redrive has to remember what it has copied. The offset of the
+//! group `<group.id>.redrive` points at the first dead letter that is still waiting. That is not enough, because later
+//! dead letters may already have been copied, and Kafka expires the offset of an idle group. Copies are therefore
+//! followed by *markers* in the dead letters' partition, each of which names a range of offsets where nothing is
+//! waiting.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -70,8 +71,8 @@ impl Backlog {
         Some(*self.waiting.keys().next()?..self.waiting.keys().next_back()? + 1)
     }
 
-    /// Removes the dead letters at these ascending offsets, and returns the offset ranges to write markers for. Each range
-    /// starts just after the previous dead letter that is still waiting, or at zero.
+    /// Removes the dead letters at these ascending offsets, and returns the offset ranges to write markers for. Each
+    /// range starts just after the previous dead letter that is still waiting, or at zero.
     pub(super) fn remove(&mut self, copied: &[i64]) -> Vec<Range<i64>> {
         let mut ends = BTreeMap::new();
         for offset in copied {

@@ -43,8 +43,8 @@ pub(super) fn destinations<C: ClientContext + 'static>(
     }
     let mut counts = BTreeMap::new();
     for (topic, copies) in topics {
-        // These dead letters name a different redrive topic than this source uses. Their topic may have no consumer anymore,
-        // for example if the deploy that introduced it was rolled back.
+        // These dead letters name a different redrive topic than this source uses. Their topic may have no consumer
+        // anymore, for example if the deploy that introduced it was rolled back.
         if *topic != *route.return_topic() {
             selection.report.warnings.push(format!(
                 "some dead letters return to the topic {topic:?}, which their consumer chose; check that the group still \
@@ -91,8 +91,8 @@ pub(super) fn group<C: ClientContext + 'static>(inspector: &Inspector<C>, route:
         Ok(partitions) => partitions,
         Err(error) => return Some(format!("topic {topic:?}: {error}")),
     };
-    // Don't warn if the group's offsets cannot be read. The user may be authorized only for `<group>.redrive`, and the fact
-    // that the broker allowed access to that group already confirms the spelling of the name.
+    // Don't warn if the group's offsets cannot be read. The user may be authorized only for `<group>.redrive`, and the
+    // fact that the broker allowed access to that group already confirms the spelling of the name.
     let offsets = inspector.for_group(group).and_then(|member| member.committed(topic, partitions)).ok()?;
     let is_unknown = offsets.iter().all(Option::is_none);
     is_unknown.then(|| format!("the group {group:?} has neither dead letters nor offsets in {topic:?}; check its name"))

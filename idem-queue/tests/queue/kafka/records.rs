@@ -121,7 +121,8 @@ async fn a_consumer_resumes_in_a_compaction_gap_and_inherits_no_crash() {
 async fn an_oversized_dead_letter_blocks_its_partition_until_the_limit_is_raised() {
     let broker = Apache::with(EAGER);
     let producer = broker.config.clone().set("message.max.bytes", "2000000").create().unwrap();
-    // This fits the broker's default limit of 1,048,588 bytes, but not with the dead-letter headers, and it does not compress.
+    // This fits the broker's default limit of 1,048,588 bytes, but not with the dead-letter headers, and it does not
+    // compress.
     let large = Message::new(noise(1_048_400, u8::MAX)).with_key("same");
     KafkaPublisher::new(producer).publish(&broker.topic, slice::from_ref(&large)).await.unwrap();
     broker.publish(&ordered(["1"])).await;

@@ -50,8 +50,8 @@ pub(super) async fn outlast_interval(
     client: &mut MultiplexedConnection,
     deadline: Instant,
 ) -> Result<Disk, RequestError> {
-    // While an fsync is in progress, the server delays appending new writes to the AOF. Start timing the interval only once
-    // that fsync has finished.
+    // While an fsync is in progress, the server delays appending new writes to the AOF. Start timing the interval only
+    // once that fsync has finished.
     let start = until_idle(client, deadline).await?;
     let Disk::Idle { clock, .. } = start else { return Ok(start) };
     let mut remaining = INTERVAL;
@@ -60,8 +60,8 @@ pub(super) async fn outlast_interval(
             return Ok(Disk::TimedOut);
         }
         sleep(remaining).await;
-        // The server schedules fsyncs by its wall clock, which can be set back, so check that the interval has also passed on
-        // that clock.
+        // The server schedules fsyncs by its wall clock, which can be set back, so check that the interval has also
+        // passed on that clock.
         let Some(now) = clock_in(&read(client).await?) else { return Ok(Disk::Hidden) };
         remaining = (clock + INTERVAL).saturating_sub(now);
     }
