@@ -212,8 +212,9 @@ impl Call {
     ///
     /// # Errors
     ///
-    /// An error from the body is returned unchanged and releases the key. idem's own [`Error`](crate::Error)s are
-    /// converted to the body's error type; see [`Error::may_have_run`](crate::Error::may_have_run).
+    /// An error from the body is returned unchanged. It releases the key, or blocks it under
+    /// [`at_most_once`](Self::at_most_once). idem's own [`Error`](crate::Error)s are converted to the body's error
+    /// type; see [`Error::may_have_run`](crate::Error::may_have_run).
     ///
     /// # Panics
     ///

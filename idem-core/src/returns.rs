@@ -120,7 +120,8 @@ struct Keep<E> {
 }
 
 impl<E> Errors<E> {
-    /// Creates a classification in which every error allows a retry.
+    /// Creates a classification that selects no errors. An unclassified error allows a retry, or blocks the key under
+    /// [`at_most_once`](crate::Policy::at_most_once).
     #[must_use]
     pub const fn new() -> Self {
         Self { unknown: None, keep: None, reject: None }

@@ -1,36 +1,36 @@
 //! The error for invalid settings.
 
-#[cfg(doc)]
-use super::{Durability, OnConflict, OnCrash, Policy};
-
-/// An invalid [`Policy`] or [`EngineBuilder`](crate::EngineBuilder) setting.
+/// An invalid [`Policy`](crate::Policy) or [`EngineBuilder`](crate::EngineBuilder) setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.as_str())]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// The lease is not between [`Policy::MIN_LEASE`] and [`Policy::MAX_DURATION`].
+    /// The lease is not between [`Policy::MIN_LEASE`](crate::Policy::MIN_LEASE) and
+    /// [`Policy::MAX_DURATION`](crate::Policy::MAX_DURATION).
     Lease,
-    /// The retention is zero, or above [`Policy::MAX_DURATION`].
+    /// The retention is zero, or above [`Policy::MAX_DURATION`](crate::Policy::MAX_DURATION).
     Retention,
-    /// [`Policy::max_run`] is above [`Policy::MAX_DURATION`].
+    /// [`Policy::max_run`](crate::Policy::max_run) is above [`Policy::MAX_DURATION`](crate::Policy::MAX_DURATION).
     MaxRun,
-    /// The limit of [`OnConflict::Wait`] is above [`Policy::MAX_DURATION`].
+    /// The limit of [`OnConflict::Wait`](crate::OnConflict::Wait) is above
+    /// [`Policy::MAX_DURATION`](crate::Policy::MAX_DURATION).
     Wait,
     /// The policy is `OnCrash::Recover`, but the operation has no [`recover`](crate::Call::recover).
     NoRecover,
-    /// A call in a [transaction](crate::Call::run_in) can't count [attempts](Policy::max_attempts).
+    /// A call in a [transaction](crate::Call::run_in) can't count [attempts](crate::Policy::max_attempts).
     Transaction,
     /// The store timeout is below 10 ms or above one hour.
     StoreTimeout,
     /// A [`Fallback`](crate::Fallback) describes the current location instead of an old one.
     Fallback,
-    /// A [`Durability`] level has no replicas, or a timeout that is out of bounds.
+    /// A [`Durability`](crate::Durability) level has no replicas, or a timeout that is out of bounds.
     Durability,
-    /// The store does not support the [`Durability`] level, or the call runs in a transaction.
+    /// The store does not support the [`Durability`](crate::Durability) level, or the call runs in a transaction.
     UnsupportedDurability,
     /// [`Fallback::overlap`](crate::Fallback::overlap) does not name one old location for each operation.
     Overlap,
-    /// An [`at_most_once`](Policy::at_most_once) call runs in a transaction, or has a policy that allows a repeat.
+    /// An [`at_most_once`](crate::Policy::at_most_once) call runs in a transaction, or has a policy that allows a
+    /// repeat.
     AtMostOnce,
 }
 
