@@ -1,5 +1,6 @@
 //! The engine, which holds the state that an application's calls share.
 
+mod admin;
 pub(crate) mod admission;
 pub(crate) mod builder;
 mod confirm;
@@ -284,6 +285,7 @@ impl Engine {
 pub(crate) mod current;
 mod preflight;
 
+mod inspect;
 pub(crate) mod resolve;
 
 pub(crate) mod amend;

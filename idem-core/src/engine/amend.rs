@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Engine;
-use super::resolve::{Options, failed};
+use super::admin::{Options, failed};
 use crate::clock;
 use crate::durability::Durability;
 use crate::error::{Error, Failure};
@@ -40,7 +40,7 @@ impl Engine {
     pub(crate) async fn send_amend(&self, request: &Amend) -> Result<AmendReply, Error> {
         let bytes = if let Amendment::Finished(_, kept) = &request.amendment { kept.payload.len() } else { 0 };
         let limit = self.store().timeout_for(bytes);
-        self.ask_optional("resolve", &request.identity, limit, |store| store.amend(request)).await
+        self.admin_request("resolve", &request.identity, limit, |store| store.amend(request)).await
     }
 
     /// Amends the record that has the expected fencing token, and returns the engine of its store.

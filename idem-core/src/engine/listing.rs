@@ -63,7 +63,7 @@ impl Engine {
         // A restart may invalidate a store's cursor, so only the first page is retried.
         let tries = if request.from.is_none() { 2 } else { 1 };
         let instruments = self.instrumentation().of(name.clone());
-        store.ask("list", tries, store.timeout(), &instruments, |store| store.list(request)).await
+        store.request("list", tries, store.timeout(), &instruments, |store| store.list(request)).await
     }
 }
 

@@ -73,7 +73,7 @@ impl Engine {
         instruments: &Instruments,
     ) -> Result<(Expected, Generation), Failure> {
         let store = self.store();
-        let reading = store.ask("inspect", 2, store.timeout(), instruments, |store| store.read(identity));
+        let reading = store.request("inspect", 2, store.timeout(), instruments, |store| store.read(identity));
         let reading = reading.await.map_err(Failure::NoAnswer)?;
         let known = match reading.reply {
             InspectReply::Absent => return Ok((Expected::Absent, Generation::default())),
@@ -100,7 +100,7 @@ impl Engine {
         let amendment = Amendment::Finished(Ending::Completed, Kept::new(Codec::Json, payload));
         let request = Amend::new(identity.clone(), expected, amendment, clock::proposed_fence(), ttl);
         let store = self.store();
-        let reply = store.ask("resolve", 2, store.timeout(), instruments, |store| store.amend(&request)).await;
+        let reply = store.request("resolve", 2, store.timeout(), instruments, |store| store.amend(&request)).await;
         Ok(match reply.map_err(Failure::NoAnswer)? {
             AmendReply::Amended(fence) => Some(fence),
             _ => None,

@@ -14,7 +14,7 @@ use crate::clock::{Instant, Moment};
 use crate::identity::Identity;
 use crate::protocol::{Claim, ClaimReply, InspectReply, Replay};
 use crate::store::client::Client;
-use crate::store::{Answer, AnyStore, Overloaded, StoreError, StoreErrorKind};
+use crate::store::{AnyStore, BoxReply, Overloaded, StoreError, StoreErrorKind};
 use crate::telemetry::instruments::Instruments;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
@@ -48,7 +48,7 @@ impl Admitted<'_> {
         verb: &'static str,
         sent: Instant,
         limit: Duration,
-        reply: Answer<'_, R>,
+        reply: BoxReply<'_, R>,
     ) -> impl Future<Output = Result<R, StoreError>> {
         Client::send(verb, sent, limit, self.instruments.store(), reply).map(move |reply| self.report(sent, reply))
     }

@@ -1,4 +1,4 @@
-//! The administrative API: inspecting, resolving and forgetting records.
+//! Finds and resolves unknown outcomes.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -6,60 +6,18 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream, TryStreamExt as _};
 
 use super::Engine;
+use super::admin::{Options, failed};
 use crate::durability::Durability;
 use crate::error::{Error, Failure};
 use crate::identity::Identity;
 use crate::outcome::Keepable;
-use crate::policy::{Policy, millis};
-use crate::protocol::locate::Finding;
-use crate::protocol::{self, InspectReply, Inspection, Reading, Resolution, Resolve, ResolveReply, Written};
-use crate::record::{Ending, Fence, Kept};
-use crate::store::{Answer, AnyStore, StoreError};
+use crate::policy::millis;
+use crate::protocol::{InspectReply, Inspection, Resolution, Resolve, ResolveReply, Written};
+use crate::record::{Ending, Fence};
+use crate::store::StoreError;
 
-/// # Administration: inspecting and resolving records
+/// # Administration: resolving unknown outcomes
 impl Engine {
-    /// Returns the status, attempt count, fencing token and TTL of a record.
-    ///
-    /// # Errors
-    ///
-    /// Fails with [`Store`](crate::ErrorKind::Store) if a request to the store or to a fallback store fails.
-    pub async fn inspect(&self, identity: &Identity) -> Result<InspectReply, Error> {
-        let mut deciding = InspectReply::Absent;
-        for (engine, identity) in &self.records_of(identity) {
-            let reply = engine.inspect_here(identity).await?;
-            if outranks(&reply, &deciding) {
-                deciding = reply;
-            }
-        }
-        Ok(deciding)
-    }
-
-    /// Inspects a record in this engine's own store, without its fallbacks.
-    pub(crate) async fn inspect_here(&self, identity: &Identity) -> Result<InspectReply, Error> {
-        self.ask("inspect", identity, self.store().timeout(), |store| store.inspect(identity)).await
-    }
-
-    /// Like [`inspect`](Self::inspect), but also returns the record with its stored result, and whether an open
-    /// transaction holds the key. [`Kept::decode`] decodes the result.
-    ///
-    /// # Errors
-    ///
-    /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails, and with
-    /// [`Config`](crate::ErrorKind::Config) if a custom store does not support this.
-    pub async fn read(&self, identity: &Identity) -> Result<Reading, Error> {
-        let mut deciding = protocol::read(None);
-        let mut is_locked = false;
-        let limit = self.store().timeout_for(self.settings().policy.max_result);
-        for (engine, identity) in &self.records_of(identity) {
-            let reading = engine.ask_optional("inspect", identity, limit, |store| store.read(identity)).await?;
-            is_locked |= reading.is_locked;
-            if outranks(&reading.reply, &deciding.reply) {
-                deciding = reading;
-            }
-        }
-        Ok(Reading { is_locked, ..deciding })
-    }
-
     /// Resolves an unknown outcome after you have determined what happened.
     ///
     /// `fence` identifies the attempt that you investigated, and comes from [`Error::fence`] or [`Engine::inspect`]. If
@@ -144,89 +102,6 @@ impl Engine {
         });
         Box::pin(pages.try_flatten())
     }
-
-    /// Sends a request about `identity`, and retries once if the reply is lost. Retrying a write is safe, because the
-    /// store recognizes a change that the first request has already made.
-    pub(super) async fn ask<'a, R>(
-        &'a self,
-        verb: &'static str,
-        identity: &Identity,
-        limit: Duration,
-        request: impl Fn(&'a dyn AnyStore) -> Answer<'a, R>,
-    ) -> Result<R, Error> {
-        let instruments = self.instrumentation().of(identity.shared_name());
-        let reply = self.store().ask(verb, 2, limit, &instruments, request).await;
-        reply.map_err(|error| failed(identity, Failure::NoAnswer(error)))
-    }
-
-    /// Like [`ask`](Self::ask), for a request that a custom store may not implement. That is reported as a
-    /// configuration error.
-    pub(super) async fn ask_optional<'a, R>(
-        &'a self,
-        verb: &'static str,
-        identity: &Identity,
-        limit: Duration,
-        request: impl Fn(&'a dyn AnyStore) -> Answer<'a, R>,
-    ) -> Result<R, Error> {
-        let instruments = self.instrumentation().of(identity.shared_name());
-        self.store().ask(verb, 2, limit, &instruments, request).await.map_err(|error| match error {
-            StoreError::Config(_) => failed(identity, Failure::Setup(error)),
-            _ => failed(identity, Failure::NoAnswer(error)),
-        })
-    }
-
-    /// Encodes a result that an operator supplies.
-    pub(super) fn encode<T: Keepable>(&self, identity: &Identity, result: &T) -> Result<Kept, Error> {
-        let settings = self.settings();
-        let kept = result.encode(settings.codec, settings.policy.max_result);
-        #[cfg(feature = "compression")]
-        let kept = kept.map(|kept| kept.compressed_above(settings.policy.compress_above));
-        kept.map_err(|_| failed(identity, Failure::ResultNotKept))
-    }
-
-    /// Waits until an operator's write to this store has reached `level`.
-    pub(super) async fn confirm_change(
-        &self,
-        write: (&Identity, Fence, Written),
-        level: Durability,
-    ) -> Result<(), Failure> {
-        let instruments = self.instrumentation().of(write.0.shared_name());
-        self.confirm("resolve", write, level, &instruments).await.map(drop)
-    }
-}
-
-/// Returns whether `reply` takes precedence over `other` when two locations are inspected for the same key.
-fn outranks(reply: &InspectReply, other: &InspectReply) -> bool {
-    *other == InspectReply::Absent || Finding::of(reply) > Finding::of(other)
-}
-
-pub(super) fn failed(identity: &Identity, failure: Failure) -> Error {
-    Error::new(identity.shared_name(), Some(identity.clone()), failure)
-}
-
-/// The options of an operator's write.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(super) struct Options {
-    /// The TTL in milliseconds.
-    pub(super) ttl: Option<u64>,
-    pub(super) durability: Option<Durability>,
-}
-
-impl Options {
-    pub(super) fn set_retention(&mut self, retention: Duration) {
-        self.ttl = Some(millis(retention.clamp(Duration::from_millis(1), Policy::MAX_DURATION)));
-    }
-
-    /// Returns the durability level to wait for, or an error if it is invalid or the engine's store does not support
-    /// it.
-    pub(super) fn level(self, engine: &Engine) -> Result<Durability, Failure> {
-        let level = self.durability.unwrap_or(engine.settings().policy.result_durability);
-        // Validation limits a level's timeout by the lease. An operator's write has no lease, so use the longest
-        // possible lease.
-        let policy = Policy::new().lease(Policy::MAX_DURATION).durability(level);
-        policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy)?;
-        Ok(level)
-    }
 }
 
 /// A pending resolution, created by [`Engine::resolve`].
@@ -250,7 +125,7 @@ impl Resolving<'_> {
 
     /// Sets the durability level that [`completed`](Self::completed) and [`failed`](Self::failed) wait for. If the
     /// result does not reach it, they fail with [`NotDurable`](crate::ErrorKind::NotDurable) and can be retried.
-    /// Default: the [`result_durability`](Policy::result_durability) of the engine's policy.
+    /// Default: the [`result_durability`](crate::Policy::result_durability) of the engine's policy.
     pub fn durability(mut self, level: Durability) -> Self {
         self.options.durability = Some(level);
         self
@@ -337,7 +212,7 @@ impl Resolving<'_> {
         // During a migration, the key may have several records. The fencing token identifies the one to resolve.
         for (holder, stored) in engine.records_of(identity) {
             request.identity = stored;
-            match holder.ask("resolve", identity, limit, |store| store.resolve(&request)).await? {
+            match holder.admin_request("resolve", identity, limit, |store| store.resolve(&request)).await? {
                 ResolveReply::Absent => {}
                 ResolveReply::Changed => unmatched = ResolveReply::Changed,
                 reply => return Ok((reply, holder.clone(), request.identity)),

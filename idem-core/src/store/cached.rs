@@ -42,14 +42,14 @@ pub struct CachedStore<S> {
     store: S,
     records: Cache<Identity, Cached, Weight>,
     max_age: Duration,
-    asking: Mutex<Asking>,
+    in_flight: Mutex<ClaimsInFlight>,
     /// Counts the calls to `resolve` and `amend`, with which an operator changes a record. If the count changes while a
     /// request is in flight, its reply may describe the record before the change, so the reply is not cached.
     epoch: RwLock<u64>,
 }
 
 /// The identities with a claim in flight. Each receiver wakes when that claim gets a reply, fails or is cancelled.
-type Asking = HashMap<Identity, watch::Receiver<()>>;
+type ClaimsInFlight = HashMap<Identity, watch::Receiver<()>>;
 
 /// A record that this process wrote or received, through a request that was sent at `since`.
 #[derive(Clone)]
@@ -82,7 +82,7 @@ impl<S: Store> CachedStore<S> {
             store,
             records: Cache::with_weighter(many, max_bytes, Weight),
             max_age,
-            asking: Mutex::default(),
+            in_flight: Mutex::default(),
             epoch: RwLock::default(),
         }
     }
@@ -110,13 +110,13 @@ impl<S: Store> CachedStore<S> {
 
     /// Registers a claim for `identity` as in flight. If another one already is, waits for it to end and returns
     /// `None`.
-    async fn turn<'a>(&'a self, identity: &'a Identity) -> Option<Turn<'a>> {
-        let mut other = match lock(&self.asking).entry(identity.clone()) {
+    async fn register_or_wait<'a>(&'a self, identity: &'a Identity) -> Option<ClaimGuard<'a>> {
+        let mut other = match lock(&self.in_flight).entry(identity.clone()) {
             Entry::Occupied(other) => other.get().clone(),
             Entry::Vacant(place) => {
                 let (end, ends) = watch::channel(());
                 place.insert(ends);
-                return Some(Turn { asking: &self.asking, identity, _end: end });
+                return Some(ClaimGuard { in_flight: &self.in_flight, identity, _end: end });
             }
         };
         // No value is ever sent. This returns when the sender is dropped.
@@ -126,15 +126,15 @@ impl<S: Store> CachedStore<S> {
 }
 
 /// A guard for a claim in flight. Dropping it wakes the claims that are waiting for the same identity.
-struct Turn<'a> {
-    asking: &'a Mutex<Asking>,
+struct ClaimGuard<'a> {
+    in_flight: &'a Mutex<ClaimsInFlight>,
     identity: &'a Identity,
     _end: watch::Sender<()>,
 }
 
-impl Drop for Turn<'_> {
+impl Drop for ClaimGuard<'_> {
     fn drop(&mut self) {
-        lock(self.asking).remove(self.identity);
+        lock(self.in_flight).remove(self.identity);
     }
 }
 
@@ -149,8 +149,8 @@ impl<S> Drop for Invalidate<'_, S> {
     }
 }
 
-fn lock(asking: &Mutex<Asking>) -> MutexGuard<'_, Asking> {
-    asking.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(in_flight: &Mutex<ClaimsInFlight>) -> MutexGuard<'_, ClaimsInFlight> {
+    in_flight.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Cached {
@@ -198,7 +198,7 @@ impl<S: Store> Store for CachedStore<S> {
         if let Some(reply) = self.known(request) {
             return Ok(reply);
         }
-        let _turn = self.turn(&request.identity).await;
+        let _guard = self.register_or_wait(&request.identity).await;
         if let Some(reply) = self.known(request) {
             return Ok(reply);
         }

@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use crate::clock::Instant;
 use crate::telemetry::instruments::{Instruments, StoreTimes};
 
-use super::{Answer, AnyStore, StoreError};
+use super::{AnyStore, BoxReply, StoreError};
 
 /// The store of an engine.
 #[derive(Debug)]
@@ -38,19 +38,19 @@ impl Client {
     }
 
     /// Sends a request without admission control, and tries up to `tries` times if the reply is lost.
-    pub(crate) async fn ask<'a, R>(
+    pub(crate) async fn request<'a, R>(
         &'a self,
         verb: &'static str,
         mut tries: u32,
         limit: Duration,
         instruments: &Instruments,
-        request: impl Fn(&'a dyn AnyStore) -> Answer<'a, R>,
+        request: impl Fn(&'a dyn AnyStore) -> BoxReply<'a, R>,
     ) -> Result<R, StoreError> {
         loop {
-            let answer = Self::send(verb, Instant::now(), limit, instruments.store(), request(self.store())).await;
+            let reply = Self::send(verb, Instant::now(), limit, instruments.store(), request(self.store())).await;
             tries -= 1;
-            if tries == 0 || !matches!(answer, Err(StoreError::Ambiguous(_))) {
-                return answer.inspect_err(|error| instruments.store_error(verb, error.kind().as_str()));
+            if tries == 0 || !matches!(reply, Err(StoreError::Ambiguous(_))) {
+                return reply.inspect_err(|error| instruments.store_error(verb, error.kind().as_str()));
             }
         }
     }
@@ -62,11 +62,11 @@ impl Client {
         sent: Instant,
         limit: Duration,
         times: &StoreTimes,
-        answer: impl Future<Output = Result<R, StoreError>>,
+        reply: impl Future<Output = Result<R, StoreError>>,
     ) -> impl Future<Output = Result<R, StoreError>> {
-        tokio::time::timeout_at(sent + limit, answer).map(move |answer| {
+        tokio::time::timeout_at(sent + limit, reply).map(move |reply| {
             times.took(verb, sent.elapsed());
-            answer.unwrap_or_else(|elapsed| Err(StoreError::Ambiguous(elapsed.into())))
+            reply.unwrap_or_else(|elapsed| Err(StoreError::Ambiguous(elapsed.into())))
         })
     }
 }

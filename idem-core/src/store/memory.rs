@@ -16,6 +16,7 @@ use crate::preflight::{Fault, Grade, Preflight};
 use crate::protocol::{self, Confirm, ConfirmReply, Found, List, Page, Step, Stored, Write};
 use crate::record::State;
 
+use super::error::Full;
 use super::{Cause, RecordStore, StoreError};
 
 /// An in-memory [`Store`](crate::Store) for tests and for deduplication within one process.
@@ -25,14 +26,6 @@ use super::{Cause, RecordStore, StoreError};
 pub struct MemoryStore {
     entries: Mutex<Entries>,
 }
-
-/// The cause of a claim's failure when the store is full.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the in-memory store is full of records that are in flight or have an unknown outcome; \
-     resolve them or raise its capacity"
-)]
-pub(super) struct Full;
 
 impl MemoryStore {
     /// Creates an empty store that holds every record until it expires.

@@ -193,7 +193,7 @@ impl Claiming {
         {
             let store = engine.store();
             let is_own = Renew { ttl: 0, ..Renew::of(claim.clone(), grant, false) };
-            let reply = store.ask("renew", 2, store.timeout() / 2, self.span.instruments(), |it| it.renew(&is_own));
+            let reply = store.request("renew", 2, store.timeout() / 2, self.span.instruments(), |it| it.renew(&is_own));
             if reply.await.map_err(Failure::Store)? == RenewReply::Renewed {
                 return Ok(Lookup::ABSENT);
             }

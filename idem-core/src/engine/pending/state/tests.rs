@@ -47,7 +47,7 @@ fn finish((mut state, mut now): (State, Instant), reply: impl Fn(Step) -> Reply)
     while state.step != Step::Done {
         now += state.pause;
         state = next(state, reply(state.step), now);
-        steps = steps + 1;
+        steps += 1;
         assert!(steps < 5000, "{state:?}");
     }
     (now, steps)

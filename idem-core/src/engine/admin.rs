@@ -1,0 +1,77 @@
+//! The requests and options that the administrative methods share.
+
+use std::time::Duration;
+
+use super::Engine;
+use crate::durability::Durability;
+use crate::error::{Error, Failure};
+use crate::identity::Identity;
+use crate::outcome::Keepable;
+use crate::policy::{Policy, millis};
+use crate::protocol::Written;
+use crate::record::{Fence, Kept};
+use crate::store::{AnyStore, BoxReply};
+
+impl Engine {
+    /// Sends a request about `identity`, and retries once if the reply is lost. Retrying a write is safe, because the
+    /// store recognizes a change that the first request has already made.
+    pub(super) async fn admin_request<'a, R>(
+        &'a self,
+        verb: &'static str,
+        identity: &Identity,
+        limit: Duration,
+        request: impl Fn(&'a dyn AnyStore) -> BoxReply<'a, R>,
+    ) -> Result<R, Error> {
+        let instruments = self.instrumentation().of(identity.shared_name());
+        let reply = self.store().request(verb, 2, limit, &instruments, request).await;
+        reply.map_err(|error| failed(identity, Failure::NoAnswer(error)))
+    }
+
+    /// Encodes a result that an operator supplies.
+    pub(super) fn encode<T: Keepable>(&self, identity: &Identity, result: &T) -> Result<Kept, Error> {
+        let settings = self.settings();
+        let kept = result.encode(settings.codec, settings.policy.max_result);
+        #[cfg(feature = "compression")]
+        let kept = kept.map(|kept| kept.compressed_above(settings.policy.compress_above));
+        kept.map_err(|_| failed(identity, Failure::ResultNotKept))
+    }
+
+    /// Waits until an operator's write to this store has reached `level`.
+    pub(super) async fn confirm_change(
+        &self,
+        write: (&Identity, Fence, Written),
+        level: Durability,
+    ) -> Result<(), Failure> {
+        let instruments = self.instrumentation().of(write.0.shared_name());
+        self.confirm("resolve", write, level, &instruments).await.map(drop)
+    }
+}
+
+pub(super) fn failed(identity: &Identity, failure: Failure) -> Error {
+    Error::new(identity.shared_name(), Some(identity.clone()), failure)
+}
+
+/// The options of an operator's write.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(super) struct Options {
+    /// The TTL in milliseconds.
+    pub(super) ttl: Option<u64>,
+    pub(super) durability: Option<Durability>,
+}
+
+impl Options {
+    pub(super) fn set_retention(&mut self, retention: Duration) {
+        self.ttl = Some(millis(retention.clamp(Duration::from_millis(1), Policy::MAX_DURATION)));
+    }
+
+    /// Returns the durability level to wait for, or an error if it is invalid or the engine's store does not support
+    /// it.
+    pub(super) fn level(self, engine: &Engine) -> Result<Durability, Failure> {
+        let level = self.durability.unwrap_or(engine.settings().policy.result_durability);
+        // Validation limits a level's timeout by the lease. An operator's write has no lease, so use the longest
+        // possible lease.
+        let policy = Policy::new().lease(Policy::MAX_DURATION).durability(level);
+        policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy)?;
+        Ok(level)
+    }
+}
