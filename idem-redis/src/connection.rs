@@ -21,4 +21,4 @@ pub(crate) use endpoint::Endpoint;
 pub(crate) use multiplexed::Connection;
 pub(crate) use node::{Node, Purpose};
 pub(crate) use settings::{Settings, parse_url};
-pub(crate) use waits::{Wait, Waited};
+pub(crate) use waits::{WaitOutcome, WaitResult};

@@ -76,7 +76,7 @@ pub enum RedisCause {
 impl fmt::Display for RedisCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused(word) => write!(f, "the server refused: {word}{}", advice(word)),
+            Self::Refused(code) => write!(f, "the server refused: {code}{}", advice(code)),
             Self::Closed => f.write_str(
                 "the server closed the new connection; if its port uses TLS, write rediss:// and check the client \
                  certificate, otherwise check for a connection limit or an unsupported proxy",
@@ -96,7 +96,7 @@ impl fmt::Display for RedisCause {
 impl std::error::Error for RedisCause {}
 
 /// The Redis error codes that idem recognizes.
-const WORDS: [&str; 18] = [
+const ERROR_CODES: [&str; 18] = [
     "OOM",
     "READONLY",
     "NOREPLICAS",
@@ -118,8 +118,8 @@ const WORDS: [&str; 18] = [
 ];
 
 /// Returns a hint to append to an error code that a setting can cause, or an empty string.
-fn advice(word: &str) -> &'static str {
-    match word {
+fn advice(code: &str) -> &'static str {
+    match code {
         "NOAUTH" | "WRONGPASS" => "; check the user and the password",
         "NOPERM" => "; the user needs the ACL permissions in docs/operating-redis.md",
         "OOM" => "; the server has reached maxmemory",
@@ -135,15 +135,15 @@ const NO_CRYPTO_PROVIDER: &str = "rustls has no crypto provider; install one whe
     as by rustls::crypto::ring::default_provider().install_default()";
 
 /// The messages that Redis 7.0 and later use instead of `NOPERM` when a script runs a denied command.
-const DENIED_TO_A_SCRIPT: [&str; 2] = ["The user executing the script can't", "ACL failure in script"];
+const SCRIPT_DENIAL_MESSAGES: [&str; 2] = ["The user executing the script can't", "ACL failure in script"];
 
 /// Extracts a known error code from `text`, or returns `ERR`. Redis 6.2 does not always put the code first.
-pub(crate) fn word(text: &str) -> &'static str {
-    if DENIED_TO_A_SCRIPT.into_iter().any(|denied| text.contains(denied)) {
+pub(crate) fn error_code(text: &str) -> &'static str {
+    if SCRIPT_DENIAL_MESSAGES.into_iter().any(|denied| text.contains(denied)) {
         return "NOPERM";
     }
     text.split(|c: char| !c.is_ascii_uppercase())
-        .find_map(|token| WORDS.into_iter().find(|word| *word == token))
+        .find_map(|token| ERROR_CODES.into_iter().find(|code| *code == token))
         .unwrap_or("ERR")
 }
 
@@ -151,7 +151,7 @@ pub(crate) fn word(text: &str) -> &'static str {
 #[derive(Debug, Clone)]
 pub(crate) enum RequestError {
     /// The server replied with this error code.
-    Word(&'static str),
+    Code(&'static str),
     /// Another cluster node serves the key. The command was not executed.
     Redirected(Redirect),
     /// The server does not support the command's syntax.
@@ -161,7 +161,7 @@ pub(crate) enum RequestError {
     /// No connection could be made, so nothing was sent.
     Unconnected(RedisCause),
     /// The request was sent, but its outcome is unknown.
-    Unanswered(RedisCause),
+    Ambiguous(RedisCause),
 }
 
 /// The target of a `MOVED` or `ASK` redirect.
@@ -171,21 +171,21 @@ pub(crate) struct Redirect {
     pub(crate) host: String,
     pub(crate) port: u16,
     /// Whether this is an `ASK` redirect for a migrating slot. It applies to one command, which must follow `ASKING`.
-    pub(crate) is_moving: bool,
+    pub(crate) is_ask: bool,
 }
 
 impl Redirect {
-    fn of(error: &RedisError) -> Option<Self> {
+    fn from_error(error: &RedisError) -> Option<Self> {
         let (address, _slot) = error.redirect_node()?;
         let (host, port) = address.rsplit_once(':')?;
-        let is_moving = error.kind() == ErrorKind::Server(ServerErrorKind::Ask);
-        Some(Self { host: host.to_owned(), port: port.parse().ok()?, is_moving })
+        let is_ask = error.kind() == ErrorKind::Server(ServerErrorKind::Ask);
+        Some(Self { host: host.to_owned(), port: port.parse().ok()?, is_ask })
     }
 }
 
 impl RequestError {
     /// Creates the error for a connection attempt that timed out.
-    pub(crate) fn unconnected_in_time() -> Self {
+    pub(crate) fn connect_timeout() -> Self {
         Self::Unconnected(RedisCause::Connection(io::ErrorKind::TimedOut))
     }
 
@@ -200,47 +200,47 @@ impl RequestError {
 
     /// Whether the command is unknown, disabled or not permitted.
     pub(crate) fn is_denied(&self) -> bool {
-        matches!(self, Self::Word("ERR" | "NOPERM") | Self::Syntax)
+        matches!(self, Self::Code("ERR" | "NOPERM") | Self::Syntax)
     }
 
     /// Whether a server rejected the credentials, their permissions or the setup. This is not an outage, so the call
     /// must fail even under `OnOutage::RunUnprotected`.
     pub(crate) fn denies_access(&self) -> bool {
-        matches!(self, Self::Word("NOAUTH" | "WRONGPASS" | "NOPERM") | Self::Misconfigured(_))
+        matches!(self, Self::Code("NOAUTH" | "WRONGPASS" | "NOPERM") | Self::Misconfigured(_))
     }
 
     /// Whether the server serves reads, but rejects writes until its memory, replicas or disk recover.
     pub(crate) fn suspends_writes(&self) -> bool {
-        matches!(self, Self::Word("OOM" | "NOREPLICAS" | "MISCONF"))
+        matches!(self, Self::Code("OOM" | "NOREPLICAS" | "MISCONF"))
     }
 
     /// If this error means that a command is denied or unsupported, adds the command's `name` to its message.
-    pub(crate) fn of_command(self, name: &str) -> Self {
+    pub(crate) fn with_command(self, name: &str) -> Self {
         match self {
-            Self::Word("NOPERM") => Self::Misconfigured(format!("{name} failed: {}", RedisCause::from(self))),
+            Self::Code("NOPERM") => Self::Misconfigured(format!("{name} failed: {}", RedisCause::from(self))),
             _ if self.is_denied() => Self::setup(format!("{name} failed: the command is disabled or not supported")),
             _ => self,
         }
     }
 
     /// Creates the error for an unexpected reply.
-    pub(crate) fn undeclared() -> Self {
-        Self::Unanswered(RedisCause::UndeclaredReply)
+    pub(crate) fn unexpected_reply() -> Self {
+        Self::Ambiguous(RedisCause::UndeclaredReply)
     }
 
     /// Classifies an error from connecting. The message of an unclassified I/O error is preserved, because it can
     /// reveal an unknown host or an untrusted certificate, and cannot contain a call's data yet.
-    pub(crate) fn connecting(error: &RedisError) -> Self {
+    pub(crate) fn from_connect(error: &RedisError) -> Self {
         if error.to_string().contains("refused to switch database") {
             return match error.detail().unwrap_or_default() {
                 detail if detail.contains("cluster mode") => Self::Misconfigured(ONLY_DATABASE_0.into()),
                 detail if detail.contains("out of range") => Self::Misconfigured(NO_SUCH_DATABASE.into()),
-                detail if detail.contains("Authentication") => Self::Word("NOAUTH"),
-                detail if detail.contains("permissions") => Self::Word("NOPERM").of_command("SELECT"),
+                detail if detail.contains("Authentication") => Self::Code("NOAUTH"),
+                detail if detail.contains("permissions") => Self::Code("NOPERM").with_command("SELECT"),
                 _ => Self::setup("the server refused to select the database in the URL"),
             };
         }
-        match (Self::sending(error).before_any_call(), error.source()) {
+        match (Self::from_send(error).into_unsent(), error.source()) {
             (Self::Unconnected(RedisCause::Connection(io::ErrorKind::Other)), Some(reason)) => {
                 Self::Unconnected(RedisCause::Client(reason.to_string()))
             }
@@ -259,31 +259,31 @@ impl RequestError {
     }
 
     /// Reclassifies an error that occurred before any part of a call was sent, so that it is not treated as ambiguous.
-    pub(crate) fn before_any_call(self) -> Self {
+    pub(crate) fn into_unsent(self) -> Self {
         match self {
-            Self::Unanswered(RedisCause::Connection(io::ErrorKind::ConnectionReset)) => {
+            Self::Ambiguous(RedisCause::Connection(io::ErrorKind::ConnectionReset)) => {
                 Self::Unconnected(RedisCause::Closed)
             }
-            Self::Unanswered(cause) => Self::Unconnected(cause),
-            word => word,
+            Self::Ambiguous(cause) => Self::Unconnected(cause),
+            other => other,
         }
     }
 
     /// Classifies the error of a command that was passed to a connection.
-    pub(crate) fn sending(error: &RedisError) -> Self {
-        if let Some(redirect) = Redirect::of(error) {
+    pub(crate) fn from_send(error: &RedisError) -> Self {
+        if let Some(redirect) = Redirect::from_error(error) {
             return Self::Redirected(redirect);
         }
         let detail = error.detail().unwrap_or_default();
         match error.kind() {
-            ErrorKind::Server(_) | ErrorKind::Extension => match error.code().map_or("ERR", word) {
+            ErrorKind::Server(_) | ErrorKind::Extension => match error.code().map_or("ERR", error_code) {
                 "ERR" if detail.contains("syntax error") => Self::Syntax,
-                "ERR" => Self::Word(word(detail)),
-                word => Self::Word(word),
+                "ERR" => Self::Code(error_code(detail)),
+                code => Self::Code(code),
             },
-            ErrorKind::AuthenticationFailed => Self::Word("WRONGPASS"),
-            ErrorKind::Io => Self::Unanswered(RedisCause::Connection(io_kind(error))),
-            _ => Self::Unanswered(RedisCause::Client(error.category().to_owned())),
+            ErrorKind::AuthenticationFailed => Self::Code("WRONGPASS"),
+            ErrorKind::Io => Self::Ambiguous(RedisCause::Connection(io_kind(error))),
+            _ => Self::Ambiguous(RedisCause::Client(error.category().to_owned())),
         }
     }
 
@@ -291,29 +291,29 @@ impl RequestError {
     ///
     /// A connection is discarded if it is broken, leads to the wrong server or has outdated credentials. Its
     /// replacement may get the same error reply, so the minimum age limits the rate of reconnects.
-    pub(crate) fn spoils_connections_older_than(&self) -> Option<Duration> {
+    pub(crate) fn min_age_to_retire(&self) -> Option<Duration> {
         match self {
-            Self::Word("READONLY" | "LOADING" | "MASTERDOWN") => Some(Duration::from_millis(50)),
+            Self::Code("READONLY" | "LOADING" | "MASTERDOWN") => Some(Duration::from_millis(50)),
             // The login may be outdated. With a pool, redis-rs stops re-authenticating a connection after one failed
             // `AUTH`, but a new connection gets the current credentials.
             _ if self.denies_access() => Some(Duration::from_secs(1)),
             // `NOREPLICAS` may come from an isolated primary that does not know it has been replaced, in which case a
             // new connection may reach its successor. Its replicas may also just be down, so reconnect at most once a
             // second.
-            Self::Word("NOREPLICAS" | "MOVED") => Some(Duration::from_secs(1)),
-            Self::Word(_) | Self::Syntax | Self::Redirected(_) | Self::Misconfigured(_) => None,
-            Self::Unconnected(_) | Self::Unanswered(_) => Some(Duration::ZERO),
+            Self::Code("NOREPLICAS" | "MOVED") => Some(Duration::from_secs(1)),
+            Self::Code(_) | Self::Syntax | Self::Redirected(_) | Self::Misconfigured(_) => None,
+            Self::Unconnected(_) | Self::Ambiguous(_) => Some(Duration::ZERO),
         }
     }
 
     /// Returns whether this error may indicate that another server has become the primary.
-    pub(crate) fn may_be_a_failover(&self) -> bool {
+    pub(crate) fn may_be_failover(&self) -> bool {
         match self {
-            Self::Word(word) => {
-                ["CLUSTERDOWN", "READONLY", "MASTERDOWN", "LOADING", "BUSY", "TRYAGAIN", "NOREPLICAS"].contains(word)
+            Self::Code(code) => {
+                ["CLUSTERDOWN", "READONLY", "MASTERDOWN", "LOADING", "BUSY", "TRYAGAIN", "NOREPLICAS"].contains(code)
             }
             Self::Syntax => false,
-            Self::Redirected(_) | Self::Misconfigured(_) | Self::Unconnected(_) | Self::Unanswered(_) => true,
+            Self::Redirected(_) | Self::Misconfigured(_) | Self::Unconnected(_) | Self::Ambiguous(_) => true,
         }
     }
 }
@@ -321,11 +321,11 @@ impl RequestError {
 impl From<RequestError> for RedisCause {
     fn from(error: RequestError) -> Self {
         match error {
-            RequestError::Word(word) => Self::Refused(word),
+            RequestError::Code(code) => Self::Refused(code),
             RequestError::Redirected(_) => Self::Refused("MOVED"),
             RequestError::Syntax => Self::Refused("ERR"),
             RequestError::Misconfigured(problem) => Self::Setup(problem),
-            RequestError::Unconnected(cause) | RequestError::Unanswered(cause) => cause,
+            RequestError::Unconnected(cause) | RequestError::Ambiguous(cause) => cause,
         }
     }
 }
@@ -333,7 +333,7 @@ impl From<RequestError> for RedisCause {
 impl From<RequestError> for StoreError {
     fn from(error: RequestError) -> Self {
         match error {
-            RequestError::Unanswered(cause) => Self::Ambiguous(cause.into()),
+            RequestError::Ambiguous(cause) => Self::Ambiguous(cause.into()),
             error if error.denies_access() => Self::Denied(RedisCause::from(error).into()),
             error => Self::Unavailable(RedisCause::from(error).into()),
         }
@@ -363,10 +363,10 @@ mod tests {
             "@user_script: 1: -OOM command not allowed when used memory > 'maxmemory'.",
             "ERR Error running script (call to f_0a): @user_script:1: -OOM command not allowed",
         ] {
-            assert_eq!(word(text), "OOM");
+            assert_eq!(error_code(text), "OOM");
         }
-        assert_eq!(word("ERR unknown command 'EVALSHA', with args beginning with: 'secret'"), "ERR");
-        assert_eq!(word("ERR The user executing the script can't run this command or subcommand"), "NOPERM");
-        assert_eq!(word("BUSY Redis is busy running a script."), "BUSY");
+        assert_eq!(error_code("ERR unknown command 'EVALSHA', with args beginning with: 'secret'"), "ERR");
+        assert_eq!(error_code("ERR The user executing the script can't run this command or subcommand"), "NOPERM");
+        assert_eq!(error_code("BUSY Redis is busy running a script."), "BUSY");
     }
 }

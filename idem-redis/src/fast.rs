@@ -15,37 +15,37 @@ pub(crate) async fn claim(
     key: &str,
     request: &Claim,
     first: &Bytes,
-) -> Result<Fast, RequestError> {
+) -> Result<FastClaim, RequestError> {
     let command = || {
         let mut command = Cmd::with_capacity(7, key.len() + first.len() + 96);
         command.arg("SET").arg(key).arg(&first[..]).arg("NX").arg("GET").arg("PX").arg(request.ttl);
         command
     };
     match route.send(command).await {
-        Ok(Value::Nil) => Ok(Fast::Decided(protocol::claim(None, request).reply)),
+        Ok(Value::Nil) => Ok(FastClaim::Decided(protocol::claim(None, request).reply)),
         Ok(Value::BulkString(raw)) => Ok(match Record::from_bytes(&raw.into()) {
             Ok(record) => match protocol::recognise(&record, request) {
-                Some(reply) => Fast::Decided(reply),
-                None if matches!(record.state, State::InFlight(_)) => Fast::InFlight(record),
-                None => Fast::Undecided,
+                Some(reply) => FastClaim::Decided(reply),
+                None if matches!(record.state, State::InFlight(_)) => FastClaim::InFlight(record),
+                None => FastClaim::Undecided,
             },
-            Err(corrupt) => Fast::Decided(ClaimReply::Corrupt(corrupt)),
+            Err(corrupt) => FastClaim::Decided(ClaimReply::Corrupt(corrupt)),
         }),
-        Ok(_) => Err(RequestError::undeclared()),
-        Err(RequestError::Word("WRONGTYPE")) => Ok(Fast::Decided(ClaimReply::Corrupt(Corrupt::ForeignType))),
+        Ok(_) => Err(RequestError::unexpected_reply()),
+        Err(RequestError::Code("WRONGTYPE")) => Ok(FastClaim::Decided(ClaimReply::Corrupt(Corrupt::ForeignType))),
         // The server rejects writes for now, but a duplicate can be replayed without writing. Fall back to the script,
         // which reads the record before it tries to write.
-        Err(error) if error.suspends_writes() => Ok(Fast::Undecided),
+        Err(error) if error.suspends_writes() => Ok(FastClaim::Undecided),
         Err(RequestError::Syntax) => {
-            route.connection.remember_no_fast_claim();
-            Ok(Fast::Undecided)
+            route.connection.disable_fast_claim();
+            Ok(FastClaim::Undecided)
         }
         Err(error) => Err(error),
     }
 }
 
 /// The result of a fast claim.
-pub(crate) enum Fast {
+pub(crate) enum FastClaim {
     Decided(ClaimReply),
     /// The key holds this in-flight record of another claim, whose lease may have expired.
     InFlight(Record),
@@ -64,14 +64,14 @@ pub(crate) async fn conflict(
     request: &Claim,
     record: &Record,
 ) -> Result<Option<ClaimReply>, RequestError> {
-    let look = ["PTTL", "GET"].map(|name| redis::cmd(name).arg(key).take());
-    let answers = route.connection.send_all(look).await;
-    let [Ok(Value::Int(left)), Ok(Value::BulkString(now))] = &answers[..] else { return Ok(None) };
-    if record.to_bytes() != now[..] {
+    let commands = ["PTTL", "GET"].map(|name| redis::cmd(name).arg(key).take());
+    let replies = route.connection.send_all(commands).await;
+    let [Ok(Value::Int(ttl)), Ok(Value::BulkString(current))] = &replies[..] else { return Ok(None) };
+    if record.to_bytes() != current[..] {
         return Ok(None);
     }
     // A negative TTL means that the key has no expiry, which is left to the script.
-    let stored = u64::try_from(*left).ok().map(|left| Stored { record, left: Some(left) });
+    let stored = u64::try_from(*ttl).ok().map(|ttl| Stored { record, left: Some(ttl) });
     let reply = stored.map(|stored| protocol::claim(Some(stored), request).reply);
     Ok(reply.filter(|reply| matches!(reply, ClaimReply::InFlight { .. })))
 }
@@ -90,11 +90,11 @@ pub(crate) async fn complete(route: &mut Route<'_>, key: &str, request: &Complet
         Ok(Value::Okay) => Ok(true),
         // The script reads first, so it recognizes a stored result or a takeover even while the server rejects writes.
         Err(error) if error.suspends_writes() => Ok(false),
-        Ok(Value::Nil) | Err(RequestError::Word("WRONGTYPE")) => Ok(false),
-        Ok(_) => Err(RequestError::undeclared()),
+        Ok(Value::Nil) | Err(RequestError::Code("WRONGTYPE")) => Ok(false),
+        Ok(_) => Err(RequestError::unexpected_reply()),
         // The server does not support `IFEQ` after all, because a proxy or a redirect led to an older server.
-        Err(RequestError::Syntax | RequestError::Word("ERR")) => {
-            route.connection.remember_no_ifeq();
+        Err(RequestError::Syntax | RequestError::Code("ERR")) => {
+            route.connection.disable_ifeq();
             Ok(false)
         }
         Err(error) => Err(error),

@@ -16,7 +16,7 @@ use crate::info::{Info, field};
 const REASONS: [&str; 3] = ["restart", "failover", "eviction"];
 
 /// For this long after a failover, a report of the old primary is assumed to be stale rather than a second failover.
-const PROPAGATION: Duration = Duration::from_secs(1);
+const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Incidents(Mutex<History>);
@@ -24,20 +24,20 @@ pub(crate) struct Incidents(Mutex<History>);
 #[derive(Default)]
 struct History {
     /// The last observation of each primary.
-    last: HashMap<Option<Address>, Look>,
+    last: HashMap<Option<Address>, Observation>,
     /// Each promoted primary's predecessor, and when the failover was counted.
     predecessors: HashMap<Address, (Address, Instant)>,
 }
 
 /// One observation of a primary.
 #[derive(Debug, Clone)]
-struct Look {
+struct Observation {
     at: Instant,
     run_id: String,
     uptime: Duration,
     replid: String,
     /// The replication id of the previous primary, whose data this server has inherited.
-    succeeds: Option<String>,
+    previous_replid: Option<String>,
     evicted: u64,
 }
 
@@ -45,8 +45,8 @@ impl Incidents {
     /// Compares `info` with the previous observation of the server at `address`.
     pub(crate) fn observe(&self, address: Option<Address>, info: &Info) {
         register();
-        let Some(Told::Primary(now)) = Told::parse(&info.0) else { return };
-        let reason = self.history().observe(address, now);
+        let Some(Role::Primary(current)) = Role::parse(&info.0) else { return };
+        let reason = self.history().observe(address, current);
         if let Some(reason) = reason {
             count(reason);
         }
@@ -65,24 +65,24 @@ impl Incidents {
 }
 
 impl History {
-    fn observe(&mut self, address: Option<Address>, now: Look) -> Option<&'static str> {
-        let reason = if let Some(before) = self.last.get(&address) {
-            now.reason_since(before)
+    fn observe(&mut self, address: Option<Address>, current: Observation) -> Option<&'static str> {
+        let reason = if let Some(previous) = self.last.get(&address) {
+            current.reason_since(previous)
         } else {
             // This address is new. A redirect can lead to a promoted replica before the slot map shows the failover, so
             // check whether this server has inherited the replication id of a known primary.
-            let old = self.last.iter().find(|(_, other)| now.succeeds.as_ref() == Some(&other.replid));
+            let old = self.last.iter().find(|(_, other)| current.previous_replid.as_ref() == Some(&other.replid));
             let change = old.and_then(|(old, _)| old.clone()).zip(address.as_ref());
             change.is_some_and(|(old, new)| self.replace(&old, new)).then_some("failover")
         };
-        self.last.insert(address, now);
+        self.last.insert(address, current);
         reason
     }
 
     /// Records that `new` has replaced `old` as a primary. Returns whether this failover has not been counted yet.
     fn replace(&mut self, old: &Address, new: &Address) -> bool {
         let counted = |old, new| self.predecessors.get(new).filter(|(known, _)| known == old).map(|(_, at)| at);
-        if counted(old, new).is_some() || counted(new, old).is_some_and(|at| at.elapsed() < PROPAGATION) {
+        if counted(old, new).is_some() || counted(new, old).is_some_and(|at| at.elapsed() < PROPAGATION_DELAY) {
             return false;
         }
         self.predecessors.remove(old);
@@ -104,25 +104,25 @@ fn register() {
     }
 }
 
-enum Told {
-    Primary(Look),
+enum Role {
+    Primary(Observation),
     /// A replica or a sentinel.
     Other,
 }
 
-impl Told {
+impl Role {
     /// Parses an `INFO` reply. Returns `None` if it lacks the fields that Redis and Valkey report.
     fn parse(info: &str) -> Option<Self> {
         let field = |name| field(info, name);
         if info.contains("_mode:sentinel") || field("role")? != "master" {
             return Some(Self::Other);
         }
-        Some(Self::Primary(Look {
+        Some(Self::Primary(Observation {
             at: Instant::now(),
             run_id: field("run_id")?.to_owned(),
             uptime: Duration::from_secs(field("uptime_in_seconds")?.parse().ok()?),
             replid: field("master_replid")?.to_owned(),
-            succeeds: Some(field("master_replid2")?)
+            previous_replid: Some(field("master_replid2")?)
                 .filter(|id| id.bytes().any(|digit| digit != b'0'))
                 .map(str::to_owned),
             evicted: field("evicted_keys")?.parse().ok()?,
@@ -130,22 +130,22 @@ impl Told {
     }
 }
 
-impl Look {
-    /// Returns why records may have been lost since the observation `before`.
-    fn reason_since(&self, before: &Self) -> Option<&'static str> {
-        if self.run_id != before.run_id {
+impl Observation {
+    /// Returns why records may have been lost since the observation `previous`.
+    fn reason_since(&self, previous: &Self) -> Option<&'static str> {
+        if self.run_id != previous.run_id {
             // A different process is replying. If it started after the last observation, the server has restarted.
             // Otherwise, another server has taken over. Both change the replication id, so only the uptime
             // distinguishes them. The extra second allows for its rounding.
-            let is_younger = self.uptime <= self.at.duration_since(before.at) + Duration::from_secs(1);
-            return Some(if is_younger { "restart" } else { "failover" });
+            let has_restarted = self.uptime <= self.at.duration_since(previous.at) + Duration::from_secs(1);
+            return Some(if has_restarted { "restart" } else { "failover" });
         }
         // A primary also changes its replication id when it gets its first replica, and after an hour without any. In
         // those cases it has no previous id, whereas after a failover it does.
-        if self.replid != before.replid && self.succeeds.is_some() {
+        if self.replid != previous.replid && self.previous_replid.is_some() {
             return Some("failover");
         }
-        (self.evicted > before.evicted).then_some("eviction")
+        (self.evicted > previous.evicted).then_some("eviction")
     }
 }
 
@@ -153,40 +153,40 @@ impl Look {
 mod tests {
     use super::*;
 
-    fn told(role: &str, run_id: &str, replids: (&str, &str), evicted: u64) -> Option<Told> {
-        Told::parse(&format!(
+    fn parse_role(role: &str, run_id: &str, replids: (&str, &str), evicted: u64) -> Option<Role> {
+        Role::parse(&format!(
             "# Server\r\nredis_version:7.0.15\r\nrun_id:{run_id}\r\nuptime_in_seconds:100\r\n# Replication\r\nrole:{role}\r\n\
              master_replid:{}\r\nmaster_replid2:{}\r\n# Stats\r\nevicted_keys:{evicted}\r\n",
             replids.0, replids.1,
         ))
     }
 
-    fn look(run_id: &str, replids: (&str, &str), evicted: u64) -> Look {
-        match told("master", run_id, replids, evicted) {
-            Some(Told::Primary(look)) => look,
+    fn observation(run_id: &str, replids: (&str, &str), evicted: u64) -> Observation {
+        match parse_role("master", run_id, replids, evicted) {
+            Some(Role::Primary(observation)) => observation,
             _ => panic!("a primary's"),
         }
     }
 
     #[test]
     fn what_may_have_cost_records_is_told_from_what_did_not() {
-        let before = look("a", ("x", "000"), 7);
-        let since = |now: Look| now.reason_since(&before);
-        assert_eq!(since(look("a", ("x", "000"), 7)), None);
-        assert_eq!(since(look("a", ("x", "000"), 8)), Some("eviction"));
-        assert_eq!(since(look("a", ("x", "000"), 0)), None, "its statistics were reset");
-        assert_eq!(since(look("a", ("y", "x"), 7)), Some("failover"), "it was a replica in between");
-        assert_eq!(since(look("a", ("y", "000"), 7)), None, "it has its first replica");
-        assert_eq!(since(look("b", ("y", "x"), 7)), Some("failover"), "it is older than our last look");
-        let restarted = Look { uptime: Duration::from_secs(1), ..look("b", ("y", "000"), 0) };
+        let previous = observation("a", ("x", "000"), 7);
+        let since = |current: Observation| current.reason_since(&previous);
+        assert_eq!(since(observation("a", ("x", "000"), 7)), None);
+        assert_eq!(since(observation("a", ("x", "000"), 8)), Some("eviction"));
+        assert_eq!(since(observation("a", ("x", "000"), 0)), None, "its statistics were reset");
+        assert_eq!(since(observation("a", ("y", "x"), 7)), Some("failover"), "it was a replica in between");
+        assert_eq!(since(observation("a", ("y", "000"), 7)), None, "it has its first replica");
+        assert_eq!(since(observation("b", ("y", "x"), 7)), Some("failover"), "it is older than our last look");
+        let restarted = Observation { uptime: Duration::from_secs(1), ..observation("b", ("y", "000"), 0) };
         assert_eq!(since(restarted), Some("restart"));
     }
 
     #[test]
     fn a_replica_and_what_is_no_server_are_told_apart() {
-        assert!(matches!(told("slave", "a", ("x", "y"), 0), Some(Told::Other)));
+        assert!(matches!(parse_role("slave", "a", ("x", "y"), 0), Some(Role::Other)));
         for text in ["", "role:master\r\n", "# Proxy\r\nversion:1\r\n"] {
-            assert!(Told::parse(text).is_none(), "{text:?}");
+            assert!(Role::parse(text).is_none(), "{text:?}");
         }
     }
 }

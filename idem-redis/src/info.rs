@@ -96,8 +96,8 @@ impl Info {
             _ if !self.is_replica() => return Ok(()),
             // A read-only replica rejects writes by itself, and can still be inspected.
             (Expected::Any, _) if self.field("slave_read_only") == Some("1") => return Ok(()),
-            _ if self.field("master_link_status") == Some("down") => return Err(RequestError::Word("MASTERDOWN")),
-            _ => return Err(RequestError::Word("READONLY")),
+            _ if self.field("master_link_status") == Some("down") => return Err(RequestError::Code("MASTERDOWN")),
+            _ => return Err(RequestError::Code("READONLY")),
         };
         Err(RequestError::Misconfigured(problem.into()))
     }

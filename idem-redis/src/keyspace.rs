@@ -10,8 +10,8 @@ pub(crate) struct Keyspace {
     prefix: String,
 }
 
-const OPENS: &str = ":{";
-const CLOSES: &str = "}";
+const TAG_START: &str = ":{";
+const TAG_END: &str = "}";
 
 impl Default for Keyspace {
     fn default() -> Self {
@@ -34,24 +34,24 @@ impl Keyspace {
 
     /// Returns the key of an identity's record. The identity's text, which never contains a brace, is the hash tag.
     pub(crate) fn key(&self, identity: &Identity) -> String {
-        self.key_of(identity.text())
+        self.key_with_tag(identity.text())
     }
 
     /// Returns the key whose hash tag is `text`.
-    pub(crate) fn key_of(&self, text: &str) -> String {
+    pub(crate) fn key_with_tag(&self, text: &str) -> String {
         let mut key = String::with_capacity(self.prefix.len() + text.len() + 3);
         key.push_str(&self.prefix);
-        key.push_str(OPENS);
+        key.push_str(TAG_START);
         key.push_str(text);
-        key.push_str(CLOSES);
+        key.push_str(TAG_END);
         key
     }
 
     /// Returns a `SCAN` pattern that matches the keys of the operation `name`, or of all operations.
     pub(crate) fn pattern(&self, name: Option<&str>) -> String {
-        let begins = [&self.prefix[..], OPENS, &name.map(Identity::prefix_of).unwrap_or_default()].concat();
-        let mut pattern = String::with_capacity(begins.len() + 1);
-        for c in begins.chars() {
+        let key_prefix = [&self.prefix[..], TAG_START, &name.map(Identity::prefix_of).unwrap_or_default()].concat();
+        let mut pattern = String::with_capacity(key_prefix.len() + 1);
+        for c in key_prefix.chars() {
             if "*?[]\\".contains(c) {
                 pattern.push('\\');
             }
@@ -64,7 +64,7 @@ impl Keyspace {
     /// Returns the identity whose record is stored at `key`, or `None` if the key does not belong to this store.
     pub(crate) fn identity(&self, key: &[u8]) -> Option<Identity> {
         let key = std::str::from_utf8(key).ok()?;
-        let text = key.strip_prefix(&self.prefix[..])?.strip_prefix(OPENS)?.strip_suffix(CLOSES)?;
+        let text = key.strip_prefix(&self.prefix[..])?.strip_prefix(TAG_START)?.strip_suffix(TAG_END)?;
         Identity::from_text(text)
     }
 }

@@ -20,7 +20,7 @@ use crate::topology::{Topology, layout};
 const KEYS_PER_PAGE: usize = 500;
 
 /// The pauses before retries of the first page. Cluster nodes disagree briefly after every change of the topology.
-const SETTLING: [Duration; 3] = [Duration::from_millis(25), Duration::from_millis(100), Duration::from_millis(250)];
+const RETRY_DELAYS: [Duration; 3] = [Duration::from_millis(25), Duration::from_millis(100), Duration::from_millis(250)];
 
 /// Digests are truncated to 24 bits to fit into a [`Cursor`].
 const DIGEST_MASK: u64 = (1 << 24) - 1;
@@ -40,9 +40,9 @@ struct Position {
 }
 
 impl From<Position> for Cursor {
-    fn from(at: Position) -> Self {
-        let high = u64::from(at.node) << 48 | at.layout << 24 | at.context;
-        Self(u128::from(high) << 64 | u128::from(at.scan))
+    fn from(position: Position) -> Self {
+        let high = u64::from(position.node) << 48 | position.layout << 24 | position.context;
+        Self(u128::from(high) << 64 | u128::from(position.scan))
     }
 }
 
@@ -60,13 +60,13 @@ impl From<Cursor> for Position {
 }
 
 pub(crate) async fn page(topology: &Topology, keyspace: &Keyspace, request: &List) -> Result<Page, RequestError> {
-    for pause in SETTLING {
+    for delay in RETRY_DELAYS {
         match try_page(topology, keyspace, request).await {
             Err(RequestError::Unconnected(RedisCause::TopologyChanged)) if request.from.is_none() => {
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(delay).await;
             }
             // Retry once, because the connection may have been closed since the previous page.
-            Err(RequestError::Unanswered(_)) => break,
+            Err(RequestError::Ambiguous(_)) => break,
             page => return page,
         }
     }
@@ -74,31 +74,31 @@ pub(crate) async fn page(topology: &Topology, keyspace: &Keyspace, request: &Lis
 }
 
 async fn try_page(topology: &Topology, keyspace: &Keyspace, request: &List) -> Result<Page, RequestError> {
-    let (primaries, mut at) = if let Some(cursor) = request.from {
+    let (primaries, mut position) = if let Some(cursor) = request.from {
         (topology.known_primaries(), Position::from(cursor))
     } else {
         let (primaries, digest) = layout(topology, keyspace).await?;
         (primaries, Position { node: 0, layout: digest & DIGEST_MASK, context: 0, scan: 0 })
     };
-    let node = primaries.get(usize::from(at.node)).ok_or_else(RequestError::topology_changed)?;
+    let node = primaries.get(usize::from(position.node)).ok_or_else(RequestError::topology_changed)?;
     let connection = node.connection(Purpose::Calls).await?;
-    if request.from.is_some() && at.context != context(&primaries, &connection, at.scan) {
+    if request.from.is_some() && position.context != context(&primaries, &connection, position.scan) {
         return Err(RequestError::topology_changed());
     }
-    if at.scan == 0 {
-        node.look_for_incidents(&connection).await;
+    if position.scan == 0 {
+        node.check_for_incidents(&connection).await;
     }
-    let (next, found) = scan(&connection, keyspace, request.name.as_deref(), at.scan).await?;
-    at = Position {
-        node: at.node + u16::from(next == 0),
+    let (next, found) = scan(&connection, keyspace, request.name.as_deref(), position.scan).await?;
+    position = Position {
+        node: position.node + u16::from(next == 0),
         context: context(&primaries, &connection, next),
         scan: next,
-        ..at
+        ..position
     };
-    if usize::from(at.node) < primaries.len() {
-        return Ok(Page { found, next: Some(at.into()) });
+    if usize::from(position.node) < primaries.len() {
+        return Ok(Page { found, next: Some(position.into()) });
     }
-    if layout(topology, keyspace).await?.1 & DIGEST_MASK != at.layout {
+    if layout(topology, keyspace).await?.1 & DIGEST_MASK != position.layout {
         return Err(RequestError::topology_changed());
     }
     Ok(Page { found, next: None })
@@ -124,7 +124,7 @@ async fn scan(
     let scan =
         redis::cmd("SCAN").arg(from).arg("MATCH").arg(keyspace.pattern(name)).arg("COUNT").arg(KEYS_PER_PAGE).take();
     let (next, mut keys): (u64, Vec<Vec<u8>>) =
-        redis::from_redis_value(connection.send(scan).await?).map_err(|_| RequestError::undeclared())?;
+        redis::from_redis_value(connection.send(scan).await?).map_err(|_| RequestError::unexpected_reply())?;
     keys.retain(|key| keyspace.identity(key).is_some());
     let replies = if keys.is_empty() { Vec::new() } else { scripts::inspect_all(connection, &keys).await? };
     let found = keys.iter().zip(replies).filter_map(|(key, reply)| {

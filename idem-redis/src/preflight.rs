@@ -13,7 +13,7 @@ use idem_core::store::{Cause, StoreError};
 use self::grades::{Primary, Replicas};
 use self::server::{Server, query};
 use crate::address::Address;
-use crate::connection::{Node, Purpose, Wait};
+use crate::connection::{Node, Purpose, WaitOutcome};
 use crate::error::{RedisCause, RequestError};
 use crate::info::text;
 use crate::keyspace::Keyspace;
@@ -25,8 +25,8 @@ pub(crate) async fn check(topology: &Topology, keyspace: &Keyspace, level: Durab
     let primaries = try_join_all(nodes.iter().map(|node| examine(topology, keyspace, node, level))).await;
     let mut preflight = Preflight::new();
     for primary in primaries.map_err(RedisCause::from)? {
-        if let Wait::Unsupported(why) = primary.trial {
-            return Err(StoreError::Config(RedisCause::Setup(primary.located(why)).into()).into());
+        if let WaitOutcome::Unsupported(reason) = primary.trial {
+            return Err(StoreError::Config(RedisCause::Setup(primary.located(reason)).into()).into());
         }
         primary.report(level, &mut preflight);
     }
@@ -45,28 +45,30 @@ async fn examine(
         // Only the first AOF rewrite creates the file, and `INFO` does not distinguish it from later rewrites.
         // `WAITAOF` times out during the first rewrite, so a trial write that is fsynced shows that the file exists.
         let fsynced = Durability::Fsynced { timeout: Duration::from_secs(2) };
-        server.may_be_creating_aof = trial(topology, key, fsynced).await? != Wait::Reached;
+        server.may_be_creating_aof = trial(topology, key, fsynced).await? != WaitOutcome::Reached;
     }
     let trial = if matches!(level, Durability::Fsynced { .. }) && server.setting("appendfsync") == Some("no") {
-        Wait::Unsupported("Durability::Fsynced cannot be reached with `appendfsync no`; set `appendfsync always`")
+        WaitOutcome::Unsupported(
+            "Durability::Fsynced cannot be reached with `appendfsync no`; set `appendfsync always`",
+        )
     } else {
         match trial(topology, key, level).await? {
             // Try again, because one slow acknowledgement should not keep a service from starting.
-            Wait::TimedOut => trial(topology, key, level).await?,
+            WaitOutcome::TimedOut => trial(topology, key, level).await?,
             wait => wait,
         }
     };
     let mut members = String::new();
     let replicas = if topology.is_cluster() {
         members.extend(query(&node.connection(Purpose::Calls).await?, &["CLUSTER", "NODES"]).await?.map(text));
-        Replicas::Cluster(replicas_in(&members))
+        Replicas::Cluster(count_replicas(&members))
     } else if let Some(sentinels) = topology.sentinels() {
         Replicas::Sentinel(sentinels.replicas().await)
     } else {
         Replicas::Unmanaged
     };
     let online = join_all(server.replicas().map(|(address, is_online)| {
-        let replica = server.read_replica(node.endpoint().at(&address, hostname_in(&members, &address)));
+        let replica = server.read_replica(node.endpoint().at(&address, find_hostname(&members, &address)));
         async move {
             // A replica can be in sync before its primary lists it as online.
             let replica = replica.await;
@@ -79,23 +81,23 @@ async fn examine(
 
 /// Finds the hostname that a node announces in a reply to `CLUSTER NODES`. It may be needed to verify the node's
 /// certificate.
-fn hostname_in<'a>(nodes: &'a str, Address { host, port }: &Address) -> Option<&'a str> {
+fn find_hostname<'a>(nodes: &'a str, Address { host, port }: &Address) -> Option<&'a str> {
     let (_, rest) = nodes.split_once(&format!(" {host}:{port}@"))?;
     rest.split(' ').next()?.split(',').nth(1).filter(|name| !name.is_empty())
 }
 
 /// Counts a node's replicas in its reply to `CLUSTER NODES`, including those that are down.
-fn replicas_in(nodes: &str) -> Option<usize> {
+fn count_replicas(nodes: &str) -> Option<usize> {
     let id = nodes.lines().find(|line| line.contains("myself,"))?.split(' ').next()?;
     Some(nodes.lines().filter(|line| line.split(' ').nth(3) == Some(id)).count())
 }
 
 /// Writes a scratch key and waits for it as a call would.
-async fn trial(topology: &Topology, key: &str, level: Durability) -> Result<Wait, RequestError> {
+async fn trial(topology: &Topology, key: &str, level: Durability) -> Result<WaitOutcome, RequestError> {
     let mut route = topology.route(key, Purpose::Calls).await?;
     let write = || redis::cmd("SET").arg(key).arg("").arg("PX").arg(SCRATCH_TTL).take();
     let (_, wait) = match level {
-        Durability::Acknowledged => (route.send(write).await?, Wait::Reached),
+        Durability::Acknowledged => (route.send(write).await?, WaitOutcome::Reached),
         _ => route.send_and_wait(write, level).await?,
     };
     route.send(|| redis::cmd("DEL").arg(key).take()).await?;

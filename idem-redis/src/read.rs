@@ -13,8 +13,8 @@ pub(crate) async fn record(route: &mut Route<'_>, key: &str) -> Result<Result<Op
     match route.send(|| command("GET", key)).await {
         Ok(Value::Nil) => Ok(Ok(None)),
         Ok(Value::BulkString(raw)) => Ok(Record::from_bytes(&raw.into()).map(Some)),
-        Ok(_) => Err(RequestError::undeclared()),
-        Err(RequestError::Word("WRONGTYPE")) => Ok(Err(Corrupt::ForeignType)),
+        Ok(_) => Err(RequestError::unexpected_reply()),
+        Err(RequestError::Code("WRONGTYPE")) => Ok(Err(Corrupt::ForeignType)),
         Err(error) => Err(error),
     }
 }
@@ -28,10 +28,10 @@ pub(crate) async fn status(route: &mut Route<'_>, key: &str) -> Result<Reading, 
             Ok(None) => return Ok(protocol::read(None)),
             Err(corrupt) => return Ok(corrupt.into()),
         };
-        let left = match route.send(|| command("PTTL", key)).await? {
+        let ttl = match route.send(|| command("PTTL", key)).await? {
             Value::Int(NO_KEY) => return Ok(protocol::read(None)),
-            Value::Int(left) => u64::try_from(left).ok(),
-            _ => return Err(RequestError::undeclared()),
+            Value::Int(ttl) => u64::try_from(ttl).ok(),
+            _ => return Err(RequestError::unexpected_reply()),
         };
         // The TTL decides whether a claim has crashed, but another call may have taken over between the `GET` and the
         // `PTTL`. Read the record again: no two claims write the same bytes, so if it is unchanged, the TTL belongs to
@@ -42,7 +42,7 @@ pub(crate) async fn status(route: &mut Route<'_>, key: &str) -> Result<Reading, 
                 continue;
             }
         }
-        return Ok(protocol::read(Some(Stored { record: &found, left })));
+        return Ok(protocol::read(Some(Stored { record: &found, left: ttl })));
     }
 }
 

@@ -21,7 +21,7 @@ const CANDIDATES: u32 = 1 << 18;
 pub(crate) async fn check(topology: &Topology, keyspace: &Keyspace) -> Result<(), RequestError> {
     match check_all(topology, keyspace).await {
         // Retry once, because existing connections may have been closed while they were idle.
-        Err(RequestError::Unanswered(_)) => check_all(topology, keyspace).await,
+        Err(RequestError::Ambiguous(_)) => check_all(topology, keyspace).await,
         checked => checked,
     }
 }
@@ -37,7 +37,7 @@ async fn check_node(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Re
         Err(error) => return Err(node.explain(error).await),
     };
     if connection.info().mode() == Some("cluster") && !topology.is_cluster() {
-        return Err(RequestError::Word("MOVED"));
+        return Err(RequestError::Code("MOVED"));
     }
     let key = &scratch_key(topology, keyspace, node)?;
     let script = Script::new(SCRIPT);
@@ -52,13 +52,13 @@ async fn check_node(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Re
     ];
     let mut route = topology.route(key, Purpose::Calls).await?;
     let mut rejection = None;
-    for words in commands {
-        match route.send(|| redis::cmd(words[0]).arg(&words[1..]).take()).await {
-            Ok(_) | Err(RequestError::Word("NOSCRIPT")) => {}
+    for args in commands {
+        match route.send(|| redis::cmd(args[0]).arg(&args[1..]).take()).await {
+            Ok(_) | Err(RequestError::Code("NOSCRIPT")) => {}
             // A server that rejects writes still replays results, so a service must be able to start. Redis checks
             // permissions first, so this error also proves that the command is permitted.
             Err(error) if error.suspends_writes() => rejection = Some(RedisCause::from(error)),
-            Err(error) => return Err(error.of_command(words[0])),
+            Err(error) => return Err(error.with_command(args[0])),
         }
     }
     if let Some(cause) = rejection {
@@ -73,13 +73,13 @@ async fn check_node(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Re
 
 /// Returns a key on `node` that no record can have. Concurrent checks can share it, because its value is ignored.
 pub(crate) fn scratch_key(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Result<String, RequestError> {
-    let mut keys = (0..CANDIDATES).map(|number| keyspace.key_of(&format!("ready-{number}")));
+    let mut keys = (0..CANDIDATES).map(|number| keyspace.key_with_tag(&format!("ready-{number}")));
     keys.find(|key| topology.owns(node, key)).ok_or(RequestError::Unconnected(RedisCause::NoPrimary))
 }
 
 async fn check_asking(connection: &Connection, key: &str) {
     let replies = connection.send_adjacent([redis::cmd("ASKING"), redis::cmd("PTTL").arg(key).take()]).await;
-    if matches!(replies.first(), Some(Err(RequestError::Word("NOPERM")))) {
+    if matches!(replies.first(), Some(Err(RequestError::Code("NOPERM")))) {
         tracing::warn!("calls will fail while their slot is migrating: grant the Redis user +asking");
     }
 }

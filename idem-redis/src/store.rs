@@ -18,7 +18,7 @@ use idem_core::{Durability, Identity};
 
 use crate::connection::{Endpoint, Purpose, pool};
 use crate::error::{BuildError, RedisCause};
-use crate::fast::{self, Fast};
+use crate::fast::{self, FastClaim};
 use crate::keyspace::Keyspace;
 use crate::topology::Topology;
 use crate::{list, preflight, read, ready, scripts};
@@ -164,7 +164,7 @@ impl RedisStore {
     }
 
     async fn pool_warning(&self) -> Option<&'static str> {
-        let key = self.keyspace.key_of(&format!("ready-{}", rand::random::<u64>()));
+        let key = self.keyspace.key_with_tag(&format!("ready-{}", rand::random::<u64>()));
         pool::check_database(self.topology.known_primaries().first()?, &key).await
     }
 }
@@ -188,10 +188,10 @@ impl Store for RedisStore {
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
         if !self.scripts_only && route.connection.has_fast_claim() {
             let decided = match fast::claim(&mut route, &key, request, &first).await? {
-                Fast::Decided(reply) => Some(reply),
+                FastClaim::Decided(reply) => Some(reply),
                 // Boxed to keep this future small, because most claims find no conflict.
-                Fast::InFlight(record) => Box::pin(fast::conflict(&mut route, &key, request, &record)).await?,
-                Fast::Undecided => None,
+                FastClaim::InFlight(record) => Box::pin(fast::conflict(&mut route, &key, request, &record)).await?,
+                FastClaim::Undecided => None,
             };
             if let Some(reply) = decided {
                 return Ok(reply);
@@ -267,7 +267,7 @@ impl Store for RedisStore {
         if self.topology.is_cluster() {
             return Ok(false);
         }
-        let key = self.keyspace.key_of("role");
+        let key = self.keyspace.key_with_tag("role");
         let route = self.topology.route(&key, Purpose::Calls).await?;
         Ok(route.connection.info().is_replica())
     }

@@ -68,7 +68,7 @@ impl Connector {
         match tokio::time::timeout(CONNECT_TIMEOUT, AssertUnwindSafe(Box::pin(opening)).catch_unwind()).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(panic)) => Err(RequestError::panicked(&*panic)),
-            Err(_) => Err(RequestError::unconnected_in_time()),
+            Err(_) => Err(RequestError::connect_timeout()),
         }
     }
 
@@ -105,7 +105,7 @@ async fn describe(client: &mut MultiplexedConnection) -> Result<Info, RequestErr
     }
     let replies = client.send_packed_commands(&sections, 0, sections.len()).await;
     let info = replies.and_then(|all| all.into_iter().map(|reply| reply.extract_error().map(text)).collect());
-    match info.map_err(|error| RequestError::connecting(&error)) {
+    match info.map_err(|error| RequestError::from_connect(&error)) {
         Err(error) if error.is_denied() => {}
         info => return info.map(Info),
     }
@@ -113,7 +113,7 @@ async fn describe(client: &mut MultiplexedConnection) -> Result<Info, RequestErr
     // Fall back to `HELLO`, which also reports the server's version, mode and role. It needs no ACL permission, and
     // without arguments it does not change the connection's state.
     let hello = client.send_packed_command(&redis::cmd("HELLO")).await.and_then(Value::extract_error);
-    match hello.map_err(|error| RequestError::connecting(&error)) {
+    match hello.map_err(|error| RequestError::from_connect(&error)) {
         Err(error) if error.is_denied() => Ok(Info::default()),
         hello => hello.map(Info::from_hello),
     }

@@ -57,7 +57,7 @@ async fn authenticate(client: &mut MultiplexedConnection, credentials: &BasicAut
             Ok(()) => return true,
             Err(error) if error.is_connection_dropped() && !error.is_timeout() => return false,
             Err(error) if backoff == MIN_BACKOFF => {
-                let cause = RedisCause::from(RequestError::sending(&error));
+                let cause = RedisCause::from(RequestError::from_send(&error));
                 tracing::warn!(%cause, "Redis did not accept the new credentials; retrying");
             }
             Err(_) => {}

@@ -8,11 +8,11 @@ use tokio::time::timeout;
 
 use crate::address::Address;
 
-const LIMIT: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the cause, if a plaintext `PING` reveals it.
-pub(super) async fn why_closed(address: &Address) -> Option<&'static str> {
-    let reply = timeout(LIMIT, ping(address)).await.ok()??;
+pub(super) async fn close_reason(address: &Address) -> Option<&'static str> {
+    let reply = timeout(PING_TIMEOUT, ping(address)).await.ok()??;
     if reply.starts_with("-ERR max number of clients") {
         Some("the server has reached its connection limit; raise maxclients")
     } else if reply.starts_with("-DENIED") {

@@ -81,7 +81,7 @@ impl Endpoint {
             Self::Pool { pool, hooks: None } => pool.manager().create().await,
             Self::Direct(direct) => direct.connect().await,
         };
-        opened.map_err(|error| RequestError::connecting(&error))
+        opened.map_err(|error| RequestError::from_connect(&error))
     }
 }
 
@@ -89,7 +89,7 @@ impl Direct {
     fn info_at(&self, new_host: &str, new_port: u16) -> ConnectionInfo {
         let mut addr = self.info.addr().clone();
         if let ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } = &mut addr {
-            *host = new_host.to_owned();
+            new_host.clone_into(host);
             *port = new_port;
         }
         self.info.clone().set_addr(addr)
@@ -104,7 +104,7 @@ impl Direct {
             return self.open(self.info.clone(), &config).await;
         };
         let Ok(ip) = host.parse() else { return self.open(self.info.clone(), &config).await };
-        let config = config.set_dns_resolver(Fixed(ip));
+        let config = config.set_dns_resolver(FixedResolver(ip));
         let (first, fallback) = match &self.tls_server_name {
             Some(name) => (name, Some(host)),
             None => (host, self.hostname.as_ref()),
@@ -129,9 +129,9 @@ impl Direct {
 }
 
 /// Resolves every name to one IP address. The client then connects to that address, and uses the name only for TLS.
-struct Fixed(IpAddr);
+struct FixedResolver(IpAddr);
 
-impl AsyncDNSResolver for Fixed {
+impl AsyncDNSResolver for FixedResolver {
     fn resolve<'a, 'b: 'a>(
         &'a self,
         _host: &'b str,

@@ -13,9 +13,9 @@ use redis::{Arg, Cmd};
 use crate::error::RequestError;
 
 /// A connection is retired once cancelled requests have waited this long since its last reply.
-pub(super) const PATIENCE: Duration = Duration::from_millis(250);
+pub(super) const SILENCE_LIMIT: Duration = Duration::from_millis(250);
 
-const MAX_PATIENCE: Duration = Duration::from_secs(4);
+const MAX_SILENCE_LIMIT: Duration = Duration::from_secs(4);
 
 /// A connection may stay silent for an extra microsecond per byte in flight, to allow for the transfer. This is the
 /// most that can be added.
@@ -28,9 +28,9 @@ pub(super) struct Generation(Arc<AtomicU64>);
 
 pub(super) struct Health {
     generation: Generation,
-    born_in: u64,
+    initial_generation: u64,
     created: Instant,
-    initial_patience: Duration,
+    initial_silence_limit: Duration,
     /// How long cancelled requests have waited since the last reply, in microseconds. Overlapping waits count once.
     silence: AtomicU64,
     /// The time of the last reply or cancellation, in microseconds since `created`.
@@ -40,12 +40,12 @@ pub(super) struct Health {
 }
 
 impl Health {
-    pub(super) fn new(generation: Generation, initial_patience: Duration) -> Self {
+    pub(super) fn new(generation: Generation, initial_silence_limit: Duration) -> Self {
         Self {
-            born_in: generation.0.load(Relaxed),
+            initial_generation: generation.0.load(Relaxed),
             generation,
             created: Instant::now(),
-            initial_patience,
+            initial_silence_limit,
             silence: AtomicU64::new(0),
             counted_until: AtomicU64::new(0),
             bytes_in_flight: AtomicUsize::new(0),
@@ -53,18 +53,18 @@ impl Health {
         }
     }
 
-    pub(super) fn works(&self) -> bool {
-        self.generation.0.load(Relaxed) == self.born_in && !self.is_silent.load(Relaxed)
+    pub(super) fn is_usable(&self) -> bool {
+        self.generation.0.load(Relaxed) == self.initial_generation && !self.is_silent.load(Relaxed)
     }
 
     /// Returns how long this connection's replacement may stay silent before it is retired. The time doubles while
     /// reconnecting doesn't help, as on a paused server.
-    pub(super) fn next_patience(&self) -> Duration {
-        if self.is_silent.load(Relaxed) { (self.patience() * 2).min(MAX_PATIENCE) } else { PATIENCE }
+    pub(super) fn next_silence_limit(&self) -> Duration {
+        if self.is_silent.load(Relaxed) { (self.silence_limit() * 2).min(MAX_SILENCE_LIMIT) } else { SILENCE_LIMIT }
     }
 
-    fn patience(&self) -> Duration {
-        if self.created.elapsed() < self.initial_patience * 4 { self.initial_patience } else { PATIENCE }
+    fn silence_limit(&self) -> Duration {
+        if self.created.elapsed() < self.initial_silence_limit * 4 { self.initial_silence_limit } else { SILENCE_LIMIT }
     }
 
     /// Counts a pipeline as in flight until the matching call of [`on_acknowledged`](Self::on_acknowledged).
@@ -87,26 +87,31 @@ impl Health {
     }
 
     pub(super) fn on_error(&self, error: &RequestError) {
-        if error.spoils_connections_older_than().is_some_and(|age| self.created.elapsed() >= age) {
+        if error.min_age_to_retire().is_some_and(|age| self.created.elapsed() >= age) {
             // Advance the generation, which retires all of its connections. If it has advanced since this connection
             // was opened, leave it alone, so that a late error does not retire the replacements.
-            let _ = self.generation.0.compare_exchange(self.born_in, self.born_in + 1, Relaxed, Relaxed);
+            let _ = self.generation.0.compare_exchange(
+                self.initial_generation,
+                self.initial_generation + 1,
+                Relaxed,
+                Relaxed,
+            );
         }
     }
 
     /// Retires the connection and the rest of its generation, because its address or login may be outdated. Does
     /// nothing if the connection is less than a second old, which limits the rate of reconnects.
-    pub(super) fn give_up(&self) {
-        self.on_error(&RequestError::Word("MOVED"));
+    pub(super) fn retire(&self) {
+        self.on_error(&RequestError::Code("MOVED"));
     }
 
     /// Records that a request was cancelled after waiting since `since`.
     pub(super) fn on_cancelled(&self, since: Instant) {
         let now = micros(self.created.elapsed());
         let from = self.counted_until.fetch_max(now, Relaxed).max(micros(since.duration_since(self.created)));
-        let more = now.saturating_sub(from);
+        let waited = now.saturating_sub(from);
         let transfer = Duration::from_micros(self.bytes_in_flight.load(Relaxed) as u64).min(MAX_TRANSFER);
-        if self.silence.fetch_add(more, Relaxed).saturating_add(more) >= micros(self.patience() + transfer) {
+        if self.silence.fetch_add(waited, Relaxed).saturating_add(waited) >= micros(self.silence_limit() + transfer) {
             self.is_silent.store(true, Relaxed);
         }
     }
@@ -115,10 +120,10 @@ impl Health {
 /// Whether idem works without ACL permission for `command`. A denial normally suggests an outdated login and retires
 /// the connection, but a valid login may lack these permissions.
 pub(super) fn is_optional(command: &Cmd) -> bool {
-    let mut words = command.args_iter();
-    match words.next() {
+    let mut args = command.args_iter();
+    match args.next() {
         Some(Arg::Simple(b"INFO" | b"CONFIG" | b"ASKING")) => true,
-        Some(Arg::Simple(b"CLUSTER")) => matches!(words.next(), Some(Arg::Simple(b"NODES"))),
+        Some(Arg::Simple(b"CLUSTER")) => matches!(args.next(), Some(Arg::Simple(b"NODES"))),
         _ => false,
     }
 }

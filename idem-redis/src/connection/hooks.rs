@@ -25,7 +25,7 @@ impl Hooks {
         if let Some(database) =
             self.0.get().filter(|_| status.size + status.waiting >= status.max_size + status.available)
         {
-            let mut connection = pool.manager().create().await.map_err(|error| RequestError::connecting(&error))?;
+            let mut connection = pool.manager().create().await.map_err(|error| RequestError::from_connect(&error))?;
             if redis::cmd("SELECT").arg(database).exec_async(&mut connection).await.is_ok() {
                 return Ok(connection);
             }
@@ -54,18 +54,18 @@ async fn take_new(pool: &Pool) -> Result<MultiplexedConnection, RequestError> {
             checkout.as_mut().poll(context)
         });
         let object = checkout.await.map_err(|error| match error {
-            PoolError::Backend(error) => RequestError::connecting(&error),
-            PoolError::PostCreateHook(HookError::Backend(error)) => match RequestError::connecting(&error) {
-                RequestError::Word("ERR") | RequestError::Syntax => {
+            PoolError::Backend(error) => RequestError::from_connect(&error),
+            PoolError::PostCreateHook(HookError::Backend(error)) => match RequestError::from_connect(&error) {
+                RequestError::Code("ERR") | RequestError::Syntax => {
                     RequestError::Misconfigured(mistakes::HOOK_REJECTED.into())
                 }
                 error => error,
             },
-            PoolError::PostCreateHook(HookError::Message(text)) => match crate::error::word(&text) {
+            PoolError::PostCreateHook(HookError::Message(text)) => match crate::error::error_code(&text) {
                 "ERR" => RequestError::setup("a post_create hook of the pool failed"),
-                code => RequestError::Word(code),
+                code => RequestError::Code(code),
             },
-            PoolError::Timeout(_) => RequestError::unconnected_in_time(),
+            PoolError::Timeout(_) => RequestError::connect_timeout(),
             PoolError::Closed => RequestError::setup("the pool is closed"),
             PoolError::NoRuntimeSpecified => RequestError::setup("the pool has timeouts but no runtime"),
         })?;

@@ -20,7 +20,7 @@ use crate::info::Info;
 
 /// Once this many requests are in flight, further commands are queued for pipelining. With fewer requests, queueing
 /// would only add latency.
-const BUSY: usize = 8;
+const BUSY_THRESHOLD: usize = 8;
 
 /// Commands of at least this size are queued even if the connection is not busy, because the queue limits how many
 /// bytes of large commands are in flight.
@@ -44,18 +44,18 @@ struct State {
     /// Stands in for the server's `run_id` if that is unknown.
     random_id: String,
     /// The number of requests in flight.
-    waiting: AtomicUsize,
+    in_flight: AtomicUsize,
     has_fast_claim: AtomicBool,
     has_ifeq: AtomicBool,
     open: Gauge,
 }
 
 /// A request in flight. Dropping it without a reply counts against the connection's health.
-struct Waiting<'a> {
+struct InFlight<'a> {
     state: &'a State,
     since: Instant,
     is_busy: bool,
-    is_answered: bool,
+    has_reply: bool,
 }
 
 impl Connection {
@@ -71,7 +71,7 @@ impl Connection {
             health,
             round_trip,
             random_id: rand::random::<u64>().to_string(),
-            waiting: AtomicUsize::new(0),
+            in_flight: AtomicUsize::new(0),
             has_fast_claim: AtomicBool::new(true),
             has_ifeq: AtomicBool::new(info.has_ifeq()),
             info,
@@ -85,7 +85,7 @@ impl Connection {
 
     /// Applies the updates of `provider` until the connection is dropped.
     #[cfg(feature = "credentials")]
-    pub(super) fn follow(&self, provider: super::credentials::Provider) {
+    pub(super) fn watch_credentials(&self, provider: super::credentials::Provider) {
         let state = Arc::downgrade(&self.0);
         // Connections for durability waits are often blocked in `WAIT` or `WAITAOF`, so they are replaced instead of
         // re-authenticated. The old connections close once they have sent their queued writes.
@@ -119,17 +119,17 @@ impl Connection {
 
     /// Retires the connection because its address or login is outdated, unless it is less than a second old. Returns
     /// whether it is retired.
-    pub(crate) fn give_up(&self) -> bool {
-        self.0.health.give_up();
-        !self.0.health.works()
+    pub(crate) fn retire(&self) -> bool {
+        self.0.health.retire();
+        !self.0.health.is_usable()
     }
 
     /// Sends one command and waits for its reply.
     pub(crate) async fn send(&self, command: Cmd) -> Result<Value, RequestError> {
-        let waiting = self.0.wait();
+        let request = self.0.start_request();
         let is_optional = is_optional(&command);
         let bytes = command.args_iter().map(|arg| if let Arg::Simple(arg) = arg { arg.len() } else { 0 }).sum();
-        let reply = if waiting.is_busy || bytes >= LARGE_BYTES {
+        let reply = if request.is_busy || bytes >= LARGE_BYTES {
             self.0.queue.send(command, bytes).await
         } else {
             // Box the client's large future, so that it does not enlarge the future of `send` for commands that take
@@ -137,30 +137,30 @@ impl Connection {
             let mut client = self.0.client.clone();
             let reply = Box::pin(client.send_packed_command(&command)).await;
             self.0.health.on_reply();
-            reply.map_err(|error| RequestError::sending(&error))
+            reply.map_err(|error| RequestError::from_send(&error))
         };
-        waiting.end();
+        request.finish();
         self.0.check(reply, is_optional)
     }
 
     /// Sends a command for a key whose slot is migrating to this server.
     pub(crate) async fn send_asking(&self, command: Cmd) -> Result<Value, RequestError> {
         let mut replies = self.send_adjacent([redis::cmd("ASKING"), command]).await;
-        replies.pop().unwrap_or_else(|| Err(RequestError::undeclared()))
+        replies.pop().unwrap_or_else(|| Err(RequestError::unexpected_reply()))
     }
 
     /// Sends two commands with no other caller's command in between.
     pub(crate) async fn send_adjacent(&self, commands: [Cmd; 2]) -> Vec<Result<Value, RequestError>> {
-        let waiting = self.0.wait();
+        let request = self.0.start_request();
         let replies = self.0.send_pipeline(commands).await;
-        waiting.end();
+        request.finish();
         replies
     }
 
     /// Sends several small commands in order, and waits for all replies.
     pub(crate) async fn send_all(&self, commands: impl IntoIterator<Item = Cmd>) -> Vec<Result<Value, RequestError>> {
-        let waiting = self.0.wait();
-        let replies = if waiting.is_busy {
+        let request = self.0.start_request();
+        let replies = if request.is_busy {
             let send = |command| {
                 let is_optional = is_optional(&command);
                 self.0.queue.send(command, 0).map(move |reply| self.0.check(reply, is_optional))
@@ -169,7 +169,7 @@ impl Connection {
         } else {
             self.0.send_pipeline(commands).await
         };
-        waiting.end();
+        request.finish();
         replies
     }
 
@@ -178,7 +178,7 @@ impl Connection {
         self.0.has_fast_claim.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn remember_no_fast_claim(&self) {
+    pub(crate) fn disable_fast_claim(&self) {
         self.0.has_fast_claim.store(false, Ordering::Relaxed);
     }
 
@@ -187,15 +187,15 @@ impl Connection {
         self.0.has_ifeq.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn remember_no_ifeq(&self) {
+    pub(crate) fn disable_ifeq(&self) {
         self.0.has_ifeq.store(false, Ordering::Relaxed);
     }
 }
 
 impl State {
-    fn wait(&self) -> Waiting<'_> {
-        let is_busy = self.waiting.fetch_add(1, Ordering::Relaxed) >= BUSY;
-        Waiting { state: self, since: Instant::now(), is_busy, is_answered: false }
+    fn start_request(&self) -> InFlight<'_> {
+        let is_busy = self.in_flight.fetch_add(1, Ordering::Relaxed) >= BUSY_THRESHOLD;
+        InFlight { state: self, since: Instant::now(), is_busy, has_reply: false }
     }
 
     /// Sends `commands` with nothing in between, bypassing the queue.
@@ -209,7 +209,7 @@ impl State {
         self.health.on_reply();
         let replies = match replies {
             Ok(replies) => replies.into_iter().map(Ok).collect(),
-            Err(error) => vec![Err(RequestError::sending(&error)); pipeline.len()],
+            Err(error) => vec![Err(RequestError::from_send(&error)); pipeline.len()],
         };
         replies
             .into_iter()
@@ -220,7 +220,7 @@ impl State {
 
     /// Converts an error reply to an error, and retires the connection if the error calls for it.
     fn check(&self, reply: Result<Value, RequestError>, is_optional: bool) -> Result<Value, RequestError> {
-        let reply = reply.and_then(|reply| reply.extract_error().map_err(|error| RequestError::sending(&error)));
+        let reply = reply.and_then(|reply| reply.extract_error().map_err(|error| RequestError::from_send(&error)));
         reply.inspect_err(|error| {
             if !(is_optional && error.is_denied()) {
                 self.health.on_error(error);
@@ -238,16 +238,16 @@ impl Drop for State {
     }
 }
 
-impl Waiting<'_> {
-    fn end(mut self) {
-        self.is_answered = true;
+impl InFlight<'_> {
+    fn finish(mut self) {
+        self.has_reply = true;
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        self.state.waiting.fetch_sub(1, Ordering::Relaxed);
-        if !self.is_answered {
+        self.state.in_flight.fetch_sub(1, Ordering::Relaxed);
+        if !self.has_reply {
             self.state.health.on_cancelled(self.since);
         }
     }

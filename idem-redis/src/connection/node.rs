@@ -17,11 +17,11 @@ use tokio::time::{sleep, timeout};
 
 use super::backoff::Backoff;
 use super::connector::{CONNECT_TIMEOUT, Connector, Deployment, info_commands};
-use super::diagnose::why_closed;
+use super::diagnose::close_reason;
 use super::endpoint::Endpoint;
-use super::health::{Generation, Health, PATIENCE};
+use super::health::{Generation, Health, SILENCE_LIMIT};
 use super::multiplexed::Connection;
-use super::waits::Waited;
+use super::waits::WaitResult;
 use crate::address::Address;
 use crate::error::{RedisCause, RequestError};
 use crate::info::{Info, text};
@@ -36,7 +36,7 @@ pub(crate) struct Node {
 }
 
 /// The connections of each runtime. There are so few runtimes that a linear search is fastest.
-type ByRuntime = Mutex<Vec<(Id, Arc<OfRuntime>)>>;
+type ByRuntime = Mutex<Vec<(Id, Arc<RuntimeConnections>)>>;
 
 /// What a connection is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,19 +48,19 @@ pub(crate) enum Purpose {
 
 /// The connections of one runtime.
 #[derive(Default)]
-struct OfRuntime {
+struct RuntimeConnections {
     generation: Generation,
     /// Indexed by [`Purpose`].
     slots: [Slot; 2],
-    canary: OnceLock<AbortHandle>,
+    watcher: OnceLock<AbortHandle>,
 }
 
 /// Holds the current connection for one purpose.
 #[derive(Default)]
-struct Slot(Arc<Mutex<Content>>);
+struct Slot(Arc<Mutex<SlotState>>);
 
 #[derive(Default)]
-enum Content {
+enum SlotState {
     #[default]
     None,
     /// An attempt to connect, shared by all waiting callers.
@@ -93,8 +93,8 @@ impl Node {
 
     /// Returns this runtime's connection, and opens it if necessary.
     pub(crate) async fn connection(&self, purpose: Purpose) -> Result<Connection, RequestError> {
-        let here = self.of_this_runtime();
-        here.slots[purpose as usize].get(&self.connector, &here.generation).await
+        let connections = self.runtime_connections();
+        connections.slots[purpose as usize].get(&self.connector, &connections.generation).await
     }
 
     /// Sends a write and waits until it is as durable as `level` requires. The write is not sent on `calls` itself, but
@@ -105,33 +105,33 @@ impl Node {
         command: Cmd,
         asking: bool,
         level: Durability,
-    ) -> impl Future<Output = Waited> + use<> {
+    ) -> impl Future<Output = WaitResult> + use<> {
         calls.waits().send(&self.connector, command, asking, level)
     }
 
     /// Sends read-only commands. They are sent again on a new connection if the existing connection is broken, or does
-    /// not reply within its round-trip time plus `patience`.
+    /// not reply within its round-trip time plus `reply_timeout`.
     pub(crate) async fn query<const N: usize>(
         &self,
         commands: [Cmd; N],
-        patience: Duration,
+        reply_timeout: Duration,
     ) -> Result<[Result<Value, RequestError>; N], RequestError> {
-        let timed_out = RequestError::unconnected_in_time();
+        let timed_out = RequestError::connect_timeout();
         if let Some(connection) = self.open_connection(Purpose::Calls) {
-            match timeout(patience + connection.round_trip(), connection.send_all(commands.clone())).await {
-                Ok(replies) if replies.iter().any(|reply| matches!(reply, Err(RequestError::Unanswered(_)))) => {}
-                Ok(replies) => return replies.try_into().map_err(|_| RequestError::undeclared()),
+            match timeout(reply_timeout + connection.round_trip(), connection.send_all(commands.clone())).await {
+                Ok(replies) if replies.iter().any(|reply| matches!(reply, Err(RequestError::Ambiguous(_)))) => {}
+                Ok(replies) => return replies.try_into().map_err(|_| RequestError::unexpected_reply()),
                 Err(_) => connection.health().on_error(&timed_out),
             }
         }
         let connection = self.connection(Purpose::Calls).await?;
         let replies = timeout(CONNECT_TIMEOUT, connection.send_all(commands)).await.map_err(|_| timed_out)?;
-        replies.try_into().map_err(|_| RequestError::undeclared())
+        replies.try_into().map_err(|_| RequestError::unexpected_reply())
     }
 
     /// Checks whether the server may have lost records since it was last observed.
-    pub(crate) async fn look_for_incidents(&self, connection: &Connection) {
-        look_for_incidents(&self.connector, connection).await;
+    pub(crate) async fn check_for_incidents(&self, connection: &Connection) {
+        check_for_incidents(&self.connector, connection).await;
     }
 
     /// Replaces [`RedisCause::Closed`] with the reason, if another connection reveals it, and [locates](Self::locate)
@@ -139,7 +139,7 @@ impl Node {
     pub(crate) async fn explain(&self, error: RequestError) -> RequestError {
         self.locate(match (&error, self.address()) {
             (RequestError::Unconnected(RedisCause::Closed), Some(address)) if !self.endpoint().is_tls() => {
-                why_closed(&address).await.map_or(error, RequestError::setup)
+                close_reason(&address).await.map_or(error, RequestError::setup)
             }
             _ => error,
         })
@@ -155,40 +155,40 @@ impl Node {
         RequestError::setup(format!("cannot connect to Redis {}: {reason}", self.endpoint().location()))
     }
 
-    fn of_this_runtime(&self) -> Arc<OfRuntime> {
+    fn runtime_connections(&self) -> Arc<RuntimeConnections> {
         let runtime = Handle::current();
-        let mut all = lock(&self.by_runtime);
-        if let Some((_, here)) = all.iter().find(|(id, _)| *id == runtime.id()) {
-            return Arc::clone(here);
+        let mut runtimes = lock(&self.by_runtime);
+        if let Some((_, connections)) = runtimes.iter().find(|(id, _)| *id == runtime.id()) {
+            return Arc::clone(connections);
         }
-        let here = Arc::<OfRuntime>::default();
-        all.push((runtime.id(), Arc::clone(&here)));
+        let connections = Arc::<RuntimeConnections>::default();
+        runtimes.push((runtime.id(), Arc::clone(&connections)));
         // Release the lock before spawning. A runtime that is shutting down drops the new task at once, and
-        // `Canary::drop` takes the same lock, which would deadlock.
-        drop(all);
-        let _ = here.canary.set(self.canary(&runtime));
-        here
+        // `Watcher::drop` takes the same lock, which would deadlock.
+        drop(runtimes);
+        let _ = connections.watcher.set(self.spawn_watcher(&runtime));
+        connections
     }
 
     /// Starts a task that watches for evictions until its runtime ends, and then removes the connections of that
     /// runtime.
-    fn canary(&self, runtime: &Handle) -> AbortHandle {
-        let end = Canary { by_runtime: Arc::downgrade(&self.by_runtime), runtime: runtime.id() };
-        runtime.spawn(end.watch(self.connector.clone())).abort_handle()
+    fn spawn_watcher(&self, runtime: &Handle) -> AbortHandle {
+        let watcher = Watcher { by_runtime: Arc::downgrade(&self.by_runtime), runtime: runtime.id() };
+        runtime.spawn(watcher.watch(self.connector.clone())).abort_handle()
     }
 }
 
 fn open_connection(by_runtime: &ByRuntime, purpose: Purpose) -> Option<Connection> {
     let runtime = Handle::current().id();
-    let all = lock(by_runtime);
-    let (_, here) = all.iter().find(|(id, _)| *id == runtime)?;
-    match &*lock(&here.slots[purpose as usize].0) {
-        Content::Open(connection) if connection.health().works() => Some(connection.clone()),
+    let runtimes = lock(by_runtime);
+    let (_, connections) = runtimes.iter().find(|(id, _)| *id == runtime)?;
+    match &*lock(&connections.slots[purpose as usize].0) {
+        SlotState::Open(connection) if connection.health().is_usable() => Some(connection.clone()),
         _ => None,
     }
 }
 
-async fn look_for_incidents(connector: &Connector, connection: &Connection) {
+async fn check_for_incidents(connector: &Connector, connection: &Connection) {
     if connection.info().field("run_id").is_none() {
         return;
     }
@@ -198,40 +198,40 @@ async fn look_for_incidents(connector: &Connector, connection: &Connection) {
     }
 }
 
-struct Canary {
+struct Watcher {
     by_runtime: Weak<ByRuntime>,
     runtime: Id,
 }
 
-impl Canary {
+impl Watcher {
     /// Checks periodically for evictions. A restart or failover is noticed on reconnecting, but an eviction leaves
     /// connections open, so it has to be polled for. An idle connection is not checked.
     async fn watch(self, connector: Connector) {
-        let mut checked = 0;
+        let mut last_activity = 0;
         loop {
             sleep(WATCH_INTERVAL).await;
-            let connection = self.by_runtime.upgrade().and_then(|all| open_connection(&all, Purpose::Calls));
-            if let Some(connection) = connection.filter(|connection| connection.health().activity() != checked) {
-                let _ = timeout(CONNECT_TIMEOUT, look_for_incidents(&connector, &connection)).await;
-                checked = connection.health().activity();
+            let connection = self.by_runtime.upgrade().and_then(|runtimes| open_connection(&runtimes, Purpose::Calls));
+            if let Some(connection) = connection.filter(|connection| connection.health().activity() != last_activity) {
+                let _ = timeout(CONNECT_TIMEOUT, check_for_incidents(&connector, &connection)).await;
+                last_activity = connection.health().activity();
             }
         }
     }
 }
 
-impl Drop for Canary {
+impl Drop for Watcher {
     fn drop(&mut self) {
         if let Some(by_runtime) = self.by_runtime.upgrade() {
-            let gone = lock(&by_runtime).extract_if(.., |(id, _)| *id == self.runtime).next();
-            drop(gone);
+            let removed = lock(&by_runtime).extract_if(.., |(id, _)| *id == self.runtime).next();
+            drop(removed);
         }
     }
 }
 
-impl Drop for OfRuntime {
+impl Drop for RuntimeConnections {
     fn drop(&mut self) {
-        if let Some(canary) = self.canary.get() {
-            canary.abort();
+        if let Some(watcher) = self.watcher.get() {
+            watcher.abort();
         }
     }
 }
@@ -239,14 +239,14 @@ impl Drop for OfRuntime {
 impl Slot {
     async fn get(&self, connector: &Connector, generation: &Generation) -> Result<Connection, RequestError> {
         let attempt = match &mut *lock(&self.0) {
-            Content::Open(connection) if connection.health().works() => return Ok(connection.clone()),
-            Content::Attempt(attempt) if attempt.peek().is_none() => attempt.clone(),
-            content => {
-                if let Content::Failed(backoff) = content {
+            SlotState::Open(connection) if connection.health().is_usable() => return Ok(connection.clone()),
+            SlotState::Attempt(attempt) if attempt.peek().is_none() => attempt.clone(),
+            state => {
+                if let SlotState::Failed(backoff) = state {
                     backoff.check()?;
                 }
-                let attempt = self.attempt(connector.clone(), generation.clone(), content);
-                *content = Content::Attempt(attempt.clone());
+                let attempt = self.attempt(connector.clone(), generation.clone(), state);
+                *state = SlotState::Attempt(attempt.clone());
                 attempt
             }
         };
@@ -254,31 +254,31 @@ impl Slot {
     }
 
     /// Connects in a separate task, so that later calls find a connection even if the waiting ones time out.
-    fn attempt(&self, connector: Connector, generation: Generation, previous: &Content) -> Attempt {
-        let (patience, backoff) = match previous {
-            Content::Open(connection) => (connection.health().next_patience(), None),
-            Content::Failed(backoff) => (PATIENCE, Some(backoff.clone())),
-            Content::None | Content::Attempt(_) => (PATIENCE, None),
+    fn attempt(&self, connector: Connector, generation: Generation, previous: &SlotState) -> Attempt {
+        let (silence_limit, backoff) = match previous {
+            SlotState::Open(connection) => (connection.health().next_silence_limit(), None),
+            SlotState::Failed(backoff) => (SILENCE_LIMIT, Some(backoff.clone())),
+            SlotState::None | SlotState::Attempt(_) => (SILENCE_LIMIT, None),
         };
         let slot = Arc::clone(&self.0);
         let connecting = tokio::spawn(async move {
-            let health = Health::new(generation, patience);
+            let health = Health::new(generation, silence_limit);
             let opened =
                 connector.open(|client, info, round_trip| Connection::new(client, health, info, round_trip)).await;
             #[cfg(feature = "credentials")]
             if let (Ok(connection), Endpoint::Direct(direct)) = (&opened, &connector.endpoint)
                 && let Some(provider) = &direct.credentials
             {
-                connection.follow(Arc::clone(provider));
+                connection.watch_credentials(Arc::clone(provider));
             }
             *lock(&slot) = match &opened {
-                Ok(connection) => Content::Open(connection.clone()),
-                Err(error) => Content::Failed(Backoff::after(error, backoff.as_ref())),
+                Ok(connection) => SlotState::Open(connection.clone()),
+                Err(error) => SlotState::Failed(Backoff::after(error, backoff.as_ref())),
             };
             opened
         });
         // The task is only cancelled when its runtime shuts down.
-        connecting.map(|opened| opened.unwrap_or_else(|_| Err(RequestError::unconnected_in_time()))).boxed().shared()
+        connecting.map(|opened| opened.unwrap_or_else(|_| Err(RequestError::connect_timeout()))).boxed().shared()
     }
 }
 

@@ -56,8 +56,15 @@ type Acknowledged = Option<(Flight, Duration)>;
 impl Queue {
     pub(super) fn new(client: MultiplexedConnection, health: Arc<Health>, round_trip: Duration) -> Self {
         let (queue, queued) = mpsc::unbounded_channel();
-        let (small, paced, in_flight) = Default::default();
-        tokio::spawn(Sender { client, health, window: Window::new(round_trip), small, paced, in_flight }.run(queued));
+        let sender = Sender {
+            client,
+            health,
+            window: Window::new(round_trip),
+            small: VecDeque::new(),
+            paced: VecDeque::new(),
+            in_flight: JoinSet::new(),
+        };
+        tokio::spawn(sender.run(queued));
         Self(queue)
     }
 
@@ -66,7 +73,7 @@ impl Queue {
         let (reply, receive) = oneshot::channel();
         // If the task has ended, `reply` is dropped here.
         let _ = self.0.send(Queued { command, bytes, reply });
-        let closed = |_| Err(RequestError::Unanswered(RedisCause::Connection(io::ErrorKind::ConnectionReset)));
+        let closed = |_| Err(RequestError::Ambiguous(RedisCause::Connection(io::ErrorKind::ConnectionReset)));
         receive.map(move |reply| reply.unwrap_or_else(closed))
     }
 }
@@ -78,7 +85,7 @@ impl Sender {
                 biased;
                 first = queued.recv() => {
                     let Some(first) = first else { return };
-                    let_others_run().await;
+                    yield_to_ready_tasks().await;
                     self.push(first);
                     while let Ok(next) = queued.try_recv() {
                         self.push(next);
@@ -94,7 +101,7 @@ impl Sender {
             while !self.small.is_empty() {
                 self.send_pipeline(false);
             }
-            if !self.health.works() {
+            if !self.health.is_usable() {
                 // Drop the queued large commands. Their callers retry on the connection that replaces this one.
                 self.paced.clear();
             }
@@ -150,10 +157,10 @@ impl Sender {
             health.on_acknowledged(bytes);
             // Even replies to cancelled requests show that the connection is alive.
             health.on_reply();
-            let mut replies = replies.map(Vec::into_iter).map_err(|error| RequestError::sending(&error));
+            let mut replies = replies.map(Vec::into_iter).map_err(|error| RequestError::from_send(&error));
             for caller in callers {
                 let _ = caller.send(match &mut replies {
-                    Ok(replies) => replies.next().ok_or_else(RequestError::undeclared),
+                    Ok(replies) => replies.next().ok_or_else(RequestError::unexpected_reply),
                     Err(error) => Err(error.clone()),
                 });
             }
@@ -170,10 +177,10 @@ impl Sender {
 
 /// Yields to the tasks that are ready now. `yield_now` would also wait for tasks that become ready meanwhile, which
 /// would make the server and the callers take turns instead of working concurrently.
-async fn let_others_run() {
-    let mut have_run = false;
+async fn yield_to_ready_tasks() {
+    let mut has_yielded = false;
     poll_fn(|cx| {
-        if mem::replace(&mut have_run, true) {
+        if mem::replace(&mut has_yielded, true) {
             return Poll::Ready(());
         }
         cx.waker().wake_by_ref();

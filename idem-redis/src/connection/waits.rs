@@ -19,21 +19,21 @@ use redis::{Cmd, Pipeline, Value};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::fsync::Disk;
+use self::fsync::FsyncState;
 use super::backoff::Backoff;
 use super::connector::Connector;
-use super::health::{Generation, Health, PATIENCE};
+use super::health::{Generation, Health, SILENCE_LIMIT};
 use crate::error::{RedisCause, RequestError};
 use crate::info::Info;
 
 /// How long after its timeout a wait may end. The server checks timeouts ten times per second by default.
 const OVERSHOOT: Duration = Duration::from_millis(250);
 /// An unused connection is closed after this time, before a firewall can drop it silently.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How the wait that followed a write ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wait {
+pub(crate) enum WaitOutcome {
     /// Whatever the server had acknowledged before the write was queued has reached the requested durability level.
     Reached,
     TimedOut,
@@ -42,7 +42,7 @@ pub(crate) enum Wait {
 }
 
 /// The reply to a write, and the outcome of its wait.
-pub(crate) type Waited = Result<(Value, Wait), RequestError>;
+pub(crate) type WaitResult = Result<(Value, WaitOutcome), RequestError>;
 
 /// The queue of each durability level. Dropping this closes the connections once their queues are empty.
 #[derive(Default)]
@@ -51,7 +51,7 @@ pub(super) struct Waits(Mutex<HashMap<Durability, mpsc::UnboundedSender<Write>>>
 struct Write {
     command: Cmd,
     asking: bool,
-    caller: oneshot::Sender<Waited>,
+    caller: oneshot::Sender<WaitResult>,
 }
 
 impl Waits {
@@ -62,7 +62,7 @@ impl Waits {
         command: Cmd,
         asking: bool,
         level: Durability,
-    ) -> impl Future<Output = Waited> + use<> {
+    ) -> impl Future<Output = WaitResult> + use<> {
         let (caller, reply) = oneshot::channel();
         let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let queue = queues.entry(level).or_insert_with(|| {
@@ -72,24 +72,24 @@ impl Waits {
         });
         // If the runtime is shutting down, this drops the write and `reply` fails.
         let _ = queue.send(Write { command, asking, caller });
-        async { reply.await.unwrap_or_else(|_| Err(RequestError::unconnected_in_time())) }
+        async { reply.await.unwrap_or_else(|_| Err(RequestError::connect_timeout())) }
     }
 }
 
 async fn serve(connector: Connector, level: Durability, mut writes: mpsc::UnboundedReceiver<Write>) {
-    let mut open = None;
+    let mut cached = None;
     let mut backoff = None;
     let mut batch = Vec::new();
     loop {
-        match timeout(IDLE, writes.recv_many(&mut batch, usize::MAX)).await {
+        match timeout(IDLE_TIMEOUT, writes.recv_many(&mut batch, usize::MAX)).await {
             Ok(0) => return,
             Ok(_) => batch.retain(|write| !write.caller.is_closed()),
-            Err(_) => open = None,
+            Err(_) => cached = None,
         }
         if batch.is_empty() {
             continue;
         }
-        let replies = send_batch(&connector, &mut open, &mut backoff, level, &mut batch).await;
+        let replies = send_batch(&connector, &mut cached, &mut backoff, level, &mut batch).await;
         let replies = replies.unwrap_or_else(|error| vec![Err(error); batch.len()]);
         for (write, reply) in batch.drain(..).zip(replies) {
             let _ = write.caller.send(reply);
@@ -97,15 +97,15 @@ async fn serve(connector: Connector, level: Durability, mut writes: mpsc::Unboun
     }
 }
 
-/// Sends `batch` and one wait. Leaves the connection in `open` only if it can be reused.
+/// Sends `batch` and one wait. Leaves the connection in `cached` only if it can be reused.
 async fn send_batch(
     connector: &Connector,
-    open: &mut Option<Open>,
+    cached: &mut Option<WaitConnection>,
     backoff: &mut Option<Backoff>,
     level: Durability,
     batch: &mut [Write],
-) -> Result<Vec<Waited>, RequestError> {
-    let mut connection = match open.take() {
+) -> Result<Vec<WaitResult>, RequestError> {
+    let mut connection = match cached.take() {
         Some(connection) => connection,
         None => connect(connector, backoff).await?,
     };
@@ -118,35 +118,35 @@ async fn send_batch(
     }
     let (replies, wait) = tokio::select! {
         biased;
-        answer = connection.send(pipeline, level) => answer?,
+        reply = connection.send(pipeline, level) => reply?,
         () = abandoned(batch, level) => {
-            return Err(RequestError::Unanswered(RedisCause::Connection(io::ErrorKind::TimedOut)));
+            return Err(RequestError::Ambiguous(RedisCause::Connection(io::ErrorKind::TimedOut)));
         }
     };
     let mut replies = replies.into_iter();
     let reply_to = |write: &Write| {
-        let reply = replies.nth(write.asking.into()).ok_or_else(RequestError::undeclared)?;
+        let reply = replies.nth(write.asking.into()).ok_or_else(RequestError::unexpected_reply)?;
         // Return the write's own error first. The outcome of the wait is meaningless for a write that failed or was
         // redirected.
-        Ok((reply.extract_error().map_err(|error| RequestError::sending(&error))?, wait.clone()?))
+        Ok((reply.extract_error().map_err(|error| RequestError::from_send(&error))?, wait.clone()?))
     };
-    let outcomes: Vec<Waited> = batch.iter().map(reply_to).collect();
+    let outcomes: Vec<WaitResult> = batch.iter().map(reply_to).collect();
     for outcome in &outcomes {
         match outcome {
             Err(error) => connection.health.on_error(error),
             // A denied `WAIT`, `WAITAOF` or fsync check arrives as `Unsupported` rather than as an error. The login may
             // be outdated, so retire the connection as after any other denial.
-            Ok((_, Wait::Unsupported(_))) => connection.health.give_up(),
+            Ok((_, WaitOutcome::Unsupported(_))) => connection.health.retire(),
             Ok(_) => {}
         }
     }
-    *open = (wait.is_ok() && connection.health.works()).then_some(connection);
+    *cached = (wait.is_ok() && connection.health.is_usable()).then_some(connection);
     Ok(outcomes)
 }
 
-async fn connect(connector: &Connector, backoff: &mut Option<Backoff>) -> Result<Open, RequestError> {
+async fn connect(connector: &Connector, backoff: &mut Option<Backoff>) -> Result<WaitConnection, RequestError> {
     backoff.as_ref().map_or(Ok(()), Backoff::check)?;
-    let opened = connector.open(|client, info, _| Open::new(client, &info)).await;
+    let opened = connector.open(|client, info, _| WaitConnection::new(client, &info)).await;
     *backoff = opened.as_ref().err().map(|error| Backoff::after(error, backoff.as_ref()));
     opened
 }
@@ -172,37 +172,37 @@ fn wait_command(level: Durability, deadline: Instant) -> Cmd {
 
 /// Parses the reply to `WAIT` or `WAITAOF`. The server reports a timeout not as an error, but as fewer acknowledgements
 /// than were requested.
-fn read_wait(reply: Value, level: Durability) -> Result<Wait, RequestError> {
+fn parse_wait(reply: Value, level: Durability) -> Result<WaitOutcome, RequestError> {
     let is_reached = match (reply.extract_error(), level) {
         (Ok(Value::Int(count)), Durability::Replicated { replicas, .. }) => count >= replicas.into(),
         (Ok(Value::Array(counts)), Durability::Fsynced { .. }) => counts.first() == Some(&Value::Int(1)),
         (Ok(_), Durability::Acknowledged) => true,
-        (Ok(_), _) => return Err(RequestError::undeclared()),
+        (Ok(_), _) => return Err(RequestError::unexpected_reply()),
         (Err(error), _) => {
-            let says = |text| error.detail().is_some_and(|detail| detail.contains(text));
-            return Ok(Wait::Unsupported(match level {
+            let mentions = |text| error.detail().is_some_and(|detail| detail.contains(text));
+            return Ok(WaitOutcome::Unsupported(match level {
                 _ if error.code() == Some("NOPERM") => {
                     "the Redis user needs +wait for Replicated, and +waitaof for Fsynced"
                 }
-                _ if says("appendonly") => {
+                _ if mentions("appendonly") => {
                     "Durability::Fsynced needs an AOF; run `CONFIG SET appendonly yes` before you change the config file"
                 }
-                Durability::Fsynced { .. } if says("unknown command") => {
+                Durability::Fsynced { .. } if mentions("unknown command") => {
                     "Durability::Fsynced needs the WAITAOF command of Redis 7.2 or Valkey"
                 }
-                _ if says("unknown command") => "Durability::Replicated needs the WAIT command, which is disabled",
-                _ => return Err(RequestError::sending(&error)),
+                _ if mentions("unknown command") => "Durability::Replicated needs the WAIT command, which is disabled",
+                _ => return Err(RequestError::from_send(&error)),
             }));
         }
     };
-    Ok(if is_reached { Wait::Reached } else { Wait::TimedOut })
+    Ok(if is_reached { WaitOutcome::Reached } else { WaitOutcome::TimedOut })
 }
 
 /// The replies to a batch, and the outcome of its wait.
-type Answer = (Vec<Value>, Result<Wait, RequestError>);
+type BatchReply = (Vec<Value>, Result<WaitOutcome, RequestError>);
 
 /// A connection that counts toward `idem_connections`.
-struct Open {
+struct WaitConnection {
     client: MultiplexedConnection,
     /// Has a `Generation` of its own, so that retiring this connection after a denied wait does not also retire the
     /// connections of ordinary calls.
@@ -213,15 +213,15 @@ struct Open {
     syncs_always: bool,
 }
 
-impl Open {
+impl WaitConnection {
     fn new(client: MultiplexedConnection, info: &Info) -> Self {
         let gauge = gauge(CONNECTIONS, &[]);
         gauge.increment(1.0);
-        let health = Health::new(Generation::default(), PATIENCE);
+        let health = Health::new(Generation::default(), SILENCE_LIMIT);
         Self { client, health, gauge, has_sound_waitaof: info.has_sound_waitaof(), syncs_always: false }
     }
 
-    async fn send(&mut self, writes: Pipeline, level: Durability) -> Result<Answer, RequestError> {
+    async fn send(&mut self, writes: Pipeline, level: Durability) -> Result<BatchReply, RequestError> {
         let deadline = Instant::now() + level.timeout();
         if self.has_sound_waitaof || !matches!(level, Durability::Fsynced { .. }) {
             return self.send_and_wait(writes, level, deadline).await;
@@ -231,9 +231,9 @@ impl Open {
                 fsync::is_always(self.query(redis::pipe().add_command(fsync::policy_command())).await?.pop());
         }
         if self.syncs_always {
-            let answer = self.send_and_wait(writes.clone(), level, deadline).await?;
+            let reply = self.send_and_wait(writes.clone(), level, deadline).await?;
             if self.syncs_always {
-                return Ok(answer);
+                return Ok(reply);
             }
         }
         self.send_and_observe(writes, level, deadline).await
@@ -245,23 +245,27 @@ impl Open {
         writes: Pipeline,
         level: Durability,
         deadline: Instant,
-    ) -> Result<Answer, RequestError> {
+    ) -> Result<BatchReply, RequestError> {
         loop {
             let before = if level.timeout() < fsync::MIN_TIMEOUT {
-                Disk::Hidden
+                FsyncState::Unobservable
             } else {
                 fsync::outlast_interval(&mut self.client, deadline).await?
             };
             // Send the writes even without evidence of an fsync, because the replies can reveal a redirect or a more
             // specific error.
             let (replies, wait) = self.send_and_wait(writes.clone(), level, deadline).await?;
-            if !matches!(wait, Ok(Wait::Reached)) {
+            if !matches!(wait, Ok(WaitOutcome::Reached)) {
                 return Ok((replies, wait));
             }
             let wait = match (before, fsync::until_idle(&mut self.client, deadline).await?) {
-                (Disk::Hidden, _) | (_, Disk::Hidden) => Wait::Unsupported(fsync::NO_EVIDENCE),
-                (Disk::TimedOut, _) | (_, Disk::TimedOut) => Wait::TimedOut,
-                (Disk::Idle { rewrites: old, .. }, Disk::Idle { rewrites: new, .. }) if old == new => Wait::Reached,
+                (FsyncState::Unobservable, _) | (_, FsyncState::Unobservable) => {
+                    WaitOutcome::Unsupported(fsync::NO_EVIDENCE)
+                }
+                (FsyncState::TimedOut, _) | (_, FsyncState::TimedOut) => WaitOutcome::TimedOut,
+                (FsyncState::Idle { rewrites: old, .. }, FsyncState::Idle { rewrites: new, .. }) if old == new => {
+                    WaitOutcome::Reached
+                }
                 // An AOF rewrite has started in the meantime. It begins with an fsync that `INFO` does not count as
                 // pending, so `Idle` proves nothing. Try again.
                 _ => continue,
@@ -275,7 +279,7 @@ impl Open {
         mut pipeline: Pipeline,
         level: Durability,
         deadline: Instant,
-    ) -> Result<Answer, RequestError> {
+    ) -> Result<BatchReply, RequestError> {
         pipeline.add_command(wait_command(level, deadline));
         // `appendfsync` can change at any time, so it is read with each wait that relies on it.
         if self.syncs_always {
@@ -283,7 +287,7 @@ impl Open {
         }
         let mut replies = self.query(&pipeline).await?;
         self.syncs_always = self.syncs_always && fsync::is_always(replies.pop());
-        let wait = read_wait(replies.pop().ok_or_else(RequestError::undeclared)?, level);
+        let wait = parse_wait(replies.pop().ok_or_else(RequestError::unexpected_reply)?, level);
         Ok((replies, wait))
     }
 
@@ -291,11 +295,11 @@ impl Open {
         self.client
             .send_packed_commands(pipeline, 0, pipeline.len())
             .await
-            .map_err(|error| RequestError::sending(&error))
+            .map_err(|error| RequestError::from_send(&error))
     }
 }
 
-impl Drop for Open {
+impl Drop for WaitConnection {
     fn drop(&mut self) {
         self.gauge.decrement(1.0);
     }

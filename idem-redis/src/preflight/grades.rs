@@ -6,7 +6,7 @@ use idem_core::preflight::{Fault, Grade, Preflight};
 
 use super::server::Server;
 use crate::address::Address;
-use crate::connection::Wait;
+use crate::connection::WaitOutcome;
 
 /// The settings and replicas of one primary.
 pub(super) struct Primary {
@@ -17,7 +17,7 @@ pub(super) struct Primary {
     /// The replicas that are online, with their settings if those could be read.
     pub(super) online: Vec<(Address, Option<Server>)>,
     /// The outcome of a trial write at the policy's durability level.
-    pub(super) trial: Wait,
+    pub(super) trial: WaitOutcome,
 }
 
 /// How many replicas could be promoted, including those that are down. `None` if the query was denied.
@@ -47,7 +47,7 @@ impl Primary {
         let has_priorities = !matches!(self.replicas, Replicas::Cluster(_));
         for (Address { host, port }, replica) in &self.online {
             let located = |text: &str| format!("{text} (on replica {}:{port})", host.escape_debug());
-            let unread = located("the settings cannot be read; verify that they match the primary's");
+            let unreadable = located("the settings cannot be read; verify that they match the primary's");
             match replica {
                 Some(replica) if has_priorities && replica.info.number("slave_priority") == Some(0) => {}
                 Some(replica) => {
@@ -59,10 +59,10 @@ impl Primary {
                     }
                 }
                 // Only warn, because without Cluster or Sentinel, clients may not be meant to reach this replica.
-                None if matches!(self.replicas, Replicas::Unmanaged) => preflight.warn(unread),
+                None if matches!(self.replicas, Replicas::Unmanaged) => preflight.warn(unreadable),
                 None => {
                     for fault in [Fault::FullMemory, Fault::ServerCrash, Fault::HostCrash] {
-                        preflight.report(fault, Unknown, &unread);
+                        preflight.report(fault, Unknown, &unreadable);
                     }
                 }
             }
@@ -117,17 +117,17 @@ impl Primary {
                 Unknown,
                 "the replicas cannot be listed; if replication is asynchronous, use Durability::Replicated".into(),
             ),
-            (_, Wait::Unsupported(why)) => (Loses, why.into()),
-            (_, Wait::TimedOut) => (
+            (_, WaitOutcome::Unsupported(reason)) => (Loses, reason.into()),
+            (_, WaitOutcome::TimedOut) => (
                 Loses,
                 format!(
                     "a trial `WAIT {awaited}` timed out; check the replicas, and the level's `replicas` and `timeout`"
                 ),
             ),
-            (None, Wait::Reached) => {
+            (None, WaitOutcome::Reached) => {
                 (Unknown, format!("the replicas cannot be listed; verify that there are no more than {awaited}"))
             }
-            (Some(_), Wait::Reached) => (Survives, "calls wait for every replica".into()),
+            (Some(_), WaitOutcome::Reached) => (Survives, "calls wait for every replica".into()),
         }
     }
 
@@ -140,10 +140,10 @@ impl Primary {
         let writes_alone = has_replication_info && self.server.info.field("min_slaves_good_slaves").is_none();
         let is_cluster = matches!(self.replicas, Replicas::Cluster(_));
         let full_coverage = self.server.setting("cluster-require-full-coverage");
-        let has_aof = self.server.server_crash().0;
+        let aof_grade = self.server.server_crash().0;
         [
             (
-                self.trial != Wait::Reached,
+                self.trial != WaitOutcome::Reached,
                 "a trial write did not reach the policy's durability level, so calls won't either",
             ),
             (self.replica_count() == Some(0), "the primary has no replica, so calls fail while it is down"),
@@ -155,7 +155,7 @@ impl Primary {
                  at least 1 if a replica can be promoted",
             ),
             (
-                has_replicas && has_aof == Loses,
+                has_replicas && aof_grade == Loses,
                 "a primary that restarts empty before a failover also empties its replicas; run `CONFIG SET appendonly yes`",
             ),
             (
@@ -178,7 +178,7 @@ impl Primary {
 
 impl Server {
     /// `trial` is `None` for a replica.
-    fn grades(&self, level: Durability, trial: Option<Wait>) -> [(Fault, (Grade, &'static str)); 3] {
+    fn grades(&self, level: Durability, trial: Option<WaitOutcome>) -> [(Fault, (Grade, &'static str)); 3] {
         [
             (Fault::FullMemory, self.full_memory()),
             (Fault::ServerCrash, self.server_crash()),
@@ -189,25 +189,25 @@ impl Server {
     /// Returns warnings about the fsync settings. Even a bad value of these settings can leave the grade at `Survives`,
     /// so a setting that cannot be read only causes a warning too.
     fn fsync_warnings(&self, level: Durability) -> impl Iterator<Item = &'static str> {
-        let has_aof = self.server_crash().0;
+        let aof_grade = self.server_crash().0;
         let is_fsynced = matches!(level, Durability::Fsynced { .. });
-        let is_unread = |name| has_aof != Loses && self.setting(name).is_none();
+        let is_unreadable = |name| aof_grade != Loses && self.setting(name).is_none();
         [
             (
-                !is_fsynced && has_aof == Survives && self.setting("appendfsync") == Some("everysec"),
+                !is_fsynced && aof_grade == Survives && self.setting("appendfsync") == Some("everysec"),
                 "with `appendfsync everysec`, a server crash during a slow fsync can lose up to 2 s of writes",
             ),
             (
-                !is_fsynced && is_unread("appendfsync"),
+                !is_fsynced && is_unreadable("appendfsync"),
                 "`appendfsync` cannot be read; with its default, `everysec`, a server crash during a slow fsync can lose \
                  up to 2 s of writes",
             ),
             (
-                is_fsynced && is_unread("appendfsync"),
+                is_fsynced && is_unreadable("appendfsync"),
                 "`appendfsync` cannot be read; verify that it is not `no`, or Durability::Fsynced cannot be reached",
             ),
             (
-                is_fsynced && is_unread("no-appendfsync-on-rewrite"),
+                is_fsynced && is_unreadable("no-appendfsync-on-rewrite"),
                 "`no-appendfsync-on-rewrite` cannot be read; verify that it is `no`, or Durability::Fsynced times out \
                  during background saves",
             ),
@@ -240,13 +240,13 @@ impl Server {
         }
     }
 
-    fn host_crash(&self, level: Durability, trial: Option<Wait>) -> (Grade, &'static str) {
+    fn host_crash(&self, level: Durability, trial: Option<WaitOutcome>) -> (Grade, &'static str) {
         match (self.server_crash(), level, trial) {
             ((Loses, _), ..) => (
                 Loses,
                 "run `CONFIG SET appendonly yes`, and either set `appendfsync always` or use Durability::Fsynced",
             ),
-            (_, Durability::Fsynced { .. }, Some(Wait::Reached)) => (Survives, "calls wait for the fsync"),
+            (_, Durability::Fsynced { .. }, Some(WaitOutcome::Reached)) => (Survives, "calls wait for the fsync"),
             (unknown, ..) if self.may_be_creating_aof => unknown,
             (_, Durability::Fsynced { .. }, Some(_)) => {
                 (Loses, "a trial WAITAOF timed out; set `appendfsync always` or raise the level's timeout")

@@ -12,8 +12,8 @@ use crate::error::RequestError;
 use crate::info::{Expected, Info, text};
 
 /// How long to wait for an AOF rewrite that may be creating the file.
-const REWRITE_LIMIT: Duration = Duration::from_secs(2);
-const REPLICA_LIMIT: Duration = Duration::from_secs(3);
+const REWRITE_TIMEOUT: Duration = Duration::from_secs(2);
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A server's `INFO` fields and settings. They are missing if the server denies the command that reads them.
 #[derive(Default)]
@@ -29,16 +29,16 @@ impl Server {
     pub(super) async fn read(node: &Node) -> Result<Self, RequestError> {
         let connection = node.connection(Purpose::Calls).await?;
         let mut server = Self::default();
-        let deadline = Instant::now() + REWRITE_LIMIT;
+        let deadline = Instant::now() + REWRITE_TIMEOUT;
         loop {
             server.info = Info(query(&connection, &["INFO", "persistence"]).await?.map(text).unwrap_or_default());
-            let is = |name| server.info.field(name) == Some("1");
+            let is_set = |name| server.info.field(name) == Some("1");
             server.may_be_creating_aof =
-                is("aof_enabled") && (is("aof_rewrite_in_progress") || is("aof_rewrite_scheduled"));
+                is_set("aof_enabled") && (is_set("aof_rewrite_in_progress") || is_set("aof_rewrite_scheduled"));
             if !server.may_be_creating_aof || Instant::now() >= deadline {
                 break;
             }
-            sleep(REWRITE_LIMIT / 20).await;
+            sleep(REWRITE_TIMEOUT / 20).await;
         }
         // Redis 6.2 accepts only one section or setting per command.
         for section in ["memory", "replication"] {
@@ -57,7 +57,7 @@ impl Server {
     pub(super) async fn read_replica(&self, endpoint: Option<Endpoint>) -> Option<Self> {
         // A separate deployment, so that replicas affect neither routing nor the detection of incidents.
         let node = Node::new(endpoint?, &Deployment::new(Expected::Any));
-        let replica = timeout(REPLICA_LIMIT, Self::read(&node)).await.ok()?.ok()?;
+        let replica = timeout(REPLICA_TIMEOUT, Self::read(&node)).await.ok()?.ok()?;
         // Ignore a replica that is not in sync. It turns its AOF off during a full resynchronization, so it would
         // appear to have none.
         let is_in_sync = replica.info.field("master_link_status") == Some("up");
@@ -79,8 +79,8 @@ impl Server {
 }
 
 /// Returns `None` if the server denies the command.
-pub(super) async fn query(connection: &Connection, words: &[&str]) -> Result<Option<Value>, RequestError> {
-    match connection.send(redis::cmd(words[0]).arg(&words[1..]).take()).await {
+pub(super) async fn query(connection: &Connection, args: &[&str]) -> Result<Option<Value>, RequestError> {
+    match connection.send(redis::cmd(args[0]).arg(&args[1..]).take()).await {
         Err(error) if error.is_denied() => Ok(None),
         reply => reply.map(Some),
     }

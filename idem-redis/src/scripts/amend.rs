@@ -21,7 +21,7 @@ pub(crate) async fn amend(route: &mut Route<'_>, key: &str, request: &Amend) -> 
         Expected::Released(_) => "R",
         Expected::Completed(_) => "C",
         Expected::Failed(_) => "F",
-        _ => return Err(RequestError::undeclared()),
+        _ => return Err(RequestError::unexpected_reply()),
     });
     expected.extend(request.expected.fence().iter().flat_map(|fence| fence.to_text()));
     let first = request.first_record().map(|first| first.to_bytes()).unwrap_or_default();

@@ -24,21 +24,21 @@ pub(crate) async fn claim(
     let reply = CLAIM.call(route, key, first.len(), |command| {
         command.arg(&first[..]).arg(request.ttl).arg(request.lease).arg(on_crash(request.on_crash));
         match request.max_attempts {
-            Some(most) => command.arg(&attempt_text(most)),
+            Some(max_attempts) => command.arg(&attempt_text(max_attempts)),
             None => command.arg(""),
         };
         command.arg(unknown_ttl(request.ttl));
     });
     Ok(match reply.await?.parts() {
         ("acquired", Some(Value::BulkString(raw))) => {
-            of_record(raw, |record| Grant::of(record).map(ClaimReply::Acquired))?
+            reply_from_record(raw, |record| Grant::of(record).map(ClaimReply::Acquired))?
         }
-        ("replay", Some(Value::BulkString(raw))) => of_record(raw, ClaimReply::of_finished)?,
+        ("replay", Some(Value::BulkString(raw))) => reply_from_record(raw, ClaimReply::of_finished)?,
         ("unknown", Some(Value::BulkString(raw))) => {
-            of_record(raw, |record| Some(ClaimReply::Unknown { fence: record.fence }))?
+            reply_from_record(raw, |record| Some(ClaimReply::Unknown { fence: record.fence }))?
         }
-        ("in_flight", Some(&Value::Int(left))) => {
-            ClaimReply::InFlight { left: Duration::from_millis(left.unsigned_abs()) }
+        ("in_flight", Some(&Value::Int(millis))) => {
+            ClaimReply::InFlight { left: Duration::from_millis(millis.unsigned_abs()) }
         }
         ("exhausted", None) => ClaimReply::Exhausted,
         ("mismatch", None) => ClaimReply::Mismatch,
@@ -48,18 +48,18 @@ pub(crate) async fn claim(
 }
 
 /// Returns the crash policy's name in `claim.lua`. An unrecognized variant is treated as `Refuse`.
-const fn on_crash(choice: OnCrash) -> &'static str {
-    match choice {
+const fn on_crash(policy: OnCrash) -> &'static str {
+    match policy {
         OnCrash::Rerun => "rerun",
         OnCrash::Recover => "recover",
         _ => "refuse",
     }
 }
 
-/// Decodes the record that the script returned, and converts it to a reply with `says`.
-fn of_record(raw: &[u8], says: impl Fn(&Record) -> Option<ClaimReply>) -> Result<ClaimReply, RequestError> {
+/// Decodes the record that the script returned, and converts it to a reply with `to_reply`.
+fn reply_from_record(raw: &[u8], to_reply: impl Fn(&Record) -> Option<ClaimReply>) -> Result<ClaimReply, RequestError> {
     match Record::from_bytes(&Bytes::copy_from_slice(raw)) {
-        Ok(record) => says(&record).ok_or_else(RequestError::undeclared),
+        Ok(record) => to_reply(&record).ok_or_else(RequestError::unexpected_reply),
         Err(corrupt) => Ok(ClaimReply::Corrupt(corrupt)),
     }
 }

@@ -7,7 +7,7 @@ use idem_core::protocol::{self, InspectReply, Reading, Stored};
 use idem_core::record::Record;
 use redis::{Cmd, Value};
 
-use super::{Script, WordReply, corrupt};
+use super::{Script, ScriptReply, corrupt};
 use crate::connection::Connection;
 use crate::error::RequestError;
 
@@ -16,36 +16,36 @@ static INSPECT: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("..
 
 /// Inspects all `keys` in one round trip.
 pub(crate) async fn inspect_all(connection: &Connection, keys: &[Vec<u8>]) -> Result<Vec<InspectReply>, RequestError> {
-    let looks = keys.iter().enumerate().map(|(at, key)| {
+    let commands = keys.iter().enumerate().map(|(index, key)| {
         // The first command sends the script's text, so that the others can refer to it by its digest.
-        let (name, script) = if at == 0 { ("EVAL", &INSPECT.text[..]) } else { ("EVALSHA", &INSPECT.digest[..]) };
+        let (name, script) = if index == 0 { ("EVAL", &INSPECT.source[..]) } else { ("EVALSHA", &INSPECT.digest[..]) };
         let mut command = Cmd::with_capacity(4, script.len() + key.len() + 16);
         command.arg(name).arg(script).arg(1).arg(key);
         command
     });
-    let reply = |answer| match answer {
+    let parse = |reply| match reply {
         // The key has moved, possibly to a node that was already scanned.
         Err(RequestError::Redirected(_)) => Err(RequestError::topology_changed()),
-        answer => Ok(told(&WordReply::read(answer)?)?.reply),
+        reply => Ok(parse_reading(&ScriptReply::parse(reply)?)?.reply),
     };
-    connection.send_all(looks).await.into_iter().map(reply).collect()
+    connection.send_all(commands).await.into_iter().map(parse).collect()
 }
 
-fn told(reply: &WordReply) -> Result<Reading, RequestError> {
+fn parse_reading(reply: &ScriptReply) -> Result<Reading, RequestError> {
     Ok(match reply.parts() {
         ("found", Some(Value::Array(found))) => match &found[..] {
-            [Value::BulkString(header), Value::Int(left)] => judged(header, *left),
-            _ => return Err(RequestError::undeclared()),
+            [Value::BulkString(header), Value::Int(ttl)] => read_header(header, *ttl),
+            _ => return Err(RequestError::unexpected_reply()),
         },
         ("absent", None) => protocol::read(None),
         other => corrupt(other)?.into(),
     })
 }
 
-fn judged(header: &[u8], left: i64) -> Reading {
-    let left = u64::try_from(left).ok();
+fn read_header(header: &[u8], ttl: i64) -> Reading {
+    let ttl = u64::try_from(ttl).ok();
     match Record::from_bytes(&Bytes::copy_from_slice(header)) {
-        Ok(record) => protocol::read(Some(Stored { record: &record, left })),
+        Ok(record) => protocol::read(Some(Stored { record: &record, left: ttl })),
         Err(corrupt) => corrupt.into(),
     }
 }

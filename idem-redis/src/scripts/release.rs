@@ -17,7 +17,7 @@ pub(crate) async fn release(route: &mut Route<'_>, key: &str, request: &Release)
             Some(fence) => command.arg(&fence.to_text()),
             None => command.arg(""),
         };
-        command.arg(given_up(request.given_up)).arg(request.ttl).arg(unknown_ttl(request.ttl));
+        command.arg(given_up_name(request.given_up)).arg(request.ttl).arg(unknown_ttl(request.ttl));
     });
     Ok(match reply.await?.parts() {
         ("released", None) => ReleaseReply::Released,
@@ -27,10 +27,10 @@ pub(crate) async fn release(route: &mut Route<'_>, key: &str, request: &Release)
     })
 }
 
-/// Returns the name of `how` in `release.lua`. An unrecognized variant is recorded as an unknown outcome, which blocks
-/// the key.
-const fn given_up(how: GivenUp) -> &'static str {
-    match how {
+/// Returns the name of `given_up` in `release.lua`. An unrecognized variant is recorded as an unknown outcome, which
+/// blocks the key.
+const fn given_up_name(given_up: GivenUp) -> &'static str {
+    match given_up {
         GivenUp::Released => "released",
         GivenUp::Rejected => "rejected",
         _ => "unknown",

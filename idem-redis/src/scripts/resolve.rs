@@ -14,7 +14,7 @@ use crate::topology::Route;
 static RESOLVE: LazyLock<Script> = script!("resolve");
 
 pub(crate) async fn resolve(route: &mut Route<'_>, key: &str, request: &Resolve) -> Result<ResolveReply, RequestError> {
-    let (word, finished) = match &request.resolution {
+    let (action, finished) = match &request.resolution {
         Resolution::Finished(ending, kept) => {
             let state = State::finished(*ending, kept.clone());
             // The fingerprint and the attempt number are placeholders. The script keeps those of the stored record.
@@ -24,10 +24,10 @@ pub(crate) async fn resolve(route: &mut Route<'_>, key: &str, request: &Resolve)
         Resolution::RunAgain => ("run_again", Bytes::new()),
         Resolution::Forget => ("forget", Bytes::new()),
         Resolution::ForgetRunning => ("forget_running", Bytes::new()),
-        _ => return Err(RequestError::undeclared()),
+        _ => return Err(RequestError::unexpected_reply()),
     };
     let reply = RESOLVE.call(route, key, finished.len(), |command| {
-        command.arg(&request.fence.to_text()).arg(word).arg(&finished[..]).arg(request.ttl).arg(request.is_ttl_exact);
+        command.arg(&request.fence.to_text()).arg(action).arg(&finished[..]).arg(request.ttl).arg(request.is_ttl_exact);
     });
     Ok(match reply.await?.parts() {
         ("resolved", None) => ResolveReply::Resolved,

@@ -213,8 +213,9 @@ fn have_same_settings(a: &ConnectionInfo, b: &ConnectionInfo) -> bool {
         (ConnectionAddr::TcpTls { insecure: a, .. }, ConnectionAddr::TcpTls { insecure: b, .. }) => a == b,
         _ => false,
     };
-    let [a, b] =
-        [a, b].map(ConnectionInfo::redis_settings).map(|of| (of.username(), of.password(), of.db(), of.protocol()));
+    let [a, b] = [a, b]
+        .map(ConnectionInfo::redis_settings)
+        .map(|login| (login.username(), login.password(), login.db(), login.protocol()));
     same_transport && a == b
 }
 

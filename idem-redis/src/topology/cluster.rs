@@ -17,10 +17,10 @@ use crate::connection::Node;
 use crate::error::{RedisCause, RequestError};
 
 /// How long a failure lowers a node's rank. The rotation also restarts after this long without a refresh.
-const MEMORY: Duration = Duration::from_secs(5);
+const HISTORY_TTL: Duration = Duration::from_secs(5);
 
 /// `CLUSTER SLOTS` shares a connection with calls. If its reply is delayed by this long, that connection is replaced.
-pub(super) const QUERY_PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How the store learned of a node, in order of preference. Primaries come first because they usually have a
 /// connection.
@@ -46,22 +46,22 @@ fn rank(source: Source, history: History, now: Instant) -> (bool, Option<Instant
 }
 
 fn is_recent(event: Option<Instant>, now: Instant) -> bool {
-    event.is_some_and(|at| now.duration_since(at) < MEMORY)
+    event.is_some_and(|at| now.duration_since(at) < HISTORY_TTL)
 }
 
 impl Rotation {
     /// Records that `node` failed a request. Returns whether it was considered healthy until now.
-    pub(super) fn suspect(&self, node: &Node) -> bool {
+    pub(super) fn record_failure(&self, node: &Node) -> bool {
         let now = Instant::now();
         !is_recent(self.histories().entry(node.address()).or_default().failed.replace(now), now)
     }
 
-    /// Returns the first usable map. The next node is queried whenever one fails or `patience` passes.
+    /// Returns the first usable map. The next node is queried whenever one fails or `node_timeout` passes.
     pub(super) async fn fetch(
         &self,
         mut nodes: Vec<(Source, Arc<Node>)>,
         current: &Slots,
-        patience: Duration,
+        node_timeout: Duration,
     ) -> Result<Slots, RequestError> {
         self.sort(&mut nodes);
         let mut nodes = nodes.iter();
@@ -73,12 +73,12 @@ impl Rotation {
                 self.histories().entry(node.address()).or_default().queried = Some(Instant::now());
                 pending.push(async move { (node, fetch_from(node, *source, current).await) });
             }
-            match timeout(patience, pending.next()).await {
+            match timeout(node_timeout, pending.next()).await {
                 Ok(Some((_, Ok(slots)))) => return Ok(slots),
                 Ok(Some((node, Err(error @ RequestError::Unconnected(RedisCause::Connection(_)))))) => {
                     unreachable.insert(RedisCause::from(node.locate(error)).to_string());
                 }
-                Ok(Some((node, Err(error)))) => failure = Some(node.locate(error.before_any_call())),
+                Ok(Some((node, Err(error)))) => failure = Some(node.locate(error.into_unsent())),
                 Ok(None) => break,
                 Err(_) => {}
             }
@@ -108,13 +108,13 @@ impl Rotation {
 }
 
 async fn fetch_from(node: &Node, source: Source, current: &Slots) -> Result<Slots, RequestError> {
-    let slots = slots_of(node).await.map_err(|error| error.of_command("CLUSTER SLOTS"))?;
+    let slots = fetch_slots(node).await.map_err(|error| error.with_command("CLUSTER SLOTS"))?;
     if slots.0.is_empty() {
         return Err(RequestError::setup("the cluster has no slots assigned"));
     }
     // A discovered address may since have been reused by another cluster, so its map must share a node with the current
     // map. Seeds are exempt, because they define which cluster the store uses.
-    if source != Source::Seed && !current.0.is_empty() && !current.shares_a_node_with(&slots) {
+    if source != Source::Seed && !current.0.is_empty() && !current.shares_node_with(&slots) {
         return Err(RequestError::setup("a node's address now belongs to another cluster"));
     }
     Ok(slots)
@@ -122,8 +122,8 @@ async fn fetch_from(node: &Node, source: Source, current: &Slots) -> Result<Slot
 
 /// Returns the map as `node` sees it. This uses `CLUSTER SLOTS`, because the newer `CLUSTER SHARDS` is missing from
 /// Redis 6.2 and some managed services.
-pub(super) async fn slots_of(node: &Node) -> Result<Slots, RequestError> {
-    let [reply] = node.query([redis::cmd("CLUSTER").arg("SLOTS").take()], QUERY_PATIENCE).await?;
+pub(super) async fn fetch_slots(node: &Node) -> Result<Slots, RequestError> {
+    let [reply] = node.query([redis::cmd("CLUSTER").arg("SLOTS").take()], QUERY_TIMEOUT).await?;
     Ok(Slots::parse(&reply?, node.address().as_ref()))
 }
 

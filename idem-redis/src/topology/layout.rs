@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use futures_util::future::try_join_all;
 
-use super::cluster::{QUERY_PATIENCE, slots_of};
+use super::cluster::{QUERY_TIMEOUT, fetch_slots};
 use super::route::Topology;
 use super::slots::{LAST_SLOT, Range, slot};
 use crate::connection::{Node, Purpose};
@@ -37,13 +37,13 @@ pub(crate) async fn layout(topology: &Topology, keyspace: &Keyspace) -> Result<(
     addresses.hash(&mut digest);
     if !topology.is_cluster() {
         for node in &primaries {
-            verify_alone(node, keyspace).await?;
+            verify_sole_primary(node, keyspace).await?;
         }
         return Ok((primaries, digest.finish()));
     }
     let addresses = &addresses;
     let views = primaries.iter().zip(addresses).map(|(node, address)| async move {
-        let mut slots = slots_of(node).await.map_err(|error| error.of_command("CLUSTER SLOTS"))?;
+        let mut slots = fetch_slots(node).await.map_err(|error| error.with_command("CLUSTER SLOTS"))?;
         if !slots.primaries().into_iter().eq(addresses) {
             return Err(RequestError::topology_changed());
         }
@@ -66,14 +66,14 @@ pub(crate) async fn layout(topology: &Topology, keyspace: &Keyspace) -> Result<(
 
 /// Checks that `node` is the only primary if it belongs to a cluster, because a pool or a Unix socket can reach no
 /// other node.
-async fn verify_alone(node: &Node, keyspace: &Keyspace) -> Result<(), RequestError> {
+async fn verify_sole_primary(node: &Node, keyspace: &Keyspace) -> Result<(), RequestError> {
     let connection = node.connection(Purpose::Calls).await?;
     if connection.info().mode() != Some("cluster") {
         return Ok(());
     }
-    let slots = slots_of(node).await.map_err(|error| error.of_command("CLUSTER SLOTS"))?;
+    let slots = fetch_slots(node).await.map_err(|error| error.with_command("CLUSTER SLOTS"))?;
     if connection.info().is_replica() || slots.primaries().len() != 1 {
-        return Err(RequestError::Word("MOVED"));
+        return Err(RequestError::Code("MOVED"));
     }
     migration_marker(node, &slots.0, keyspace).await.map(drop)
 }
@@ -81,7 +81,7 @@ async fn verify_alone(node: &Node, keyspace: &Keyspace) -> Result<(), RequestErr
 /// Returns a value that changes after a slot migration, even if the slot has since moved back. This is the node's
 /// configuration epoch or, if `CLUSTER NODES` is denied, its `MIGRATE` statistics. Fails while a slot is migrating.
 async fn migration_marker(node: &Node, own: &[Range], keyspace: &Keyspace) -> Result<Option<String>, RequestError> {
-    let [nodes] = node.query([redis::cmd("CLUSTER").arg("NODES").take()], QUERY_PATIENCE).await?;
+    let [nodes] = node.query([redis::cmd("CLUSTER").arg("NODES").take()], QUERY_TIMEOUT).await?;
     match nodes.map(text) {
         Ok(nodes) if nodes.contains("->-") || nodes.contains("-<-") => Err(RequestError::topology_changed()),
         Ok(nodes) => {
@@ -89,7 +89,7 @@ async fn migration_marker(node: &Node, own: &[Range], keyspace: &Keyspace) -> Re
             Ok(myself.and_then(|line| line.split(' ').nth(6)).map(str::to_owned))
         }
         Err(error) if error.is_denied() => {
-            let [stats] = node.query([redis::cmd("INFO").arg("commandstats").take()], QUERY_PATIENCE).await?;
+            let [stats] = node.query([redis::cmd("INFO").arg("commandstats").take()], QUERY_TIMEOUT).await?;
             probe_slots(node, own, keyspace).await?;
             Ok(field(&stats.map(text).unwrap_or_default(), "cmdstat_migrate").map(str::to_owned))
         }
@@ -104,10 +104,11 @@ async fn probe_slots(node: &Node, ranges: &[Range], keyspace: &Keyspace) -> Resu
     let slots: Vec<_> = ranges.iter().flat_map(|range| range.slots.clone()).collect();
     for slots in slots.chunks(PROBES_PER_PIPELINE) {
         let tags = slots.iter().filter_map(|slot| TAGS.get(usize::from(*slot)));
-        let probes: Vec<_> = tags.map(|tag| redis::cmd("PTTL").arg(keyspace.key_of(&tag.to_string())).take()).collect();
+        let probes: Vec<_> =
+            tags.map(|tag| redis::cmd("PTTL").arg(keyspace.key_with_tag(&tag.to_string())).take()).collect();
         match connection.send_all(probes).await.into_iter().find_map(Result::err) {
             Some(RequestError::Redirected(_)) => return Err(RequestError::topology_changed()),
-            Some(error) => return Err(error.of_command("PTTL")),
+            Some(error) => return Err(error.with_command("PTTL")),
             None => {}
         }
     }

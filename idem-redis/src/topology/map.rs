@@ -34,9 +34,9 @@ const MAX_RENEWAL_DELAY: Duration = Duration::from_millis(300);
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A refresh that has been running for this long no longer prevents a new one.
-const OVERDUE: Duration = Duration::from_millis(500);
+const OVERDUE_AFTER: Duration = Duration::from_millis(500);
 
-pub(super) struct Map {
+pub(super) struct SlotMap {
     /// The configured servers, of which there is at least one. With Sentinel, the single seed only provides the
     /// primary's name and connection settings.
     seeds: Vec<Arc<Node>>,
@@ -72,7 +72,7 @@ struct Refresh {
 /// The result of a refresh. The refresh runs in its own task, so it continues if this future is dropped.
 type Refreshed = Shared<BoxFuture<'static, Result<(), RequestError>>>;
 
-impl Map {
+impl SlotMap {
     pub(super) fn new(seeds: Vec<Endpoint>, sentinels: Vec<Endpoint>) -> Self {
         let name = seeds[0].address().filter(|_| !sentinels.is_empty());
         let sentinels = name.map(|name| Sentinels::new(sentinels, name.host));
@@ -82,8 +82,14 @@ impl Map {
             (None, _) => Expected::ClusterNode,
         });
         let seeds = seeds.into_iter().map(|seed| Node::new(seed, &deployment)).collect();
-        let (rotation, table, refreshes) = Default::default();
-        Self { seeds, deployment, sentinels, rotation, table, refreshes }
+        Self {
+            seeds,
+            deployment,
+            sentinels,
+            rotation: Rotation::default(),
+            table: RwLock::default(),
+            refreshes: Mutex::default(),
+        }
     }
 
     /// Returns the only server, unless the store uses Sentinel or has found a cluster.
@@ -114,7 +120,7 @@ impl Map {
     }
 
     /// Returns the owner of `key`, or `None` if the caller has to wait for a refresh.
-    pub(super) fn fresh_owner(self: &Arc<Self>, key: &str, patience: Duration) -> Option<Arc<Node>> {
+    pub(super) fn fresh_owner(self: &Arc<Self>, key: &str, node_timeout: Duration) -> Option<Arc<Node>> {
         if let Some(node) = self.standalone() {
             return Some(Arc::clone(node));
         }
@@ -124,7 +130,7 @@ impl Map {
                 return None;
             }
             if age > POLL_INTERVAL {
-                drop(self.refresh(patience));
+                drop(self.refresh(node_timeout));
             }
         }
         self.last_owner(key)
@@ -136,13 +142,13 @@ impl Map {
         self: &Arc<Self>,
         key: &str,
         purpose: Purpose,
-        patience: Duration,
+        node_timeout: Duration,
     ) -> Result<Arc<Node>, RequestError> {
-        if let Some(owner) = self.fresh_owner(key, patience) {
+        if let Some(owner) = self.fresh_owner(key, node_timeout) {
             return Ok(owner);
         }
-        let refresh = self.refresh(patience);
-        let limit = patience * 3 / 2;
+        let refresh = self.refresh(node_timeout);
+        let limit = node_timeout * 3 / 2;
         if self.last_owner(key).is_none() {
             refresh.await?;
         } else if purpose == Purpose::Renewals {
@@ -182,40 +188,41 @@ impl Map {
     }
 
     /// Starts a refresh, or joins a recent one.
-    pub(super) fn refresh(self: &Arc<Self>, patience: Duration) -> Refreshed {
-        self.start_refresh(false, patience)
+    pub(super) fn refresh(self: &Arc<Self>, node_timeout: Duration) -> Refreshed {
+        self.start_refresh(false, node_timeout)
     }
 
     /// Refreshes because `node` failed a request. A recent refresh is not reused if its map may have come from that
     /// node.
-    pub(super) fn refresh_without(self: &Arc<Self>, node: &Node, patience: Duration) -> Refreshed {
-        self.start_refresh(self.is_cluster() && self.rotation.suspect(node), patience)
+    pub(super) fn refresh_without(self: &Arc<Self>, node: &Node, node_timeout: Duration) -> Refreshed {
+        self.start_refresh(self.is_cluster() && self.rotation.record_failure(node), node_timeout)
     }
 
-    fn start_refresh(self: &Arc<Self>, force: bool, patience: Duration) -> Refreshed {
+    fn start_refresh(self: &Arc<Self>, force: bool, node_timeout: Duration) -> Refreshed {
         let runtime = Handle::current();
         let mut refreshes = self.refreshes.lock().unwrap_or_else(PoisonError::into_inner);
-        refreshes.retain(|_, it| it.started.elapsed() < if it.task.is_finished() { MIN_INTERVAL } else { OVERDUE });
+        refreshes.retain(|_, refresh| {
+            refresh.started.elapsed() < if refresh.task.is_finished() { MIN_INTERVAL } else { OVERDUE_AFTER }
+        });
         if let Some(recent) = refreshes.get(&runtime.id()).filter(|_| !force) {
             return recent.done.clone();
         }
         let map = Arc::clone(self);
-        let running = runtime.spawn(async move { map.discover(patience).await });
+        let running = runtime.spawn(async move { map.discover(node_timeout).await });
         let task = running.abort_handle();
-        let done =
-            running.map(|done| done.unwrap_or_else(|_| Err(RequestError::unconnected_in_time()))).boxed().shared();
+        let done = running.map(|done| done.unwrap_or_else(|_| Err(RequestError::connect_timeout()))).boxed().shared();
         refreshes.insert(runtime.id(), Refresh { started: Instant::now(), task, done: done.clone() });
         done
     }
 
     /// Queries the sentinels or the cluster now. A failure changes neither the map nor its age.
-    pub(super) async fn discover(&self, patience: Duration) -> Result<(), RequestError> {
+    pub(super) async fn discover(&self, node_timeout: Duration) -> Result<(), RequestError> {
         let started = Instant::now();
         let slots = if let Some(sentinels) = &self.sentinels {
-            Slots::single(sentinels.primary(patience).await?)
+            Slots::single(sentinels.primary(node_timeout).await?)
         } else {
             let current = Arc::clone(&self.read().slots);
-            self.rotation.fetch(self.sources(), &current, patience).await?
+            self.rotation.fetch(self.sources(), &current, node_timeout).await?
         };
         self.install(slots, started);
         Ok(())

@@ -8,11 +8,11 @@ use idem_core::Durability;
 use redis::{Cmd, Value};
 use tokio::time::{Instant, timeout_at};
 
-use super::cluster::slots_of;
-use super::map::Map;
+use super::cluster::fetch_slots;
+use super::map::SlotMap;
 use super::sentinels::Sentinels;
 use crate::address::Address;
-use crate::connection::{Connection, Endpoint, Node, Purpose, Wait, Waited};
+use crate::connection::{Connection, Endpoint, Node, Purpose, WaitOutcome, WaitResult};
 use crate::error::{Redirect, RequestError};
 
 /// The engine's default `store_timeout`, for a store that is used without an engine.
@@ -24,10 +24,10 @@ const MAX_REDIRECTS: usize = 5;
 
 /// The servers of one store.
 pub(crate) struct Topology {
-    map: Arc<Map>,
+    map: Arc<SlotMap>,
     /// How long discovery waits for one server before it relies on others. A request waits twice as long for its
     /// connection.
-    patience: Duration,
+    node_timeout: Duration,
 }
 
 /// A connection to the presumed owner of a key.
@@ -42,14 +42,14 @@ pub(crate) struct Route<'a> {
 impl Topology {
     /// `seeds` must not be empty. With `sentinels`, the host of the only seed is the name of the primary.
     pub(crate) fn new(seeds: Vec<Endpoint>, sentinels: Vec<Endpoint>) -> Self {
-        Self { map: Arc::new(Map::new(seeds, sentinels)), patience: DEFAULT_TIMEOUT / 5 }
+        Self { map: Arc::new(SlotMap::new(seeds, sentinels)), node_timeout: DEFAULT_TIMEOUT / 5 }
     }
 
     /// Derives the connection timeouts from the engine's `timeout`. The engine abandons its first try after half of
     /// `timeout`, without knowing whether the request was sent. The store gives up connecting sooner, after two fifths,
     /// so that it can report that nothing was sent.
     pub(crate) fn set_timeout(&mut self, timeout: Duration) {
-        self.patience = timeout / 5;
+        self.node_timeout = timeout / 5;
     }
 
     pub(crate) fn is_cluster(&self) -> bool {
@@ -74,7 +74,7 @@ impl Topology {
 
     /// Returns a route to the owner of `key`.
     pub(crate) async fn route<'a>(&'a self, key: &'a str, purpose: Purpose) -> Result<Route<'a>, RequestError> {
-        if let Some(node) = self.map.fresh_owner(key, self.patience)
+        if let Some(node) = self.map.fresh_owner(key, self.node_timeout)
             && let Some(connection) = node.open_connection(purpose)
         {
             return Ok(Route { topology: self, key, purpose, node, connection });
@@ -82,10 +82,10 @@ impl Topology {
         // Boxed to keep the future of the common case small.
         Box::pin(async move {
             let deadline = self.deadline();
-            let node = before(deadline, self.map.owner(key, purpose, self.patience)).await?;
+            let node = with_deadline(deadline, self.map.owner(key, purpose, self.node_timeout)).await?;
             let route = self.connect(node, key, purpose, deadline).await?;
             if self.is_cluster() && self.map.primaries().is_empty() {
-                drop(self.map.refresh(self.patience));
+                drop(self.map.refresh(self.node_timeout));
             }
             Ok(route)
         })
@@ -100,12 +100,12 @@ impl Topology {
                 Ok(connection) => connection,
                 Err(error) => return Err(node.explain(error).await),
             };
-            if connection.info().mode().is_none() && slots_of(node).await.is_ok() && !self.map.found_cluster() {
-                return Err(RequestError::Word("MOVED"));
+            if connection.info().mode().is_none() && fetch_slots(node).await.is_ok() && !self.map.found_cluster() {
+                return Err(RequestError::Code("MOVED"));
             }
         }
         if self.map.standalone().is_none() {
-            self.map.discover(self.patience).await?;
+            self.map.discover(self.node_timeout).await?;
         }
         Ok(self.map.primaries())
     }
@@ -121,7 +121,7 @@ impl Topology {
     }
 
     fn deadline(&self) -> Instant {
-        Instant::now() + self.patience * 2
+        Instant::now() + self.node_timeout * 2
     }
 
     /// Connects to `node`, or to its successor if that fails.
@@ -132,11 +132,11 @@ impl Topology {
         purpose: Purpose,
         deadline: Instant,
     ) -> Result<Route<'a>, RequestError> {
-        let connection = match before(deadline, node.connection(purpose)).await {
+        let connection = match with_deadline(deadline, node.connection(purpose)).await {
             Ok(connection) => connection,
             Err(error) => {
                 node = self.successor(&node, key, deadline).await.ok_or(error)?;
-                before(deadline, node.connection(purpose)).await?
+                with_deadline(deadline, node.connection(purpose)).await?
             }
         };
         Ok(Route { topology: self, key, purpose, node, connection })
@@ -147,20 +147,23 @@ impl Topology {
         if self.map.standalone().is_some() {
             return None;
         }
-        before(deadline, self.map.refresh_without(failed, self.patience)).await.ok()?;
+        with_deadline(deadline, self.map.refresh_without(failed, self.node_timeout)).await.ok()?;
         self.map.last_owner(key).filter(|owner| !Arc::ptr_eq(owner, failed))
     }
 }
 
-async fn before<T>(deadline: Instant, step: impl Future<Output = Result<T, RequestError>>) -> Result<T, RequestError> {
-    timeout_at(deadline, step).await.unwrap_or_else(|_| Err(RequestError::unconnected_in_time()))
+async fn with_deadline<T>(
+    deadline: Instant,
+    step: impl Future<Output = Result<T, RequestError>>,
+) -> Result<T, RequestError> {
+    timeout_at(deadline, step).await.unwrap_or_else(|_| Err(RequestError::connect_timeout()))
 }
 
 impl Route<'_> {
     /// Sends one command to the owner of the key and waits for its reply.
     pub(crate) async fn send(&mut self, command: impl Fn() -> Cmd + Sync) -> Result<Value, RequestError> {
         let error = match self.connection.send(command()).await {
-            Err(error) if error.may_be_a_failover() => error,
+            Err(error) if error.may_be_failover() => error,
             reply => return reply,
         };
         let resend = |to: &Route<'_>, asking| {
@@ -172,19 +175,19 @@ impl Route<'_> {
     }
 
     /// Sends one write to the owner of the key and waits until it is as durable as `level` requires.
-    pub(crate) async fn send_and_wait(&mut self, command: impl Fn() -> Cmd + Sync, level: Durability) -> Waited {
+    pub(crate) async fn send_and_wait(&mut self, command: impl Fn() -> Cmd + Sync, level: Durability) -> WaitResult {
         let send = |to: &Route<'_>, asking| to.node.send_and_wait(&to.connection, command(), asking, level);
         let reply = match send(self, false).await {
-            Err(error) if error.may_be_a_failover() => Box::pin(self.follow(error, send)).await,
+            Err(error) if error.may_be_failover() => Box::pin(self.follow(error, send)).await,
             reply => reply,
         };
         // The timeout may indicate a failover: a replaced primary can keep accepting writes after its replicas have
         // left it.
-        if matches!((&reply, level), (Ok((_, Wait::TimedOut)), Durability::Replicated { .. })) {
+        if matches!((&reply, level), (Ok((_, WaitOutcome::TimedOut)), Durability::Replicated { .. })) {
             if self.topology.map.standalone().is_some() {
-                self.connection.give_up();
+                self.connection.retire();
             } else {
-                drop(self.topology.map.refresh_without(&self.node, self.topology.patience));
+                drop(self.topology.map.refresh_without(&self.node, self.topology.node_timeout));
             }
         }
         reply
@@ -203,34 +206,34 @@ impl Route<'_> {
         let topology = self.topology;
         let mut has_refreshed = false;
         // An `ASK` redirect applies to one request, so it doesn't change this route.
-        let mut detour = None;
+        let mut ask_route = None;
         for _ in 0..MAX_REDIRECTS {
-            let from = detour.as_ref().unwrap_or(&*self);
+            let current = ask_route.as_ref().unwrap_or(&*self);
             let deadline = topology.deadline();
             let next = match &error {
-                RequestError::Redirected(to) if to.host != "?" => from.target(to).map(|node| (node, to.is_moving)),
-                RequestError::Unanswered(_) => {
+                RequestError::Redirected(to) if to.host != "?" => current.target(to).map(|node| (node, to.is_ask)),
+                RequestError::Ambiguous(_) => {
                     if topology.map.standalone().is_none() {
-                        drop(topology.map.refresh_without(&from.node, topology.patience));
+                        drop(topology.map.refresh_without(&current.node, topology.node_timeout));
                     }
                     None
                 }
-                _ if error.may_be_a_failover() && !mem::replace(&mut has_refreshed, true) => {
-                    topology.successor(&from.node, self.key, deadline).await.map(|node| (node, false))
+                _ if error.may_be_failover() && !mem::replace(&mut has_refreshed, true) => {
+                    topology.successor(&current.node, self.key, deadline).await.map(|node| (node, false))
                 }
                 _ => None,
             };
             let Some((node, asking)) = next else { break };
             let next = topology.connect(node, self.key, self.purpose, deadline).await?;
             if !asking && topology.is_cluster() {
-                drop(topology.map.refresh(topology.patience));
+                drop(topology.map.refresh(topology.node_timeout));
             }
             let reply = resend(&next, asking).await;
             if asking {
-                detour = Some(next);
+                ask_route = Some(next);
             } else {
                 *self = next;
-                detour = None;
+                ask_route = None;
             }
             match reply {
                 Ok(reply) => return Ok(reply),
@@ -248,6 +251,6 @@ impl Route<'_> {
         });
         // If a node redirects to its own address, that address now leads to another server. Retire the connection and
         // use the same `Node` again, which reconnects.
-        other.or_else(|| self.connection.give_up().then(|| Arc::clone(&self.node)))
+        other.or_else(|| self.connection.retire().then(|| Arc::clone(&self.node)))
     }
 }

@@ -22,7 +22,7 @@ const MAX_GRACE: Duration = Duration::from_millis(400);
 
 /// How long the epoch of the last chosen primary is remembered. During this time, a minority of sentinels cannot select
 /// a primary with an older epoch. It is not remembered forever, because epochs can be reset.
-const MEMORY: Duration = Duration::from_secs(10);
+const EPOCH_TTL: Duration = Duration::from_secs(10);
 
 pub(crate) struct Sentinels {
     nodes: Vec<Arc<Node>>,
@@ -46,11 +46,12 @@ impl Sentinels {
         Self { nodes, name, last: Mutex::default() }
     }
 
-    /// Queries all sentinels concurrently, until a majority agrees or `patience` has passed since the first vote.
-    pub(super) async fn primary(&self, patience: Duration) -> Result<Address, RequestError> {
-        // Give each existing connection half of `patience`, which leaves the other half for a retry on a new
+    /// Queries all sentinels concurrently, until a majority agrees or `node_timeout` has passed since the first vote.
+    pub(super) async fn primary(&self, node_timeout: Duration) -> Result<Address, RequestError> {
+        // Give each existing connection half of `node_timeout`, which leaves the other half for a retry on a new
         // connection.
-        let mut pending: FuturesUnordered<_> = self.nodes.iter().map(|node| self.vote(node, patience / 2)).collect();
+        let mut pending: FuturesUnordered<_> =
+            self.nodes.iter().map(|node| self.vote(node, node_timeout / 2)).collect();
         let mut votes = Vec::new();
         let mut errors = Vec::new();
         let mut deadline = None;
@@ -62,7 +63,7 @@ impl Sentinels {
             match next {
                 Some(Ok(vote)) => {
                     votes.push(vote);
-                    deadline.get_or_insert_with(|| Instant::now() + patience.min(MAX_GRACE));
+                    deadline.get_or_insert_with(|| Instant::now() + node_timeout.min(MAX_GRACE));
                 }
                 Some(Err(error)) => errors.push(error),
                 None => break,
@@ -72,7 +73,7 @@ impl Sentinels {
             return Err(no_votes(errors));
         }
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let recent_epoch = last.filter(|(_, at)| at.elapsed() < MEMORY).map(|(epoch, _)| epoch);
+        let recent_epoch = last.filter(|(_, at)| at.elapsed() < EPOCH_TTL).map(|(epoch, _)| epoch);
         let winner =
             decide(&votes, self.nodes.len(), recent_epoch).ok_or(RequestError::Unconnected(RedisCause::NoPrimary))?;
         *last = Some((winner.epoch, Instant::now()));
@@ -91,18 +92,18 @@ impl Sentinels {
         join_all(counts).await.into_iter().max()?
     }
 
-    async fn vote(&self, sentinel: &Node, patience: Duration) -> Result<Vote, RequestError> {
+    async fn vote(&self, sentinel: &Node, node_timeout: Duration) -> Result<Vote, RequestError> {
         // Both commands are needed. Only `MASTER` returns the epoch, and only `GET-MASTER-ADDR-BY-NAME` returns the new
         // primary while a failover is in progress.
         let commands = ["MASTER", "GET-MASTER-ADDR-BY-NAME"];
         let commands = commands.map(|command| redis::cmd("SENTINEL").arg(command).arg(&self.name).take());
-        let [state, address] = sentinel.query(commands, patience).await.map_err(|error| sentinel.locate(error))?;
-        let address = address.map_err(|error| error.of_command("SENTINEL GET-MASTER-ADDR-BY-NAME"))?;
+        let [state, address] = sentinel.query(commands, node_timeout).await.map_err(|error| sentinel.locate(error))?;
+        let address = address.map_err(|error| error.with_command("SENTINEL GET-MASTER-ADDR-BY-NAME"))?;
         if address == Value::Nil {
             return Err(RequestError::Misconfigured(mistakes::UNKNOWN_PRIMARY.into()));
         }
-        let state = state.map_err(|error| error.of_command("SENTINEL MASTER"))?;
-        Vote::parse(state, address).ok_or_else(RequestError::undeclared)
+        let state = state.map_err(|error| error.with_command("SENTINEL MASTER"))?;
+        Vote::parse(state, address).ok_or_else(RequestError::unexpected_reply)
     }
 }
 

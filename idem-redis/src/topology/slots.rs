@@ -70,19 +70,19 @@ impl Slots {
     }
 
     /// Whether both maps describe the same cluster.
-    pub(super) fn shares_a_node_with(&self, other: &Self) -> bool {
+    pub(super) fn shares_node_with(&self, other: &Self) -> bool {
         let ids: BTreeSet<_> = self.members().map(|member| &member.id).collect();
         other.members().any(|member| ids.contains(&member.id))
     }
 
     /// Returns each primary that `next` replaces, with its successor. Slots that move between primaries don't count.
     pub(super) fn replaced_in(&self, next: &Self) -> BTreeSet<(Address, Address)> {
-        let before = self.primaries();
-        let after = next.primaries();
-        let orphaned = self.0.iter().filter(|range| !after.contains(&range.primary.address));
+        let old_primaries = self.primaries();
+        let new_primaries = next.primaries();
+        let orphaned = self.0.iter().filter(|range| !new_primaries.contains(&range.primary.address));
         let replaced = orphaned.filter_map(|range| {
             let new = &next.0.iter().find(|new| new.slots.contains(range.slots.start()))?.primary.address;
-            (!before.contains(new)).then(|| (range.primary.address.clone(), new.clone()))
+            (!old_primaries.contains(new)).then(|| (range.primary.address.clone(), new.clone()))
         });
         replaced.collect()
     }

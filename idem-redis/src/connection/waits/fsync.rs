@@ -16,7 +16,7 @@ use crate::info::{Info, text};
 
 /// The interval of `everysec`, with a margin for the server's cached clock.
 const INTERVAL: Duration = Duration::from_millis(1010);
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The shortest timeout that leaves time for an fsync after the interval.
 pub(super) const MIN_TIMEOUT: Duration = Duration::from_millis(1100);
 
@@ -34,7 +34,7 @@ pub(super) fn is_always(reply: Option<Value>) -> bool {
 
 /// What polling the server has shown.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Disk {
+pub(super) enum FsyncState {
     /// No fsync is in progress, and the last one succeeded.
     Idle {
         clock: Duration,
@@ -42,55 +42,58 @@ pub(super) enum Disk {
     },
     TimedOut,
     /// `INFO` is denied or lacks the fields.
-    Hidden,
+    Unobservable,
 }
 
 /// Waits until every fsync that started within the last second covers the writes that precede this call.
 pub(super) async fn outlast_interval(
     client: &mut MultiplexedConnection,
     deadline: Instant,
-) -> Result<Disk, RequestError> {
+) -> Result<FsyncState, RequestError> {
     // While an fsync is in progress, the server delays appending new writes to the AOF. Start timing the interval only
     // once that fsync has finished.
     let start = until_idle(client, deadline).await?;
-    let Disk::Idle { clock, .. } = start else { return Ok(start) };
+    let FsyncState::Idle { clock, .. } = start else { return Ok(start) };
     let mut remaining = INTERVAL;
     while !remaining.is_zero() {
         if Instant::now() + remaining > deadline {
-            return Ok(Disk::TimedOut);
+            return Ok(FsyncState::TimedOut);
         }
         sleep(remaining).await;
         // The server schedules fsyncs by its wall clock, which can be set back, so check that the interval has also
         // passed on that clock.
-        let Some(now) = clock_in(&read(client).await?) else { return Ok(Disk::Hidden) };
+        let Some(now) = server_time(&read_info(client).await?) else { return Ok(FsyncState::Unobservable) };
         remaining = (clock + INTERVAL).saturating_sub(now);
     }
     Ok(start)
 }
 
-pub(super) async fn until_idle(client: &mut MultiplexedConnection, deadline: Instant) -> Result<Disk, RequestError> {
+pub(super) async fn until_idle(
+    client: &mut MultiplexedConnection,
+    deadline: Instant,
+) -> Result<FsyncState, RequestError> {
     loop {
-        let info = read(client).await?;
+        let info = read_info(client).await?;
         let (Some(clock), Some(rewrites), Some(pending)) =
-            (clock_in(&info), info.number("aof_rewrites"), info.number("aof_pending_bio_fsync"))
+            (server_time(&info), info.number("aof_rewrites"), info.number("aof_pending_bio_fsync"))
         else {
-            return Ok(Disk::Hidden);
+            return Ok(FsyncState::Unobservable);
         };
         if pending == 0 && info.field("aof_last_write_status") == Some("ok") {
-            return Ok(Disk::Idle { clock, rewrites });
+            return Ok(FsyncState::Idle { clock, rewrites });
         }
         if Instant::now() >= deadline {
-            return Ok(Disk::TimedOut);
+            return Ok(FsyncState::TimedOut);
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn read(client: &mut MultiplexedConnection) -> Result<Info, RequestError> {
+async fn read_info(client: &mut MultiplexedConnection) -> Result<Info, RequestError> {
     let reply = client.send_packed_command(redis::cmd("INFO").arg("server").arg("persistence")).await;
-    reply.map(|reply| Info(text(reply))).map_err(|error| RequestError::sending(&error))
+    reply.map(|reply| Info(text(reply))).map_err(|error| RequestError::from_send(&error))
 }
 
-fn clock_in(info: &Info) -> Option<Duration> {
+fn server_time(info: &Info) -> Option<Duration> {
     info.number("server_time_usec").map(Duration::from_micros)
 }
