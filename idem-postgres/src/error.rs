@@ -106,7 +106,7 @@ impl fmt::Display for PostgresError {
 impl StdError for PostgresError {}
 
 /// Warns, once per process, that the database still has version 1 of idem's schema.
-pub(crate) fn warn_of_old_schema() {
+pub(crate) fn warn_outdated_schema() {
     static WARNED: std::sync::Once = std::sync::Once::new();
     WARNED.call_once(|| {
         tracing::warn!("idem's Postgres schema is outdated; apply schema.sql (`idem::postgres::SCHEMA`) to upgrade it");

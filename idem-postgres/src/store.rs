@@ -21,7 +21,7 @@ use self::admission::MIN_CONNECTIONS;
 use self::connections::Connections;
 use self::swap::Swapper;
 use crate::drivers::pool::SqlxPool;
-use crate::error::{PostgresError, warn_of_old_schema};
+use crate::error::{PostgresError, warn_outdated_schema};
 use crate::row::Fields;
 use crate::transaction::CLAIM;
 
@@ -97,7 +97,7 @@ impl PostgresStore {
     #[cfg(feature = "sqlx")]
     #[must_use]
     pub fn new(pool: &sqlx::PgPool) -> Self {
-        Self::on(derived::DerivedPool::new(pool))
+        Self::from_pool(derived::DerivedPool::new(pool))
     }
 
     /// Creates a store on a dedicated `PgPool` of sqlx 0.8 or 0.9. All of the pool's options apply.
@@ -115,16 +115,16 @@ impl PostgresStore {
                 format!("the store's pool needs `max_connections` of at least {MIN_CONNECTIONS}"),
             ));
         }
-        Ok(Self::on(pool))
+        Ok(Self::from_pool(pool))
     }
 
-    fn on(pool: impl SqlxPool) -> Self {
+    fn from_pool(pool: impl SqlxPool) -> Self {
         Self { connections: Connections::new(pool), swapper: Swapper::default() }
     }
 
     async fn check_schema(&self) -> Result<(), StoreError> {
         if !Fields::first(self.connections.read(CLAIM, &["", ""]).await?).flag()? {
-            warn_of_old_schema();
+            warn_outdated_schema();
         }
         self.swapper.check(&self.connections).await
     }

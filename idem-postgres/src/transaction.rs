@@ -12,7 +12,7 @@ use idem_core::protocol::{self, Claim, ClaimReply, Complete, CompleteReply, Stor
 use idem_core::store::{Cause, StoreError};
 
 use crate::adapter::Adapter;
-use crate::error::{PostgresError, warn_of_old_schema};
+use crate::error::{PostgresError, warn_outdated_schema};
 use crate::row::{Fields, Row};
 
 /// The reply while another transaction holds the key. A transaction has no lease, so the remaining time is only a
@@ -145,21 +145,21 @@ pub async fn finish_call<V, A: Adapter<V>>(
     request: &Complete,
     depth: u32,
 ) -> Result<CompleteReply, StoreError> {
-    let own = guard(depth);
-    let reply = insert(tx, request, &own, &guard(depth + 1)).await?;
+    let own_guard = guard(depth);
+    let reply = insert(tx, request, &own_guard, &guard(depth + 1)).await?;
     if reply == CompleteReply::Completed {
-        close_guard(tx, &own).await?;
+        close_guard(tx, &own_guard).await?;
     }
     Ok(reply)
 }
 
 /// Opens the guard for a call without a key. Returns `false` outside a transaction, which such a call does not require.
 pub async fn enter_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<bool, StoreError> {
-    let own = guard(depth);
-    if !tx.query(OPEN_GUARDS, &[own.as_bytes(); 2]).await.map_err(PostgresError::uncommitted)?.is_empty() {
+    let own_guard = guard(depth);
+    if !tx.query(OPEN_GUARDS, &[own_guard.as_bytes(); 2]).await.map_err(PostgresError::uncommitted)?.is_empty() {
         return Err(StoreError::Unavailable(OVERLAPPING_CALL.into()));
     }
-    match open_guard(tx, &own).await {
+    match open_guard(tx, &own_guard).await {
         Ok(()) => Ok(true),
         Err(error) if error.sqlstate() == Some(NO_TRANSACTION) => Ok(false),
         Err(error) => Err(error.uncommitted()),
@@ -168,13 +168,16 @@ pub async fn enter_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Res
 
 /// Closes the guard of a call without a key.
 pub async fn finish_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<(), StoreError> {
-    let own = guard(depth);
-    let nested = guard(depth + 1);
-    let open = tx.query(OPEN_GUARDS, &[own.as_bytes(), nested.as_bytes()]).await.map_err(PostgresError::uncommitted)?;
-    if open != [own.as_bytes()] {
+    let own_guard = guard(depth);
+    let nested_guard = guard(depth + 1);
+    let open = tx
+        .query(OPEN_GUARDS, &[own_guard.as_bytes(), nested_guard.as_bytes()])
+        .await
+        .map_err(PostgresError::uncommitted)?;
+    if open != [own_guard.as_bytes()] {
         return Err(StoreError::Unavailable(BROKEN_GUARD.into()));
     }
-    close_guard(tx, &own).await
+    close_guard(tx, &own_guard).await
 }
 
 /// Rolls back everything since the guard was opened.
@@ -209,11 +212,11 @@ async fn decide<V, A: Adapter<V>>(
 ) -> Result<(ClaimReply, Option<Row>), StoreError> {
     let rows = tx.query(CLAIM, &[request.identity.text().as_bytes(), guard.as_bytes()]).await;
     let mut fields = Fields::first(rows.map_err(PostgresError::uncommitted)?);
-    let is_current = fields.flag()?;
+    let is_schema_current = fields.flag()?;
     let is_guard_open = fields.flag()?;
     let has_lock = fields.flag()?;
-    if !is_current {
-        warn_of_old_schema();
+    if !is_schema_current {
+        warn_outdated_schema();
     }
     if is_guard_open {
         // An overlapping or cancelled call has left its guard open. Rolling back to that guard would silently discard
@@ -250,12 +253,13 @@ async fn supersede<V, A: Adapter<V>>(tx: &mut A, request: &Claim, row: Option<Ro
 async fn insert<V, A: Adapter<V>>(
     tx: &mut A,
     request: &Complete,
-    own: &str,
-    nested: &str,
+    own_guard: &str,
+    nested_guard: &str,
 ) -> Result<CompleteReply, StoreError> {
     let record = request.finished().to_bytes();
     let ttl = request.retention.to_string();
-    let params = [request.identity.text().as_bytes(), &record, ttl.as_bytes(), own.as_bytes(), nested.as_bytes()];
+    let params =
+        [request.identity.text().as_bytes(), &record, ttl.as_bytes(), own_guard.as_bytes(), nested_guard.as_bytes()];
     for statement in COMPLETE {
         match tx.query(statement, &params).await {
             Ok(rows) if rows.is_empty() => {}

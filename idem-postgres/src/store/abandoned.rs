@@ -19,7 +19,7 @@ use tokio::time::Instant;
 const BUDGET: usize = 4;
 
 /// How long to reject writes before querying the server again.
-const PAUSE: Duration = Duration::from_millis(500);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns those of the comma-separated tags `$1` that are still locked. A backend that only waits for its vanished
 /// client does not count, because it is no sign that new writes would get stuck.
@@ -71,7 +71,7 @@ impl Abandoned {
         let mut state = self.state();
         if state.tags.len() < BUDGET {
             Budget::Available
-        } else if state.stalled_at.is_some_and(|at| at.elapsed() < PAUSE) {
+        } else if state.stalled_at.is_some_and(|at| at.elapsed() < RECHECK_INTERVAL) {
             Budget::Exhausted
         } else {
             Budget::Uncertain { tags: state.tags.clone(), was_exhausted: state.stalled_at.take().is_some() }
@@ -95,7 +95,7 @@ impl Abandoned {
 pub(super) struct Stalled;
 
 impl Stalled {
-    pub(super) fn caused(error: &StoreError) -> bool {
+    pub(super) fn is_cause_of(error: &StoreError) -> bool {
         matches!(error, StoreError::Unavailable(cause) if cause.is::<Self>())
     }
 }

@@ -37,7 +37,7 @@ impl Admission {
     pub(super) async fn admit(&self, priority: Priority, store_timeout: Duration) -> Option<Vec<OwnedSemaphorePermit>> {
         let queues = &self.0[priority as usize..];
         if priority != Priority::Claim {
-            return Some(pass(queues).await);
+            return Some(acquire_all(queues).await);
         }
         // The engine abandons a claim after half the store timeout, and must then send a release in case the claim was
         // written. Shed the claim earlier than that, so that the engine knows that nothing was sent and no release is
@@ -45,15 +45,15 @@ impl Admission {
         let admitted = timeout(store_timeout * 2 / 5, async {
             // Under overload, a claim reaches the front of the first queue just before it times out. Give that queue a
             // shorter timeout, so that a claim which gets through still has time to pass the remaining queues.
-            let mut permits = timeout(store_timeout / 3, pass(&queues[..1])).await.ok()?;
-            permits.extend(pass(&queues[1..]).await);
+            let mut permits = timeout(store_timeout / 3, acquire_all(&queues[..1])).await.ok()?;
+            permits.extend(acquire_all(&queues[1..]).await);
             Some(permits)
         });
         admitted.await.ok()?
     }
 }
 
-async fn pass(queues: &[Arc<Semaphore>]) -> Vec<OwnedSemaphorePermit> {
+async fn acquire_all(queues: &[Arc<Semaphore>]) -> Vec<OwnedSemaphorePermit> {
     let mut permits = Vec::new();
     for queue in queues {
         permits.push(Arc::clone(queue).acquire_owned().await.expect("the semaphore is never closed"));

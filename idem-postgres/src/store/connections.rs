@@ -24,7 +24,7 @@ const LOCK_TIMEOUT: &str = "55P03";
 const LOCK_BACKOFF: Duration = Duration::from_millis(100);
 /// How many times a statement is retried on a new connection after reaching a read-only server. The second retry covers
 /// a stale connection that was being returned to the pool while the idle ones were discarded.
-const RECONNECTS: u32 = 2;
+const MAX_RECONNECTS: u32 = 2;
 /// Extra time for opening a connection after its request has timed out, so that later calls can use the connection.
 /// Without this, a server that takes longer than the timeout to accept a connection could never be reached.
 const CONNECT_GRACE: Duration = Duration::from_secs(5);
@@ -79,14 +79,14 @@ impl Connections {
 
     /// Runs a statement, retrying only where it certainly had no effect.
     pub(super) async fn send(&self, statement: &Statement) -> Reply {
-        let began = Instant::now();
+        let started = Instant::now();
         let mut reconnects = 0;
         loop {
             let reply = self.send_once(statement.clone()).await;
             match reply.as_ref().err().and_then(sqlstate) {
-                Some(READ_ONLY) if reconnects < RECONNECTS => reconnects += 1,
+                Some(READ_ONLY) if reconnects < MAX_RECONNECTS => reconnects += 1,
                 // Wait without holding a connection.
-                Some(LOCK_TIMEOUT) if began.elapsed() < self.timeout => sleep(LOCK_BACKOFF).await,
+                Some(LOCK_TIMEOUT) if started.elapsed() < self.timeout => sleep(LOCK_BACKOFF).await,
                 _ => return reply,
             }
         }
@@ -146,7 +146,7 @@ impl Connections {
     }
 
     async fn serve(&self, statement: &Statement, mut caller: oneshot::Sender<Reply>) {
-        let mut connection = match self.watch(self.pool.checkout(), self.pool.has_idle(), &mut caller).await {
+        let mut connection = match self.supervise(self.pool.checkout(), self.pool.has_idle(), &mut caller).await {
             Some(Ok(connection)) => connection,
             Some(Err(error)) => return drop(caller.send(Err(error.unconnected()))),
             None => return,
@@ -154,7 +154,7 @@ impl Connections {
         // Skip the statement if the caller stopped waiting during the checkout, because the request's lease may have
         // expired by now.
         if !caller.is_closed() {
-            match self.watch(self.run(&mut *connection, statement), true, &mut caller).await {
+            match self.supervise(self.run(&mut *connection, statement), true, &mut caller).await {
                 Some(Err(error)) if is_disconnect(&error) || error.sqlstate() == Some(READ_ONLY) => {
                     // Discard the idle connections too, because they lead to the same server.
                     connection.discard();
@@ -182,7 +182,7 @@ impl Connections {
     /// `established` says whether `work` uses a connection that is already open. If such work is slow, the pool's idle
     /// connections may be unresponsive too. They are discarded just before the engine retries, so that the retry opens
     /// a new connection.
-    async fn watch<F: Future>(
+    async fn supervise<F: Future>(
         &self,
         work: F,
         established: bool,

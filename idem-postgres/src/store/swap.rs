@@ -16,7 +16,7 @@ use idem_core::store::{StoreError, UpdateHint};
 use super::abandoned::Stalled;
 use super::admission::Priority;
 use super::connections::{Connections, Statement, sqlstate};
-use crate::error::warn_of_old_schema;
+use crate::error::warn_outdated_schema;
 use crate::row::{Fields, Row};
 
 /// Calls `idem_swap`. `$6` is the [tag](Statement::tag).
@@ -35,7 +35,7 @@ const READ: &str = "
     FROM idem_records WHERE identity = convert_from($1, 'UTF8')";
 
 /// How long to use [`INLINE`] before checking whether the schema has been upgraded.
-const RECHECK: Duration = Duration::from_secs(60);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The row that a decision is based on.
 #[derive(Default)]
@@ -91,14 +91,14 @@ impl Swapper {
                 (Expected::found(Fields::first(rows))?, Priority::Normal, None)
             }
         };
-        let put = if locked.is_some() { "claim" } else { "put" };
+        let put_action = if locked.is_some() { "claim" } else { "put" };
         loop {
             let Step { reply, write } =
                 decide(expected.live.as_ref().map(|(record, ttl)| Stored { record, left: Some(*ttl) }));
             let exists = !expected.version.is_empty();
             let (action, record, ttl) = match write {
-                Write::Put { record, life } => (put, record.to_bytes(), life),
-                Write::Extend { life } if exists => (put, Bytes::new(), life),
+                Write::Put { record, life: ttl } => (put_action, record.to_bytes(), ttl),
+                Write::Extend { life: ttl } if exists => (put_action, Bytes::new(), ttl),
                 Write::Delete if exists => ("delete", Bytes::new(), 0),
                 _ if expected.is_assumed => ("read", Bytes::new(), 0),
                 _ => return Ok(reply),
@@ -113,7 +113,7 @@ impl Swapper {
             let mut fields = match self.swap(connections, params, priority).await {
                 // Writes are stalled, but the request may not need one, as in a replay. Read the actual row to find
                 // out.
-                Err(error) if expected.is_assumed && Stalled::caused(&error) => {
+                Err(error) if expected.is_assumed && Stalled::is_cause_of(&error) => {
                     let rows = connections.read_at(priority, READ, &[identity.text()]).await?;
                     expected = Expected::found(Fields::first(rows))?;
                     continue;
@@ -121,11 +121,11 @@ impl Swapper {
                 rows => Fields::first(rows?),
             };
             let is_written = fields.flag()?;
-            let is_free = fields.flag()?;
+            let is_unlocked = fields.flag()?;
             if is_written {
                 return Ok(reply);
             }
-            if let Some(locked) = locked.filter(|_| !is_free) {
+            if let Some(locked) = locked.filter(|_| !is_unlocked) {
                 return Ok(locked());
             }
             expected = Expected::found(fields)?;
@@ -155,7 +155,7 @@ impl Swapper {
         let statement =
             Statement { sql: FUNCTION, params, priority, in_transaction: !connections.caches_statements, tag };
         let mut is_missing = false;
-        if missing_at().is_none_or(|at| at.elapsed() > RECHECK) {
+        if missing_at().is_none_or(|at| at.elapsed() > RECHECK_INTERVAL) {
             let reply = connections.send(&statement).await;
             match reply.as_ref().err().and_then(sqlstate) {
                 // The function does not exist, or this role has not been granted it yet.
@@ -169,7 +169,7 @@ impl Swapper {
         let rows = connections.send(&Statement { sql: INLINE, in_transaction: true, ..statement }).await?;
         if is_missing {
             *missing_at() = Some(Instant::now());
-            warn_of_old_schema();
+            warn_outdated_schema();
         }
         Ok(rows)
     }
