@@ -10,26 +10,26 @@ use syn::{Error, Expr, ExprLit, Ident, Lit, LitStr, Path, Result, Token, ext::Id
 /// The arguments as they were written.
 #[derive(Default)]
 pub(crate) struct Args {
-    pub(crate) key: Option<Given<Expr>>,
-    pub(crate) name: Option<Given<Name>>,
-    pub(crate) scope: Option<Given<Expr>>,
-    pub(crate) skip: Option<Given<Names>>,
-    pub(crate) skip_all: Option<Given<Flag>>,
-    pub(crate) retention: Option<Given<Duration>>,
-    pub(crate) lease: Option<Given<Duration>>,
-    pub(crate) wait: Option<Given<Duration>>,
-    pub(crate) fingerprint: Option<Given<Expr>>,
-    pub(crate) policy: Option<Given<Expr>>,
-    pub(crate) engine: Option<Given<Expr>>,
-    pub(crate) at_most_once: Option<Given<Flag>>,
-    pub(crate) unknown: Option<Given<Predicate>>,
-    pub(crate) keep: Option<Given<Predicate>>,
-    pub(crate) reject: Option<Given<Predicate>>,
-    pub(crate) map_err: Option<Given<Conversion>>,
-    pub(crate) recover: Option<Given<Expr>>,
-    pub(crate) detach: Option<Given<Flag>>,
-    pub(crate) tx: Option<Given<Tx>>,
-    pub(crate) krate: Option<Given<Path>>,
+    pub(crate) key: Option<ParsedArg<Expr>>,
+    pub(crate) name: Option<ParsedArg<Name>>,
+    pub(crate) scope: Option<ParsedArg<Expr>>,
+    pub(crate) skip: Option<ParsedArg<Names>>,
+    pub(crate) skip_all: Option<ParsedArg<Flag>>,
+    pub(crate) retention: Option<ParsedArg<Duration>>,
+    pub(crate) lease: Option<ParsedArg<Duration>>,
+    pub(crate) wait: Option<ParsedArg<Duration>>,
+    pub(crate) fingerprint: Option<ParsedArg<Expr>>,
+    pub(crate) policy: Option<ParsedArg<Expr>>,
+    pub(crate) engine: Option<ParsedArg<Expr>>,
+    pub(crate) at_most_once: Option<ParsedArg<Flag>>,
+    pub(crate) unknown: Option<ParsedArg<Predicate>>,
+    pub(crate) keep: Option<ParsedArg<Predicate>>,
+    pub(crate) reject: Option<ParsedArg<Predicate>>,
+    pub(crate) map_err: Option<ParsedArg<Conversion>>,
+    pub(crate) recover: Option<ParsedArg<Expr>>,
+    pub(crate) detach: Option<ParsedArg<Flag>>,
+    pub(crate) tx: Option<ParsedArg<Tx>>,
+    pub(crate) krate: Option<ParsedArg<Path>>,
 }
 
 /// All keywords, for the error about an unknown one.
@@ -80,18 +80,18 @@ impl Parse for Args {
 }
 
 /// A parsed argument. The keyword provides the span for diagnostics.
-pub(crate) struct Given<T> {
+pub(crate) struct ParsedArg<T> {
     pub(crate) keyword: Ident,
     pub(crate) value: T,
 }
 
 /// Parses the value that follows `keyword` into `slot`. Fails if the argument is a duplicate.
-pub(crate) fn set<T: Value>(slot: &mut Option<Given<T>>, keyword: Ident, input: ParseStream<'_>) -> Result<()> {
+pub(crate) fn set<T: Value>(slot: &mut Option<ParsedArg<T>>, keyword: Ident, input: ParseStream<'_>) -> Result<()> {
     if slot.is_some() {
         return Err(Error::new(keyword.span(), format!("duplicate argument `{keyword}`")));
     }
     let value = T::parse_value(input)?;
-    *slot = Some(Given { keyword, value });
+    *slot = Some(ParsedArg { keyword, value });
     Ok(())
 }
 
@@ -126,7 +126,7 @@ pub(crate) struct Predicate(pub(crate) Expr);
 
 impl Value for Predicate {
     fn parse_value(input: ParseStream<'_>) -> Result<Self> {
-        function(input, "fn(&E) -> bool", "unknown = |error| matches!(error, PayError::Timeout)").map(Self)
+        parse_function(input, "fn(&E) -> bool", "unknown = |error| matches!(error, PayError::Timeout)").map(Self)
     }
 }
 
@@ -135,11 +135,11 @@ pub(crate) struct Conversion(pub(crate) Expr);
 
 impl Value for Conversion {
     fn parse_value(input: ParseStream<'_>) -> Result<Self> {
-        function(input, "fn(idem::Error) -> E", "map_err = std::io::Error::other").map(Self)
+        parse_function(input, "fn(idem::Error) -> E", "map_err = std::io::Error::other").map(Self)
     }
 }
 
-fn function(input: ParseStream<'_>, signature: &str, example: &str) -> Result<Expr> {
+fn parse_function(input: ParseStream<'_>, signature: &str, example: &str) -> Result<Expr> {
     match Expr::parse_value(input)? {
         // `macro_rules!` wraps an expression in an invisible group. Accept any group, and leave it to the compiler to
         // check that the expression is a suitable function.
@@ -155,9 +155,9 @@ fn function(input: ParseStream<'_>, signature: &str, example: &str) -> Result<Ex
 pub(crate) struct Tx(pub(crate) Ident);
 
 impl Tx {
-    pub(crate) fn refuse(value: impl ToTokens) -> Error {
-        let sentence = "`tx` names the `&mut` or `&` argument that is the caller's open transaction, as in `tx = tx`";
-        Error::new_spanned(value, sentence)
+    pub(crate) fn invalid(value: impl ToTokens) -> Error {
+        let message = "`tx` names the `&mut` or `&` argument that is the caller's open transaction, as in `tx = tx`";
+        Error::new_spanned(value, message)
     }
 }
 
@@ -165,7 +165,7 @@ impl Value for Tx {
     fn parse_value(input: ParseStream<'_>) -> Result<Self> {
         match Expr::parse_value(input)? {
             Expr::Path(path) if path.path.get_ident().is_some() => Ok(Self(path.path.require_ident()?.clone())),
-            other => Err(Self::refuse(other)),
+            other => Err(Self::invalid(other)),
         }
     }
 }
@@ -204,11 +204,11 @@ const MAX_NAME: usize = 128;
 impl Value for Name {
     fn parse_value(input: ParseStream<'_>) -> Result<Self> {
         let expr = Expr::parse_value(input)?;
-        let Some(literal) = text(&expr) else {
+        let Some(literal) = string_literal(&expr) else {
             return Err(Error::new_spanned(expr, "`name` must be a string literal, as in `name = \"orders.charge\"`"));
         };
         let name = literal.value();
-        let complaint = if name.trim().is_empty() {
+        let message = if name.trim().is_empty() {
             "`name` must not be empty: use a stable name, as in `name = \"orders.charge\"`"
         } else if name.len() > MAX_NAME {
             "`name` must not exceed 128 bytes"
@@ -217,7 +217,7 @@ impl Value for Name {
         } else {
             return Ok(Self(literal.clone()));
         };
-        Err(Error::new(literal.span(), complaint))
+        Err(Error::new(literal.span(), message))
     }
 }
 
@@ -230,37 +230,37 @@ pub(crate) struct Duration {
 impl Value for Duration {
     fn parse_value(input: ParseStream<'_>) -> Result<Self> {
         let expr = Expr::parse_value(input)?;
-        let literal = text(&expr);
+        let literal = string_literal(&expr);
         if let Some(literal) = literal
-            && let Some(millis) = millis(&literal.value())
+            && let Some(millis) = parse_millis(&literal.value())
         {
             return Ok(Self { literal: literal.clone(), millis });
         }
-        let sentence = match (&expr, literal) {
-            (_, Some(literal)) => no_duration(&literal.value()),
-            (Expr::Lit(ExprLit { lit: Lit::Int(number), .. }), None) => no_duration(&number.to_string()),
+        let message = match (&expr, literal) {
+            (_, Some(literal)) => invalid_duration(&literal.value()),
+            (Expr::Lit(ExprLit { lit: Lit::Int(number), .. }), None) => invalid_duration(&number.to_string()),
             _ => "expected a string literal such as \"30s\", with the unit ms, s, m, h or d; to use a `Duration`, set it \
              in a `policy`"
                 .to_owned(),
         };
-        Err(Error::new_spanned(expr, sentence))
+        Err(Error::new_spanned(expr, message))
     }
 }
 
-fn no_duration(written: &str) -> String {
+fn invalid_duration(written: &str) -> String {
     format!("`{written}` is not a duration: write a number and one of ms, s, m, h, d, as in \"30s\"")
 }
 
 /// Returns `expr` as a string literal, looking through the invisible groups that `macro_rules!` adds.
-fn text(expr: &Expr) -> Option<&LitStr> {
+fn string_literal(expr: &Expr) -> Option<&LitStr> {
     match expr {
         Expr::Lit(ExprLit { lit: Lit::Str(literal), .. }) => Some(literal),
-        Expr::Group(group) => text(&group.expr),
+        Expr::Group(group) => string_literal(&group.expr),
         _ => None,
     }
 }
 
-fn millis(text: &str) -> Option<u64> {
+fn parse_millis(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
     let millis_per_unit = match unit {
         "ms" => 1,
@@ -309,19 +309,19 @@ mod tests {
         for (text, expected) in
             [("250ms", 250), ("30s", 30_000), ("10m", 600_000), ("24h", 86_400_000), ("7d", 604_800_000), ("0s", 0)]
         {
-            assert_eq!(millis(text), Some(expected), "{text}");
+            assert_eq!(parse_millis(text), Some(expected), "{text}");
         }
         for text in
             ["", "s", "30", "30 s", "-1s", "1.5h", "1h30m", "1M", "1w", "99999999999999999999s", "999999999999d"]
         {
-            assert_eq!(millis(text), None, "{text}");
+            assert_eq!(parse_millis(text), None, "{text}");
         }
     }
 
     #[test]
     fn what_is_no_duration_is_shown_as_written() {
-        assert_eq!(error("lease = 30"), no_duration("30"));
-        assert_eq!(error("retention = \"soon\""), no_duration("soon"));
+        assert_eq!(error("lease = 30"), invalid_duration("30"));
+        assert_eq!(error("retention = \"soon\""), invalid_duration("soon"));
     }
 
     #[test]

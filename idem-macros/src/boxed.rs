@@ -31,9 +31,9 @@ use syn::{
 /// The parts of an `async fn` that `#[async_trait]` has rewritten.
 pub(crate) struct Boxed {
     /// `Box::pin`.
-    pub(crate) head: Path,
+    pub(crate) box_pin: Path,
     /// `async move`.
-    pub(crate) future: TokenStream,
+    pub(crate) async_move: TokenStream,
     /// The future's output type.
     pub(crate) output: Type,
     /// The statements that move the receiver and the `_` arguments into the future, such as `let __self = self;`.
@@ -79,23 +79,23 @@ pub(crate) fn is_boxed(sig: &Signature) -> bool {
 impl Boxed {
     /// Parses the contents of the function's braces.
     pub(crate) fn parse(sig: &Signature, body: ParseStream<'_>) -> Result<Self> {
-        let unknown = || {
+        let unsupported = || {
             Error::new(
                 sig.ident.span(),
                 "`#[idempotent]` does not support this version of `#[async_trait]`; use a native `async fn` in the \
                  trait",
             )
         };
-        let output = output(&sig.output).ok_or_else(unknown)?.clone();
-        Self::parse_body(output, body).map_err(|_| unknown())
+        let output = output(&sig.output).ok_or_else(unsupported)?.clone();
+        Self::parse_body(output, body).map_err(|_| unsupported())
     }
 
     fn parse_body(output: Type, body: ParseStream<'_>) -> Result<Self> {
-        let head = body.parse()?;
+        let box_pin = body.parse()?;
         let (argument, block);
         parenthesized!(argument in body);
-        let asyncness = argument.parse::<Token![async]>()?;
-        let movement = argument.parse::<Token![move]>()?;
+        let async_token = argument.parse::<Token![async]>()?;
+        let move_token = argument.parse::<Token![move]>()?;
         let braces = braced!(block in argument);
         // Drops the `if let` that fixes the return type, because the expansion has its own.
         if block.peek(Token![if]) {
@@ -104,16 +104,16 @@ impl Boxed {
         let mut unnamed = TokenStream::new();
         let mut unpacked = Vec::new();
         while block.peek(Token![let]) && block.fork().parse::<Unpacked>().is_ok() {
-            let one: Unpacked = block.parse()?;
-            if one.argument == "self" || one.is_plain() && is_unnamed(&one.argument) {
-                one.to_tokens(&mut unnamed);
+            let statement: Unpacked = block.parse()?;
+            if statement.argument == "self" || statement.is_plain() && is_unnamed(&statement.argument) {
+                statement.to_tokens(&mut unnamed);
             } else {
-                unpacked.push(one);
+                unpacked.push(statement);
             }
         }
-        let future = quote!(#asyncness #movement);
+        let async_move = quote!(#async_token #move_token);
         let body_span = braces.span.join();
-        Ok(Self { head, future, output, unnamed, unpacked, body: block.parse()?, body_span })
+        Ok(Self { box_pin, async_move, output, unnamed, unpacked, body: block.parse()?, body_span })
     }
 }
 
@@ -141,7 +141,7 @@ impl Parse for Unpacked {
         input.parse::<Token![;]>()?;
         let argument = match &value {
             TokenTree::Ident(argument) => argument.clone(),
-            TokenTree::Group(block) => moved.parse2(block.stream())?,
+            TokenTree::Group(block) => parse_moved_argument.parse2(block.stream())?,
             _ => return Err(input.error("an argument")),
         };
         Ok(Self { pat, argument, value: value.into() })
@@ -149,7 +149,7 @@ impl Parse for Unpacked {
 }
 
 /// Parses `let __arg1 = __arg1; __arg1` and returns the argument's name.
-fn moved(input: ParseStream<'_>) -> Result<Ident> {
+fn parse_moved_argument(input: ParseStream<'_>) -> Result<Ident> {
     input.parse::<Token![let]>()?;
     let argument = input.parse()?;
     input.parse::<TokenStream>()?;

@@ -11,7 +11,7 @@ use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{Data, DeriveInput, Error, Fields, Generics, Ident, Index, Member, Path, Result, Type, parse_quote};
 
-use self::attr::{OfField, OfType, OfVariant};
+use self::attr::{FieldAttrs, TypeAttrs, VariantAttrs};
 
 /// The validated input of the derive.
 struct Derived {
@@ -31,7 +31,7 @@ struct Shape {
     name: Option<String>,
     key: Vec<Field>,
     /// The fingerprinted fields, or `None` if all fields are implicitly part of the key, as in a newtype.
-    rest: Option<Vec<Field>>,
+    fingerprinted: Option<Vec<Field>>,
 }
 
 struct Field {
@@ -50,9 +50,9 @@ pub(crate) fn derive(input: TokenStream) -> TokenStream {
     match Derived::new(&input) {
         Ok(derived) => expand::expand(&derived),
         Err(error) => {
-            let krate = OfType::parse(&input.attrs).map_or_else(|_| facade(), OfType::krate);
+            let krate = TypeAttrs::parse(&input.attrs).map_or_else(|_| facade(), TypeAttrs::krate);
             let mut tokens = error.to_compile_error();
-            tokens.extend(expand::fallback(&krate, &input.ident, &input.generics));
+            tokens.extend(expand::stub(&krate, &input.ident, &input.generics));
             tokens
         }
     }
@@ -64,10 +64,10 @@ fn facade() -> Path {
 
 impl Derived {
     fn new(input: &DeriveInput) -> Result<Self> {
-        let krate = OfType::parse(&input.attrs)?.krate();
+        let krate = TypeAttrs::parse(&input.attrs)?.krate();
         let shapes = match &input.data {
-            Data::Struct(data) => vec![of_struct(&input.ident, &data.fields)?],
-            Data::Enum(data) => of_enum(&input.ident, data)?,
+            Data::Struct(data) => vec![struct_shape(&input.ident, &data.fields)?],
+            Data::Enum(data) => enum_shapes(&input.ident, data)?,
             Data::Union(data) => {
                 return Err(Error::new(
                     data.union_token.span,
@@ -79,7 +79,7 @@ impl Derived {
     }
 }
 
-fn of_struct(ident: &Ident, fields: &Fields) -> Result<Shape> {
+fn struct_shape(ident: &Ident, fields: &Fields) -> Result<Shape> {
     let marked = marked(fields)?;
     if marked.is_empty() {
         return Err(Error::new(
@@ -87,16 +87,16 @@ fn of_struct(ident: &Ident, fields: &Fields) -> Result<Shape> {
             "a key without fields is the same for every call; add a field that identifies the request",
         ));
     }
-    let shape = Shape { path: quote!(Self), name: None, key: Vec::new(), rest: None };
+    let shape = Shape { path: quote!(Self), name: None, key: Vec::new(), fingerprinted: None };
     match split(shape, marked, is_newtype(fields)) {
         Some(shape) if !shape.key.is_empty() => Ok(shape),
-        _ => Err(Error::new(ident.span(), format!("`{ident}` has no key field: {MARK}"))),
+        _ => Err(Error::new(ident.span(), format!("`{ident}` has no key field: {MARK_HINT}"))),
     }
 }
 
-const MARK: &str = "mark one with `#[idem(key)]`; other fields are compared unless marked `#[idem(skip)]`";
+const MARK_HINT: &str = "mark one with `#[idem(key)]`; other fields are compared unless marked `#[idem(skip)]`";
 
-fn of_enum(ident: &Ident, data: &syn::DataEnum) -> Result<Vec<Shape>> {
+fn enum_shapes(ident: &Ident, data: &syn::DataEnum) -> Result<Vec<Shape>> {
     if data.variants.is_empty() {
         return Err(Error::new(ident.span(), "`IdempotencyKey` cannot be derived for an enum without variants"));
     }
@@ -106,8 +106,8 @@ fn of_enum(ident: &Ident, data: &syn::DataEnum) -> Result<Vec<Shape>> {
     let mut names = HashSet::new();
     let mut shapes = Vec::new();
     for (variant, marked) in data.variants.iter().zip(fields) {
-        let of_variant = OfVariant::parse(&variant.attrs)?;
-        let (name, span) = of_variant.name(&variant.ident);
+        let variant_attrs = VariantAttrs::parse(&variant.attrs)?;
+        let (name, span) = variant_attrs.name(&variant.ident);
         if !names.insert(name.clone()) {
             return Err(Error::new(
                 span,
@@ -115,9 +115,9 @@ fn of_enum(ident: &Ident, data: &syn::DataEnum) -> Result<Vec<Shape>> {
             ));
         }
         let ident = &variant.ident;
-        let shape = Shape { path: quote!(Self::#ident), name: Some(name), key: Vec::new(), rest: None };
+        let shape = Shape { path: quote!(Self::#ident), name: Some(name), key: Vec::new(), fingerprinted: None };
         let shape = split(shape, marked, is_all_key || is_newtype(&variant.fields));
-        shapes.push(shape.ok_or_else(|| Error::new(ident.span(), format!("`{ident}` has no key field: {MARK}")))?);
+        shapes.push(shape.ok_or_else(|| Error::new(ident.span(), format!("`{ident}` has no key field: {MARK_HINT}")))?);
     }
     Ok(shapes)
 }
@@ -135,14 +135,14 @@ enum Mark {
 }
 
 fn marked(fields: &Fields) -> Result<Vec<(Field, Mark)>> {
-    let members = fields.iter().enumerate().map(|(at, field)| {
+    let members = fields.iter().enumerate().map(|(position, field)| {
         let member = match &field.ident {
             Some(ident) => Member::Named(ident.clone()),
-            None => Member::Unnamed(Index { index: u32::try_from(at).unwrap_or(u32::MAX), span: field.span() }),
+            None => Member::Unnamed(Index { index: u32::try_from(position).unwrap_or(u32::MAX), span: field.span() }),
         };
-        let there = field.ty.span().resolved_at(Span::mixed_site());
-        let local = format_ident!("field_{at}", span = there);
-        Ok((Field { member, local, ty: field.ty.clone() }, OfField::parse(&field.attrs)?.mark()?))
+        let type_span = field.ty.span().resolved_at(Span::mixed_site());
+        let local = format_ident!("field_{position}", span = type_span);
+        Ok((Field { member, local, ty: field.ty.clone() }, FieldAttrs::parse(&field.attrs)?.mark()?))
     });
     members.collect()
 }
@@ -153,26 +153,26 @@ fn marked(fields: &Fields) -> Result<Vec<(Field, Mark)>> {
 /// unmarked fields but no key field, because the key would be ambiguous.
 fn split(mut shape: Shape, fields: Vec<(Field, Mark)>, is_all_key: bool) -> Option<Shape> {
     let has_key = fields.iter().any(|(_, mark)| *mark == Mark::Key);
-    let mut rest = Vec::new();
+    let mut fingerprinted = Vec::new();
     let is_whole = is_all_key && fields.iter().all(|(_, mark)| *mark != Mark::Skip);
     for (field, mark) in fields {
         match mark {
             Mark::Key => shape.key.push(field),
             Mark::None if is_whole && !has_key => shape.key.push(field),
-            Mark::None if has_key => rest.push(field),
+            Mark::None if has_key => fingerprinted.push(field),
             Mark::None => return None,
             Mark::Skip => {}
         }
     }
     // Hash the list of fingerprinted fields even if it is empty. If an empty list were left out, adding the first
     // `Option` field to the type would change the fingerprint, even while that field is `None`.
-    shape.rest = (!is_whole).then_some(rest);
+    shape.fingerprinted = (!is_whole).then_some(fingerprinted);
     Some(shape)
 }
 
 impl Shape {
     /// Returns whether this is a struct with a single key field, and therefore has the same key as that field.
-    fn is_its_field(&self) -> bool {
+    fn is_transparent(&self) -> bool {
         self.name.is_none() && self.key.len() == 1
     }
 }

@@ -71,7 +71,7 @@ impl Detach {
             }
         }
         if detach.receiver.is_some()
-            && let Some(span) = Words::of(function.body_tokens()).capture("self")
+            && let Some(span) = Words::new(function.body_tokens()).capture("self")
         {
             return Err(cannot_copy(span, "`self` inside a format string: pass it as an argument of the macro"));
         }
@@ -194,9 +194,9 @@ fn rename_self(tokens: TokenStream) -> TokenStream {
     let trees: Vec<TokenTree> = tokens.into_iter().collect();
     let mut renamed = TokenStream::new();
     let mut in_item = false;
-    for (at, tree) in trees.iter().enumerate() {
-        let starts_argument = trees[..at].last().is_none_or(|before| is_punct(before, ','));
-        let tree = match &trees[at..] {
+    for (index, tree) in trees.iter().enumerate() {
+        let starts_argument = trees[..index].last().is_none_or(|before| is_punct(before, ','));
+        let tree = match &trees[index..] {
             _ if in_item => {
                 let is_block = matches!(tree, TokenTree::Group(group) if group.delimiter() == Delimiter::Brace);
                 in_item = !is_block && !is_punct(tree, ';');
@@ -216,7 +216,7 @@ fn rename_self(tokens: TokenStream) -> TokenStream {
                 }
                 tree.clone()
             }
-            rest @ [TokenTree::Ident(word), ..] if word == "self" && !is_a_name(rest, starts_argument) => {
+            rest @ [TokenTree::Ident(word), ..] if word == "self" && !is_path_or_field_name(rest, starts_argument) => {
                 Ident::new(RENAMED_SELF, word.span()).into()
             }
             [TokenTree::Group(group), ..] => {
@@ -233,14 +233,15 @@ fn rename_self(tokens: TokenStream) -> TokenStream {
 
 /// Splits `trees` after a leading `self` and its fields, as in `self.user.id`.
 fn self_field(trees: &[TokenTree]) -> Option<(&[TokenTree], &[TokenTree])> {
-    let (_, fields) = trees.split_first().filter(|(first, _)| matches!(first, TokenTree::Ident(it) if it == "self"))?;
+    let (_, fields) =
+        trees.split_first().filter(|(first, _)| matches!(first, TokenTree::Ident(ident) if ident == "self"))?;
     let is_field = |pair: &&[TokenTree]| matches!(pair, [dot, TokenTree::Ident(_)] if is_punct(dot, '.'));
     Some(trees.split_at(1 + 2 * fields.chunks(2).take_while(is_field).count()))
 }
 
 /// Returns whether the `self` that starts `trees` begins a path, or names a field, as in `self.id = 7`. The receiver is
 /// a shared reference, so `self.id = 7` cannot be an assignment, and must be a field name in a macro such as tracing's.
-fn is_a_name(trees: &[TokenTree], starts_argument: bool) -> bool {
+fn is_path_or_field_name(trees: &[TokenTree], starts_argument: bool) -> bool {
     match (self_field(trees), trees) {
         (_, [_, first, second, ..]) if is_punct(first, ':') => is_punct(second, ':'),
         (Some((_, [first, second, ..])), _) if starts_argument && is_punct(first, '=') => {
@@ -254,7 +255,7 @@ fn is_a_name(trees: &[TokenTree], starts_argument: bool) -> bool {
 /// future that contains itself.
 fn require_no_recursion(function: &Function) -> Result<()> {
     let Body::Plain { tokens, .. } = &function.body else { return Ok(()) };
-    words::recursion(tokens.clone(), &function.sig.ident, function.is_method()).map_or(Ok(()), |call| {
+    words::find_recursion(tokens.clone(), &function.sig.ident, function.is_method()).map_or(Ok(()), |call| {
         Err(Error::new(
             call.span(),
             format!(

@@ -55,16 +55,14 @@ use syn::{Expr, Ident, Lifetime, LitInt, Path, spanned::Spanned};
 
 use crate::args::Duration;
 use crate::boxed::Boxed;
-use crate::function::{Binding, Body};
+use crate::function::{Binding, Body, Function};
 use crate::operation::{Argument, Name, Operation};
 
 /// Generates the annotated function, with its body wrapped in an idempotent call.
 pub(crate) fn expand(operation: &Operation) -> TokenStream {
     let function = &operation.function;
-    let attrs = &function.attrs;
-    let vis = &function.vis;
-    let sig = &function.sig;
-    let here = Span::mixed_site();
+    let Function { attrs, vis, sig, .. } = function;
+    let mixed_site = Span::mixed_site();
     let site = site(operation);
     let call = call(operation);
     let returns = returns(operation);
@@ -75,24 +73,24 @@ pub(crate) fn expand(operation: &Operation) -> TokenStream {
             operation.arguments.iter().any(|Argument { binding, .. }| binding.is_shared && binding.ident == *tx);
         run_in(tx, is_shared, &body)
     } else {
-        quote_spanned!(here=> #body call.run_pinned(&returns, body).await)
+        quote_spanned!(mixed_site=> #body call.run_pinned(&returns, body).await)
     };
-    let statements = quote_spanned!(here=> #recover #run);
+    let statements = quote_spanned!(mixed_site=> #recover #run);
     let statements = match &operation.options.detach {
         Some(detach) => detach.expand(&operation.krate, statements),
         None => statements,
     };
     let warnings = [transaction_warnings(operation), recover_warning(operation)];
-    let statements = quote_spanned!(here=> #(#warnings)* let site = #site; #returns #call #statements);
+    let statements = quote_spanned!(mixed_site=> #(#warnings)* let site = #site; #returns #call #statements);
     let block = match &function.body {
         // Reuses the span of the user's braces. Otherwise, diagnostics about the whole function would point at its
         // body.
         Body::Plain { span, .. } => braced(statements, *span),
         Body::Boxed(boxed) => {
-            let Boxed { head, future, unpacked, .. } = &**boxed;
+            let Boxed { box_pin, async_move, unpacked, .. } = &**boxed;
             let unpacked = unpacked.iter().filter(|unpacked| !unpacked.is_plain());
             let statements = braced(quote!(#(#unpacked)* #statements), boxed.body_span);
-            braced(quote!(#head(#future #statements)), boxed.body_span)
+            braced(quote!(#box_pin(#async_move #statements)), boxed.body_span)
         }
     };
     quote!(#(#attrs)* #vis #sig #block)
@@ -131,21 +129,21 @@ fn recover_warning(Operation { options, krate, .. }: &Operation) -> TokenStream 
 /// Each step is a separate statement, so that temporaries such as lock guards are dropped before the next step, and so
 /// that an argument's `#[cfg]` can apply to its step.
 fn call(operation: &Operation) -> TokenStream {
-    let here = Span::mixed_site();
-    let given = [
+    let mixed_site = Span::mixed_site();
+    let option_steps = [
         operation.engine.as_ref().map(|engine| step("engine", engine)),
-        operation.options.policy.as_ref().map(|policy| quote_spanned!(here=> .policy(#policy))),
+        operation.options.policy.as_ref().map(|policy| quote_spanned!(mixed_site=> .policy(#policy))),
         Some(key(operation)),
         operation.scope.as_ref().map(|scope| step("scope", scope)),
         operation.fingerprint.as_ref().map(|fingerprint| step("fingerprint", fingerprint)),
-        operation.options.at_most_once.then(|| quote_spanned!(here=> .at_most_once())),
+        operation.options.at_most_once.then(|| quote_spanned!(mixed_site=> .at_most_once())),
     ];
-    let given = given.into_iter().flatten();
+    let option_steps = option_steps.into_iter().flatten();
 
     let fingerprinted = operation.arguments.iter().filter(|argument| argument.is_fingerprinted && !argument.is_key);
     let compared = fingerprinted.map(|Argument { binding: Binding { attrs, ident, .. }, .. }| {
         let borrow = borrow_at(ident.span());
-        (attrs, quote_spanned!(here=> .arg(#borrow #ident)))
+        (attrs, quote_spanned!(mixed_site=> .arg(#borrow #ident)))
     });
     let (attrs, compared): (Vec<_>, Vec<_>) = compared.unzip();
 
@@ -153,10 +151,10 @@ fn call(operation: &Operation) -> TokenStream {
     let allow = used
         .map(|argument| &argument.binding.ident)
         .any(is_underscored)
-        .then(|| quote_spanned!(here=> #[allow(clippy::used_underscore_binding)]));
-    quote_spanned! {here=>
+        .then(|| quote_spanned!(mixed_site=> #[allow(clippy::used_underscore_binding)]));
+    quote_spanned! {mixed_site=>
         let call = site.operation();
-        #(#allow let call = call #given;)*
+        #(#allow let call = call #option_steps;)*
         #(#(#attrs)* #allow let call = call #compared;)*
     }
 }
@@ -164,19 +162,19 @@ fn call(operation: &Operation) -> TokenStream {
 /// Generates a block that defines the function's static `Site`, with its name and durations, and evaluates to a
 /// reference to it.
 fn site(operation: &Operation) -> TokenStream {
-    let here = Span::mixed_site();
+    let mixed_site = Span::mixed_site();
     let krate = &operation.krate;
     let name = match &operation.name {
-        Name::Given(name) => quote_spanned!(here=> new(#name)),
-        Name::OfFunction(name) => {
+        Name::Explicit(name) => quote_spanned!(mixed_site=> new(#name)),
+        Name::FromFunction(name) => {
             let path = format!("::{name}");
-            quote_spanned!(here=> new(::core::concat!(::core::module_path!(), #path)).unnamed(|| ()))
+            quote_spanned!(mixed_site=> new(::core::concat!(::core::module_path!(), #path)).unnamed(|| ()))
         }
     };
-    let retention = operation.options.retention.as_ref().map(|retention| limit("retention", retention));
-    let lease = operation.options.lease.as_ref().map(|lease| limit("lease", lease));
-    let wait = operation.options.wait.as_ref().map(|wait| limit("wait", wait));
-    quote_spanned! {here=>
+    let retention = operation.options.retention.as_ref().map(|retention| duration_setter("retention", retention));
+    let lease = operation.options.lease.as_ref().map(|lease| duration_setter("lease", lease));
+    let wait = operation.options.wait.as_ref().map(|wait| duration_setter("wait", wait));
+    quote_spanned! {mixed_site=>
         {
             static SITE: #krate::__private::Site = #krate::__private::Site::#name #retention #lease #wait;
             &SITE
@@ -185,13 +183,13 @@ fn site(operation: &Operation) -> TokenStream {
 }
 
 /// Generates a duration setter, such as `.lease(::core::time::Duration::from_millis(30_000))`.
-fn limit(method: &str, duration: &Duration) -> TokenStream {
-    let here = Span::mixed_site();
-    let method = Ident::new(method, here);
+fn duration_setter(method: &str, duration: &Duration) -> TokenStream {
+    let mixed_site = Span::mixed_site();
+    let method = Ident::new(method, mixed_site);
     let digits = duration.millis.to_string();
     let groups: Vec<&str> = digits.as_bytes().rchunks(3).rev().filter_map(|group| str::from_utf8(group).ok()).collect();
-    let millis = LitInt::new(&groups.join("_"), here);
-    quote_spanned!(here=> .#method(::core::time::Duration::from_millis(#millis)))
+    let millis = LitInt::new(&groups.join("_"), mixed_site);
+    quote_spanned!(mixed_site=> .#method(::core::time::Duration::from_millis(#millis)))
 }
 
 /// Generates `.key(&order_id)`, `.key_only(&order.id)`, or `.key(&(&order_id, &KeyOnly(&part.id)))`.
@@ -199,25 +197,25 @@ fn key(operation: &Operation) -> TokenStream {
     if !operation.compares_key() {
         return step("key_only", &operation.key);
     }
-    let here = Span::mixed_site();
+    let mixed_site = Span::mixed_site();
     let krate = &operation.krate;
     let key = borrowed(&operation.key, &|element, borrowed| {
         if operation.is_compared(element) {
             borrowed
         } else {
             let borrow = borrow_at(element.span());
-            quote_spanned!(here=> #borrow #krate::__private::KeyOnly(#borrowed))
+            quote_spanned!(mixed_site=> #borrow #krate::__private::KeyOnly(#borrowed))
         }
     });
-    quote_spanned!(here=> .key(#key))
+    quote_spanned!(mixed_site=> .key(#key))
 }
 
 /// Generates a method call that borrows `expr`, such as `.scope(&tenant)`.
 fn step(method: &str, expr: &Expr) -> TokenStream {
-    let here = Span::mixed_site();
-    let method = Ident::new(method, here);
+    let mixed_site = Span::mixed_site();
+    let method = Ident::new(method, mixed_site);
     let expr = borrowed(expr, &|_, borrowed| borrowed);
-    quote_spanned!(here=> .#method(#expr))
+    quote_spanned!(mixed_site=> .#method(#expr))
 }
 
 /// Generates a reference to `expr` and passes it through `element`. Each element of a tuple literal is borrowed
@@ -249,41 +247,41 @@ fn borrow_at(span: Span) -> TokenStream {
 /// reported once. Its tokens are located at the return type, so the diagnostic points there.
 fn returns(operation: &Operation) -> TokenStream {
     let ty = &operation.returns;
-    let there = ty.span();
-    let krate = located_at(&operation.krate, there);
+    let user_span = ty.span();
+    let krate = located_at(&operation.krate, user_span);
     let options = &operation.options;
-    let witness = if let Some(map_err) = &options.map_err {
-        quote_spanned!(there=> : #krate::__private::Returns<#ty, _> = #krate::__private::returns_mapped(#map_err))
+    let initializer = if let Some(map_err) = &options.map_err {
+        quote_spanned!(user_span=> : #krate::__private::Returns<#ty, _> = #krate::__private::returns_mapped(#map_err))
     } else {
-        quote_spanned!(there=> = #krate::__private::returns::<#ty>())
+        quote_spanned!(user_span=> = #krate::__private::returns::<#ty>())
     };
     let errors = [("unknown", &options.unknown), ("keep", &options.keep), ("reject", &options.reject)];
     let errors: Vec<_> =
         errors.into_iter().filter_map(|(method, predicate)| Some(errors_step(method, predicate.as_ref()?))).collect();
     let mutable = (!errors.is_empty()).then(|| quote_spanned!(Span::mixed_site()=> mut));
-    quote_spanned!(Span::mixed_site()=> let #mutable returns #witness; #(#errors)* let typed = returns.typed();)
+    quote_spanned!(Span::mixed_site()=> let #mutable returns #initializer; #(#errors)* let typed = returns.typed();)
 }
 
 /// Generates `returns.errors = returns.errors.unknown(PayError::is_timeout);`. If the predicate or the error type does
 /// not meet the bounds, the diagnostic points at the predicate.
 fn errors_step(method: &str, predicate: &Expr) -> TokenStream {
-    let there = predicate.span().resolved_at(Span::mixed_site());
-    let method = Ident::new(method, there);
-    quote_spanned!(there=> returns.errors = returns.errors.#method(#predicate);)
+    let user_span = predicate.span().resolved_at(Span::mixed_site());
+    let method = Ident::new(method, user_span);
+    quote_spanned!(user_span=> returns.errors = returns.errors.#method(#predicate);)
 }
 
 /// Generates the `let call = …;` that resolves the outcome of earlier attempts. The `recover` future borrows the
 /// arguments, and is dropped before the body moves them.
 fn recover(recover: &Expr) -> TokenStream {
-    let there = recover.span().resolved_at(Span::mixed_site());
+    let user_span = recover.span().resolved_at(Span::mixed_site());
     let recover = match recover {
         Expr::Async(_) | Expr::Call(_) | Expr::Macro(_) | Expr::MethodCall(_) | Expr::Path(_) => {
             recover.to_token_stream()
         }
-        _ => quote_spanned!(there=> (#recover)),
+        _ => quote_spanned!(user_span=> (#recover)),
     };
     // The inner `async` block makes a `?` exit the `recover` expression instead of the call.
-    let recovered = quote_spanned!(there=> async { returns.recovered(async { #recover.await }.await) });
+    let recovered = quote_spanned!(user_span=> async { returns.recovered(async { #recover.await }.await) });
     quote_spanned! {Span::mixed_site()=>
         let call = {
             let recover = ::core::pin::pin!(#recovered);
@@ -300,12 +298,12 @@ fn run_in(tx: &Ident, is_shared: bool, body: &TokenStream) -> TokenStream {
     // For a `&T` argument, `Transaction` is implemented for `&T` rather than `T`, so borrow a copy of the reference
     // mutably.
     let borrow = |span| if is_shared { quote_spanned!(span=> &mut { #tx }) } else { quote_spanned!(span=> &mut *#tx) };
-    let at_name = tx.span().resolved_at(Span::mixed_site());
-    let claiming = borrow(at_name);
-    let recording = borrow(Span::mixed_site());
-    let lent = if is_shared { tx.to_token_stream() } else { recording.clone() };
+    let name_span = tx.span().resolved_at(Span::mixed_site());
+    let tx_for_claim = borrow(name_span);
+    let tx_for_record = borrow(Span::mixed_site());
+    let lent = if is_shared { tx.to_token_stream() } else { tx_for_record.clone() };
     // Located at the argument's name, so that the diagnostic for an unsupported transaction type points there.
-    let claimed = quote_spanned!(at_name=> call.claim_in(&returns, #claiming).await);
+    let claimed = quote_spanned!(name_span=> call.claim_in(&returns, #tx_for_claim).await);
     quote_spanned! {Span::mixed_site()=>
         let mut call = match #claimed {
             ::core::result::Result::Ok(ready) => ready,
@@ -316,7 +314,7 @@ fn run_in(tx: &Ident, is_shared: bool, body: &TokenStream) -> TokenStream {
             #body
             call.run_unleased(body).await
         };
-        call.record_in(&returns, #recording, reply).await
+        call.record_in(&returns, #tx_for_record, reply).await
     }
 }
 
@@ -334,7 +332,7 @@ fn located_at(path: &Path, span: Span) -> TokenStream {
 
 /// Generates `let body = …;`, which wraps the user's block in a pinned future without polling it.
 fn body(operation: &Operation) -> TokenStream {
-    let here = Span::mixed_site();
+    let mixed_site = Span::mixed_site();
     let (unnamed, tokens, span) = match &operation.function.body {
         Body::Plain { tokens, span } => (None, tokens, *span),
         Body::Boxed(boxed) => (Some(&boxed.unnamed), &boxed.body, boxed.body_span),
@@ -345,7 +343,7 @@ fn body(operation: &Operation) -> TokenStream {
     // short body.
     let label = Lifetime::new("'_body", span);
     let block = braced(tokens.clone(), span);
-    let statements = quote_spanned! {here=>
+    let statements = quote_spanned! {mixed_site=>
         if let ::core::option::Option::Some(ret) = typed.never() {
             return ret;
         }
@@ -354,24 +352,24 @@ fn body(operation: &Operation) -> TokenStream {
         #label: #block
     };
     // Located at the user's braces. Otherwise, a missing tail expression would be reported at the attribute.
-    let there = span.resolved_at(here);
-    let statements = braced(statements, there);
-    let future = quote_spanned!(there=> async move #statements);
-    quote_spanned!(here=> let body = ::core::pin::pin!(#future);)
+    let user_span = span.resolved_at(mixed_site);
+    let statements = braced(statements, user_span);
+    let future = quote_spanned!(user_span=> async move #statements);
+    quote_spanned!(mixed_site=> let body = ::core::pin::pin!(#future);)
 }
 
 /// Generates `let mut order = order;`, which moves the whole argument into the body and preserves the original drop
 /// order.
 fn rebind(Argument { binding, is_used, .. }: &Argument, tx: Option<&Ident>) -> TokenStream {
     let Binding { attrs, expects, mutability, ident, .. } = binding;
-    let here = Span::mixed_site();
+    let mixed_site = Span::mixed_site();
     // Allow `unused_variables` only if the attribute or the fingerprint has used the argument. The lint must still fire
     // for an argument that is used neither there nor in the body.
-    let used = is_used.then(|| quote_spanned!(here=> unused_variables,));
+    let used = is_used.then(|| quote_spanned!(mixed_site=> unused_variables,));
     let underscored = is_underscored(ident)
-        .then(|| quote_spanned!(here=> clippy::used_underscore_binding, clippy::no_effect_underscore_binding,));
-    let from = if tx == Some(ident) { quote_spanned!(here=> lent) } else { ident.to_token_stream() };
-    quote_spanned! {here=>
+        .then(|| quote_spanned!(mixed_site=> clippy::used_underscore_binding, clippy::no_effect_underscore_binding,));
+    let from = if tx == Some(ident) { quote_spanned!(mixed_site=> lent) } else { ident.to_token_stream() };
+    quote_spanned! {mixed_site=>
         #(#attrs)*
         #(#expects)*
         #[allow(#used #underscored clippy::shadow_same)]

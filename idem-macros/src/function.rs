@@ -68,9 +68,9 @@ impl Function {
     /// detected.
     pub(crate) fn is_method(&self) -> bool {
         self.sig.receiver().is_some()
-            || words::contain(self.sig.to_token_stream(), "Self")
+            || words::contains(self.sig.to_token_stream(), "Self")
             || match &self.body {
-                Body::Plain { tokens, .. } => words::contain(tokens.clone(), "Self"),
+                Body::Plain { tokens, .. } => words::contains(tokens.clone(), "Self"),
                 Body::Boxed(_) => true,
             }
     }
@@ -111,9 +111,10 @@ impl Function {
             let expects: Vec<_> = arg.attrs.extract_if(.., |attr| attr.path().is_ident("expect")).collect();
             for binding in &mut bindings[first..] {
                 binding.expects.clone_from(&expects);
-                binding.attrs = arg.attrs.iter().filter(|attr| concerns_binding(attr)).cloned().collect();
+                binding.attrs = arg.attrs.iter().filter(|attr| applies_to_binding(attr)).cloned().collect();
                 binding.is_shared = matches!(*arg.pat, Pat::Ident(_)) && is_shared(&arg.ty);
-                binding.exclusive = exclusive(&arg.ty).filter(|_| !matches!(*arg.pat, Pat::Reference(_))).cloned();
+                binding.mut_referent =
+                    mut_referent(&arg.ty).filter(|_| !matches!(*arg.pat, Pat::Reference(_))).cloned();
             }
         }
         bindings
@@ -130,7 +131,7 @@ pub(crate) struct Binding {
     /// them.
     pub(crate) expects: Vec<Attribute>,
     /// The `T` of an `&mut T` argument.
-    pub(crate) exclusive: Option<Type>,
+    pub(crate) mut_referent: Option<Type>,
     /// Whether the argument is a `&T`.
     pub(crate) is_shared: bool,
 }
@@ -138,7 +139,7 @@ pub(crate) struct Binding {
 impl Binding {
     /// Returns whether the argument is an `&mut` reference to a type whose name ends in `suffix`.
     pub(crate) fn mutates(&self, suffix: &str) -> bool {
-        let Some(Type::Path(path)) = &self.exclusive else { return false };
+        let Some(Type::Path(path)) = &self.mut_referent else { return false };
         path.path.segments.last().is_some_and(|last| last.ident.to_string().ends_with(suffix))
     }
 }
@@ -154,7 +155,7 @@ fn bind(pat: &mut Pat, bindings: &mut Vec<Binding>) {
                     mutability: if pat.by_ref.is_some() { None } else { pat.mutability },
                     attrs: Vec::new(),
                     expects: Vec::new(),
-                    exclusive: None,
+                    mut_referent: None,
                     is_shared: false,
                 });
             }
@@ -186,7 +187,7 @@ fn bind_boxed(pat: &mut Pat, boxed: &mut Boxed, bindings: &mut Vec<Binding>) {
     }
 }
 
-fn concerns_binding(attr: &Attribute) -> bool {
+fn applies_to_binding(attr: &Attribute) -> bool {
     ["cfg", "allow", "warn", "deny", "forbid"].iter().any(|name| attr.path().is_ident(name))
 }
 
@@ -200,12 +201,12 @@ fn is_shared(ty: &Type) -> bool {
 }
 
 /// Returns the `T` of the first `&mut T` in `ty`, looking inside tuples.
-fn exclusive(ty: &Type) -> Option<&Type> {
+fn mut_referent(ty: &Type) -> Option<&Type> {
     match ty {
         Type::Reference(reference) => reference.mutability.map(|_| &*reference.elem),
-        Type::Tuple(tuple) => tuple.elems.iter().find_map(exclusive),
-        Type::Paren(paren) => exclusive(&paren.elem),
-        Type::Group(group) => exclusive(&group.elem),
+        Type::Tuple(tuple) => tuple.elems.iter().find_map(mut_referent),
+        Type::Paren(paren) => mut_referent(&paren.elem),
+        Type::Group(group) => mut_referent(&group.elem),
         _ => None,
     }
 }

@@ -9,7 +9,7 @@ use syn::{
     TypeReference, parse_quote,
 };
 
-use crate::args::{Args, Given, Names, Tx};
+use crate::args::{Args, Names, ParsedArg, Tx};
 use crate::boxed::hidden_argument;
 use crate::function::{Binding, Function};
 use crate::options::Options;
@@ -37,9 +37,9 @@ pub(crate) struct Operation {
 
 pub(crate) enum Name {
     /// `name = "…"`.
-    Given(LitStr),
+    Explicit(LitStr),
     /// The function's name, which the expansion appends to the module path.
-    OfFunction(String),
+    FromFunction(String),
 }
 
 /// A name bound by the function's arguments, and what it is used for.
@@ -67,8 +67,13 @@ impl Operation {
         if !compares_nothing {
             require_visible_arguments(&function)?;
         }
-        let left_out = (args.skip.as_ref(), options.tx.as_ref());
-        let mut arguments = select_fingerprinted(function.take_bindings(), left_out, compares_nothing, has_self)?;
+        let mut arguments = select_fingerprinted(
+            function.take_bindings(),
+            args.skip.as_ref(),
+            options.tx.as_ref(),
+            compares_nothing,
+            has_self,
+        )?;
 
         let mut compares_self = has_self && !compares_nothing;
         compares_self &= !args.skip.as_ref().is_some_and(|skip| skip.value.0.iter().any(|name| name == "self"));
@@ -82,7 +87,7 @@ impl Operation {
         }
 
         let engine = args.engine.map(|engine| engine.value);
-        let before = [
+        let expressions = [
             ("key", Some(&key)),
             ("scope", scope.as_ref()),
             ("fingerprint", fingerprint.as_ref()),
@@ -90,18 +95,18 @@ impl Operation {
             ("engine", engine.as_ref()),
             ("recover", options.recover.as_ref()),
         ];
-        for (what, expr) in before {
+        for (keyword, expr) in expressions {
             let Some(expr) = expr else { continue };
-            let words = Words::of(expr.to_token_stream());
-            if what != "recover" {
-                require_plain(&words, what)?;
+            let words = Words::new(expr.to_token_stream());
+            if keyword != "recover" {
+                require_no_await_or_return(&words, keyword)?;
             }
-            if what == "key" {
+            if keyword == "key" {
                 require_stable(&words)?;
                 require_mention(&words, expr, &arguments, has_self)?;
             }
             for argument in &mut arguments {
-                argument.is_used |= words.mention(&argument.binding.ident);
+                argument.is_used |= words.mentions(&argument.binding.ident);
             }
         }
 
@@ -164,14 +169,14 @@ fn require_async(function: &Function) -> Result<()> {
     if function.is_async() {
         return Ok(());
     }
-    let sentence = match &sig.output {
+    let message = match &sig.output {
         ReturnType::Type(_, ty) if matches!(**ty, Type::ImplTrait(_)) => {
             "`#[idempotent]` requires an `async fn`, which can also implement a trait method declared with `-> impl \
              Future`"
         }
         _ => "`#[idempotent]` requires an `async fn`, because it awaits the store",
     };
-    Err(Error::new(sig.fn_token.span, sentence))
+    Err(Error::new(sig.fn_token.span, message))
 }
 
 fn require_visible_arguments(function: &Function) -> Result<()> {
@@ -184,7 +189,7 @@ fn require_visible_arguments(function: &Function) -> Result<()> {
     })
 }
 
-fn require_key(key: Option<Given<Expr>>) -> Result<Expr> {
+fn require_key(key: Option<ParsedArg<Expr>>) -> Result<Expr> {
     key.map(|key| key.value).ok_or_else(|| {
         Error::new(
             Span::call_site(),
@@ -193,16 +198,16 @@ fn require_key(key: Option<Given<Expr>>) -> Result<Expr> {
     })
 }
 
-fn name(given: Option<LitStr>, function: &Function) -> Result<Name> {
+fn name(explicit: Option<LitStr>, function: &Function) -> Result<Name> {
     let ident = &function.sig.ident;
-    match given {
-        Some(name) => Ok(Name::Given(name)),
+    match explicit {
+        Some(name) => Ok(Name::Explicit(name)),
         None if function.is_method() => Err(Error::new(
             ident.span(),
             "methods require a `name`, because the attribute cannot see the enclosing type: `name = \
              \"orders.charge\"`",
         )),
-        None => Ok(Name::OfFunction(ident.unraw().to_string())),
+        None => Ok(Name::FromFunction(ident.unraw().to_string())),
     }
 }
 
@@ -217,13 +222,13 @@ fn returns(function: &Function) -> Result<Type> {
     };
     // Reject a borrowed result here. The compiler's own error would point at the attribute, and only say that
     // `Deserialize` is "not general enough".
-    if let Some(kept) = first_type_argument(ty) {
+    if let Some(ok_type) = first_type_argument(ty) {
         let mut borrows = Borrows(None);
-        borrows.visit_type(kept);
+        borrows.visit_type(ok_type);
         if let Some(reference) = borrows.0 {
             return Err(Error::new(
                 reference.and_token.span,
-                format!("a stored result must own its data: return {}", owned(&reference.elem)),
+                format!("a stored result must own its data: return {}", suggest_owned(&reference.elem)),
             ));
         }
     }
@@ -265,7 +270,7 @@ impl<'ast> Visit<'ast> for Borrows<'ast> {
 }
 
 /// Suggests an owned replacement for a reference to `ty`.
-fn owned(ty: &Type) -> String {
+fn suggest_owned(ty: &Type) -> String {
     match ty {
         Type::Path(path) if path.path.is_ident("str") => "`String`".to_owned(),
         Type::Slice(_) => "a `Vec`".to_owned(),
@@ -296,25 +301,26 @@ fn infer_opaque(ty: &mut Type) {
 
 /// Takes the `fingerprint` expression, and checks that at most one of `fingerprint`, `skip` and `skip_all` is given.
 fn fingerprint(args: &mut Args) -> Result<Option<Expr>> {
-    let lists = [args.skip.as_ref().map(|skip| &skip.keyword), args.fingerprint.as_ref().map(|given| &given.keyword)];
+    let lists = [args.skip.as_ref().map(|skip| &skip.keyword), args.fingerprint.as_ref().map(|arg| &arg.keyword)];
     if let (Some(all), [Some(list), _] | [_, Some(list)]) = (&args.skip_all, lists) {
-        let sentence = if list == "skip" {
+        let message = if list == "skip" {
             "`skip` and `skip_all` cannot be used together"
         } else {
             "`skip_all` and `fingerprint` cannot be used together"
         };
-        return Err(Error::new(all.keyword.span(), sentence));
+        return Err(Error::new(all.keyword.span(), message));
     }
     if let [Some(skip), Some(_)] = lists {
         return Err(Error::new(skip.span(), "`skip` cannot be used with `fingerprint`, which replaces all arguments"));
     }
-    Ok(args.fingerprint.take().map(|given| given.value))
+    Ok(args.fingerprint.take().map(|arg| arg.value))
 }
 
 /// Determines which bindings are part of the fingerprint, and validates `skip` and `tx`.
 fn select_fingerprinted(
     bindings: Vec<Binding>,
-    (skip, tx): (Option<&Given<Names>>, Option<&Ident>),
+    skip: Option<&ParsedArg<Names>>,
+    tx: Option<&Ident>,
     compares_nothing: bool,
     has_self: bool,
 ) -> Result<Vec<Argument>> {
@@ -329,14 +335,14 @@ fn select_fingerprinted(
     if let Some(tx) = tx
         && !bindings
             .iter()
-            .any(|binding| is_same(&binding.ident, tx) && (binding.exclusive.is_some() || binding.is_shared))
+            .any(|binding| is_same(&binding.ident, tx) && (binding.mut_referent.is_some() || binding.is_shared))
     {
-        return Err(Tx::refuse(tx));
+        return Err(Tx::invalid(tx));
     }
     let is_left_out = |binding: &Binding| skipped.iter().chain(tx).any(|name| is_same(&binding.ident, name));
     let is_fingerprinted = |binding: &Binding| !compares_nothing && !is_left_out(binding);
-    if let Some(changed) = bindings.iter().find(|binding| binding.exclusive.is_some() && is_fingerprinted(binding)) {
-        return Err(not_repeated(changed));
+    if let Some(mutable) = bindings.iter().find(|binding| binding.mut_referent.is_some() && is_fingerprinted(binding)) {
+        return Err(unskipped_mut(mutable));
     }
     let argument = |binding| {
         let is_fingerprinted = is_fingerprinted(&binding);
@@ -346,9 +352,9 @@ fn select_fingerprinted(
 }
 
 /// Returns the error for an `&mut` argument that is not skipped.
-fn not_repeated(binding: &Binding) -> Error {
+fn unskipped_mut(binding: &Binding) -> Error {
     let ident = &binding.ident;
-    let sentence = if binding.mutates("Transaction") || binding.mutates("Connection") {
+    let message = if binding.mutates("Transaction") || binding.mutates("Connection") {
         format!(
             "write `tx = {ident}` to commit the result in this transaction; if idem does not support its driver, \
              take the pool instead of `{ident}` and commit inside the body"
@@ -359,7 +365,7 @@ fn not_repeated(binding: &Binding) -> Error {
              and complete any changes inside the body"
         )
     };
-    Error::new(ident.span(), sentence)
+    Error::new(ident.span(), message)
 }
 
 fn is_same(a: &Ident, b: &Ident) -> bool {
@@ -380,20 +386,21 @@ fn list<'a>(bindings: impl Iterator<Item = &'a Binding>) -> String {
 
 /// Rejects `.await` and `return` in an expression that the function evaluates before it contacts the store. `?` is
 /// allowed.
-fn require_plain(words: &Words, what: &str) -> Result<()> {
+fn require_no_await_or_return(words: &Words, keyword: &str) -> Result<()> {
     if let Some(word) = words.keyword("await") {
-        let article = if what == "engine" { "an" } else { "a" };
+        let article = if keyword == "engine" { "an" } else { "a" };
         return Err(Error::new(
             word.span(),
             format!(
-                "`.await` is not allowed in {article} {what}: await before the call and pass the value as an argument"
+                "`.await` is not allowed in {article} {keyword}: await before the call and pass the value as an \
+                 argument"
             ),
         ));
     }
     if let Some(word) = words.keyword("return") {
         return Err(Error::new(
             word.span(),
-            format!("`return` is not allowed in the {what}; use `?` to fail before the store is contacted"),
+            format!("`return` is not allowed in the {keyword}; use `?` to fail before the store is contacted"),
         ));
     }
     Ok(())
@@ -401,7 +408,7 @@ fn require_plain(words: &Words, what: &str) -> Result<()> {
 
 fn require_stable(key: &Words) -> Result<()> {
     let Some(word) = key.volatile() else { return Ok(()) };
-    let sentence = if CLOCKS.iter().any(|clock| word == clock) {
+    let message = if CLOCKS.iter().any(|clock| word == clock) {
         format!("`{word}` reads the clock, so a retry could get a different key; pass the date or time as an argument")
     } else {
         format!(
@@ -409,12 +416,12 @@ fn require_stable(key: &Words) -> Result<()> {
              producer and pass it as an argument"
         )
     };
-    Err(Error::new(word.span(), sentence))
+    Err(Error::new(word.span(), message))
 }
 
 fn require_mention(words: &Words, key: &Expr, arguments: &[Argument], has_self: bool) -> Result<()> {
     let receiver = has_self.then(|| Ident::new("self", Span::call_site()));
-    if arguments.iter().map(|argument| &argument.binding.ident).chain(&receiver).any(|name| words.mention(name)) {
+    if arguments.iter().map(|argument| &argument.binding.ident).chain(&receiver).any(|name| words.mentions(name)) {
         return Ok(());
     }
     // Skipped arguments, such as clients, are unlikely keys, so the others are suggested first.

@@ -3,7 +3,7 @@
 use quote::ToTokens;
 use syn::{Error, Expr, Ident, Result};
 
-use crate::args::{Args, Duration, Given};
+use crate::args::{Args, Duration, ParsedArg};
 use crate::detach::Detach;
 use crate::function::Function;
 use crate::words::Words;
@@ -29,11 +29,11 @@ impl Options {
     pub(crate) fn take(args: &mut Args, function: &Function) -> Result<Self> {
         let tx = args.tx.take().map(|tx| tx.value.0);
         if tx.is_some() {
-            check_beside_tx(args)?;
+            check_tx_conflicts(args)?;
         }
         let detach = args.detach.take().map(|_| Detach::new(function)).transpose()?;
         if let Some(recover) = &args.recover
-            && let Some(word) = Words::of(recover.value.to_token_stream()).keyword("return")
+            && let Some(word) = Words::new(recover.value.to_token_stream()).keyword("return")
         {
             return Err(Error::new(
                 word.span(),
@@ -43,16 +43,16 @@ impl Options {
         }
         check_durations(args)?;
         Ok(Self {
-            policy: args.policy.take().map(|given| given.value),
-            retention: args.retention.take().map(|given| given.value),
-            lease: args.lease.take().map(|given| given.value),
-            wait: args.wait.take().map(|given| given.value),
+            policy: args.policy.take().map(|arg| arg.value),
+            retention: args.retention.take().map(|arg| arg.value),
+            lease: args.lease.take().map(|arg| arg.value),
+            wait: args.wait.take().map(|arg| arg.value),
             at_most_once: args.at_most_once.take().is_some(),
-            unknown: args.unknown.take().map(|given| given.value.0),
-            keep: args.keep.take().map(|given| given.value.0),
-            reject: args.reject.take().map(|given| given.value.0),
-            map_err: args.map_err.take().map(|given| given.value.0),
-            recover: args.recover.take().map(|given| given.value),
+            unknown: args.unknown.take().map(|arg| arg.value.0),
+            keep: args.keep.take().map(|arg| arg.value.0),
+            reject: args.reject.take().map(|arg| arg.value.0),
+            map_err: args.map_err.take().map(|arg| arg.value.0),
+            recover: args.recover.take().map(|arg| arg.value),
             detach,
             tx,
         })
@@ -60,9 +60,9 @@ impl Options {
 }
 
 /// Rejects the arguments that have no meaning with `tx`, where the commit or rollback alone decides the outcome.
-fn check_beside_tx(args: &Args) -> Result<()> {
+fn check_tx_conflicts(args: &Args) -> Result<()> {
     let rolled_back = "a failed call is rolled back, so its outcome is never unknown";
-    let beside = [
+    let conflicts = [
         (keyword(args.lease.as_ref()), "the key is free as soon as the transaction has ended"),
         (keyword(args.at_most_once.as_ref()), rolled_back),
         (keyword(args.unknown.as_ref()), rolled_back),
@@ -71,14 +71,16 @@ fn check_beside_tx(args: &Args) -> Result<()> {
         (keyword(args.reject.as_ref()), "every error is rolled back, so the key already accepts different arguments"),
         (keyword(args.detach.as_ref()), "a spawned task cannot borrow the caller's transaction"),
     ];
-    match beside.into_iter().find_map(|(keyword, why)| Some((keyword?, why))) {
-        Some((keyword, why)) => Err(Error::new(keyword.span(), format!("`{keyword}` cannot be used with `tx`: {why}"))),
+    match conflicts.into_iter().find_map(|(keyword, reason)| Some((keyword?, reason))) {
+        Some((keyword, reason)) => {
+            Err(Error::new(keyword.span(), format!("`{keyword}` cannot be used with `tx`: {reason}")))
+        }
         None => Ok(()),
     }
 }
 
-fn keyword<T>(given: Option<&Given<T>>) -> Option<&Ident> {
-    given.map(|given| &given.keyword)
+fn keyword<T>(arg: Option<&ParsedArg<T>>) -> Option<&Ident> {
+    arg.map(|arg| &arg.keyword)
 }
 
 /// The longest duration that a policy accepts.
@@ -86,7 +88,7 @@ const TEN_YEARS_MILLIS: u64 = 10 * 365 * 86_400_000;
 
 /// Validates the duration literals. Conflicts with the policy are only detected at the first call.
 fn check_durations(args: &Args) -> Result<()> {
-    let [retention, lease, wait] = [&args.retention, &args.lease, &args.wait].map(|given| Some(&given.as_ref()?.value));
+    let [retention, lease, wait] = [&args.retention, &args.lease, &args.wait].map(|arg| Some(&arg.as_ref()?.value));
     if let Some(retention) = retention
         && retention.millis == 0
     {
@@ -100,11 +102,11 @@ fn check_durations(args: &Args) -> Result<()> {
     {
         return Err(Error::new(lease.literal.span(), "`lease` must be at least 100 ms"));
     }
-    for (name, given) in [("retention", retention), ("lease", lease), ("wait", wait)] {
-        if let Some(given) = given
-            && given.millis > TEN_YEARS_MILLIS
+    for (name, duration) in [("retention", retention), ("lease", lease), ("wait", wait)] {
+        if let Some(duration) = duration
+            && duration.millis > TEN_YEARS_MILLIS
         {
-            return Err(Error::new(given.literal.span(), format!("`{name}` must be at most ten years (\"3650d\")")));
+            return Err(Error::new(duration.literal.span(), format!("`{name}` must be at most ten years (\"3650d\")")));
         }
     }
     if let (Some(retention), Some(lease)) = (retention, lease)

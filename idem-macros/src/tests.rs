@@ -15,7 +15,7 @@ fn expand(args: TokenStream, item: TokenStream) -> String {
 }
 
 /// Returns the expansion on one line.
-fn frame(args: TokenStream, item: TokenStream) -> String {
+fn expand_to_line(args: TokenStream, item: TokenStream) -> String {
     expand(args, item).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
@@ -51,7 +51,7 @@ fn the_expansion_reads_like_code() {
 
 #[test]
 fn every_argument_has_its_step_in_order() {
-    let expansion = frame(
+    let expansion = expand_to_line(
         quote! {
             skip_all, scope = tenant, key = id, engine = self.idem, lease = "250ms", retention = "7d",
             name = "orders.ship", crate = ::renamed
@@ -84,7 +84,8 @@ fn detach_renames_the_receiver_but_not_the_fields_of_tracing() {
 #[test]
 fn tuple_literals_borrow_each_element_and_the_rest_is_borrowed_whole() {
     let key = |key: TokenStream| {
-        let expansion = frame(quote!(key = #key, skip(a)), quote! { async fn f(a: u8, b: B, c: C) -> R { todo!() } });
+        let expansion =
+            expand_to_line(quote!(key = #key, skip(a)), quote! { async fn f(a: u8, b: B, c: C) -> R { todo!() } });
         let steps = steps(&expansion);
         let (key, _) = steps.split_once(") .arg(&b)").expect("arguments");
         key.strip_prefix(".key_only(").expect("a key").to_owned()
@@ -103,7 +104,7 @@ fn tuple_literals_borrow_each_element_and_the_rest_is_borrowed_whole() {
 fn an_argument_that_is_the_key_is_compared_by_what_it_says_beyond_it() {
     let call = |args: TokenStream| {
         let item = quote! { async fn f(&self, a: A, b: B, c: C) -> R { todo!() } };
-        steps(&frame(quote!(name = "n", #args), item))
+        steps(&expand_to_line(quote!(name = "n", #args), item))
     };
     assert_eq!(call(quote!(key = a)), ".key(&a) .arg(&b) .arg(&c)");
     assert_eq!(call(quote!(key = &(a))), ".key(&(&(a))) .arg(&b) .arg(&c)");
@@ -121,7 +122,7 @@ fn an_argument_that_is_the_key_is_compared_by_what_it_says_beyond_it() {
 
 #[test]
 fn patterns_count_by_what_they_bind() {
-    let expansion = frame(
+    let expansion = expand_to_line(
         quote!(key = a),
         quote! {
             async fn f((mut a, _): (u8, u8), [b, .., c]: [u8; 9], &d: &u8, P { x: e, mut g, .. }: P, ref h: H, _: I,
@@ -137,7 +138,7 @@ fn patterns_count_by_what_they_bind() {
 
 #[test]
 fn only_unmentioned_arguments_may_still_be_reported_as_unused() {
-    let expansion = frame(
+    let expansion = expand_to_line(
         quote!(key = a.id, scope = s, engine = e, skip(s, e, x, self), name = "n"),
         quote! { async fn f(&self, a: A, s: S, e: E, x: X, _y: Y) -> R { todo!() } },
     );
@@ -154,7 +155,7 @@ fn only_unmentioned_arguments_may_still_be_reported_as_unused() {
 
 #[test]
 fn conditional_arguments_count_where_they_exist() {
-    let expansion = frame(
+    let expansion = expand_to_line(
         quote!(key = a),
         quote! { async fn f( a: u8, #[cfg(unix)] b: u8, #[doc(hidden)] #[allow(unused)] c: u8, ) -> R { todo!() } },
     );
@@ -164,7 +165,7 @@ fn conditional_arguments_count_where_they_exist() {
 
 #[test]
 fn expectations_move_to_where_they_can_be_fulfilled() {
-    let expansion = frame(
+    let expansion = expand_to_line(
         quote!(key = a, skip(b)),
         quote! { async fn f(a: u8, #[expect(unused_variables)] b: u8, #[warn(unused)] c: u8) -> R { todo!() } },
     );
@@ -175,15 +176,17 @@ fn expectations_move_to_where_they_can_be_fulfilled() {
 
 #[test]
 fn opaque_types_are_inferred() {
-    let expansion =
-        frame(quote!(key = a), quote! { async fn f(a: impl Key) -> Result<(Vec<impl Serialize>, u8), E> { todo!() } });
+    let expansion = expand_to_line(
+        quote!(key = a),
+        quote! { async fn f(a: impl Key) -> Result<(Vec<impl Serialize>, u8), E> { todo!() } },
+    );
     assert_in(&expansion, "-> Result<(Vec<impl Serialize>, u8), E> {");
     assert_in(&expansion, "returns::<Result<(Vec<_>, u8), E>>();");
 }
 
 #[test]
 fn attributes_stay_and_inner_ones_move_out() {
-    let expansion = frame(
+    let expansion = expand_to_line(
         quote!(name = "n", key = self.id),
         quote! {
             /// Docs.
@@ -198,7 +201,8 @@ fn attributes_stay_and_inner_ones_move_out() {
 
 #[test]
 fn raw_names_lose_their_prefix_in_the_operations_name() {
-    let expansion = frame(quote!(key = r#type, skip(r#type)), quote! { async fn r#try(r#type: u8) -> R { todo!() } });
+    let expansion =
+        expand_to_line(quote!(key = r#type, skip(r#type)), quote! { async fn r#try(r#type: u8) -> R { todo!() } });
     assert_in(&expansion, "::core::concat!(::core::module_path!(), \"::try\")");
     assert_in(&expansion, ".key_only(&r#type);");
 }

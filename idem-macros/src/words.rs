@@ -20,7 +20,7 @@ const VOLATILE: [&str; 12] = [
 pub(crate) struct Words {
     words: Vec<Word>,
     /// The literals in macro input, where `{name}` counts as a use of the variable.
-    texts: Vec<Literal>,
+    literals: Vec<Literal>,
 }
 
 /// An identifier or keyword, and its context.
@@ -35,7 +35,7 @@ struct Word {
 }
 
 impl Words {
-    pub(crate) fn of(tokens: TokenStream) -> Self {
+    pub(crate) fn new(tokens: TokenStream) -> Self {
         let mut words = Self::default();
         words.read(tokens, false);
         words
@@ -43,9 +43,9 @@ impl Words {
 
     fn read(&mut self, tokens: TokenStream, in_macro: bool) {
         let trees: Vec<TokenTree> = tokens.into_iter().collect();
-        for (at, tree) in trees.iter().enumerate() {
-            let before = &trees[..at];
-            let after = &trees[at + 1..];
+        for (index, tree) in trees.iter().enumerate() {
+            let before = &trees[..index];
+            let after = &trees[index + 1..];
             match tree {
                 TokenTree::Group(group) => {
                     let is_input = matches!(before, [.., TokenTree::Ident(_), bang] if is_punct(bang, '!'));
@@ -59,21 +59,21 @@ impl Words {
                     is_in_path: before.iter().rev().take_while(|tree| is_punct(tree, ':')).count() == 2
                         || after.iter().take_while(|tree| is_punct(tree, ':')).count() == 2,
                 }),
-                TokenTree::Literal(literal) if in_macro => self.texts.push(literal.clone()),
+                TokenTree::Literal(literal) if in_macro => self.literals.push(literal.clone()),
                 TokenTree::Literal(_) | TokenTree::Punct(_) => {}
             }
         }
     }
 
     /// Returns whether the expression uses the variable `name`.
-    pub(crate) fn mention(&self, name: &Ident) -> bool {
+    pub(crate) fn mentions(&self, name: &Ident) -> bool {
         self.words.iter().any(|word| word.ident == *name && !word.is_member)
             || self.capture(&name.unraw().to_string()).is_some()
     }
 
     /// Finds a format string that captures the variable `name`.
     pub(crate) fn capture(&self, name: &str) -> Option<Span> {
-        self.texts.iter().find(|text| captures(&text.to_string(), name)).map(Literal::span)
+        self.literals.iter().find(|text| captures(&text.to_string(), name)).map(Literal::span)
     }
 
     /// Finds a function that returns a different value on every call.
@@ -94,10 +94,10 @@ impl Words {
 }
 
 /// Returns whether the identifier `name` occurs anywhere in `tokens`.
-pub(crate) fn contain(tokens: TokenStream, name: &str) -> bool {
+pub(crate) fn contains(tokens: TokenStream, name: &str) -> bool {
     tokens.into_iter().any(|tree| match tree {
         TokenTree::Ident(ident) => ident == name,
-        TokenTree::Group(group) => contain(group.stream(), name),
+        TokenTree::Group(group) => contains(group.stream(), name),
         TokenTree::Punct(_) | TokenTree::Literal(_) => false,
     })
 }
@@ -105,23 +105,23 @@ pub(crate) fn contain(tokens: TokenStream, name: &str) -> bool {
 /// Finds a recursive call in `body`: `name(…)` or, in a method, `self.name(…)` or `Self::name(…)`.
 ///
 /// Returns `None` if the body declares items, because one of them could contain the call or shadow the function.
-pub(crate) fn recursion(body: TokenStream, name: &Ident, is_method: bool) -> Option<Ident> {
-    let has_items = ["fn", "use", "macro_rules"].iter().any(|word| contain(body.clone(), word));
-    if has_items { None } else { own_call(body, name, is_method) }
+pub(crate) fn find_recursion(body: TokenStream, name: &Ident, is_method: bool) -> Option<Ident> {
+    let has_items = ["fn", "use", "macro_rules"].iter().any(|word| contains(body.clone(), word));
+    if has_items { None } else { find_recursive_call(body, name, is_method) }
 }
 
-fn own_call(tokens: TokenStream, name: &Ident, is_method: bool) -> Option<Ident> {
+fn find_recursive_call(tokens: TokenStream, name: &Ident, is_method: bool) -> Option<Ident> {
     let trees: Vec<TokenTree> = tokens.into_iter().collect();
-    trees.iter().enumerate().find_map(|(at, tree)| match tree {
-        TokenTree::Group(group) => own_call(group.stream(), name, is_method),
-        TokenTree::Ident(ident) if ident == name && trees.get(at + 1).is_some_and(is_argument_list) => {
-            let is_own = match &trees[..at] {
-                [.., TokenTree::Ident(of), dot] if is_punct(dot, '.') => is_method && of == "self",
-                [.., TokenTree::Ident(of), _, colon] if is_punct(colon, ':') => is_method && of == "Self",
+    trees.iter().enumerate().find_map(|(index, tree)| match tree {
+        TokenTree::Group(group) => find_recursive_call(group.stream(), name, is_method),
+        TokenTree::Ident(ident) if ident == name && trees.get(index + 1).is_some_and(is_argument_list) => {
+            let is_recursive = match &trees[..index] {
+                [.., TokenTree::Ident(qualifier), dot] if is_punct(dot, '.') => is_method && qualifier == "self",
+                [.., TokenTree::Ident(qualifier), _, colon] if is_punct(colon, ':') => is_method && qualifier == "Self",
                 [.., before] if is_punct(before, '.') || is_punct(before, ':') => false,
                 _ => !is_method,
             };
-            is_own.then(|| ident.clone())
+            is_recursive.then(|| ident.clone())
         }
         _ => None,
     })
@@ -157,7 +157,7 @@ mod tests {
     use proc_macro2::Span;
 
     fn words(expr: &str) -> Words {
-        Words::of(expr.parse().unwrap())
+        Words::new(expr.parse().unwrap())
     }
 
     #[test]
@@ -175,19 +175,19 @@ mod tests {
             "format!(\"order-{id:?}\")",
             "concat(format!(\"{}\", format!(\"{id}\")))",
         ] {
-            assert!(words(expr).mention(&id), "{expr}");
+            assert!(words(expr).mentions(&id), "{expr}");
         }
         for expr in
             ["1", "x.id", "x.id()", "ids", "\"id\"", "\"order-{id}\"", "format!(\"{ids}\")", "format!(\"id\")", "N"]
         {
-            assert!(!words(expr).mention(&id), "{expr}");
+            assert!(!words(expr).mentions(&id), "{expr}");
         }
     }
 
     #[test]
     fn calls_of_the_function_itself_are_found_and_no_others() {
         let name = Ident::new("ship", Span::call_site());
-        let calls = |body: &str, is_method| recursion(body.parse().unwrap(), &name, is_method).is_some();
+        let calls = |body: &str, is_method| find_recursion(body.parse().unwrap(), &name, is_method).is_some();
         for body in ["ship(1).await", "Ok(1 + Box::pin(ship(id)).await?)", "join!(ship(1), ship(2))"] {
             assert!(calls(body, false), "{body}");
             assert!(!calls(body, true), "{body}");
@@ -213,8 +213,8 @@ mod tests {
     #[test]
     fn raw_names_are_mentioned_in_texts_without_their_prefix() {
         let ident = Ident::new_raw("type", Span::call_site());
-        assert!(words("r#type").mention(&ident));
-        assert!(words("format!(\"{type}\")").mention(&ident));
+        assert!(words("r#type").mentions(&ident));
+        assert!(words("format!(\"{type}\")").mentions(&ident));
     }
 
     #[test]

@@ -6,31 +6,31 @@ use syn::parse::ParseStream;
 use syn::{Attribute, Error, Ident, LitStr, Path, Result, Token};
 
 use super::{Mark, facade};
-use crate::args::{Flag, Given, set};
+use crate::args::{Flag, ParsedArg, set};
 
 /// `#[idem(key)]`, `#[idem(skip)]`.
 #[derive(Default)]
-pub(super) struct OfField {
-    key: Option<Given<Flag>>,
-    skip: Option<Given<Flag>>,
+pub(super) struct FieldAttrs {
+    key: Option<ParsedArg<Flag>>,
+    skip: Option<ParsedArg<Flag>>,
 }
 
 /// `#[idem(rename = "…")]`.
 #[derive(Default)]
-pub(super) struct OfVariant {
-    rename: Option<Given<LitStr>>,
+pub(super) struct VariantAttrs {
+    rename: Option<ParsedArg<LitStr>>,
 }
 
 /// `#[idem(crate = path)]`.
 #[derive(Default)]
-pub(super) struct OfType {
-    krate: Option<Given<Path>>,
+pub(super) struct TypeAttrs {
+    krate: Option<ParsedArg<Path>>,
 }
 
-impl OfField {
+impl FieldAttrs {
     pub(super) fn parse(attrs: &[Attribute]) -> Result<Self> {
         let mut this = Self::default();
-        each(attrs, |keyword, input| match keyword.to_string().as_str() {
+        for_each_keyword(attrs, |keyword, input| match keyword.to_string().as_str() {
             "key" => set(&mut this.key, keyword, input),
             "skip" => set(&mut this.skip, keyword, input),
             _ => Err(misplaced(&keyword)),
@@ -50,15 +50,15 @@ impl OfField {
     }
 }
 
-impl OfVariant {
+impl VariantAttrs {
     pub(super) fn parse(attrs: &[Attribute]) -> Result<Self> {
         let mut this = Self::default();
-        each(attrs, |keyword, input| match keyword.to_string().as_str() {
+        for_each_keyword(attrs, |keyword, input| match keyword.to_string().as_str() {
             "rename" => set(&mut this.rename, keyword, input),
             _ => Err(misplaced(&keyword)),
         })?;
         match &this.rename {
-            Some(Given { value, .. }) if value.value().trim().is_empty() => {
+            Some(ParsedArg { value, .. }) if value.value().trim().is_empty() => {
                 Err(Error::new(value.span(), "a variant's name must not be empty, because it is part of the key"))
             }
             _ => Ok(this),
@@ -68,16 +68,16 @@ impl OfVariant {
     /// Returns the variant's name in the key, and the span that defines it.
     pub(super) fn name(&self, ident: &Ident) -> (String, Span) {
         match &self.rename {
-            Some(Given { value, .. }) => (value.value(), value.span()),
+            Some(ParsedArg { value, .. }) => (value.value(), value.span()),
             None => (ident.unraw().to_string(), ident.span()),
         }
     }
 }
 
-impl OfType {
+impl TypeAttrs {
     pub(super) fn parse(attrs: &[Attribute]) -> Result<Self> {
         let mut this = Self::default();
-        each(attrs, |keyword, input| match keyword.to_string().as_str() {
+        for_each_keyword(attrs, |keyword, input| match keyword.to_string().as_str() {
             "crate" => set(&mut this.krate, keyword, input),
             _ => Err(misplaced(&keyword)),
         })?;
@@ -89,13 +89,16 @@ impl OfType {
     }
 }
 
-/// Calls `read` with each keyword in `#[idem(…)]` and the input that follows it.
-fn each(attrs: &[Attribute], mut read: impl FnMut(Ident, ParseStream<'_>) -> Result<()>) -> Result<()> {
+/// Calls `parse_value` with each keyword in `#[idem(…)]` and the input that follows it.
+fn for_each_keyword(
+    attrs: &[Attribute],
+    mut parse_value: impl FnMut(Ident, ParseStream<'_>) -> Result<()>,
+) -> Result<()> {
     for attr in attrs.iter().filter(|attr| attr.path().is_ident("idem")) {
         attr.parse_args_with(|input: ParseStream<'_>| {
             while !input.is_empty() {
                 // `crate` is a keyword, which `Ident::parse` rejects.
-                read(input.call(Ident::parse_any)?, input)?;
+                parse_value(input.call(Ident::parse_any)?, input)?;
                 if !input.is_empty() {
                     input.parse::<Token![,]>()?;
                 }
@@ -107,7 +110,7 @@ fn each(attrs: &[Attribute], mut read: impl FnMut(Ident, ParseStream<'_>) -> Res
 }
 
 fn misplaced(keyword: &Ident) -> Error {
-    let sentence = match keyword.to_string().as_str() {
+    let message = match keyword.to_string().as_str() {
         word @ ("key" | "skip") => format!("`#[idem({word})]` is only allowed on fields"),
         "rename" => "`#[idem(rename)]` is only allowed on enum variants".to_owned(),
         "crate" => "`#[idem(crate = path)]` is only allowed on the type".to_owned(),
@@ -116,5 +119,5 @@ fn misplaced(keyword: &Ident) -> Error {
              on the type"
         ),
     };
-    Error::new(keyword.span(), sentence)
+    Error::new(keyword.span(), message)
 }

@@ -43,32 +43,32 @@ use crate::words;
 
 pub(super) fn expand(derived: &Derived) -> TokenStream {
     let Derived { krate, ident, generics, shapes } = derived;
-    let here = Span::mixed_site();
+    let mixed_site = Span::mixed_site();
     let mut generics = generics.clone();
     let bounds = bounds(derived);
     if !bounds.is_empty() {
         generics.make_where_clause().predicates.extend(bounds);
     }
     let (impl_generics, type_generics, where_clause) = generics.split_for_impl();
-    let keys = shapes.iter().map(|shape| key(krate, shape));
-    let rests = shapes.iter().map(|shape| rest(krate, shape));
-    quote_spanned! {here=>
+    let key_arms = shapes.iter().map(|shape| key_arm(krate, shape));
+    let fingerprint_arms = shapes.iter().map(|shape| fingerprint_arm(krate, shape));
+    quote_spanned! {mixed_site=>
         #[automatically_derived]
         #[allow(deprecated)]
         impl #impl_generics #krate::IdempotencyKey for #ident #type_generics #where_clause {
             fn write_key(&self, key: &mut #krate::KeyWriter) {
-                match self { #(#keys)* }
+                match self { #(#key_arms)* }
             }
 
             fn fingerprint(&self, rest: #krate::__private::FingerprintBuilder) -> #krate::__private::FingerprintBuilder {
-                match self { #(#rests)* }
+                match self { #(#fingerprint_arms)* }
             }
         }
     }
 }
 
 /// Generates a stub implementation to accompany a compile error. It never runs.
-pub(super) fn fallback(krate: &Path, ident: &Ident, generics: &Generics) -> TokenStream {
+pub(super) fn stub(krate: &Path, ident: &Ident, generics: &Generics) -> TokenStream {
     let (impl_generics, type_generics, where_clause) = generics.split_for_impl();
     quote! {
         #[automatically_derived]
@@ -81,40 +81,40 @@ pub(super) fn fallback(krate: &Path, ident: &Ident, generics: &Generics) -> Toke
 }
 
 /// Generates a match arm of `write_key`: `Self::Paid { order: field_0, .. } => { … }`.
-fn key(krate: &Path, shape: &Shape) -> TokenStream {
-    let here = Span::mixed_site();
+fn key_arm(krate: &Path, shape: &Shape) -> TokenStream {
+    let mixed_site = Span::mixed_site();
     let pattern = pattern(shape, shape.key.iter());
-    let name = shape.name.as_ref().map(|name| quote_spanned!(here=> key.part(#name);));
+    let name = shape.name.as_ref().map(|name| quote_spanned!(mixed_site=> key.part(#name);));
     let parts = shape.key.iter().map(|Field { local, .. }| {
-        if shape.is_its_field() {
-            quote_spanned!(here=> #krate::IdempotencyKey::write_key(#local, key);)
+        if shape.is_transparent() {
+            quote_spanned!(mixed_site=> #krate::IdempotencyKey::write_key(#local, key);)
         } else {
-            quote_spanned!(here=> key.nested(#local);)
+            quote_spanned!(mixed_site=> key.nested(#local);)
         }
     });
-    quote_spanned!(here=> #pattern => { #name #(#parts)* })
+    quote_spanned!(mixed_site=> #pattern => { #name #(#parts)* })
 }
 
 /// Generates a match arm of `fingerprint`: `Self::Paid { order: field_0, cents: field_1, .. } => …`.
-fn rest(krate: &Path, shape: &Shape) -> TokenStream {
-    let here = Span::mixed_site();
-    let pattern = pattern(shape, shape.key.iter().chain(shape.rest.iter().flatten()));
+fn fingerprint_arm(krate: &Path, shape: &Shape) -> TokenStream {
+    let mixed_site = Span::mixed_site();
+    let pattern = pattern(shape, shape.key.iter().chain(shape.fingerprinted.iter().flatten()));
     let keys = shape.key.iter().map(|Field { local, .. }| {
-        if shape.is_its_field() {
-            quote_spanned!(here=> let rest = #krate::IdempotencyKey::fingerprint(#local, rest);)
+        if shape.is_transparent() {
+            quote_spanned!(mixed_site=> let rest = #krate::IdempotencyKey::fingerprint(#local, rest);)
         } else {
-            quote_spanned!(here=> let rest = rest.nested(#local);)
+            quote_spanned!(mixed_site=> let rest = rest.nested(#local);)
         }
     });
-    let fields = shape.rest.as_ref().map(|fields| {
+    let fields = shape.fingerprinted.as_ref().map(|fields| {
         let fields = fields.iter().map(|field| {
             let name = field.name();
             let local = &field.local;
-            quote_spanned!(here=> .field(#name, #local))
+            quote_spanned!(mixed_site=> .field(#name, #local))
         });
-        quote_spanned!(here=> .fields(|rest| rest #(#fields)*))
+        quote_spanned!(mixed_site=> .fields(|rest| rest #(#fields)*))
     });
-    quote_spanned!(here=> #pattern => { #(#keys)* rest #fields })
+    quote_spanned!(mixed_site=> #pattern => { #(#keys)* rest #fields })
 }
 
 fn pattern<'a>(shape: &'a Shape, fields: impl Iterator<Item = &'a Field>) -> TokenStream {
@@ -128,17 +128,16 @@ fn bounds(derived: &Derived) -> Vec<WherePredicate> {
     let krate = &derived.krate;
     let is_generic = |field: &&Field| {
         let ty = field.ty.to_token_stream();
-        derived.generics.type_params().any(|param| words::contain(ty.clone(), &param.ident.to_string()))
+        derived.generics.type_params().any(|param| words::contains(ty.clone(), &param.ident.to_string()))
     };
-    let here = |field: &Field| field.local.span();
     let keys = derived.shapes.iter().flat_map(|shape| &shape.key).filter(is_generic).map(|field| {
         let ty = &field.ty;
-        parse_quote_spanned!(here(field)=> #ty: #krate::IdempotencyKey)
+        parse_quote_spanned!(field.local.span()=> #ty: #krate::IdempotencyKey)
     });
-    let rests = derived.shapes.iter().flat_map(|shape| shape.rest.iter().flatten()).filter(is_generic);
-    let rests = rests.map(|field| {
+    let fingerprinted = derived.shapes.iter().flat_map(|shape| shape.fingerprinted.iter().flatten()).filter(is_generic);
+    let fingerprinted = fingerprinted.map(|field| {
         let ty = &field.ty;
-        parse_quote_spanned!(here(field)=> #ty: #krate::__private::Argument)
+        parse_quote_spanned!(field.local.span()=> #ty: #krate::__private::Argument)
     });
-    keys.chain(rests).collect()
+    keys.chain(fingerprinted).collect()
 }

@@ -2,11 +2,11 @@
 
 use quote::quote;
 
-use super::{assert_in, frame};
+use super::{assert_in, expand_to_line};
 
 #[test]
 fn all_of_the_operation_is_inside_of_the_future() {
-    let expansion = frame(
+    let expansion = expand_to_line(
         quote!(name = "orders.ship", key = (self.shop, id, a)),
         quote! {
             fn ship<'life0, 'life1, 'async_trait>(&'life0 self, mut __arg1: (u8, u8), id: u64, name: &'life1 str, __arg4: u8)

@@ -80,9 +80,9 @@ fn marks_that_contradict_or_stand_elsewhere() {
 
 #[test]
 fn names_of_variants_tell_them_apart() {
-    let sentence = "two variants use the name `paid`, so their keys would collide; rename one of them";
-    assert_eq!(error(quote! { enum E { paid, #[idem(rename = "paid")] B } }), sentence);
-    assert_eq!(error(quote! { enum E { #[idem(rename = "paid")] B, r#paid } }), sentence);
+    let message = "two variants use the name `paid`, so their keys would collide; rename one of them";
+    assert_eq!(error(quote! { enum E { paid, #[idem(rename = "paid")] B } }), message);
+    assert_eq!(error(quote! { enum E { #[idem(rename = "paid")] B, r#paid } }), message);
     assert_eq!(
         error(quote! { enum E { #[idem(rename = " ")] A } }),
         "a variant's name must not be empty, because it is part of the key"

@@ -20,7 +20,7 @@ fn an_error_leaves_the_item_usable() {
 #[test]
 fn what_borrows_cannot_be_kept() {
     let ok = quote!(name = "n", key = id);
-    for (item, sentence) in [
+    for (item, message) in [
         (
             quote! { async fn f(id: &str) -> Result<&str, E> { todo!() } },
             "a stored result must own its data: return `String`",
@@ -30,16 +30,16 @@ fn what_borrows_cannot_be_kept() {
             "a stored result must own its data: return a `Vec`",
         ),
     ] {
-        assert_eq!(error(ok.clone(), item.clone()), sentence, "{item}");
+        assert_eq!(error(ok.clone(), item.clone()), message, "{item}");
     }
 }
 
 #[test]
 fn a_transaction_of_the_callers_is_not_to_be_skipped() {
     for ty in [quote!(Transaction<'_>), quote!(sqlx::Transaction<'_, Postgres>), quote!(PgConnection)] {
-        let sentence = error(quote!(key = id), quote! { async fn f(tx: &mut #ty, id: u8) -> R { todo!() } });
-        assert!(sentence.starts_with("write `tx = tx` to commit the result in"), "{sentence}");
-        assert!(!sentence.contains("skip"), "{sentence}");
+        let message = error(quote!(key = id), quote! { async fn f(tx: &mut #ty, id: u8) -> R { todo!() } });
+        assert!(message.starts_with("write `tx = tx` to commit the result in"), "{message}");
+        assert!(!message.contains("skip"), "{message}");
     }
 }
 
@@ -73,7 +73,7 @@ fn what_a_type_borrows_without_holding_it_is_no_matter() {
 
 #[test]
 fn methods_need_a_name() {
-    let sentence = "methods require a `name`, because the attribute cannot see the enclosing type: \
+    let message = "methods require a `name`, because the attribute cannot see the enclosing type: \
                     `name = \"orders.charge\"`";
     for method in [
         quote! { async fn f(&self, id: u8) -> R { todo!() } },
@@ -81,7 +81,7 @@ fn methods_need_a_name() {
         quote! { async fn f(id: u8) -> Result<Self, E> { todo!() } },
         quote! { async fn f(id: u8) -> R { g(|| Self::helper(id)) } },
     ] {
-        assert_eq!(error(quote!(key = id), method.clone()), sentence, "{method}");
+        assert_eq!(error(quote!(key = id), method.clone()), message, "{method}");
         expand(quote!(key = id, name = "n"), method);
     }
 }
@@ -100,8 +100,8 @@ fn keys_that_tell_no_intents_apart() {
 #[test]
 fn a_key_that_reads_the_clock_is_told_to_take_the_date() {
     for key in [quote!(Utc::now().date_naive()), quote!((job, OffsetDateTime::now_utc().date()))] {
-        let sentence = error(quote!(key = #key), quote! { async fn f(job: u8) -> R { todo!() } });
-        assert!(sentence.ends_with("pass the date or time as an argument"), "{sentence}");
+        let message = error(quote!(key = #key), quote! { async fn f(job: u8) -> R { todo!() } });
+        assert!(message.ends_with("pass the date or time as an argument"), "{message}");
     }
 }
 
@@ -117,8 +117,8 @@ fn what_detach_cannot_copy_names_the_fix() {
         (quote!(&self), quote!(println!("{self:?}")), "pass it as an argument"),
     ] {
         let item = quote! { async fn f<'a>(#inputs, id: u8) -> R { #body } };
-        let sentence = error(quote!(name = "n", key = id, skip_all, detach), item);
-        assert!(sentence.starts_with("`detach` copies") && sentence.contains(fix), "{inputs}: {sentence}");
+        let message = error(quote!(name = "n", key = id, skip_all, detach), item);
+        assert!(message.starts_with("`detach` copies") && message.contains(fix), "{inputs}: {message}");
     }
 }
 
