@@ -149,9 +149,9 @@ impl<'a, S> Simulation<'a, S> {
     /// Configures the engine, for example with your production policy.
     ///
     /// ```
-    /// use idem::{OnCrash, Policy, testing::Simulation};
+    /// use idem::{Policy, testing::Simulation};
     ///
-    /// let policy = Policy::new().on_crash(OnCrash::Refuse);
+    /// let policy = Policy::new().at_most_once();
     /// let simulation = Simulation::new(|_| ()).engine(|builder| builder.policy(policy));
     /// ```
     pub fn engine(self, configure: impl Fn(EngineBuilder) -> EngineBuilder + 'a) -> Self {
