@@ -53,10 +53,10 @@ impl<S> Simulation<'_, S> {
             let result = run.step("the retry", &call)?;
             run.check(async |state| check(state, result).await)
         };
-        let (run, rehearsal, _) = self.first_call(&first, Plan::default())?;
+        let (run, baseline, _) = self.first_call(&first, Plan::default())?;
         run.end()?;
-        let crashes = self.each_crash(&first, Plan::default(), retry)?;
-        Ok(crashes + self.each_error(&first, Plan::default(), &rehearsal, |run, _| retry(run))?)
+        let crashes = self.for_each_crash(&first, Plan::default(), retry)?;
+        Ok(crashes + self.for_each_error(&first, Plan::default(), &baseline, |run, _| retry(run))?)
     }
 
     /// Starts a run and makes its first call. The result is `None` after a crash.
@@ -88,45 +88,45 @@ impl<S> Simulation<'_, S> {
     }
 
     /// Crashes the call at each point in turn, and passes each run to `finish`. Returns the number of runs.
-    pub(crate) fn each_crash<T>(
+    pub(crate) fn for_each_crash<T>(
         &self,
         call: &impl AsyncFn(&S) -> T,
         plan: Plan,
         finish: impl Fn(Run<S>) -> Result<(), Failure>,
     ) -> Result<usize, Failure> {
-        let mut tested = Position::default();
+        let mut last_tested = Position::default();
         let mut crashes = 0;
         loop {
-            let plan = Plan { crash_after: Some(tested), ..plan };
+            let plan = Plan { crash_after: Some(last_tested), ..plan };
             let (run, mut trace, _) = self.first_call(call, plan)?;
             let mut finished = finish(run);
             if finished.as_ref().is_err_and(Failure::is_poisoned_lock) {
                 // Simulating the crash by unwinding may have poisoned a lock, which a real crash would not do. Repeat
                 // the run without unwinding, and report only a failure of that run.
-                let (run, without_unwinding, _) = self.call_as_planned(call, plan)?;
+                let (run, rerun_trace, _) = self.call_as_planned(call, plan)?;
                 finished = finish(run);
-                trace = without_unwinding;
+                trace = rerun_trace;
             }
             finished.map_err(|failure| failure.context(&trace))?;
             crashes += 1;
             match trace.visits.last() {
-                Some(last) if trace.crashed() => tested = last.position,
+                Some(last) if trace.crashed() => last_tested = last.position,
                 _ => return Ok(crashes),
             }
         }
     }
 
-    /// Makes each error point in `rehearsal`, the trace of a call without a crash or error, fail in turn. Passes each
+    /// Makes each error point in `baseline`, the trace of a call without a crash or error, fail in turn. Passes each
     /// run and its result to `finish`, and returns the number of runs.
-    pub(crate) fn each_error<T>(
+    pub(crate) fn for_each_error<T>(
         &self,
         call: &impl AsyncFn(&S) -> T,
         plan: Plan,
-        rehearsal: &Trace,
+        baseline: &Trace,
         finish: impl Fn(Run<S>, Option<T>) -> Result<(), Failure>,
     ) -> Result<usize, Failure> {
         let mut errors = 0;
-        for (number, point) in rehearsal.named_points().enumerate() {
+        for (number, point) in baseline.named_points().enumerate() {
             if matches!(point, Point::Named { can_fail: true, .. }) {
                 let (run, trace, result) = self
                     .first_call(call, Plan { error: Some(number), ..plan })

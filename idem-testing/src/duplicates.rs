@@ -96,23 +96,23 @@ struct Delivery {
 impl Schedule {
     fn random(messages: usize, rng: &mut Xoshiro256PlusPlus) -> Self {
         // Each delivery is paired with the index of the first delivery that it follows.
-        let mut first = Vec::new();
-        let mut late = Vec::new();
+        let mut deliveries = Vec::new();
+        let mut late_duplicates = Vec::new();
         for message in 0..messages {
             let mut copies = 1;
             for _ in 0..rng.random_range(0..=2) {
                 if rng.random_ratio(1, 3) {
                     copies += 1;
                 } else {
-                    late.push((rng.random_range(message..messages), Delivery { message, copies: 1 }));
+                    late_duplicates.push((rng.random_range(message..messages), Delivery { message, copies: 1 }));
                 }
             }
-            first.push((message, Delivery { message, copies }));
+            deliveries.push((message, Delivery { message, copies }));
         }
-        late.shuffle(rng);
-        first.append(&mut late);
-        first.sort_by_key(|(follows, _)| *follows);
-        Self(first.into_iter().map(|(_, delivery)| delivery).collect())
+        late_duplicates.shuffle(rng);
+        deliveries.append(&mut late_duplicates);
+        deliveries.sort_by_key(|(follows, _)| *follows);
+        Self(deliveries.into_iter().map(|(_, delivery)| delivery).collect())
     }
 }
 

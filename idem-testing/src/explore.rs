@@ -69,27 +69,28 @@ impl<S> Simulation<'_, S> {
             };
             run.check(async |state| check(state, value).await)
         };
-        let interrupt = |plan, rehearsal: &Trace| -> Result<usize, Failure> {
+        let interrupt = |plan, baseline: &Trace| -> Result<usize, Failure> {
             let recover = |run, retry| finish(self.restart(run, retry)?, None);
-            let mut runs = self.each_crash(&call, plan, |run| recover(run, Retry::AfterLease))?;
-            if rehearsal.points().any(|point| matches!(point, Point::Request(_))) {
+            let mut runs = self.for_each_crash(&call, plan, |run| recover(run, Retry::AfterLease))?;
+            if baseline.points().any(|point| matches!(point, Point::Request(_))) {
                 let note = "the first retry arrived at once, before the lease of the crashed process could expire";
-                runs += self.each_crash(&call, plan, |run| recover(run, Retry::AtOnce).map_err(|f| f.context(note)))?;
+                runs += self
+                    .for_each_crash(&call, plan, |run| recover(run, Retry::Immediately).map_err(|f| f.context(note)))?;
             }
-            Ok(runs + self.each_error(&call, plan, rehearsal, finish)?)
+            Ok(runs + self.for_each_error(&call, plan, baseline, finish)?)
         };
 
-        let (run, rehearsal, result) = self.first_call(&call, Plan::default())?;
-        finish(run, result).map_err(|failure| failure.context(&rehearsal))?;
+        let (run, baseline, result) = self.first_call(&call, Plan::default())?;
+        finish(run, result).map_err(|failure| failure.context(&baseline))?;
         // If the call has no crash points, report that only after all other checks have passed. A handler that spawns
         // its side effect and never awaits it has no points either, and a failure caused by that bug is the more useful
         // report.
-        let has_points = require_points(&rehearsal, self.clock);
+        let has_points = require_points(&baseline, self.clock);
         // Every branch order runs without a fault first, so that a race is not blamed on a crash.
         let mut runs = 1;
         let mut reordered = Vec::new();
-        let stride = rehearsal.named_points().count().div_ceil(MAX_SLOW_POINTS).max(1);
-        for (number, point) in rehearsal.named_points().enumerate().step_by(stride) {
+        let stride = baseline.named_points().count().div_ceil(MAX_SLOW_POINTS).max(1);
+        for (number, point) in baseline.named_points().enumerate().step_by(stride) {
             let plan = Plan { slow: Some(number), ..Plan::default() };
             let (run, trace, result) = self
                 .first_call(&call, plan)
@@ -100,7 +101,7 @@ impl<S> Simulation<'_, S> {
                 reordered.push((plan, trace));
             }
         }
-        for (plan, trace) in [(Plan::default(), rehearsal)].into_iter().chain(reordered) {
+        for (plan, trace) in [(Plan::default(), baseline)].into_iter().chain(reordered) {
             runs += interrupt(plan, &trace)?;
         }
         has_points.map(|()| runs)
@@ -128,13 +129,13 @@ fn retry<S, T>(run: &Run<S>, call: &impl AsyncFn(&S) -> Result<T, String>) -> Re
 }
 
 /// Rejects a test that would pass without ever interrupting the handler's own code.
-fn require_points(rehearsal: &Trace, clock: Clock) -> Result<(), Failure> {
-    let is_handlers = |point| match point {
+fn require_points(baseline: &Trace, clock: Clock) -> Result<(), Failure> {
+    let is_in_handler = |point| match point {
         Point::Named { .. } => true,
         Point::Suspended | Point::Idle => clock == Clock::Real,
         Point::Request(_) | Point::Reply(_) | Point::Uncommitted => false,
     };
-    if rehearsal.points().any(is_handlers) {
+    if baseline.points().any(is_in_handler) {
         return Ok(());
     }
     let advice = "check that the handler runs, and that your fakes await `crash_point` or `error_point`";

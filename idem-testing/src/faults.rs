@@ -117,7 +117,7 @@ impl Faults {
         Some(rule.fault)
     }
 
-    pub(crate) fn note_lease(&self, lease: Duration) {
+    pub(crate) fn record_lease(&self, lease: Duration) {
         let mut state = self.lock();
         state.longest_lease = state.longest_lease.max(lease);
     }

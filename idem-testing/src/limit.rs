@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// advance while a debugger has paused the process.
 const GRACE_TICKS: u32 = 100;
 /// The exit code of a failed Rust test.
-const FAILED: i32 = 101;
+const FAILURE_EXIT_CODE: i32 = 101;
 
 thread_local! {
     static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -68,7 +68,7 @@ impl Watchdog {
     /// Awaits `future`, or fails when the limit has passed.
     pub(crate) async fn limit<F: Future>(&self, name: &'static str, future: F) -> Result<F::Output, Failure> {
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
-        let _watching = self.watch(name, waker);
+        let _step = self.watch(name, waker);
         let mut future = pin!(future);
         poll_fn(|cx| match future.as_mut().poll(cx) {
             _ if has_expired() => Poll::Ready(Err(self.exceeded(name))),
@@ -78,11 +78,11 @@ impl Watchdog {
     }
 
     /// Starts a step, which ends when the guard is dropped. `waker` is woken while the step is overdue.
-    pub(crate) fn watch(&self, name: &'static str, waker: Waker) -> Watching<'_> {
+    pub(crate) fn watch(&self, name: &'static str, waker: Waker) -> StepGuard<'_> {
         let started = Instant::now();
         *lock(&self.step) = Some(Step { name, started, waker, overdue_ticks: 0 });
         DEADLINE.set(started.checked_add(self.limit));
-        Watching(self)
+        StepGuard(self)
     }
 
     /// Drops the async tasks of `runtime`, and then waits for its blocking tasks. `Runtime::shutdown_timeout` does this
@@ -110,9 +110,9 @@ impl Watchdog {
 }
 
 /// Ends the step even if it panics.
-pub(crate) struct Watching<'a>(&'a Watchdog);
+pub(crate) struct StepGuard<'a>(&'a Watchdog);
 
-impl Drop for Watching<'_> {
+impl Drop for StepGuard<'_> {
     fn drop(&mut self) {
         DEADLINE.set(None);
         *lock(&self.0.step) = None;
@@ -128,7 +128,7 @@ fn exit(test: &str, step: &str, limit: Duration) -> ! {
         "{test}: {step} exceeded the real-time limit of {limit:?} and is blocking its thread, so the test process exits. \
          Look for a deadlock, a blocking call or a loop that never yields, or raise `Simulation::time_limit`"
     );
-    std::process::exit(FAILED)
+    std::process::exit(FAILURE_EXIT_CODE)
 }
 
 fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), Failure> {

@@ -163,17 +163,17 @@ impl Tracker {
         self.marks += 1;
         self.record(point);
         let (Point::Named { can_fail, .. }, false) = (point, self.trace.crashed()) else { return (None, false) };
-        let number = Some(self.named);
-        let index = self.trace.visits.len() - 1;
+        let point_number = Some(self.named);
+        let visit_index = self.trace.visits.len() - 1;
         self.named += 1;
-        let is_slow = self.plan.slow == number;
-        let fails = can_fail && self.plan.error == number;
+        let is_slow = self.plan.slow == point_number;
+        let fails = can_fail && self.plan.error == point_number;
         if is_slow {
-            self.trace.slow = Some(index);
+            self.trace.slow = Some(visit_index);
             self.is_delaying = true;
         }
         if fails {
-            self.trace.interruption = Interruption::Error(index);
+            self.trace.interruption = Interruption::Error(visit_index);
         }
         (is_slow.then(|| self.clock.slow_point()), fails)
     }
@@ -202,9 +202,9 @@ fn with_tracker<T>(access: impl FnOnce(&mut Tracker) -> T) -> Option<T> {
 }
 
 /// Removes the tracker even if the call panics or times out.
-struct Tracking;
+struct TrackerGuard;
 
-impl Drop for Tracking {
+impl Drop for TrackerGuard {
     fn drop(&mut self) {
         TRACKER.set(None);
     }
@@ -216,7 +216,7 @@ pub(crate) async fn track<F: Future>(call: F, plan: Plan, clock: Clock) -> (Trac
     let started = Instant::now();
     let trace = Trace::default();
     TRACKER.set(Some(Tracker { clock, plan, started, marks: 0, named: 0, is_delaying: false, trace, waker }));
-    let _tracking = Tracking;
+    let _guard = TrackerGuard;
     let mut call = Box::pin(call);
     let crashed = || with_tracker(|tracker| tracker.trace.crashed()) == Some(true);
     let result = poll_fn(|cx| {

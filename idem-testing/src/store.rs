@@ -155,7 +155,7 @@ impl<S: Store> Store for FaultyStore<S> {
     }
 
     async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
-        self.faults.note_lease(Duration::from_millis(request.lease));
+        self.faults.record_lease(Duration::from_millis(request.lease));
         forward!(self.claim(request), Claim).await
     }
 

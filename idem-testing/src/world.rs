@@ -19,7 +19,7 @@ const SIMULATED_LIMIT: Duration = Duration::from_secs(3600);
 /// When the first retry after a crash arrives.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Retry {
-    AtOnce,
+    Immediately,
     AfterLease,
 }
 
@@ -139,7 +139,7 @@ impl Process {
     /// Drops `value` in the runtime's context without running any task.
     pub(crate) fn discard<T>(&self, value: T) {
         let _context = self.runtime().enter();
-        let _watching = self.watchdog.watch("a destructor", Waker::noop().clone());
+        let _step = self.watchdog.watch("a destructor", Waker::noop().clone());
         drop(value);
     }
 
