@@ -1,5 +1,5 @@
-//! An HTTP service whose clients may repeat a request: the `Idempotency-Key` header names the intent, the tenant is its
-//! scope, and each error of idem's has a status of its own.
+//! An HTTP service whose clients may repeat a request: the `Idempotency-Key` header identifies the request, the tenant
+//! is its scope, and each error of idem's has a status of its own.
 //!
 //! ```text
 //! cargo run --features axum --example axum_service                     # in memory

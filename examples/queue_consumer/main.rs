@@ -25,7 +25,7 @@ struct Pickup {
     day: String,
     /// Compared, so a different number for this warehouse and day fails with `Mismatch`.
     parcels: u64,
-    /// Another one with each delivery, so no part of the intent.
+    /// Changes with each delivery, so it is not part of the request.
     #[idem(skip)]
     delivery: u32,
 }

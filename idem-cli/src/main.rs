@@ -38,7 +38,7 @@ const AFTER_HELP: &str = r#"Example:
 
 Exit codes:
   0  Success
-  1  The store or the output failed
+  1  The store, the broker or the output failed, or a redrive was refused or interrupted
   2  Invalid arguments or input
   3  There is no such record
   4  A record has changed, or its status does not allow the change

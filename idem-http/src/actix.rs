@@ -182,8 +182,7 @@ enum Original {
     #[default]
     Taken,
     Response(ServiceResponse<BodySize>),
-    /// An error from inner middleware, with the head of its response if the error cannot produce that response a second
-    /// time.
+    /// An error from inner middleware. Some errors can build their response only once, so its head is stored here.
     Error(Error, Option<HttpResponse<BodySize>>),
 }
 

@@ -16,8 +16,8 @@ use crate::history::unix_millis;
 
 /// The reason of a dead letter that idem did not write, or that a later release wrote.
 const OTHER: &str = "other";
-/// The reasons that are redriven by default, because they don't imply that an earlier run has left an idempotency
-/// record.
+/// The reasons that are redriven by default. The others show that the key has a record, so a redrive would fail again
+/// or repeat work.
 const DEFAULT_REASONS: [&str; 5] =
     [Reason::UNPARSABLE, Reason::PERMANENT, Reason::MAX_FAILURES, Reason::CRASHED, ErrorKind::InvalidKey.as_str()];
 /// The default for `newer_than`. It is only half of the default retention, because an idempotency record can be older
