@@ -24,7 +24,7 @@ use idem::{Engine, RedisStore};
 use tokio::net::TcpListener;
 use tower::ServiceExt;
 
-use crate::service::{HANGS, Shop, router, serve};
+use crate::service::{HANGING_GRAMS, Shop, router, serve};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
@@ -41,32 +41,32 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         return Ok(serve(listener, service, &engine).await?);
     }
 
-    let client = async |what: &str, path: &str, tenant: &str, key: Option<&str>, grams: u64| {
-        let answer = post(&service, path, tenant, key, grams).await?;
-        println!("{what}: {answer}");
+    let send = async |label: &str, path: &str, tenant: &str, key: Option<&str>, grams: u64| {
+        let summary = post(&service, path, tenant, key, grams).await?;
+        println!("{label}: {summary}");
         Ok::<_, Box<dyn Error + Send + Sync>>(())
     };
 
     for path in ["/orders", "/pickups"] {
         println!("POST {path}");
-        client("  a first request", path, "acme", Some("k-1"), 4200).await?;
-        client("  its repeat", path, "acme", Some("k-1"), 4200).await?;
-        client("  the same key, another weight", path, "acme", Some("k-1"), 9900).await?;
-        client("  the same key, another tenant", path, "globex", Some("k-1"), 9900).await?;
-        client("  without a key", path, "acme", None, 4200).await?;
+        send("  a first request", path, "acme", Some("k-1"), 4200).await?;
+        send("  its repeat", path, "acme", Some("k-1"), 4200).await?;
+        send("  the same key, another weight", path, "acme", Some("k-1"), 9900).await?;
+        send("  the same key, another tenant", path, "globex", Some("k-1"), 9900).await?;
+        send("  without a key", path, "acme", None, 4200).await?;
     }
 
     // Both at once, and the courier never responds: one call times out, and the other finds it in flight.
-    let book = || post(&service, "/pickups", "acme", Some("k-2"), HANGS);
+    let book = || post(&service, "/pickups", "acme", Some("k-2"), HANGING_GRAMS);
     let (one, other) = tokio::join!(book(), book());
-    let mut answers = [one?, other?];
-    answers.sort();
-    println!("two at once, the first: {}", answers[1]);
-    println!("two at once, the second: {}", answers[0]);
-    client("a repeat after the time-out", "/pickups", "acme", Some("k-2"), HANGS).await
+    let mut summaries = [one?, other?];
+    summaries.sort();
+    println!("two at once, the first: {}", summaries[1]);
+    println!("two at once, the second: {}", summaries[0]);
+    send("a repeat after the time-out", "/pickups", "acme", Some("k-2"), HANGING_GRAMS).await
 }
 
-/// The answer to one request, in a line.
+/// Sends one request, and returns a one-line summary of its response.
 async fn post(
     service: &Router,
     path: &str,
@@ -83,10 +83,10 @@ async fn post(
     let request = request.body(Body::from(format!(r#"{{"grams":{grams}}}"#)))?;
     let response = service.clone().oneshot(request).await?;
 
-    let mut answer = response.status().as_u16().to_string();
+    let mut summary = response.status().as_u16().to_string();
     for name in ["idempotent-replayed", "retry-after"] {
         if let Some(value) = response.headers().get(name) {
-            write!(answer, " ({name}: {})", value.to_str()?)?;
+            write!(summary, " ({name}: {})", value.to_str()?)?;
         }
     }
     let body = to_bytes(response.into_body(), 4096).await?;
@@ -94,5 +94,5 @@ async fn post(
     let title = serde_json::from_slice::<serde_json::Value>(&body)
         .ok()
         .and_then(|body| Some(body["title"].as_str()?.to_owned()));
-    Ok(format!("{answer} {}", title.unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned())))
+    Ok(format!("{summary} {}", title.unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned())))
 }

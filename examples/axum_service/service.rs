@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio::time::{error::Elapsed, sleep, timeout};
 
 /// The weight for which the courier never responds.
-pub(crate) const HANGS: u64 = 1300;
+pub(crate) const HANGING_GRAMS: u64 = 1300;
 
 /// How long the shop takes to place an order or to book a courier.
 const LATENCY: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ pub(crate) struct Shop {
 impl Shop {
     async fn call_courier(&self, grams: u64) -> u64 {
         let number = self.pickups.fetch_add(1, SeqCst) + 1;
-        sleep(if grams == HANGS { Duration::from_secs(3600) } else { LATENCY }).await;
+        sleep(if grams == HANGING_GRAMS { Duration::from_secs(3600) } else { LATENCY }).await;
         number
     }
 }

@@ -38,7 +38,7 @@ impl Bank {
     }
 
     /// Waits until the file has been stored, which is before it is confirmed.
-    async fn received(&self, day: NaiveDate) {
+    async fn wait_for_file(&self, day: NaiveDate) {
         while !self.files.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&day) {
             sleep(Duration::from_millis(10)).await;
         }
@@ -84,10 +84,10 @@ async fn run(bank: &Arc<Bank>, day: NaiveDate) -> anyhow::Result<u64> {
 }
 
 /// Simulates a scheduler that cancels its call during the upload.
-async fn leave(bank: &Arc<Bank>, day: NaiveDate) -> anyhow::Result<&'static str> {
+async fn cancel_during_upload(bank: &Arc<Bank>, day: NaiveDate) -> anyhow::Result<&'static str> {
     tokio::select! {
         biased;
-        () = bank.received(day) => Ok("the upload was in flight"),
+        () = bank.wait_for_file(day) => Ok("the upload was in flight"),
         settled = settle(Arc::clone(bank), day) => settled.map(|_| "the job had already finished"),
     }
 }
@@ -95,7 +95,7 @@ async fn leave(bank: &Arc<Bank>, day: NaiveDate) -> anyhow::Result<&'static str>
 /// Simulates a crash during the upload by shutting down the job's runtime.
 fn crash(bank: &Arc<Bank>, day: NaiveDate) -> anyhow::Result<&'static str> {
     let process = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    process.block_on(leave(bank, day))
+    process.block_on(cancel_during_upload(bank, day))
 }
 
 #[tokio::main]
@@ -105,18 +105,18 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         Err(_) => Engine::in_memory(),
     })?;
     let bank = Arc::new(Bank::default());
-    let first = NaiveDate::from_ymd_opt(2026, 11, 1).ok_or("no such day")?;
-    let second = first + Days::new(1);
-    let third = first + Days::new(2);
+    let first_day = NaiveDate::from_ymd_opt(2026, 11, 1).ok_or("no such day")?;
+    let second_day = first_day + Days::new(1);
+    let third_day = first_day + Days::new(2);
 
-    let (one, other) = tokio::join!(run(&bank, first), run(&bank, first));
+    let (one, other) = tokio::join!(run(&bank, first_day), run(&bank, first_day));
     println!("two schedulers at once: file {} and file {}", one?, other?);
 
-    println!("a scheduler gives up waiting: {}", leave(&bank, second).await?);
-    println!("the retry returns: file {}", run(&bank, second).await?);
+    println!("a scheduler gives up waiting: {}", cancel_during_upload(&bank, second_day).await?);
+    println!("the retry returns: file {}", run(&bank, second_day).await?);
 
-    let doomed = Arc::clone(&bank);
-    println!("a process dies: {}", tokio::task::spawn_blocking(move || crash(&doomed, third)).await??);
-    println!("the retry returns: file {}", run(&bank, third).await?);
+    let shared_bank = Arc::clone(&bank);
+    println!("a process dies: {}", tokio::task::spawn_blocking(move || crash(&shared_bank, third_day)).await??);
+    println!("the retry returns: file {}", run(&bank, third_day).await?);
     Ok(())
 }

@@ -87,7 +87,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         Err(_) => Engine::in_memory(),
     })?;
     let courier = Courier::default();
-    let deliver = async |what: &str, message: &str| println!("{what}: {}", consume(&courier, message).await);
+    let deliver = async |label: &str, message: &str| println!("{label}: {}", consume(&courier, message).await);
 
     deliver("a message", r#"{"warehouse":7,"day":"2026-11-02","parcels":50,"delivery":1}"#).await;
     deliver("delivered again", r#"{"warehouse":7,"day":"2026-11-02","parcels":50,"delivery":2}"#).await;

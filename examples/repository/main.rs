@@ -64,12 +64,12 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         Err(_) => Engine::in_memory(),
     })?;
     let users = Users { pool: db::Pool::default() };
-    let register = async |what: &str, request: &str, email: &str| {
+    let register = async |label: &str, request: &str, email: &str| {
         let new = NewUser { request: request.to_owned(), email: email.to_owned() };
         match users.register(&new).await {
-            Ok(user) => println!("{what}: user {} is {}", user.id, user.email),
-            Err(UsersError::Db(error)) => println!("{what}: database error: {error}"),
-            Err(UsersError::Idem(error)) => println!("{what}: idem error {:?}, HTTP {}", error.kind(), error.status()),
+            Ok(user) => println!("{label}: user {} is {}", user.id, user.email),
+            Err(UsersError::Db(error)) => println!("{label}: database error: {error}"),
+            Err(UsersError::Idem(error)) => println!("{label}: idem error {:?}, HTTP {}", error.kind(), error.status()),
         }
     };
 

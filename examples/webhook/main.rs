@@ -16,7 +16,7 @@ struct Event {
     id: &'static str,
     invoice: &'static str,
     /// The number of earlier deliveries.
-    repeats: u32,
+    redeliveries: u32,
 }
 
 /// The side effect: paid invoices, each with the number of the delivery that marked it.
@@ -40,7 +40,7 @@ async fn invoice_paid(ledger: &mut Ledger, event: &Event) -> Result<(), WebhookE
     if ledger.is_read_only {
         return Err(WebhookError::ReadOnly); // not stored, so the next delivery runs
     }
-    ledger.paid.push((event.invoice, event.repeats));
+    ledger.paid.push((event.invoice, event.redeliveries));
     Ok(())
 }
 
@@ -60,7 +60,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         Err(_) => Engine::in_memory(),
     })?;
     let mut ledger = Ledger::default();
-    let event = |id, invoice, repeats| Event { id, invoice, repeats };
+    let event = |id, invoice, redeliveries| Event { id, invoice, redeliveries };
 
     println!("a first delivery: {}", webhook(&mut ledger, &event("evt_1", "inv-1", 0)).await);
     println!("a retry: {}", webhook(&mut ledger, &event("evt_1", "inv-1", 1)).await);

@@ -80,12 +80,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("listening on {}", listener.local_addr()?);
 
     let shutdown = idem::shutdown_signal()?;
-    let draining = engine.clone();
+    let engine_to_drain = engine.clone();
     let server = HttpServer::new(move || App::new().configure(|config| routes(config, &engine)))
         // A worker that stops cancels the calls whose clients have disconnected, so shut down the engine first.
         .shutdown_signal(async move {
             shutdown.await;
-            draining.shutdown(Duration::from_secs(20)).await;
+            engine_to_drain.shutdown(Duration::from_secs(20)).await;
         });
     Ok(server.listen(listener)?.run().await?)
 }

@@ -46,7 +46,7 @@ impl Sqs {
         Delivery::new(message, self.histories.get(&received.message_id).unwrap_or_default(), received)
     }
 
-    async fn hide(&self, received: &types::Message, duration: Duration) -> Result<(), QueueError> {
+    async fn set_visibility(&self, received: &types::Message, duration: Duration) -> Result<(), QueueError> {
         let request = self.client.change_message_visibility().queue_url(&self.queue_url);
         let request = request.set_receipt_handle(received.receipt_handle.clone()).visibility_timeout(seconds(duration));
         ignore_stale(request.send().await.map_err(Into::into))
@@ -90,7 +90,7 @@ impl Source for Sqs {
 
     async fn retry(&self, delivery: &Delivery<types::Message>, delay: Duration) -> Result<(), QueueError> {
         self.histories.insert(delivery.receipt.message_id.clone(), delivery.history);
-        self.hide(&delivery.receipt, delay).await
+        self.set_visibility(&delivery.receipt, delay).await
     }
 
     async fn dead_letter(&self, delivery: &Delivery<types::Message>, reason: &Reason) -> Result<(), QueueError> {
@@ -112,7 +112,7 @@ impl Source for Sqs {
     }
 
     async fn extend(&self, delivery: &Delivery<types::Message>) -> Result<(), QueueError> {
-        self.hide(&delivery.receipt, self.visibility).await
+        self.set_visibility(&delivery.receipt, self.visibility).await
     }
 }
 

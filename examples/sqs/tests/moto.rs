@@ -64,20 +64,20 @@ async fn duplicate_slow_abandoned_and_poison_messages_are_all_settled() {
     idem::test_engine!();
     let (_moto, client) = start_moto().await;
     let create = async |name| client.create_queue().queue_name(name).send().await.unwrap().queue_url.unwrap();
-    let queue = create("invoices").await;
-    let dead = create("invoices-dead").await;
-    let source = |url: &str| Sqs::new(client.clone(), url.to_owned(), dead.clone(), VISIBILITY);
+    let queue_url = create("invoices").await;
+    let dead_letter_url = create("invoices-dead").await;
+    let source = |url: &str| Sqs::new(client.clone(), url.to_owned(), dead_letter_url.clone(), VISIBILITY);
     for invoice in ["abandoned", "duplicate", "duplicate", "slow", "poison"] {
         let id = MessageAttributeValue::builder().data_type("String").string_value(invoice).build().unwrap();
-        let request = client.send_message().queue_url(&queue).message_attributes("idem-id", id);
+        let request = client.send_message().queue_url(&queue_url).message_attributes("idem-id", id);
         request.message_body(format!("{invoice:?}")).send().await.unwrap();
     }
     // A worker handles the first message and exits before the ack.
-    let abandoned = source(&queue).receive(1).await.unwrap().remove(0);
+    let abandoned = source(&queue_url).receive(1).await.unwrap().remove(0);
     send_invoice(abandoned.message.id.unwrap()).await.unwrap();
 
     let drained = until(async || {
-        let request = client.get_queue_attributes().queue_url(&queue).attribute_names(QueueAttributeName::All);
+        let request = client.get_queue_attributes().queue_url(&queue_url).attribute_names(QueueAttributeName::All);
         let attributes = request.send().await.unwrap().attributes.unwrap();
         attributes[&QueueAttributeName::ApproximateNumberOfMessages] == "0"
             && attributes[&QueueAttributeName::ApproximateNumberOfMessagesNotVisible] == "0"
@@ -87,12 +87,12 @@ async fn duplicate_slow_abandoned_and_poison_messages_are_all_settled() {
         slow_deliveries += u32::from(invoice == "slow");
         send_invoice(invoice)
     });
-    Consumer::new(source(&queue)).rules(Rules::new().max_failures(2)).run(handler, drained).await.unwrap();
+    Consumer::new(source(&queue_url)).rules(Rules::new().max_failures(2)).run(handler, drained).await.unwrap();
 
     assert_eq!(slow_deliveries, 1);
     RUNS.lock().unwrap().sort();
     assert_eq!(*RUNS.lock().unwrap(), ["abandoned", "duplicate", "poison", "poison", "slow"]);
-    let [letter] = &source(&dead).receive(10).await.unwrap()[..] else { panic!("expected one dead letter") };
+    let [letter] = &source(&dead_letter_url).receive(10).await.unwrap()[..] else { panic!("expected one dead letter") };
     assert_eq!((letter.message.id.as_deref(), &letter.message.payload[..]), (Some("poison"), &b"\"poison\""[..]));
     assert!(String::from_utf8_lossy(letter.message.header("idem-dead-details").unwrap()).contains("max_failures"));
 }
