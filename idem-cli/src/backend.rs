@@ -200,18 +200,18 @@ impl Backend {
         self.location.starts_with("postgres")
     }
 
-    pub(crate) async fn warn_of_replica(&self, out: &Output) -> Result<(), Error> {
+    pub(crate) async fn warn_if_replica(&self, out: &Output) -> Result<(), Error> {
         if self.engine.is_replica().await? {
-            out.remark(&self.replica());
+            out.remark(&self.replica_message());
         }
         Ok(())
     }
 
     pub(crate) async fn require_primary(&self) -> Result<(), Error> {
-        if self.engine.is_replica().await? { Err(Exit::Failure.because(self.replica())) } else { Ok(()) }
+        if self.engine.is_replica().await? { Err(Exit::Failure.because(self.replica_message())) } else { Ok(()) }
     }
 
-    fn replica(&self) -> String {
+    fn replica_message(&self) -> String {
         format!("{} is a replica, where records may be stale or missing; connect to its primary", self.location)
     }
 }

@@ -40,12 +40,12 @@ struct Http {
 /// Returns a plan and its line number for each record, or prints every invalid line and fails.
 pub(crate) fn parse(text: &str, defaults: &Defaults<'_>, out: &Output) -> Result<Vec<(usize, Plan)>, Error> {
     let mut plans = Vec::<(usize, Plan)>::new();
-    let mut by_id = HashMap::new();
-    let mut invalid = 0;
+    let mut index_by_id = HashMap::new();
+    let mut invalid_lines = 0;
     entries::split(text, |line, object| {
         let added = object.and_then(|object| plan(object, defaults)).and_then(|plan| {
-            let at = *by_id.entry(plan.id.clone()).or_insert(plans.len());
-            match plans.get(at) {
+            let index = *index_by_id.entry(plan.id.clone()).or_insert(plans.len());
+            match plans.get(index) {
                 None => plans.push((line, plan)),
                 // A scan can return a record twice.
                 Some((_, first)) if first.fence == plan.fence && first.change.is_same(&plan.change) => {}
@@ -57,11 +57,11 @@ pub(crate) fn parse(text: &str, defaults: &Defaults<'_>, out: &Output) -> Result
         });
         if let Err(error) = added {
             out.remark(&format!("line {line}: {}", error.message));
-            invalid += 1;
+            invalid_lines += 1;
         }
     });
-    if invalid > 0 {
-        return Err(Exit::Usage.because(format!("nothing was written, because of invalid lines: {invalid}")));
+    if invalid_lines > 0 {
+        return Err(Exit::Usage.because(format!("nothing was written, because of invalid lines: {invalid_lines}")));
     }
     Ok(plans)
 }
@@ -85,8 +85,8 @@ fn plan(object: &RawValue, defaults: &Defaults<'_>) -> Result<Plan, Error> {
     let mut fence = None::<u64>;
     let mut status = None::<String>;
     let mut change = defaults.change.clone();
-    for (at, &(ref name, value)) in fields.iter().enumerate() {
-        if fields[..at].iter().any(|(earlier, _)| earlier == name) {
+    for (index, &(ref name, value)) in fields.iter().enumerate() {
+        if fields[..index].iter().any(|(earlier, _)| earlier == name) {
             return Err(invalid_line(format!("\"{name}\" appears twice")));
         }
         match name.as_str() {
@@ -108,8 +108,8 @@ fn plan(object: &RawValue, defaults: &Defaults<'_>) -> Result<Plan, Error> {
     let name = status.ok_or_else(|| invalid_line("\"status\" is missing"))?;
     let status = Expect::from_str(&name, false)
         .map_err(|_| invalid_line(format!("a record with the status \"{name}\" cannot be resolved")))?;
-    if defaults.expect.is_empty() && !change.usual_statuses().contains(&status) {
-        return Err(invalid_line(change.refusal(&name)));
+    if defaults.expect.is_empty() && !change.default_statuses().contains(&status) {
+        return Err(invalid_line(change.explain_wrong_status(&name)));
     }
     if !defaults.expect.is_empty() && !defaults.expect.contains(&status) {
         return Err(invalid_line(format!("the status is {name}, which --expect does not name")));
@@ -125,7 +125,7 @@ fn plan(object: &RawValue, defaults: &Defaults<'_>) -> Result<Plan, Error> {
 fn check_agreement(fields: &Fields<'_>, id: &Identity) -> Result<(), Error> {
     let operation = Some(vec![id.name().to_owned()]);
     for (name, parts) in [("operation", operation), ("scope", id.scope_parts()), ("key", id.key_parts())] {
-        if fields.get(name).zip(parts).is_some_and(|(stated, parts)| joined(stated) != parts.join(":")) {
+        if fields.get(name).zip(parts).is_some_and(|(stated, parts)| join_parts(stated) != parts.join(":")) {
             return Err(invalid_line(format!(
                 "\"{name}\" contradicts \"id\", which selects the record; correct one of them, or remove \"{name}\""
             )));
@@ -147,7 +147,7 @@ fn check_agreement(fields: &Fields<'_>, id: &Identity) -> Result<(), Error> {
 }
 
 /// Joins the parts of a scope or key. A hand-written entry may give a number, or a single part without a list.
-fn joined(value: &RawValue) -> String {
+fn join_parts(value: &RawValue) -> String {
     let parts = serde_json::from_str(value.get()).unwrap_or_else(|_| vec![value]);
     let text = |part: &RawValue| serde_json::from_str(part.get()).unwrap_or_else(|_| part.get().to_owned());
     parts.into_iter().map(text).collect::<Vec<String>>().join(":")

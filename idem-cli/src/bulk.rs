@@ -42,7 +42,7 @@ struct Report<'a> {
 
 pub(crate) async fn run(
     plans: &[(usize, Plan)],
-    is_dry: bool,
+    is_dry_run: bool,
     yes: bool,
     backend: &Backend,
     out: &mut Output,
@@ -59,7 +59,7 @@ pub(crate) async fn run(
     }
     drop(progress);
     backend.require_primary().await?;
-    if !is_dry && !yes {
+    if !is_dry_run && !yes {
         confirm(plans, &checks, backend, out).await?;
     }
 
@@ -72,20 +72,20 @@ pub(crate) async fn run(
                 counts.add("not attempted");
                 continue;
             }
-            Ok(checked) if is_dry => Ok((checked, plan.fence)),
+            Ok(checked) if is_dry_run => Ok((checked, plan.fence)),
             Ok(checked) => plan.write(&backend.engine, checked).await.map(|fence| (checked, Some(fence))),
             Err(error) => Err(error),
         };
         let outcome = match &result {
             Ok((checked, _)) if checked.is_repeat => "repeated",
-            Ok(_) if is_dry => "ready",
+            Ok(_) if is_dry_run => "ready",
             Ok(_) => "changed",
             Err(error) if error.exit == Exit::Failure => "failed",
             Err(_) => "skipped",
         };
         counts.add(outcome);
         // Results may be sensitive, so only a dry run prints them.
-        let stored = if is_dry && result.is_ok() { plan.change.result().await } else { None };
+        let stored = if is_dry_run && result.is_ok() { plan.change.result().await } else { None };
         // A failure of the output must not hide what has been written.
         let printed = progress.suspend(|| print(*line, plan, outcome, &result, stored, out));
         failure = failure.or(result.err().filter(|error| error.exit == Exit::Failure)).or(printed.err());
@@ -93,8 +93,8 @@ pub(crate) async fn run(
     }
     drop(progress);
 
-    let dry = if is_dry { " Nothing was written, because this is a dry run." } else { "" };
-    out.remark(&format!("{} in {}: {}.{dry}", records(plans.len()), backend.location, counts.text()));
+    let dry_run_note = if is_dry_run { " Nothing was written, because this is a dry run." } else { "" };
+    out.remark(&format!("{} in {}: {}.{dry_run_note}", records(plans.len()), backend.location, counts.text()));
     match (failure, counts.0.get("skipped")) {
         (Some(error), _) => Err(Exit::Failure.because(format!("stopped early, and safe to repeat: {}", error.message))),
         (None, Some(&count)) => Err(Exit::Conflict.because(format!("skipped {} that no longer fit", records(count)))),
@@ -131,9 +131,15 @@ fn print(
         Err(error) => (None, None, error.message.clone()),
     };
     if out.is_json {
-        let id = plan.id.text();
-        let fence = fence.map(Fence::get);
-        out.json(&Report { fence, id, line, message: &message, outcome, status, result: stored })?;
+        out.json(&Report {
+            fence: fence.map(Fence::get),
+            id: plan.id.text(),
+            line,
+            message: &message,
+            outcome,
+            status,
+            result: stored,
+        })?;
     } else {
         let id = id::quote(&plan.id);
         let message = text::escape(&message);
@@ -144,7 +150,7 @@ fn print(
 }
 
 /// The bar is only drawn on a terminal.
-fn progress_bar(verb: &'static str, total: usize) -> Result<ProgressBar, Error> {
+fn progress_bar(label: &'static str, total: usize) -> Result<ProgressBar, Error> {
     let style = ProgressStyle::with_template("{bar:30} {human_pos} of {human_len} {msg} in {elapsed}")?;
-    Ok(ProgressBar::new(total as u64).with_style(style).with_message(verb).with_finish(ProgressFinish::AndClear))
+    Ok(ProgressBar::new(total as u64).with_style(style).with_message(label).with_finish(ProgressFinish::AndClear))
 }

@@ -21,7 +21,7 @@ pub(crate) enum Expect {
 }
 
 impl Expect {
-    pub(crate) fn of(status: Status) -> Self {
+    pub(crate) fn from_status(status: Status) -> Self {
         match status {
             Status::Crashed | Status::Unknown => Self::Unknown,
             Status::Released => Self::Released,
@@ -43,7 +43,7 @@ pub(crate) enum Change {
 
 impl Change {
     /// Returns the statuses that the change applies to without `--expect`.
-    pub(crate) fn usual_statuses(&self) -> &'static [Expect] {
+    pub(crate) fn default_statuses(&self) -> &'static [Expect] {
         match self {
             Self::Store(_) => &[Expect::Unknown],
             Self::Erase => &[Expect::Completed, Expect::Failed],
@@ -53,8 +53,8 @@ impl Change {
     }
 
     /// Explains why the change does not apply to a record with `status`.
-    pub(crate) fn refusal(&self, status: &str) -> String {
-        let usual = match self {
+    pub(crate) fn explain_wrong_status(&self, status: &str) -> String {
+        let default_rule = match self {
             Self::RunAgain => return format!("the status is {status}, and only an unknown outcome can run again"),
             Self::Rejected => return format!("the status is {status}, and only an unfinished attempt can be rejected"),
             Self::Store(_) => "only an unknown outcome is resolved",
@@ -62,17 +62,19 @@ impl Change {
             Self::Unknown => "only a released key is blocked",
             Self::Forget => "--yes deletes no result",
         };
-        format!("the status is {status}, and by default {usual}; if you have seen this status, pass --expect {status}")
+        format!(
+            "the status is {status}, and by default {default_rule}; if you have seen this status, pass --expect {status}"
+        )
     }
 
     /// Returns whether `record` is what the change leaves behind.
-    pub(crate) fn is_made(&self, record: &Record) -> bool {
+    pub(crate) fn is_applied(&self, record: &Record) -> bool {
         match self {
             Self::Store(outcome) => record.state.kept() == Some((outcome.ending, &outcome.kept)),
             Self::Erase => record.state.kept().is_some_and(|(_, kept)| *kept == Kept::nothing()),
             Self::Unknown => matches!(record.state, State::Unknown(_)),
             Self::RunAgain => matches!(record.state, State::Released(_)) && record.attempt == 0,
-            Self::Rejected | Self::Forget => Self::RunAgain.is_made(record) && record.fingerprint.is_none(),
+            Self::Rejected | Self::Forget => Self::RunAgain.is_applied(record) && record.fingerprint.is_none(),
         }
     }
 
@@ -111,8 +113,8 @@ impl Change {
             Self::Store(outcome) => {
                 let status = self.status_after(before);
                 let size = outcome.kept.payload.len();
-                let verb = if has_result { "replace" } else { "store" };
-                return (format!("Mark as {status} and {verb} the result ({size} bytes)."), next_call(outcome));
+                let action = if has_result { "replace" } else { "store" };
+                return (format!("Mark as {status} and {action} the result ({size} bytes)."), next_call(outcome));
             }
             Self::Erase => ("Leave the key finished, without a result.", "Fails with ResultNotKept without running."),
             Self::Unknown => (

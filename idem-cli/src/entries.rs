@@ -14,10 +14,10 @@ pub(crate) const EXPECTED: &str = "expected an object as `idem ls --json` prints
 pub(crate) fn split(text: &str, mut visit: impl FnMut(usize, Result<&RawValue, Error>)) {
     let offset_of = |part: &str| part.as_ptr().addr() - text.as_ptr().addr();
     let mut line = 1;
-    let mut counted = 0;
+    let mut counted_until = 0;
     let mut line_at = |offset: usize| {
-        line += text[counted..offset].matches('\n').count();
-        counted = offset;
+        line += text[counted_until..offset].matches('\n').count();
+        counted_until = offset;
         line
     };
     let mut rest = text.trim_start();

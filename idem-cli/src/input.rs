@@ -16,7 +16,7 @@ pub(crate) const MAX_VALUE: u64 = 16 << 20;
 const MAX_BATCH: u64 = 1 << 30;
 
 pub(crate) fn bytes(option: &str, value: &str) -> Result<Vec<u8>, Error> {
-    limited(option, value, MAX_VALUE)
+    read_argument(option, value, MAX_VALUE)
 }
 
 pub(crate) fn file(option: &str, path: &Path) -> Result<Vec<u8>, Error> {
@@ -25,12 +25,12 @@ pub(crate) fn file(option: &str, path: &Path) -> Result<Vec<u8>, Error> {
 
 /// Reads the text for `resolve --from`.
 pub(crate) fn batch(value: &str) -> Result<String, Error> {
-    let text = decode("--from", limited("--from", value, MAX_BATCH)?)?;
+    let text = decode("--from", read_argument("--from", value, MAX_BATCH)?)?;
     // Concatenated files have a byte order mark at the start of each.
     Ok(if text.contains("\n\u{feff}") { text.replace("\n\u{feff}", "\n") } else { text })
 }
 
-fn limited(option: &str, value: &str, limit: u64) -> Result<Vec<u8>, Error> {
+fn read_argument(option: &str, value: &str, limit: u64) -> Result<Vec<u8>, Error> {
     match value.strip_prefix('@') {
         Some("-") => read(io::stdin(), 0, limit).map_err(|error| Error::usage(option, error)),
         Some(path) => read_file(option, Path::new(path), limit),

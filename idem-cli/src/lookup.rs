@@ -8,7 +8,7 @@ use crate::error::{Error, Exit};
 use crate::id;
 
 /// Keeps a failed lookup quick in a large store.
-const CENSUS_PAGES: usize = 20;
+const MAX_COUNTED_PAGES: usize = 20;
 
 #[derive(clap::Args)]
 pub(crate) struct Lookup {
@@ -64,26 +64,26 @@ pub(crate) async fn not_found(backend: &Backend, identity: &Identity) -> Error {
          search for its raw value with `idem ls --key` or `--key-prefix`",
         id::quote(identity),
         backend.location,
-        census(backend, identity.name()).await,
+        describe_record_counts(backend, identity.name()).await,
     ))
 }
 
 /// Counts records, which tells a wrong store or operation name from a key that was never used.
-pub(crate) async fn census(backend: &Backend, operation: &str) -> String {
+pub(crate) async fn describe_record_counts(backend: &Backend, operation: &str) -> String {
     let mut listing = backend.engine.list(None);
-    let mut all = 0;
-    let mut own = 0;
-    for _ in 0..CENSUS_PAGES {
+    let mut total = 0;
+    let mut of_operation = 0;
+    for _ in 0..MAX_COUNTED_PAGES {
         match listing.next_page().await {
             Ok(Some(page)) => {
-                all += page.len();
-                own += page.iter().filter(|found| found.identity.name() == operation).count();
+                total += page.len();
+                of_operation += page.iter().filter(|found| found.identity.name() == operation).count();
             }
-            Ok(None) => return format!("saw {}, {own} of this operation", records(all)),
+            Ok(None) => return format!("saw {}, {of_operation} of this operation", records(total)),
             Err(_) => break,
         }
     }
-    format!("saw {} in a partial scan, {own} of this operation", records(all))
+    format!("saw {} in a partial scan, {of_operation} of this operation", records(total))
 }
 
 pub(crate) fn records(count: usize) -> String {

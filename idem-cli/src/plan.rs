@@ -62,7 +62,7 @@ pub(crate) struct Checked {
     /// Whether an earlier command made the change. Sending it again sets the retention and waits for durability.
     pub(crate) is_repeat: bool,
     /// Set for a plain resolution, which keeps its fencing token.
-    resolves: Option<Fence>,
+    resolve_fence: Option<Fence>,
 }
 
 fn conflict(reason: &str) -> Error {
@@ -114,12 +114,12 @@ impl Plan {
             (InspectReply::Corrupt(corrupt), _) => return Err(conflict(&corrupt.to_string())),
             (InspectReply::Known(known), Some(record)) => (known, record),
             _ if self.fence.is_none() => {
-                return Ok(Checked { status: Expect::Absent, is_repeat: false, resolves: None });
+                return Ok(Checked { status: Expect::Absent, is_repeat: false, resolve_fence: None });
             }
             _ => return Err(Exit::NotFound.because("there is no such record")),
         };
-        let status = Expect::of(known.status);
-        let is_made = self.change.is_made(record);
+        let status = Expect::from_status(known.status);
+        let is_applied = self.change.is_applied(record);
         if self.fence != Some(known.fence) {
             // An amendment raises the fencing token, and binds a missing record to no arguments.
             let is_amended = match self.fence {
@@ -128,8 +128,8 @@ impl Plan {
             };
             return match self.fence {
                 // `--run-again` is never an amendment.
-                _ if is_made && is_amended && !matches!(*self.change, Change::RunAgain) => {
-                    Ok(Checked { status, is_repeat: true, resolves: None })
+                _ if is_applied && is_amended && !matches!(*self.change, Change::RunAgain) => {
+                    Ok(Checked { status, is_repeat: true, resolve_fence: None })
                 }
                 None => Err(conflict("there is a record; inspect it with `idem show`")),
                 Some(_) => Err(conflict(
@@ -139,18 +139,20 @@ impl Plan {
             };
         }
         let is_plain = match *self.change {
-            Change::Store(_) => is_made || status == Expect::Unknown,
+            Change::Store(_) => is_applied || status == Expect::Unknown,
             Change::RunAgain => matches!(status, Expect::Unknown | Expect::Released),
             Change::Erase | Change::Unknown | Change::Rejected | Change::Forget => false,
         };
-        let is_repeat = is_made && is_plain;
+        let is_repeat = is_applied && is_plain;
         if is_repeat || self.expect.contains(&status) {
-            return Ok(Checked { status, is_repeat, resolves: self.fence.filter(|_| is_plain) });
+            return Ok(Checked { status, is_repeat, resolve_fence: self.fence.filter(|_| is_plain) });
         }
         Err(conflict(&match (status, &*self.change) {
             (Expect::InFlight, Change::Forget) => format!("{RUNNING}, or pass --running"),
             (Expect::InFlight, _) => RUNNING.to_owned(),
-            _ if self.expect == self.change.usual_statuses() => self.change.refusal(known.status.as_str()),
+            _ if self.expect == self.change.default_statuses() => {
+                self.change.explain_wrong_status(known.status.as_str())
+            }
             _ => format!("the status is now {}; inspect the record with `idem show`", known.status.as_str()),
         }))
     }
@@ -196,7 +198,7 @@ impl Plan {
             let reply = engine.resolve(&self.id, fence).rejected().await?;
             return Ok(as_amendment(reply, Fence::new(fence.get().saturating_add(self.change.fence_step()))));
         }
-        if let Some(fence) = checked.resolves {
+        if let Some(fence) = checked.resolve_fence {
             let resolving = engine.resolve(&self.id, fence).durability(durability);
             let resolving = retention.into_iter().fold(resolving, Resolving::retention);
             let reply = match &*self.change {

@@ -100,7 +100,7 @@ pub(crate) const STATUSES: [&str; 7] =
 
 impl Filter {
     /// Selects the records of `operation` with `scope`, or with any scope if that is empty.
-    pub(crate) fn of(operation: &str, scope: &[String]) -> Self {
+    pub(crate) fn for_operation(operation: &str, scope: &[String]) -> Self {
         Self { operation: Some(operation.to_owned()), scope: scope.to_vec(), ..Self::default() }
     }
 
@@ -196,7 +196,7 @@ impl Filter {
 
     /// Prints what the scan could not see and, if nothing matched, where it looked.
     pub(crate) async fn explain(&self, tally: &Tally, backend: &Backend, out: &Output) -> Result<(), Error> {
-        backend.warn_of_replica(out).await?;
+        backend.warn_if_replica(out).await?;
         for (count, reason) in [
             (tally.hashed, "a hashed ID. Only the exact --scope and --key can find those"),
             (tally.longer_scopes, "a longer scope. To include those, use --within-scope instead of --scope"),
@@ -210,7 +210,7 @@ impl Filter {
             return Ok(());
         }
         let seen = match &self.operation {
-            Some(operation) if tally.seen == 0 => lookup::census(backend, operation).await,
+            Some(operation) if tally.seen == 0 => lookup::describe_record_counts(backend, operation).await,
             Some(_) => format!("saw {} of this operation", records(tally.seen)),
             None => format!("saw {}", records(tally.seen)),
         };

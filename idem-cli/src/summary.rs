@@ -83,8 +83,8 @@ fn started_at(fence: Fence) -> Option<String> {
     (time < YEAR_10000).then(|| humantime::format_rfc3339_seconds(UNIX_EPOCH + time).to_string())
 }
 
-/// Renders the record as labelled lines, followed by `more` of them.
-pub(crate) fn describe(identity: &Identity, reading: &Reading, more: &[[&str; 2]]) -> String {
+/// Renders the record as labelled lines, followed by `extra_rows`.
+pub(crate) fn describe(identity: &Identity, reading: &Reading, extra_rows: &[[&str; 2]]) -> String {
     let mut rows = vec![("Operation", identity.name().to_owned())];
     for (label, parts) in [("Scope", identity.scope_parts()), ("Key", identity.key_parts())] {
         rows.extend(parts.into_iter().flatten().map(|part| (label, part)));
@@ -93,7 +93,7 @@ pub(crate) fn describe(identity: &Identity, reading: &Reading, more: &[[&str; 2]
     let is_held = is_held(reading);
     rows.push((
         "Status",
-        if is_held { format!("in_flight: {HELD}") } else { format!("{}: {}", status(reply), meaning(reply)) },
+        if is_held { format!("in_flight: {HELD}") } else { format!("{}: {}", status(reply), explain_status(reply)) },
     ));
     if let Some(known) = known(reply).filter(|_| !is_held) {
         let started =
@@ -101,12 +101,13 @@ pub(crate) fn describe(identity: &Identity, reading: &Reading, more: &[[&str; 2]
         rows.extend([("Fence", known.fence.to_string()), ("Attempt", known.attempt.to_string())]);
         rows.extend(started.into_iter().chain([("TTL", ttl(known))]));
     }
-    let table = output::table(rows.iter().map(|(label, value)| [*label, value.as_str()]).chain(more.iter().copied()));
+    let table =
+        output::table(rows.iter().map(|(label, value)| [*label, value.as_str()]).chain(extra_rows.iter().copied()));
     // The ID stays outside the table, because wrapping would make it impossible to paste.
     format!("ID         {}\n{}", id::quote(identity), output::wrapped(table))
 }
 
-fn meaning(reply: &InspectReply) -> String {
+fn explain_status(reply: &InspectReply) -> String {
     if let InspectReply::Corrupt(corrupt) = reply {
         return corrupt.to_string();
     }

@@ -71,11 +71,11 @@ pub(crate) fn shorten(text: impl IntoIterator<Item = char>) -> String {
 
 /// Removes the whitespace between the tokens of valid JSON.
 pub(crate) fn compact_json(json: &str) -> impl Iterator<Item = char> {
-    let mut is_string = false;
+    let mut is_in_string = false;
     let mut is_escaped = false;
     json.chars().filter(move |&c| {
-        is_string ^= c == '"' && !is_escaped;
+        is_in_string ^= c == '"' && !is_escaped;
         is_escaped = c == '\\' && !is_escaped;
-        is_string || !c.is_ascii_whitespace()
+        is_in_string || !c.is_ascii_whitespace()
     })
 }

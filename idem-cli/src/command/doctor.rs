@@ -30,7 +30,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Result<(), Error> {
     let report = backend.engine.preflight_for(Policy::new().durability(args.durability)).await;
     let report = report.map_err(|error| Exit::Failure.because(format!("not ready: {}", Error::from(error).message)))?;
-    backend.warn_of_replica(out).await?;
+    backend.warn_if_replica(out).await?;
     print(&report, out)?;
     let required = Fault::ALL.iter().filter(|fault| args.require.iter().any(|name| name == fault.as_str()));
     let unmet: Vec<_> = required.filter(|&&fault| report.require(fault).is_err()).map(|fault| fault.as_str()).collect();

@@ -46,7 +46,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(Args { target, running }: &Args, backend: &Backend, out: &mut Output) -> Result<(), Error> {
     let mut expect = target.expect.clone();
     if expect.is_empty() {
-        expect.extend(Change::Forget.usual_statuses());
+        expect.extend(Change::Forget.default_statuses());
         // An attempt keeps its fencing token when it finishes, so only the prompt can show that there is a result by
         // now.
         if !target.yes {
@@ -80,6 +80,6 @@ async fn find_webhook(lookup: &Lookup, operation: &str, fence: Fence, backend: &
         Ok(if webhook.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     };
     // A user without permission to list still gets the error for a missing record, which mentions the partial scan.
-    Filter::of(operation, &lookup.scope).scan(backend, visit).await.ok()?;
+    Filter::for_operation(operation, &lookup.scope).scan(backend, visit).await.ok()?;
     webhook
 }

@@ -177,7 +177,7 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         Exit::Usage
             .because("one of --completed, --failed, --http, --rejected, --run-again, --erase and --unknown is required")
     })?;
-    let expect = if target.expect.is_empty() { change.usual_statuses() } else { &target.expect }.to_vec();
+    let expect = if target.expect.is_empty() { change.default_statuses() } else { &target.expect }.to_vec();
     let plan = Plan { id: target.lookup.identity()?, fence: target.fence, expect, change, options };
     plan.validate(target.lookup.is_id())?;
     plan.run(target.yes, backend, out).await

@@ -55,7 +55,7 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     if reading.reply == InspectReply::Absent && !is_held {
         return Err(lookup::not_found(backend, &id).await);
     }
-    backend.warn_of_replica(out).await?;
+    backend.warn_if_replica(out).await?;
     let next_call = match summary::known(&reading.reply).zip(reading.record.as_ref()) {
         _ if is_held => "Fails with InFlight or waits. Gets the result if the transaction commits, and runs otherwise.",
         Some((known, record)) => next_call(known.status, &record.state),
@@ -90,12 +90,12 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         Some(Status::Released) => "bound: different arguments fail with Mismatch, until you run `idem forget`",
         _ => "bound: different arguments fail with Mismatch",
     };
-    let mut more = vec![["Next call", next_call], ["Result", &size]];
+    let mut extra_rows = vec![["Next call", next_call], ["Result", &size]];
     if reading.record.is_some() && !is_held {
-        more.insert(0, ["Arguments", arguments]);
+        extra_rows.insert(0, ["Arguments", arguments]);
     }
-    more.extend(sent_as.as_deref().map(|key| [key_title, key]));
-    out.line(summary::describe(&id, &reading, &more))?;
+    extra_rows.extend(sent_as.as_deref().map(|key| [key_title, key]));
+    out.line(summary::describe(&id, &reading, &extra_rows))?;
     result.map_or(Ok(()), |result| out.line(format_args!("\n{result}")))
 }
 

@@ -31,10 +31,10 @@ type Counts = BTreeMap<&'static str, u64>;
 pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Result<(), Error> {
     let zeros = || Counts::from(STATUSES.map(|status| (status, 0)));
     let mut operations = BTreeMap::new();
-    let mut all = zeros();
+    let mut totals = zeros();
     let count = async |page: &[Found], _: &ProgressBar| {
         for found in page {
-            for counts in [operations.entry(found.identity.name().to_owned()).or_insert_with(zeros), &mut all] {
+            for counts in [operations.entry(found.identity.name().to_owned()).or_insert_with(zeros), &mut totals] {
                 *counts.entry(summary::status(&found.reply)).or_default() += 1;
             }
         }
@@ -50,19 +50,19 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     if operations.is_empty() {
         return Ok(());
     }
-    out.line(render(&operations, &all))
+    out.line(render(&operations, &totals))
 }
 
 /// Leaves out the statuses that no record has, to keep the table narrow.
-fn render(operations: &BTreeMap<String, Counts>, all: &Counts) -> String {
-    let statuses = || STATUSES.into_iter().filter(|status| all[status] > 0);
+fn render(operations: &BTreeMap<String, Counts>, totals: &Counts) -> String {
+    let statuses = || STATUSES.into_iter().filter(|status| totals[status] > 0);
     let row = |name: &str, counts: &Counts| -> Vec<String> {
         let numbers = statuses().map(|status| counts[status]).chain([counts.values().sum()]);
         once(name.to_owned()).chain(numbers.map(|number| number.to_string())).collect()
     };
     let header: Vec<_> = once("operation").chain(statuses()).chain(["total"]).map(str::to_uppercase).collect();
     let rows = operations.iter().map(|(name, counts)| row(name, counts));
-    let mut table = output::table(once(header).chain(rows).chain((operations.len() > 1).then(|| row("(all)", all))));
+    let mut table = output::table(once(header).chain(rows).chain((operations.len() > 1).then(|| row("(all)", totals))));
     for column in table.column_iter_mut().skip(1) {
         column.set_cell_alignment(CellAlignment::Right);
     }

@@ -89,13 +89,14 @@ pub(super) fn print(
 
 fn table(report: &RedriveReport, options: &Options) -> String {
     let row = |reason: &str, count: &usize, action: String| [reason.to_owned(), count.to_string(), action];
-    let moved = if options.yes { "moved" } else { "move" };
-    let limit = humantime::format_duration(options.newer_than);
-    let selected = report.selected.iter().map(|(reason, count)| row(reason, count, moved.to_owned()));
+    let selected_action = if options.yes { "moved" } else { "move" };
+    let max_age = humantime::format_duration(options.newer_than);
+    let selected = report.selected.iter().map(|(reason, count)| row(reason, count, selected_action.to_owned()));
     let too_old = report.too_old.iter().map(|(reason, count)| {
-        row(reason, count, format!("skip: older than {limit} or of unknown age, so completed steps may run again"))
+        row(reason, count, format!("skip: older than {max_age} or of unknown age, so completed steps may run again"))
     });
-    let skipped = report.skipped.iter().map(|(reason, count)| row(reason, count, format!("skip: {}", why(reason))));
+    let skipped =
+        report.skipped.iter().map(|(reason, count)| row(reason, count, format!("skip: {}", explain_skip(reason))));
     let header = ["REASON", "COUNT", "ACTION"].map(str::to_owned);
     let mut table = output::table(once(header).chain(selected).chain(too_old).chain(skipped));
     if let Some(counts) = table.column_mut(1) {
@@ -104,7 +105,7 @@ fn table(report: &RedriveReport, options: &Options) -> String {
     output::wrapped(table)
 }
 
-fn why(reason: &str) -> &'static str {
+fn explain_skip(reason: &str) -> &'static str {
     match reason {
         "unparsable" | "permanent" | "max_failures" | "crashed" | "invalid_key" => "not selected by --reason",
         "unknown_outcome" | "exhausted" => "resolve their records, and then select them with --reason",

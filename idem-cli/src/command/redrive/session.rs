@@ -37,7 +37,7 @@ impl<'a> Session<'a> {
 
     /// Waits for one request.
     pub(super) async fn request<T>(&self, request: impl Future<Output = Result<T, QueueError>>) -> Result<T, Error> {
-        timeout(self.timeout, request).await.map_err(|_| self.silence())?.map_err(|error| self.describe(error))
+        timeout(self.timeout, request).await.map_err(|_| self.timeout_error())?.map_err(|error| self.describe(error))
     }
 
     /// Runs the redrive that the options select, and prints its report.
@@ -60,17 +60,17 @@ impl<'a> Session<'a> {
     /// Runs a redrive or a dry run until it ends, falls silent, or is interrupted twice.
     pub(super) async fn watch(
         &self,
-        moves: bool,
+        should_move: bool,
         run: impl AsyncFnOnce(Redrive) -> Result<RedriveReport, QueueError>,
         out: &Output,
     ) -> Result<RedriveReport, Error> {
         let (sender, mut counts) = watch::channel((0, 0));
         let is_interrupted = Arc::clone(&self.is_interrupted);
-        let progress = sender.clone();
+        let progress_sender = sender.clone();
         let limit = self.options.limit;
-        let redrive = self.options.redrive().dry_run(!moves).on_progress(move |report| {
+        let redrive = self.options.redrive().dry_run(!should_move).on_progress(move |report| {
             let selected = report.total_selected();
-            progress.send_replace((selected, report::total(report) - selected));
+            progress_sender.send_replace((selected, report::total(report) - selected));
             // Unless it is stopped, a RabbitMQ redrive goes on to copy the rest of the queue, to preserve its order.
             let must_stop = limit == Some(selected) || is_interrupted.load(Relaxed);
             if must_stop { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -79,14 +79,14 @@ impl<'a> Session<'a> {
         let bar = ProgressBar::new_spinner().with_style(style).with_finish(ProgressFinish::AndClear);
         let mut running = pin!(run(redrive));
         let mut signals = signals()?;
-        let mut notes = interval_at(Instant::now() + NOTE_INTERVAL, NOTE_INTERVAL);
-        let mut heard_at = Instant::now();
+        let mut note_timer = interval_at(Instant::now() + NOTE_INTERVAL, NOTE_INTERVAL);
+        let mut last_progress = Instant::now();
         loop {
             tokio::select! {
                 result = &mut running => return result.map_err(|error| self.describe(error)),
-                changed = timeout(self.timeout.saturating_sub(heard_at.elapsed()), counts.changed()) => {
-                    changed.map_err(|_| self.silence())??;
-                    heard_at = Instant::now();
+                changed = timeout(self.timeout.saturating_sub(last_progress.elapsed()), counts.changed()) => {
+                    changed.map_err(|_| self.timeout_error())??;
+                    last_progress = Instant::now();
                     bar.set_message(match *counts.borrow() {
                         (0, 0) => "reading the dead letters".to_owned(),
                         (selected, skipped) => {
@@ -94,7 +94,7 @@ impl<'a> Session<'a> {
                         }
                     });
                 }
-                _ = notes.tick(), if bar.is_hidden() && !bar.message().is_empty() => out.remark(&bar.message()),
+                _ = note_timer.tick(), if bar.is_hidden() && !bar.message().is_empty() => out.remark(&bar.message()),
                 Some(()) = signals.recv() => {
                     if self.is_interrupted.swap(true, Relaxed) {
                         return Err(Exit::Failure.because("interrupted twice; the last messages may be duplicated"));
@@ -117,7 +117,7 @@ impl<'a> Session<'a> {
         Exit::Failure.because(format!("{}: {message}", self.target))
     }
 
-    fn silence(&self) -> Error {
+    fn timeout_error(&self) -> Error {
         let limit = humantime::format_duration(self.timeout);
         self.fail(&format!("no reply for {limit}; check the broker and its address, or raise --timeout"))
     }
