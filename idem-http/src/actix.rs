@@ -24,7 +24,7 @@ use send_wrapper::SendWrapper;
 
 use crate::body::Body;
 use crate::config::Config;
-use crate::decision::{Path, decide};
+use crate::decision::{Decision, decide};
 use crate::layer::IdempotencyLayer;
 use crate::nesting::Protection;
 use crate::problem::Problem;
@@ -205,8 +205,8 @@ where
         let ActixMiddleware { config, extensions } = &self.middleware;
         let untouched = |request| Box::pin(self.inner.call(request).map_ok(ServiceResponse::map_into_boxed_body));
         // Skip copying the request head if the layer is certain to ignore the request, as it does for most reads.
-        let is_unlisted = config.methods.iter().all(|method| method != request.method().as_str());
-        if is_unlisted && config.admit.is_none() && !request.extensions().contains::<Arc<Protection>>() {
+        let is_unprotected_method = config.methods.iter().all(|method| method != request.method().as_str());
+        if is_unprotected_method && config.admit.is_none() && !request.extensions().contains::<Arc<Protection>>() {
             return untouched(request);
         }
         let Ok(mut parts) = convert::request_head(&request) else {
@@ -215,7 +215,7 @@ where
         for copy in extensions {
             copy(&request, &mut parts.extensions);
         }
-        let Path::Admitted(admitted) = decide(config, &parts) else { return untouched(request) };
+        let Decision::Admitted(admitted) = decide(config, &parts) else { return untouched(request) };
         let body = convert::request_body(&mut request);
         let original = Rc::new(Cell::new(Original::Request(request)));
         let local = SendWrapper::new((Rc::clone(&self.inner), Rc::clone(&original)));
@@ -247,7 +247,7 @@ where
         request.extensions_mut().insert(protection);
     }
     request.set_payload(convert::payload(body));
-    let (mut copy, kept) = match inner.call(request).await {
+    let (mut copy, set_aside) = match inner.call(request).await {
         Ok(response) => {
             let (request, response) = response.into_parts();
             let (copy, head) = convert::from_response(response);
@@ -265,7 +265,7 @@ where
         Err(error) => return Err(SendWrapper::new(error)),
     };
     copy.extensions_mut().insert(Fresh);
-    original.set(kept);
+    original.set(set_aside);
     Ok(copy)
 }
 

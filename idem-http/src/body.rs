@@ -32,7 +32,7 @@ impl Body {
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        Self { rest: Some(body.map_err(|error| unwrapped(error.into())).boxed_unsync()), ..Self::default() }
+        Self { rest: Some(body.map_err(|error| unwrap_axum_error(error.into())).boxed_unsync()), ..Self::default() }
     }
 
     pub(crate) fn full(buffered: Bytes) -> Self {
@@ -45,15 +45,15 @@ impl Body {
     }
 
     /// Puts `buffered` before this body.
-    pub(crate) fn after(self, buffered: Bytes) -> Self {
+    pub(crate) fn prepend(self, buffered: Bytes) -> Self {
         Self { buffered, ..if self.buffered.is_empty() { self } else { Self::new(self) } }
     }
 }
 
 /// Removes the `axum::Error` wrappers around `error`. Each conversion to axum's body type adds a wrapper, and axum does
 /// not recognize a length limit error that is wrapped more than twice.
-fn unwrapped(error: BoxError) -> BoxError {
-    error.downcast::<::axum::Error>().map_or_else(|error| error, |wrapper| unwrapped(wrapper.into_inner()))
+fn unwrap_axum_error(error: BoxError) -> BoxError {
+    error.downcast::<::axum::Error>().map_or_else(|error| error, |wrapper| unwrap_axum_error(wrapper.into_inner()))
 }
 
 impl HttpBody for Body {
@@ -106,7 +106,7 @@ impl From<Whole> for Body {
     fn from(Whole { data, trailers }: Whole) -> Self {
         match trailers {
             None => Self::full(data),
-            Some(trailers) => Self::chunked(Some(Ok(Frame::trailers(*trailers)))).after(data),
+            Some(trailers) => Self::chunked(Some(Ok(Frame::trailers(*trailers)))).prepend(data),
         }
     }
 }

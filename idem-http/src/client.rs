@@ -27,13 +27,17 @@ pub(crate) struct Client<'a> {
 impl<'a> Client<'a> {
     pub(crate) fn new(config: &'a Config, parts: &'a Parts) -> Self {
         let request = Some(Cow::Borrowed(parts));
-        Self { grpc: Protocol::of(&parts.headers), render: config.render.as_deref(), request }
+        Self { grpc: Protocol::from_headers(&parts.headers), render: config.render.as_deref(), request }
     }
 
     /// Like `new`, but does not borrow `parts`, so that the request can be passed to the handler.
-    pub(crate) fn outliving(config: &'a Config, parts: &Parts) -> Self {
+    pub(crate) fn new_owned(config: &'a Config, parts: &Parts) -> Self {
         let render = config.render.as_deref();
-        Self { grpc: Protocol::of(&parts.headers), render, request: render.map(|_| Cow::Owned(parts.clone())) }
+        Self {
+            grpc: Protocol::from_headers(&parts.headers),
+            render,
+            request: render.map(|_| Cow::Owned(parts.clone())),
+        }
     }
 
     pub(crate) fn refuse(&self, refusal: Refusal) -> Response<Body> {
@@ -58,10 +62,10 @@ impl<'a> Client<'a> {
     pub(crate) fn deliver<E>(
         &self,
         config: &Config,
-        ended: Result<Recorded, Unstored<E>>,
+        outcome: Result<Recorded, Unstored<E>>,
         relay: Relay,
     ) -> Option<Result<Response<Body>, E>> {
-        let recorded = match ended {
+        let recorded = match outcome {
             Ok(recorded) => recorded,
             Err(Unstored::Response(_, recorded)) => *recorded,
             Err(Unstored::Service(_, error)) => return Some(Err(error)),
@@ -69,7 +73,7 @@ impl<'a> Client<'a> {
                 return self.fail(ErrorKind::UnknownOutcome.into(), reason.into(), relay).map(Ok);
             }
             Err(Unstored::Idem(error)) => {
-                return self.fail(Problem::of_layer(error.clone()), error.into(), relay).map(Ok);
+                return self.fail(Problem::from_layer_error(error.clone()), error.into(), relay).map(Ok);
             }
         };
         let response = match recorded {

@@ -69,9 +69,9 @@ pub(crate) struct Config {
     pub(crate) render: Option<Arc<Render>>,
     pub(crate) route: Option<Arc<Route>>,
     pub(crate) replay_header: Option<(HeaderName, HeaderValue)>,
-    pub(crate) locals: Vec<Arc<dyn TaskLocal>>,
+    pub(crate) task_locals: Vec<Arc<dyn TaskLocal>>,
     pub(crate) overlaps: bool,
-    pub(crate) cancels: bool,
+    pub(crate) cancels_on_disconnect: bool,
     pub(crate) keeps_engine: bool,
 }
 
@@ -85,9 +85,9 @@ pub(crate) struct Storage {
 
 impl Config {
     pub(crate) fn resolve_policy(&mut self) {
-        let base = self.engine.policy();
+        let engine_policy = self.engine.policy();
         let own = self.storage.as_ref().and_then(|storage| storage.policy);
-        self.policy = own.map_or(base, |own| own.inherit_from(base));
+        self.policy = own.map_or(engine_policy, |own| own.inherit_from(engine_policy));
     }
 
     /// Returns the engine for annotated functions that the handler calls, or `None` under `keep_current_engine`.
@@ -95,7 +95,7 @@ impl Config {
         (!self.keeps_engine).then_some(&self.engine)
     }
 
-    pub(crate) fn discards(&self) -> bool {
+    pub(crate) fn discards_response(&self) -> bool {
         self.policy.get_max_result() == 0
     }
 
@@ -122,18 +122,18 @@ impl Config {
             Verdict::Release | Verdict::Reject if timeout::is_status(status) && self.blocks_timeouts() => {
                 Verdict::Unknown
             }
-            verdict => self.blocking(verdict, status),
+            verdict => self.block_if_server_error(verdict, status),
         }
     }
 
     /// Under `at_most_once`, turns `Release` into `Unknown` for a 5xx, because a server error does not prove that the
     /// side effect did not happen. This is not applied to a verdict that the handler has put in its response.
-    pub(crate) fn blocking(&self, verdict: Verdict, status: StatusCode) -> Verdict {
-        if verdict == Verdict::Release && status.is_server_error() { self.doubtful() } else { verdict }
+    pub(crate) fn block_if_server_error(&self, verdict: Verdict, status: StatusCode) -> Verdict {
+        if verdict == Verdict::Release && status.is_server_error() { self.ambiguous_failure_verdict() } else { verdict }
     }
 
     /// Returns the verdict for a failure that may have followed the side effect.
-    pub(crate) fn doubtful(&self) -> Verdict {
+    pub(crate) fn ambiguous_failure_verdict(&self) -> Verdict {
         if self.policy.get_at_most_once() { Verdict::Unknown } else { Verdict::Release }
     }
 

@@ -35,19 +35,19 @@ impl<T: Clone + Send + 'static> TaskLocal for &'static LocalKey<T> {
     }
 }
 
-/// Runs `future` with the values that `locals` have when it is first polled.
-pub(crate) fn with_locals<T: Send + 'static>(
-    locals: &[Arc<dyn TaskLocal>],
+/// Runs `future` with the values that `task_locals` have when it is first polled.
+pub(crate) fn with_task_locals<T: Send + 'static>(
+    task_locals: &[Arc<dyn TaskLocal>],
     future: BoxFuture<'static, T>,
 ) -> BoxFuture<'static, T> {
-    if locals.is_empty() {
+    if task_locals.is_empty() {
         return future;
     }
-    let locals = locals.to_vec();
+    let task_locals = task_locals.to_vec();
     Box::pin(async move {
         let mut output = None;
         let inner: BoxFuture<'_, ()> = Box::pin(async { output = Some(future.await) });
-        let carrying = locals.iter().fold(inner, |inner, local| local.carry(inner));
+        let carrying = task_locals.iter().fold(inner, |inner, local| local.carry(inner));
         carrying.await;
         output.expect("the future has finished")
     })

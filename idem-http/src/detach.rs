@@ -15,7 +15,7 @@ use crate::grpc;
 use crate::run::Reply;
 
 /// A handler that runs for this long after its client has left is probably hung.
-const PATIENCE: Duration = Duration::from_secs(120);
+const HUNG_AFTER: Duration = Duration::from_secs(120);
 
 /// A request, which yields `None` if its response has gone through the relay.
 type Running<E> = BoxFuture<'static, Option<Reply<E>>>;
@@ -68,7 +68,7 @@ impl<E: Send + 'static> Future for Detachable<E> {
 
 impl<E: Send + 'static> Drop for Detachable<E> {
     fn drop(&mut self) {
-        if let Some(future) = self.future.take().filter(|_| !self.config.cancels) {
+        if let Some(future) = self.future.take().filter(|_| !self.config.cancels_on_disconnect) {
             self.spawn(watch(future, Arc::clone(&self.config)));
         }
     }
@@ -78,7 +78,7 @@ impl<E: Send + 'static> Drop for Detachable<E> {
 async fn watch<E>(request: Running<E>, config: Arc<Config>) {
     let operation = config.name.as_deref();
     let mut has_failed = pin!(request.map(|reply| reply.as_ref().is_some_and(is_failure)));
-    let has_failed = match tokio::time::timeout(PATIENCE, &mut has_failed).await {
+    let has_failed = match tokio::time::timeout(HUNG_AFTER, &mut has_failed).await {
         Ok(has_failed) => has_failed,
         Err(_elapsed) => {
             if config.warnings.hung.is_due() {

@@ -27,7 +27,7 @@ pub(crate) enum Protocol {
 }
 
 impl Protocol {
-    pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let all = [Self::WebText, Self::Web, Self::Native];
         all.into_iter().find(|protocol| media::starts_with(headers, protocol.content_type()))
     }
@@ -108,17 +108,14 @@ pub(crate) struct StatusReader {
 impl StatusReader {
     /// Returns `None` unless these are the headers of a gRPC reply.
     pub(crate) fn new(headers: &HeaderMap) -> Option<Self> {
-        let protocol = Protocol::of(headers)?;
-        let digits = Vec::new();
-        let frame = Vec::new();
         let mut reader = Self {
-            protocol,
+            protocol: Protocol::from_headers(headers)?,
             code: None,
             is_problem: false,
             is_conflict: false,
             has_message: false,
-            digits,
-            frame,
+            digits: Vec::new(),
+            frame: Vec::new(),
             skip: 0,
         };
         reader.trailers(headers);
@@ -188,10 +185,10 @@ impl StatusReader {
         }
         let Some(status) = self.code.map(http_status) else { return Verdict::Keep };
         match if self.is_problem { status.into() } else { classify(status) } {
-            Verdict::Release if self.is_problem && !self.is_conflict => config.doubtful(),
+            Verdict::Release if self.is_problem && !self.is_conflict => config.ambiguous_failure_verdict(),
             // A handler that has sent a message has done some work, so the side effect may have happened despite the
             // error status.
-            Verdict::Reject | Verdict::Release if self.has_message => config.doubtful(),
+            Verdict::Reject | Verdict::Release if self.has_message => config.ambiguous_failure_verdict(),
             verdict => verdict,
         }
     }

@@ -6,7 +6,7 @@ use sfv::{Parser, StringRef};
 
 use crate::problem::Problem;
 
-const LONGEST: usize = 255;
+const MAX_KEY_LEN: usize = 255;
 
 /// Parses the values of a request's `Idempotency-Key` header, for frameworks that can't use the layer.
 ///
@@ -23,7 +23,7 @@ pub fn parse_key(values: impl IntoIterator<Item: AsRef<[u8]>>) -> Result<Option<
         _ if values.next().is_some() => "The request must have only one idempotency key.",
         None => "The key must be printable ASCII: either a quoted string, or text without commas and quotes.",
         Some(key) if key.trim().is_empty() => "The key must not be blank.",
-        Some(key) if key.len() > LONGEST => "The key must have at most 255 characters.",
+        Some(key) if key.len() > MAX_KEY_LEN => "The key must have at most 255 characters.",
         key => return Ok(key),
     };
     Err(Problem::invalid_key(detail))

@@ -47,7 +47,7 @@ use crate::webhook;
 #[derive(Clone)]
 pub struct IdempotencyLayer(pub(crate) Arc<Config>);
 
-fn stateless<F: 'static>(_: &F) -> Option<TypeId> {
+fn stateless_type_id<F: 'static>(_: &F) -> Option<TypeId> {
     (size_of::<F>() == 0).then(TypeId::of::<F>)
 }
 
@@ -79,9 +79,9 @@ impl IdempotencyLayer {
         engine: &Engine,
         scope: impl Fn(&Parts) -> Option<K> + Send + Sync + 'static,
     ) -> Self {
-        let stateless = stateless(&scope);
+        let type_id = stateless_type_id(&scope);
         let apply = Scope::Sync(Box::new(move |parts, operation| operation.scope(&scope(parts))));
-        Self::of(engine, Some(Arc::new((apply, stateless))))
+        Self::with_scope(engine, Some(Arc::new((apply, type_id))))
     }
 
     /// Creates a layer that finds the scope asynchronously, for example with an axum extractor.
@@ -107,7 +107,7 @@ impl IdempotencyLayer {
         K: IdempotencyKey,
         B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        let stateless = stateless(&scope);
+        let type_id = stateless_type_id(&scope);
         let apply = Scope::Async(Box::new(move |parts, operation| {
             let scope = scope(parts.clone());
             Box::pin(async move {
@@ -117,7 +117,7 @@ impl IdempotencyLayer {
                 }
             })
         }));
-        Self::of(engine, Some(Arc::new((apply, stateless))))
+        Self::with_scope(engine, Some(Arc::new((apply, type_id))))
     }
 
     /// Creates a layer for a service that doesn't distinguish clients.
@@ -126,7 +126,7 @@ impl IdempotencyLayer {
     /// apply to a [`webhook`](Self::webhook), or inside a layer that has a scope.
     #[must_use]
     pub fn shared(engine: &Engine) -> Self {
-        Self::of(engine, None)
+        Self::with_scope(engine, None)
     }
 
     /// Sets the operation name. Records are stored under it, so name every layer and keep the name stable.
@@ -427,7 +427,7 @@ impl IdempotencyLayer {
     /// default the handler finishes in a background task and its response is stored.
     #[must_use]
     pub fn cancel_on_disconnect(self) -> Self {
-        self.with(|config| config.cancels = true)
+        self.with(|config| config.cancels_on_disconnect = true)
     }
 
     /// Gives the handler a clone of a task-local that is set outside the layer, so that it still has it after a
@@ -445,7 +445,7 @@ impl IdempotencyLayer {
     /// ```
     #[must_use]
     pub fn task_local<T: Clone + Send + 'static>(self, local: &'static LocalKey<T>) -> Self {
-        self.with(|config| config.locals.push(Arc::new(local)))
+        self.with(|config| config.task_locals.push(Arc::new(local)))
     }
 
     /// Lets annotated functions that the handler calls use the engine they would use without the layer.
@@ -513,7 +513,7 @@ impl IdempotencyLayer {
         self.with(|config| config.overlaps = true)
     }
 
-    fn of(engine: &Engine, scope: Option<Arc<(Scope, Option<TypeId>)>>) -> Self {
+    fn with_scope(engine: &Engine, scope: Option<Arc<(Scope, Option<TypeId>)>>) -> Self {
         Self(Arc::new(Config {
             engine: engine.clone(),
             scope,
@@ -538,9 +538,9 @@ impl IdempotencyLayer {
             render: None,
             route: None,
             replay_header: None,
-            locals: Vec::new(),
+            task_locals: Vec::new(),
             overlaps: false,
-            cancels: false,
+            cancels_on_disconnect: false,
             keeps_engine: false,
         }))
     }

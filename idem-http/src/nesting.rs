@@ -38,7 +38,7 @@ pub(crate) struct Protection {
     is_handed_over: AtomicBool,
     /// Whether a claim that was handed over ends as a rejected attempt, instead of being withdrawn. Only [`compat`]
     /// sets it.
-    counts: AtomicBool,
+    counts_attempt: AtomicBool,
     /// Whether the request has passed through an inner layer whose policy has `discard_result`.
     is_secret: AtomicBool,
 }
@@ -60,17 +60,26 @@ impl Protection {
         inner: Option<Box<Inner>>,
         task: Option<task::Id>,
     ) -> Arc<Self> {
-        let (withdrawal, [is_handed_over, counts, is_secret]) = Default::default();
-        Arc::new(Self { config, withdrawal, attempt, address, inner, task, is_handed_over, counts, is_secret })
+        Arc::new(Self {
+            config,
+            withdrawal: Withdrawal::default(),
+            attempt,
+            address,
+            inner,
+            task,
+            is_handed_over: AtomicBool::new(false),
+            counts_attempt: AtomicBool::new(false),
+            is_secret: AtomicBool::new(false),
+        })
     }
 
     /// Returns the enclosing layer's `Protection` from a request's extensions.
-    pub(crate) fn of(parts: &Parts) -> Option<&Arc<Self>> {
+    pub(crate) fn enclosing(parts: &Parts) -> Option<&Arc<Self>> {
         parts.extensions.get()
     }
 
     fn scopes(&self) -> Vec<String> {
-        self.inner.as_ref().map_or_else(|| vec![scope_of(&self.address)], |inner| inner.scopes.clone())
+        self.inner.as_ref().map_or_else(|| vec![scope_text(&self.address)], |inner| inner.scopes.clone())
     }
 
     pub(crate) fn is_scoped(&self) -> bool {
@@ -80,12 +89,12 @@ impl Protection {
     /// Notes that the request has passed through `inner` without a key. If `inner` discards responses, this layer must
     /// not store the response either.
     pub(crate) fn pass_through(&self, inner: &Config) {
-        self.is_secret.fetch_or(inner.discards(), Relaxed);
+        self.is_secret.fetch_or(inner.discards_response(), Relaxed);
     }
 
     /// Whether the response must stay out of the record.
-    pub(crate) fn discards(&self) -> bool {
-        self.is_secret.load(Relaxed) || self.config.discards()
+    pub(crate) fn discards_response(&self) -> bool {
+        self.is_secret.load(Relaxed) || self.config.discards_response()
     }
 
     pub(crate) fn stores_response(&self) -> bool {
@@ -105,14 +114,14 @@ impl Protection {
     ) -> Result<Option<Box<Inner>>, Problem> {
         let Prepared { address, request, .. } = prepared;
         let mut scopes = self.scopes();
-        let scope = scope_of(address);
-        let has_key = self.address.key == address.key || !(own.derives_key() || self.config.derives_key());
+        let scope = scope_text(address);
+        let is_same_key = self.address.key == address.key || !(own.derives_key() || self.config.derives_key());
         // Compare the resulting scopes as well as the scope functions, because middleware between the layers can make
         // the same function return a different scope.
-        let has_scope = scope.is_empty() || scopes.last() == Some(&scope);
-        let is_twin = has_key && has_scope && own.locates_like(&self.config);
+        let is_same_scope = scope.is_empty() || scopes.last() == Some(&scope);
+        let is_twin = is_same_key && is_same_scope && own.locates_like(&self.config);
         let has_record = !(is_twin && own.stores_like(&self.config));
-        request.config.warn_of_overrides(&self.config, is_twin, has_record);
+        request.config.warn_about_overrides(&self.config, is_twin, has_record);
         if !has_record {
             return Ok(None);
         }
@@ -151,22 +160,22 @@ impl Protection {
         &self,
         handling: Pin<&mut impl Future<Output = Result<Recorded, Unstored<E>>>>,
     ) -> Result<Recorded, Unstored<E>> {
-        let ended = match self.inner.as_ref().and_then(|inner| inner.twin.as_ref()) {
+        let outcome = match self.inner.as_ref().and_then(|inner| inner.twin.as_ref()) {
             Some(twin) => Box::pin(twin.run(self, handling)).await,
             None => handling.await,
         };
-        self.leave(ended)
+        self.finish(outcome)
     }
 
     /// Ends an attempt. If its request was handed over, the claim is rejected or withdrawn.
-    fn leave<E>(&self, ended: Result<Recorded, Unstored<E>>) -> Result<Recorded, Unstored<E>> {
+    fn finish<E>(&self, outcome: Result<Recorded, Unstored<E>>) -> Result<Recorded, Unstored<E>> {
         if !self.is_handed_over.load(Relaxed) {
-            return ended;
+            return outcome;
         }
-        if !self.counts.load(Relaxed) {
+        if !self.counts_attempt.load(Relaxed) {
             self.withdrawal.request();
         }
-        Err(match ended {
+        Err(match outcome {
             Ok(recorded) => Unstored::Response(Verdict::Reject, recorded.into()),
             Err(Unstored::Service(_, error)) => Unstored::Service(Verdict::Reject, error),
             Err(other) => other,
@@ -174,8 +183,8 @@ impl Protection {
     }
 
     /// Combines the options of the inner layer `own` with this one's.
-    pub(crate) fn options_of(&self, own: &Config) -> Result<Arc<Config>, Problem> {
-        own.inside(&self.config).map(Arc::new).map_err(|option| {
+    pub(crate) fn merge_options(&self, own: &Config) -> Result<Arc<Config>, Problem> {
+        own.merge_with_outer(&self.config).map(Arc::new).map_err(|option| {
             tracing::error!(
                 option,
                 "this option has no effect inside another idempotency layer: set it on the outer one"
@@ -185,6 +194,6 @@ impl Protection {
     }
 }
 
-fn scope_of(address: &Address) -> String {
+fn scope_text(address: &Address) -> String {
     address.operation.scope_key().map_or("", Key::as_str).to_owned()
 }

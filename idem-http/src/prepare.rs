@@ -24,7 +24,7 @@ pub(crate) struct Prepared {
 }
 
 pub(crate) fn operation(config: &Config, parts: &Parts) -> Operation {
-    let name = config.name.clone().unwrap_or_else(|| Routing::of(config, parts).default_name());
+    let name = config.name.clone().unwrap_or_else(|| Routing::new(config, parts).default_name());
     let operation = config.engine.operation(name);
     if config.storage.is_some() { operation.policy(config.policy) } else { operation }
 }
@@ -53,7 +53,7 @@ pub(crate) async fn prepare(
         }
     };
     let request = Arc::new(Received { config, parts, body });
-    let routing = Routing::of(&request.config, &request.parts);
+    let routing = Routing::new(&request.config, &request.parts);
     let digest = request.digest(routing.uri()).map_err(|error| {
         tracing::error!(%error, "the value returned by `compare_with` could not be serialized");
         (Problem::from(ErrorKind::Config).into(), request.parts.clone().into())

@@ -102,7 +102,7 @@ impl Problem {
     }
 
     /// Converts an error of the layer's own call, whose key the client has sent in a header.
-    pub(crate) fn of_layer(error: Error) -> Self {
+    pub(crate) fn from_layer_error(error: Error) -> Self {
         let problem = Self::from(error.kind());
         let status = StatusCode::from_u16(error.status()).unwrap_or(problem.status);
         Self { status, retry_after: error.retry_after(), ..problem }.caused_by(error.into())
@@ -295,7 +295,7 @@ impl From<Error> for Problem {
         // This conversion is for errors of annotated functions, whose key can come from any part of the request.
         // Replace the layer's texts, which refer to the `Idempotency-Key` header.
         let kind = error.kind();
-        let problem = Self::of_layer(error);
+        let problem = Self::from_layer_error(error);
         let (title, detail) = match kind {
             ErrorKind::Mismatch => (
                 "An earlier request for this operation had different parameters",

@@ -20,7 +20,7 @@ use crate::verdict::{FromProblem, Verdict};
 
 /// How long a stream is read after its client has disconnected. Without a limit, an endless one would hold its claim
 /// forever.
-const DRAIN_LIMIT: Duration = Duration::from_secs(300);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The result of the layer's call.
 pub(crate) enum Recorded {
@@ -87,7 +87,7 @@ pub(crate) async fn record(
 ) -> (Verdict, Recorded) {
     let is_problem = response.extensions().get::<FromProblem>().is_some();
     let explicit = match response.extensions().get::<Verdict>() {
-        Some(Verdict::Release) if is_problem => Some(config.doubtful()),
+        Some(Verdict::Release) if is_problem => Some(config.ambiguous_failure_verdict()),
         verdict => verdict.copied(),
     };
     let status =
@@ -99,16 +99,16 @@ pub(crate) async fn record(
         }
     }
     let (parts, body) = response.into_parts();
-    let exact = body.size_hint().exact();
+    let exact_length = body.size_hint().exact();
     let max = config.policy.get_max_result();
-    let length = exact.or_else(|| parts.headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok());
+    let length = exact_length.or_else(|| parts.headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok());
     let mut reader = Reader { body, length, max, status, ..Reader::default() };
     let mut end = reader.read_ready().await;
     if end.is_none() {
-        relay.open(&parts, exact);
+        relay.open(&parts, exact_length);
         let abandoned = Box::pin(async {
             relay.closed().await;
-            tokio::time::sleep(if config.cancels { Duration::ZERO } else { DRAIN_LIMIT }).await;
+            tokio::time::sleep(if config.cancels_on_disconnect { Duration::ZERO } else { DRAIN_TIMEOUT }).await;
         });
         if let Either::Right((ended, _)) = select(abandoned, Box::pin(reader.stream(relay))).await {
             end = Some(ended);
@@ -128,14 +128,21 @@ pub(crate) async fn record(
             };
             data = whole.data;
             let trailers = whole.trailers.map(|trailers| Ok(Frame::trailers(*trailers)));
-            (Ok(if exact.is_some() && trailers.is_none() { Body::default() } else { Body::chunked(trailers) }), kept)
+            (
+                Ok(if exact_length.is_some() && trailers.is_none() {
+                    Body::default()
+                } else {
+                    Body::chunked(trailers)
+                }),
+                kept,
+            )
         }
         Some(End::TooLarge) => (Ok(body), Err(EncodeError::TooLarge { max })),
         Some(End::Failed(error)) => (Err(error), Ok(Kept::nothing())),
         None => (Err("the client disconnected".into()), Ok(Kept::nothing())),
     };
     data.advance(sent);
-    let unsent = rest.map(|rest| Response::from_parts(parts, rest.after(excess).after(data)));
+    let unsent = rest.map(|rest| Response::from_parts(parts, rest.prepend(excess).prepend(data)));
     (status.map_or(Verdict::Keep, |status| status.verdict(config, classify)), Recorded::Fresh { unsent, kept })
 }
 
@@ -169,7 +176,7 @@ impl Reader {
     /// Reads the frames that are available without waiting.
     async fn read_ready(&mut self) -> Option<End> {
         while self.excess.is_empty() || self.status.is_none() {
-            if let Some(end) = poll_immediate(self.step()).await? {
+            if let Some(end) = poll_immediate(self.read_frame()).await? {
                 return Some(end);
             }
         }
@@ -188,14 +195,14 @@ impl Reader {
                 relay.send(std::mem::take(&mut self.excess));
                 relay.flush().await;
             }
-            if let Some(end) = self.step().await {
+            if let Some(end) = self.read_frame().await {
                 return end;
             }
         }
     }
 
     /// Reads one frame, and returns `None` if more follow. This is cancel safe.
-    async fn step(&mut self) -> Option<End> {
+    async fn read_frame(&mut self) -> Option<End> {
         if self.is_too_large() && self.status.is_none() {
             return Some(End::TooLarge);
         }

@@ -52,7 +52,7 @@ pub(crate) fn replay(stored: KeptResponse, request: Option<&Parts>, config: &Con
     }
     let (name, value) = config.replay_header.clone().unwrap_or((REPLAYED, HeaderValue::from_static("true")));
     parts.headers.insert(name, value);
-    if Protocol::of(&parts.headers).is_none() {
+    if Protocol::from_headers(&parts.headers).is_none() {
         // On HTTP/1.1, hyper only sends the trailers that this header announces.
         for name in body.trailers.iter().flat_map(|trailers| trailers.keys()) {
             parts.headers.append(TRAILER, name.clone().into());

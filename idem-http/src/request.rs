@@ -28,7 +28,7 @@ pub(crate) struct Routing<'a> {
 }
 
 impl<'a> Routing<'a> {
-    pub(crate) fn of(config: &'a Config, parts: &'a Parts) -> Self {
+    pub(crate) fn new(config: &'a Config, parts: &'a Parts) -> Self {
         let (supplied, supplied_uri) = config.route.as_ref().map_or((None, None), |route| route(parts));
         let matched = parts.extensions.get().map(MatchedPath::as_str);
         let matched = matched.or_else(|| parts.extensions.get().map(|Pattern(pattern)| pattern.as_str()));
@@ -39,7 +39,7 @@ impl<'a> Routing<'a> {
     /// Returns an unnamed layer's name for new keys. It is never the path itself, because the engine retains every
     /// name.
     pub(crate) fn default_name(&self) -> Cow<'static, str> {
-        self.route.filter(|_| self.uses_route()).map_or(UNROUTED.into(), |route| self.name_of(route).into())
+        self.route.filter(|_| self.uses_route()).map_or(UNROUTED.into(), |route| self.operation_name(route).into())
     }
 
     fn uses_route(&self) -> bool {
@@ -55,19 +55,24 @@ impl<'a> Routing<'a> {
     pub(crate) fn aliases(&self) -> Vec<Alias> {
         let (None, Some(route)) = (&self.config.name, self.route) else { return Vec::new() };
         let shared = || Alias::default().shared();
-        let mut aliases =
-            vec![if self.uses_route() { shared().name(UNROUTED) } else { Alias::default().name(self.name_of(route)) }];
+        let mut aliases = vec![if self.uses_route() {
+            shared().name(UNROUTED)
+        } else {
+            Alias::default().name(self.operation_name(route))
+        }];
         // The root of a nested router has the route `/prefix` with `nest`, but `/prefix/` with `nest_service`. Any
         // route may have been such a root in an earlier deployment, so also look under the name with the trailing slash
         // added or removed.
         if route != "/" && (self.parts.uri.path() == "/" || !route.ends_with('/')) {
-            let other = route.strip_suffix('/').map_or_else(|| self.name_of(route) + "/", |route| self.name_of(route));
+            let other = route
+                .strip_suffix('/')
+                .map_or_else(|| self.operation_name(route) + "/", |route| self.operation_name(route));
             aliases.push(shared().name(other));
         }
         aliases
     }
 
-    pub(crate) fn advise_naming(&self) {
+    pub(crate) fn warn_unnamed(&self) {
         let operation = &*self.default_name();
         if self.route.is_some() {
             tracing::warn!(
@@ -85,7 +90,7 @@ impl<'a> Routing<'a> {
     }
 
     /// Returns the method and the route, with `*` for each parameter so that renaming one changes nothing.
-    fn name_of(&self, route: &str) -> String {
+    fn operation_name(&self, route: &str) -> String {
         let mut name = self.parts.method.as_str().to_owned();
         if self.is_supplied && !route.contains('{') {
             // In axum 0.7, `:id` and `*rest` extend to the end of their segment.

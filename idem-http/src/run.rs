@@ -20,18 +20,18 @@ use crate::recording::{Recorded, Unstored, record};
 use crate::relay::Relay;
 use crate::response::KeptResponse;
 use crate::timeout;
-use crate::upload::Failure;
+use crate::upload::FailureFlag;
 use crate::verdict::Verdict;
 
 pub(crate) type Reply<E> = Result<Response<Body>, E>;
 /// The inner service, boxed so that the code that serves a request is compiled once per error type.
 pub(crate) type Handler<E> = Box<dyn FnOnce(Request<Body>) -> BoxFuture<'static, Reply<E>> + Send>;
 
-fn endings<E>() -> Returns<Result<Recorded, Unstored<E>>, Unstored<E>> {
+fn outcome_rules<E>() -> Returns<Result<Recorded, Unstored<E>>, Unstored<E>> {
     let mut returns = returns();
     returns.errors = Errors::new()
-        .reject(|end: &Unstored<E>| end.verdict() == Verdict::Reject)
-        .unknown(|end| end.verdict() == Verdict::Unknown);
+        .reject(|unstored: &Unstored<E>| unstored.verdict() == Verdict::Reject)
+        .unknown(|unstored| unstored.verdict() == Verdict::Unknown);
     returns.is_exhaustive = true;
     returns
 }
@@ -45,12 +45,12 @@ pub(crate) fn run<E: Send + 'static>(
 ) -> impl Future<Output = Option<Reply<E>>> {
     async move {
         // Box the larger future, so that only a request that runs the handler allocates it.
-        let executing = match prepared.address.call(&prepared.request).claim(&endings()).await {
+        let executing = match prepared.address.call(&prepared.request).claim(&outcome_rules()).await {
             Ok(claimed) => Box::pin(execute(claimed, prepared, inner, handler)),
-            Err(ended) => {
+            Err(outcome) => {
                 let config = &prepared.request.config;
                 let parts = &prepared.request.parts;
-                return Client::new(config, parts).deliver(config, ended, Relay::default());
+                return Client::new(config, parts).deliver(config, outcome, Relay::default());
             }
         };
         executing.await
@@ -64,30 +64,30 @@ fn execute<E: Send + 'static>(
     inner: Option<Box<Inner>>,
     handler: Handler<E>,
 ) -> impl Future<Output = Option<Reply<E>>> {
-    let (config, mut request, upload) = Arc::unwrap_or_clone(request).into_request(streamed);
+    let (config, mut request, upload_failure) = Arc::unwrap_or_clone(request).into_request(streamed);
     let protection = Protection::new(config, claimed.attempt(), address, inner, task);
     request.extensions_mut().insert(Arc::clone(&protection));
     async move {
         let config = &*protection.config;
         let mut relay = Relay::default();
         let (parts, body) = request.into_parts();
-        let client = Client::outliving(config, &parts);
-        let ended = {
+        let client = Client::new_owned(config, &parts);
+        let outcome = {
             let handling = pin!(async {
                 let reply = handle(config, handler, Request::from_parts(parts, body)).await;
-                judge(&protection, upload, reply, &mut relay).await
+                classify_and_record(&protection, upload_failure, reply, &mut relay).await
             });
             let attempt = pin!(protection.run(handling));
-            claimed.run(&endings(), pin!(guarded(attempt, task)), &protection.withdrawal).await
+            claimed.run(&outcome_rules(), pin!(catch_detached_panic(attempt, task)), &protection.withdrawal).await
         };
-        client.deliver(config, ended, relay)
+        client.deliver(config, outcome, relay)
     }
 }
 
 /// Records a panic as an unknown outcome if the request has moved from `task` to a background task. The move loses
 /// task-locals, which may be what caused the panic. Treating it as an ordinary crash would let a retry repeat the side
 /// effect.
-fn guarded<T, E>(
+fn catch_detached_panic<T, E>(
     attempt: Pin<&mut impl Future<Output = Result<T, Unstored<E>>>>,
     task: Option<task::Id>,
 ) -> impl Future<Output = Result<T, Unstored<E>>> {
@@ -116,29 +116,35 @@ pub(crate) fn handle<E>(
 }
 
 /// Decides whether the handler's reply is stored, and reads it if so.
-async fn judge<E: 'static>(
+async fn classify_and_record<E: 'static>(
     protection: &Protection,
-    upload: Option<Failure>,
+    upload_failure: Option<FailureFlag>,
     reply: Reply<E>,
     relay: &mut Relay,
 ) -> Result<Recorded, Unstored<E>> {
     let config = &protection.config;
     let response = reply.map_err(|error| {
         let is_unknown = timeout::is_error(&error) && config.blocks_timeouts();
-        Unstored::Service(if is_unknown { Verdict::Unknown } else { config.doubtful() }, error)
+        Unstored::Service(if is_unknown { Verdict::Unknown } else { config.ambiguous_failure_verdict() }, error)
     })?;
     if !protection.stores_response() {
         return Ok(Recorded::unread(response));
     }
     // An error response that follows a broken upload says nothing about the request, so it must not be replayed to the
     // retry.
-    let is_retried = |status: StatusCode| {
-        upload.as_ref().is_some_and(Failure::has_happened) && (status.is_client_error() || status.is_server_error())
+    let follows_broken_upload = |status: StatusCode| {
+        upload_failure.as_ref().is_some_and(FailureFlag::is_set)
+            && (status.is_client_error() || status.is_server_error())
     };
-    let classify =
-        |status| if is_retried(status) { config.blocking(Verdict::Release, status) } else { config.verdict(status) };
+    let classify = |status| {
+        if follows_broken_upload(status) {
+            config.block_if_server_error(Verdict::Release, status)
+        } else {
+            config.verdict(status)
+        }
+    };
     match record(config, response, classify, relay).await {
-        (Verdict::Keep, Recorded::Fresh { unsent, .. }) if protection.discards() => {
+        (Verdict::Keep, Recorded::Fresh { unsent, .. }) if protection.discards_response() => {
             Ok(Recorded::Fresh { unsent, kept: KeptResponse::discarded().encode(Codec::Bytes, usize::MAX) })
         }
         (Verdict::Keep, recorded) => Ok(recorded),

@@ -19,8 +19,8 @@ use crate::admission::Refusal;
 use crate::body::{Body, BoxError};
 use crate::client::Client;
 use crate::config::Config;
-use crate::context::with_locals;
-use crate::decision::{Admitted, Path, decide};
+use crate::context::with_task_locals;
+use crate::decision::{Admitted, Decision, decide};
 use crate::detach::Detachable;
 use crate::nesting::{Inner, Protection};
 use crate::prepare::{self, Prepared, prepare};
@@ -58,9 +58,11 @@ where
             Box::pin(inner.call(request).map_ok(|response| response.map(Body::new)))
         };
         let (parts, body) = request.into_parts();
-        let path = decide(&self.config, &parts);
+        let decision = decide(&self.config, &parts);
         let body = Body::new(body);
-        let Path::Admitted(admitted) = path else { return call(&mut self.inner, Request::from_parts(parts, body)) };
+        let Decision::Admitted(admitted) = decision else {
+            return call(&mut self.inner, Request::from_parts(parts, body));
+        };
         // Take the service that was polled, because its clone may not be ready.
         let clone = self.inner.clone();
         let mut inner = mem::replace(&mut self.inner, clone);
@@ -77,8 +79,8 @@ pub(crate) fn serve<E: Send + 'static>(
     body: Body,
 ) -> BoxFuture<'static, Reply<E>> {
     match (key, outer) {
-        (None, _) => Box::pin(without_key(config, handler, parts, body)),
-        (Some(key), Some(outer)) => Box::pin(inside(outer, config, key, handler, parts, body)),
+        (None, _) => Box::pin(serve_without_key(config, handler, parts, body)),
+        (Some(key), Some(outer)) => Box::pin(serve_nested(outer, config, key, handler, parts, body)),
         (Some(key), None) => Box::pin(async move {
             let replying = match prepare(Arc::clone(&config), key, parts, body).await {
                 Ok(prepared) => protect(prepared, None, handler),
@@ -90,7 +92,7 @@ pub(crate) fn serve<E: Send + 'static>(
 }
 
 /// Runs the handler in place. The engine only counts the request and provides an unprotected [`Attempt`].
-async fn without_key<E>(config: Arc<Config>, handler: Handler<E>, parts: Parts, body: Body) -> Reply<E> {
+async fn serve_without_key<E>(config: Arc<Config>, handler: Handler<E>, parts: Parts, body: Body) -> Reply<E> {
     let call = prepare::operation(&config, &parts).policy(config.policy.run_without_key()).key(&None::<String>);
     let mut handling = pin!(async { handle(&config, handler, Request::from_parts(parts, body)).await });
     let mut reply = None;
@@ -110,7 +112,7 @@ async fn without_key<E>(config: Arc<Config>, handler: Handler<E>, parts: Parts, 
 }
 
 /// Serves a request that has a key and is already protected by `outer`.
-async fn inside<E: Send + 'static>(
+async fn serve_nested<E: Send + 'static>(
     outer: Arc<Protection>,
     own: Arc<Config>,
     key: Result<String, Refusal>,
@@ -122,7 +124,7 @@ async fn inside<E: Send + 'static>(
         outer.hand_over();
         Ok(Client::new(config, parts).refuse(refusal))
     };
-    let config = match outer.options_of(&own) {
+    let config = match outer.merge_options(&own) {
         Ok(config) => config,
         Err(problem) => return refuse(if own.render.is_some() { &own } else { &outer.config }, &parts, problem.into()),
     };
@@ -134,7 +136,7 @@ async fn inside<E: Send + 'static>(
         Ok(inner @ Some(_)) => protect(prepared, inner, handler).await,
         Ok(None) => {
             let (_, request, _) = Arc::unwrap_or_clone(prepared.request).into_request(prepared.streamed);
-            with_locals(&own.locals, handler(request)).await
+            with_task_locals(&own.task_locals, handler(request)).await
         }
         Err(problem) => refuse(&config, &prepared.request.parts, problem.into()),
     }
@@ -149,14 +151,14 @@ fn protect<E: Send + 'static>(
 ) -> impl Future<Output = Reply<E>> {
     let config = Arc::clone(&prepared.request.config);
     if config.name.is_none() {
-        config.warnings.unnamed.call_once(|| Routing::of(&config, &prepared.request.parts).advise_naming());
+        config.warnings.unnamed.call_once(|| Routing::new(&config, &prepared.request.parts).warn_unnamed());
     }
     // Dropping `caller` before the response is ready tells the engine's admission control that the client gave up. With
     // `cancel_on_disconnect`, the cancelled call reports that itself, so use a guard that does nothing.
-    let mut caller = if config.cancels { Caller::default() } else { prepared.address.operation.caller() };
+    let mut caller = if config.cancels_on_disconnect { Caller::default() } else { prepared.address.operation.caller() };
     let running = run(prepared, inner, handler);
     let running = if config.keeps_engine { carried(running).boxed() } else { running.boxed() };
-    let mut running = Detachable::new(with_locals(&config.locals, running), &config);
+    let mut running = Detachable::new(with_task_locals(&config.task_locals, running), &config);
     poll_fn(move |cx| {
         let reply = match catch_head(|| running.poll_unpin(cx)) {
             (Poll::Ready(Some(reply)), _) => reply,

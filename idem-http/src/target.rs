@@ -11,7 +11,7 @@ use crate::body::{Body, Whole};
 use crate::config::Config;
 use crate::fingerprint::former;
 use crate::request::Routing;
-use crate::upload::{Failure, Streamed};
+use crate::upload::{FailureFlag, Streamed};
 
 /// The locations of a record, and the request's fingerprint. New keys are claimed with the name and the scope of
 /// `operation`.
@@ -56,7 +56,7 @@ impl Received {
     }
 
     /// Returns the request for the handler. Its body can still fail if it is `streamed`.
-    pub(crate) fn into_request(self, streamed: Option<Streamed>) -> (Arc<Config>, Request<Body>, Option<Failure>) {
+    pub(crate) fn into_request(self, streamed: Option<Streamed>) -> (Arc<Config>, Request<Body>, Option<FailureFlag>) {
         let (body, failure) = streamed.map(|Streamed { body, failure }| (body, failure)).unzip();
         let body = body.or(self.body.map(Body::from)).unwrap_or_default();
         (self.config, Request::from_parts(self.parts, body), failure)
@@ -65,10 +65,10 @@ impl Received {
 
 impl Former for Received {
     fn fingerprints(&self) -> Vec<Fingerprint> {
-        let routing = Routing::of(&self.config, &self.parts);
+        let routing = Routing::new(&self.config, &self.parts);
         // Release 0.1.1's fingerprint is lossy, but accepting it does not weaken the comparison for new records. It
         // hashes a map, whereas the current fingerprint hashes text, so the two never match.
-        let former = |uri| former::of(&self.parts, uri, &self.body.as_ref()?.data);
+        let former = |uri| former::fingerprint(&self.parts, uri, &self.body.as_ref()?.data);
         let others = routing.other_uris().into_iter();
         let others = others.flat_map(|uri| [former(uri), self.digest(uri).ok().and_then(fingerprint)]);
         [former(routing.uri())].into_iter().chain(others).flatten().collect()

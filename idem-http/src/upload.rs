@@ -21,22 +21,22 @@ use crate::problem::Problem;
 
 const MAX_BUFFERED: usize = 2 << 20;
 /// How long to wait for more data. Without a limit, a client that vanishes could leave its key in flight forever.
-const IDLE_LIMIT: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long the body of a request that never reached its handler is read and discarded.
-const LINGER_LIMIT: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A body that is too large to buffer and is not compared, and therefore goes to the handler as it arrives.
 pub(crate) struct Streamed {
     pub(crate) body: Body,
-    pub(crate) failure: Failure,
+    pub(crate) failure: FailureFlag,
 }
 
 /// Records whether the handler got an error in place of the rest of the body.
 #[derive(Clone, Default)]
-pub(crate) struct Failure(Arc<AtomicBool>);
+pub(crate) struct FailureFlag(Arc<AtomicBool>);
 
-impl Failure {
-    pub(crate) fn has_happened(&self) -> bool {
+impl FailureFlag {
+    pub(crate) fn is_set(&self) -> bool {
         self.0.load(Relaxed)
     }
 }
@@ -48,7 +48,7 @@ pub(crate) async fn receive(
     body: Body,
 ) -> Result<(Option<Whole>, Option<Streamed>), Problem> {
     let max = config.max_request.unwrap_or(MAX_BUFFERED);
-    let mut upload = Upload { missing: body.size_hint().lower(), body, idle: None, lingers: false };
+    let mut upload = Upload { missing: body.size_hint().lower(), body, idle: None, drains_on_drop: false };
     let mut buffer = BytesMut::new();
     let mut excess = Bytes::new();
     let mut trailers = None;
@@ -70,14 +70,14 @@ pub(crate) async fn receive(
     // Draining an unread body is unnecessary in three cases: actix-web drains it by itself, HTTP/2 can reset a single
     // stream, and a client that sends `Expect` does not start its upload until the body is read.
     let is_waiting = excess.is_empty() && parts.headers.contains_key(header::EXPECT);
-    upload.lingers = !config.is_actix && parts.version < Version::HTTP_2 && !is_waiting;
-    let failure = Failure::default();
-    let Failure(has_failed) = failure.clone();
+    upload.drains_on_drop = !config.is_actix && parts.version < Version::HTTP_2 && !is_waiting;
+    let failure = FailureFlag::default();
+    let FailureFlag(has_failed) = failure.clone();
     let rest = Body::new(upload.map_err(move |error| {
         has_failed.store(true, Relaxed);
         error
     }));
-    Ok((None, Some(Streamed { body: rest.after(excess).after(buffer.freeze()), failure })))
+    Ok((None, Some(Streamed { body: rest.prepend(excess).prepend(buffer.freeze()), failure })))
 }
 
 struct Upload {
@@ -87,7 +87,7 @@ struct Upload {
     idle: Option<Pin<Box<Sleep>>>,
     /// Whether to drain the body if it is dropped unread, as it is for a replay. Without draining, hyper closes the
     /// connection, and a client that is still sending gets a reset instead of the response.
-    lingers: bool,
+    drains_on_drop: bool,
 }
 
 impl HttpBody for Upload {
@@ -96,9 +96,9 @@ impl HttpBody for Upload {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let failure = |kind, message| Poll::Ready(Some(Err(io::Error::new(kind, message).into())));
-        self.lingers = false;
+        self.drains_on_drop = false;
         let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) else {
-            ready!(self.idle.get_or_insert_with(|| Box::pin(sleep(IDLE_LIMIT))).as_mut().poll(cx));
+            ready!(self.idle.get_or_insert_with(|| Box::pin(sleep(IDLE_TIMEOUT))).as_mut().poll(cx));
             return failure(io::ErrorKind::TimedOut, "the client stopped sending the request body");
         };
         self.idle = None;
@@ -128,13 +128,13 @@ impl HttpBody for Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        if self.lingers
+        if self.drains_on_drop
             && !self.body.is_end_stream()
             && let Ok(runtime) = Handle::try_current()
         {
             let mut body = mem::take(&mut self.body);
             let discard = async move { while let Some(Ok(_)) = body.frame().await {} };
-            runtime.spawn(async { timeout(LINGER_LIMIT, discard).await });
+            runtime.spawn(async { timeout(DRAIN_TIMEOUT, discard).await });
         }
     }
 }

@@ -38,13 +38,13 @@ pub(crate) fn policy(engine: &Engine, own: Option<Policy>) -> Policy {
 /// If an outer idempotency layer also found a key in the request, the record has a nested scope, so use `idem forget`.
 #[must_use]
 pub fn webhook_key(id: &str, endpoint: &Uri) -> String {
-    delivery(id.to_owned(), endpoint)
+    delivery_key(id.to_owned(), endpoint)
 }
 
 /// Returns the key of one message at one endpoint. Its format is stored, and therefore frozen.
 ///
 /// The endpoint is hashed because its URL may contain a secret.
-pub(crate) fn delivery(mut id: String, uri: &Uri) -> String {
+pub(crate) fn delivery_key(mut id: String, uri: &Uri) -> String {
     // Leave a blank ID blank, so that the engine still rejects it.
     if !id.trim().is_empty() {
         let endpoint = uri.path_and_query().map_or("", PathAndQuery::as_str);

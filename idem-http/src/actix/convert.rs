@@ -12,8 +12,7 @@ use actix_web::error::PayloadError;
 use actix_web::http as actix;
 use actix_web::{HttpMessage as _, HttpResponse};
 use bytes::Bytes;
-use futures_util::future::ready as now;
-use futures_util::{Stream, TryStreamExt as _};
+use futures_util::{Stream, TryStreamExt as _, future};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use http_body::{Body as HttpBody, Frame, SizeHint};
@@ -51,11 +50,11 @@ pub(super) fn request_head(request: &ServiceRequest) -> Result<Parts, http::Erro
 pub(super) fn request_body(request: &mut ServiceRequest) -> Body {
     let length = request.headers().get("content-length").and_then(|value| value.to_str().ok()?.parse().ok());
     let frames = SendWrapper::new(request.take_payload()).map_ok(Frame::data);
-    Body::new(Announced { body: Body::new(StreamBody::new(frames)), length })
+    Body::new(WithContentLength { body: Body::new(StreamBody::new(frames)), length })
 }
 
 pub(super) fn payload(body: Body) -> Payload {
-    let data = |frame: Frame<Bytes>| now(Ok(frame.into_data().ok().filter(|chunk| !chunk.is_empty())));
+    let data = |frame: Frame<Bytes>| future::ready(Ok(frame.into_data().ok().filter(|chunk| !chunk.is_empty())));
     let chunks = BodyStream::new(body).try_filter_map(data).map_err(|error| {
         if error.is::<LengthLimitError>() {
             return PayloadError::Overflow;
@@ -119,13 +118,13 @@ fn from_headers(headers: &actix::header::HeaderMap) -> HeaderMap {
 }
 
 /// A request body with its `Content-Length`, so that an oversized one is rejected without being read.
-struct Announced {
+struct WithContentLength {
     body: Body,
     /// `None` once reading has begun.
     length: Option<u64>,
 }
 
-impl HttpBody for Announced {
+impl HttpBody for WithContentLength {
     type Data = Bytes;
     type Error = BoxError;
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 const MAX_JSON: usize = 64 << 10;
 
-pub(crate) fn of(parts: &Parts, uri: &Uri, body: &[u8]) -> Option<Fingerprint> {
+pub(crate) fn fingerprint(parts: &Parts, uri: &Uri, body: &[u8]) -> Option<Fingerprint> {
     Fingerprint::of(&Compared::new(&parts.method, uri, parts.headers.get(header::CONTENT_TYPE), body)).ok()
 }
 

@@ -42,8 +42,8 @@ fn write_parts(out: &mut Canonical, media_type: &MediaType, body: &[u8], depth: 
     let mut is_form = media_type.essence == "multipart/form-data";
     while !rest.starts_with(b"--") {
         let padding = rest.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();
-        let (start, part);
-        start = out.len();
+        let start = out.len();
+        let part;
         (part, rest) = split(&finder, rest[padding..].strip_prefix(b"\r\n")?)?;
         is_form &= write_part(out, part, depth);
         fields.push(start..out.len());

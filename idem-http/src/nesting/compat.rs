@@ -23,9 +23,9 @@ use crate::target::{Address, Received};
 pub(super) struct Twin {
     outer: Arc<Protection>,
     /// The call that writes the twin's own record. Set only if the twin may have to claim the outer record instead, to
-    /// continue a request that release 0.1.3 left unfinished there. `move_home` then uses this call to store the
+    /// continue a request that release 0.1.3 left unfinished there. `move_to_own_record` then uses this call to store the
     /// response.
-    home: Mutex<Option<Call>>,
+    own_call: Mutex<Option<Call>>,
 }
 
 impl Twin {
@@ -37,15 +37,15 @@ impl Twin {
         address: &mut Address,
         request: &Arc<Received>,
     ) -> Result<Self, Problem> {
-        let mut home = None;
-        if outer.attempt.may_repeat() && !address.call(request).has_record().await.map_err(Problem::of_layer)? {
-            home = Some(address.call(request));
+        let mut own_call = None;
+        if outer.attempt.may_repeat() && !address.call(request).has_record().await.map_err(Problem::from_layer_error)? {
+            own_call = Some(address.call(request));
             let alias = Alias::default().name(outer.attempt.identity().name().to_owned());
             address.aliases.push(alias.scope(outer.address.operation.scope_key()));
             address.outer_digest = Some(outer.address.digest.into());
             outer.withdrawal.complete().await;
         }
-        Ok(Self { outer: Arc::clone(outer), home: home.into() })
+        Ok(Self { outer: Arc::clone(outer), own_call: own_call.into() })
     }
 
     /// Runs `handling` as the attempt of `own`, which is the twin's claim on either the outer record or its own.
@@ -63,7 +63,7 @@ impl Twin {
             return Err(Unstored::Blocked("an earlier attempt crashed"));
         }
         let recorded = handling.await?;
-        self.move_home(own, &recorded).await;
+        self.move_to_own_record(own, &recorded).await;
         Ok(recorded)
     }
 
@@ -77,15 +77,15 @@ impl Twin {
 
     /// Moves a response that would be stored in the outer record to the twin's own.
     // `Recorded` is not `Sync`, so the future must not borrow it.
-    fn move_home<'a>(&self, own: &'a Protection, recorded: &Recorded) -> impl Future<Output = ()> + use<'a> {
-        let home = self.home.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let moving = home.filter(|_| own.stores_response()).map(|home| {
+    fn move_to_own_record<'a>(&self, own: &'a Protection, recorded: &Recorded) -> impl Future<Output = ()> + use<'a> {
+        let own_call = self.own_call.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let moving = own_call.filter(|_| own.stores_response()).map(|own_call| {
             let kept = recorded.encode(Codec::Bytes, usize::MAX);
-            (home, Recorded::Fresh { unsent: Ok(Response::default()), kept })
+            (own_call, Recorded::Fresh { unsent: Ok(Response::default()), kept })
         });
         async move {
-            let Some((home, copy)) = moving else { return };
-            if home.run_pinned(&returns(), pin!(async { Ok::<_, Error>(copy) })).await.is_ok() {
+            let Some((own_call, copy)) = moving else { return };
+            if own_call.run_pinned(&returns(), pin!(async { Ok::<_, Error>(copy) })).await.is_ok() {
                 own.hand_over();
                 count_attempt(own);
             }
@@ -98,5 +98,5 @@ impl Twin {
 /// `Exhausted`.
 fn count_attempt(layer: &Protection) {
     let limit = layer.config.policy.get_max_attempts();
-    layer.counts.store(limit.is_none_or(|limit| layer.attempt.number() < limit.get()), Relaxed);
+    layer.counts_attempt.store(limit.is_none_or(|limit| layer.attempt.number() < limit.get()), Relaxed);
 }

@@ -15,9 +15,9 @@ impl Config {
     /// Whether this layer adds nothing to the scope of `outer`. This compares the functions, because their results can
     /// be equal by coincidence, as for user 1 of tenant 1.
     pub(super) fn scopes_like(&self, outer: &Self) -> bool {
-        let stateless = |config: &Self| config.scope.as_ref()?.1;
+        let stateless_type_id = |config: &Self| config.scope.as_ref()?.1;
         inherits(self.scope.as_ref(), outer.scope.as_ref())
-            || stateless(self).is_some_and(|own| Some(own) == stateless(outer))
+            || stateless_type_id(self).is_some_and(|own| Some(own) == stateless_type_id(outer))
     }
 
     /// Whether this layer finds its store, name, scope and key as `outer` does.
@@ -35,53 +35,61 @@ impl Config {
 
     /// Combines these options with those of an enclosing layer. Fails with the name of an option that cannot take
     /// effect because `outer` handles the request first.
-    pub(super) fn inside(&self, outer: &Self) -> Result<Self, &'static str> {
-        let base = self.engine.policy();
+    pub(super) fn merge_with_outer(&self, outer: &Self) -> Result<Self, &'static str> {
+        let engine_policy = self.engine.policy();
         let storage = match (&self.storage, &outer.storage) {
             (Some(own), Some(outer)) if !Arc::ptr_eq(own, outer) => Some(Arc::new(Storage {
                 policy: own
                     .policy
-                    .map(|own| own.inherit_from(outer.policy.map_or(base, |outer| outer.inherit_from(base))))
+                    .map(|own| {
+                        own.inherit_from(outer.policy.map_or(engine_policy, |outer| outer.inherit_from(engine_policy)))
+                    })
                     .or(outer.policy),
                 verdict: own.verdict.or(outer.verdict),
                 omitted: [&own.omitted[..], &outer.omitted[..]].concat(),
             })),
             (own, outer) => own.as_ref().or(outer.as_ref()).cloned(),
         };
-        let Self { comparison, render, cancels, keeps_engine, .. } = outer.clone();
+        let Self { comparison, render, cancels_on_disconnect, keeps_engine, .. } = outer.clone();
         let route = self.route.as_ref().or(outer.route.as_ref()).cloned();
         let overlaps = self.overlaps || outer.overlaps;
-        let mut combined = Self { storage, comparison, render, route, overlaps, cancels, keeps_engine, ..self.clone() };
+        let mut combined =
+            Self { storage, comparison, render, route, overlaps, cancels_on_disconnect, keeps_engine, ..self.clone() };
         combined.replay_header = self.replay_header.as_ref().or(outer.replay_header.as_ref()).cloned();
-        combined.locals.extend(outer.locals.iter().cloned());
+        combined.task_locals.extend(outer.task_locals.iter().cloned());
         combined.resolve_policy();
-        let defeated = [
+        let ineffective = [
             ("compare_*", !inherits(self.comparison.as_ref(), outer.comparison.as_ref())),
             ("render_errors", !inherits(self.render.as_ref(), outer.render.as_ref())),
-            ("cancel_on_disconnect", self.cancels && !cancels),
+            ("cancel_on_disconnect", self.cancels_on_disconnect && !cancels_on_disconnect),
             ("keep_current_engine", self.keeps_engine && !keeps_engine),
         ];
-        defeated.into_iter().find(|(_, is_defeated)| *is_defeated).map_or(Ok(combined), |(option, _)| Err(option))
+        ineffective
+            .into_iter()
+            .find(|(_, is_ineffective)| *is_ineffective)
+            .map_or(Ok(combined), |(option, _)| Err(option))
     }
 
     /// Warns of the options that can't take full effect because `outer` claims first. `is_twin` means that this layer
     /// has the name, scope and key of `outer`, in which case `outer` holds its claim while this layer runs.
-    pub(super) fn warn_of_overrides(&self, outer: &Self, is_twin: bool, has_record: bool) {
-        let own = self.policy;
-        let first = outer.policy;
+    pub(super) fn warn_about_overrides(&self, outer: &Self, is_twin: bool, has_record: bool) {
+        let own_policy = self.policy;
+        let outer_policy = outer.policy;
         let wait = |policy: Policy| match policy.get_on_conflict() {
             OnConflict::Wait(limit) => Some(limit),
             _ => None,
         };
         let overrides = [
-            ("OnConflict::Wait", wait(own) > wait(first) && (is_twin || wait(first).is_none())),
+            ("OnConflict::Wait", wait(own_policy) > wait(outer_policy) && (is_twin || wait(outer_policy).is_none())),
             (
                 "OnOutage::RunUnprotected",
-                own.get_on_outage() != OnOutage::Refuse && first.get_on_outage() == OnOutage::Refuse,
+                own_policy.get_on_outage() != OnOutage::Refuse && outer_policy.get_on_outage() == OnOutage::Refuse,
             ),
             (
                 "OnCrash::Rerun",
-                is_twin && own.get_on_crash() == OnCrash::Rerun && first.get_on_crash() == OnCrash::Refuse,
+                is_twin
+                    && own_policy.get_on_crash() == OnCrash::Rerun
+                    && outer_policy.get_on_crash() == OnCrash::Refuse,
             ),
             ("route", !has_record && self.route.is_some() && outer.route.is_none()),
             ("overlap", !has_record && self.overlaps && !outer.overlaps),
