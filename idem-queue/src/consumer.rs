@@ -234,7 +234,7 @@ impl<S: Source, E> Consumer<S, E> {
         let mut admission = Admission::new(self.concurrency);
         let mut extended_at = Instant::now();
         let mut state = processor.flow().state();
-        let mut paused = None;
+        let mut pause_guard = None;
         let probe_interval = self.rules.backoff.initial.min(MAX_PROBE_INTERVAL);
         let mut exit = Exit::default();
         loop {
@@ -245,13 +245,13 @@ impl<S: Source, E> Consumer<S, E> {
             }
             if processor.flow().state() != state {
                 state = processor.flow().state();
-                paused = processor.instruments.pause(state);
+                pause_guard = processor.instruments.pause(state);
                 next_probe.set(Fuse::terminated());
             }
             let wanted = loop {
                 let (work, delivery) = match admission.next(running.len(), exit.is_requested) {
                     Step::Start(delivery) => (processor.start(&mut handler, &delivery), delivery),
-                    Step::HandBack(delivery, delay) => (Work::Settle(Disposition::Retry(delay)), delivery),
+                    Step::Requeue(delivery, delay) => (Work::Settle(Disposition::Retry(delay)), delivery),
                     Step::Drain => break usize::from(self.concurrency) - admission.len(),
                     Step::Fetch if next_probe.is_terminated() => {
                         break processor.flow().capacity(self.concurrency, running.len());
@@ -280,7 +280,7 @@ impl<S: Source, E> Consumer<S, E> {
                 Some(result) = running.next() => exit.observe(result),
                 received = &mut receiving => match received {
                     Ok(deliveries) => {
-                        if paused.is_some() && !deliveries.is_empty() {
+                        if pause_guard.is_some() && !deliveries.is_empty() {
                             next_probe.set(sleep(probe_interval).fuse());
                         }
                         admission.receive(deliveries);

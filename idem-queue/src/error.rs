@@ -28,7 +28,7 @@ impl QueueError {
 
     /// Names the topic, group or queue that a client's error concerns.
     #[cfg(any(feature = "lapin", feature = "rdkafka"))]
-    pub(crate) fn about(self, kind: &'static str, name: &str) -> Self {
+    pub(crate) fn with_resource(self, kind: &'static str, name: &str) -> Self {
         #[derive(Debug, thiserror::Error)]
         #[error("{kind} {name:?}: {source}")]
         struct About {

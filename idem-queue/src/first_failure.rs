@@ -16,18 +16,18 @@ pub(crate) const HEADER: &str = "idem-first-failure";
 pub(crate) const UNKNOWN: u64 = 0;
 
 /// Returns when a dead letter first failed, given its header and the time at which it was written.
-pub(crate) fn of_letter(header: Option<&[u8]>, written: Option<u64>) -> u64 {
+pub(crate) fn for_dead_letter(header: Option<&[u8]>, written: Option<u64>) -> u64 {
     let carried = header.and_then(|text| str::from_utf8(text).ok()?.parse().ok());
     carried.into_iter().chain(written).min().unwrap_or(UNKNOWN)
 }
 
 /// Returns when a message that is about to be dead-lettered first failed.
-pub(crate) fn of_delivery(header: Option<&[u8]>, history: History) -> u64 {
-    of_letter(header, Some(history.first_retry().unwrap_or_else(unix_millis)))
+pub(crate) fn for_delivery(header: Option<&[u8]>, history: History) -> u64 {
+    for_dead_letter(header, Some(history.first_retry().unwrap_or_else(unix_millis)))
 }
 
 /// Removes the header unless the message is a dead letter, so that a handler receives a redriven message unchanged.
-pub(crate) fn hide(mut message: Message) -> Message {
+pub(crate) fn strip_header(mut message: Message) -> Message {
     if message.header(Reason::HEADER).is_none() {
         message.headers.retain(|(name, _)| name != HEADER);
     }

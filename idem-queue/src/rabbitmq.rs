@@ -31,7 +31,7 @@ use crate::redrive::{Redrive, RedriveReport, Selection};
 use crate::source::{Delivery, Source, close_or_warn};
 use broker::Broker;
 use errors::{is_deleted, is_refusal};
-use link::{Link, TICK, WARNING_TICKS, persist};
+use link::{Link, TICK, WARNING_TICKS, retry_with_backoff};
 use recovery::Subscriber;
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -173,7 +173,7 @@ impl RabbitMq {
         E: Into<Box<dyn Error + Send + Sync>> + 'static,
     {
         let broker = Broker::new(Link::reconnecting(connect), queue)?;
-        Box::pin(persist(|| broker.check(), is_refusal)).await?;
+        Box::pin(retry_with_backoff(|| broker.check(), is_refusal)).await?;
         Ok(Self::with_broker(broker))
     }
 
@@ -255,7 +255,7 @@ impl RabbitMq {
         let broker = Arc::clone(&self.broker);
         let prefetch = self.prefetch;
         let mut pending = JoinSet::new();
-        pending.spawn(async move { persist(|| broker.subscribe(prefetch, was_cancelled), is_fatal).await });
+        pending.spawn(async move { retry_with_backoff(|| broker.subscribe(prefetch, was_cancelled), is_fatal).await });
         Subscription { pending, ..Subscription::default() }
     }
 
@@ -276,7 +276,7 @@ impl RabbitMq {
                 None => (QueueError::client("RabbitMQ cancelled the subscription"), channel.status().connected()),
             };
             if !self.broker.link.reconnects() {
-                return Err(error.about("queue", self.name()));
+                return Err(error.with_resource("queue", self.name()));
             }
             tracing::warn!(queue = self.name(), %error, "lost the RabbitMQ subscription; reconnecting");
             *subscription = self.resubscribe(was_cancelled, is_deleted);

@@ -27,7 +27,7 @@ use membership::Membership;
 use reconnect::{Failure, Link, lock};
 
 /// How long a request waits for a new connection. This wait can delay a shutdown.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CONNECTION_WAIT: Duration = Duration::from_secs(1);
 const CLAIM_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -165,7 +165,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
         F: Future<Output = Result<C, E>> + Send + 'static,
         E: Into<Box<dyn StdError + Send + Sync>>,
     {
-        Self::open(Link::reconnecting(connect, PATIENCE), stream, group, start).await
+        Self::open(Link::reconnecting(connect, CONNECTION_WAIT), stream, group, start).await
     }
 
     /// Creates the stream and the group if they don't exist. A new group starts at the beginning of the stream.
@@ -194,7 +194,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
 
     async fn open(link: Link<C>, stream: &str, group: &str, start: &str) -> Result<Self, QueueError> {
         let mut source = Self::with_link(link, stream, group, Membership::new(start)?)?;
-        source.polling.get_mut().membership.join(&source.group).await.or_else(Failure::tolerate)?;
+        source.polling.get_mut().membership.join(&source.group).await.or_else(Failure::ignore_outage)?;
         Ok(source)
     }
 
@@ -258,7 +258,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
         polling.has_just_claimed = should_claim;
         let fetch = async { if should_claim { self.claim(polling, max).await } else { self.read(polling, max).await } };
         let ((), entries) = tokio::try_join!(biased; self.group.flush_acks(), fetch)?;
-        polling.membership.note_reply();
+        polling.membership.observe_reply();
         Ok(entries)
     }
 
@@ -290,7 +290,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
             ("GROUP", &self.group.name, &self.group.consumer, "COUNT", max, "STREAMS", &self.group.stream, ">");
         let entries = Entry::parse_read(self.group.query(cmd("XREADGROUP").arg(arguments)).await?)?;
         if let Some(last) = entries.last() {
-            self.group.note(&last.id);
+            self.group.observe_id(&last.id);
             polling.interval = MIN_POLL_INTERVAL;
         } else if polling.cursor == FIRST_CURSOR {
             sleep(polling.interval).await;
@@ -323,7 +323,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
         let fetched = self.fetch(&mut polling, max, requested_at).await;
         polling.batch =
             fetched.as_ref().map_or(1, |entries| polling.batch.saturating_add((entries.len() == max).into()));
-        let entries = fetched.or_else(Failure::tolerate)?;
+        let entries = fetched.or_else(Failure::ignore_outage)?;
         let is_joined = polling.membership.is_joined(&self.group);
         // Skip the entries that this consumer is still handling. If it stalled for longer than the visibility timeout,
         // it can claim its own entries again.
@@ -360,8 +360,8 @@ impl<C: ConnectionLike + Clone + Send + Sync> Source for RedisStreams<C> {
 
     async fn dead_letter(&self, delivery: &Delivery<Receipt>, reason: &Reason) -> Result<(), QueueError> {
         let entry = &delivery.receipt.entry;
-        let failed_at = first_failure::of_delivery(entry.field(first_failure::HEADER), delivery.history);
-        let mut copy = entry.copy(&self.group.stream_of(entry.lane), &self.group.key("dead"), failed_at);
+        let failed_at = first_failure::for_delivery(entry.field(first_failure::HEADER), delivery.history);
+        let mut copy = entry.copy(&self.group.stream_key(entry.lane), &self.group.key("dead"), failed_at);
         copy.arg(("idem-dead-group", &self.group.name)).arg(reason.headers());
         self.group.query(&copy).await.map_err(Failure::into_error)
     }

@@ -158,13 +158,13 @@ fn known_reasons() -> impl Iterator<Item = &'static str> {
 
 /// The properties by which a redrive selects a dead letter.
 #[derive(Clone, Copy)]
-pub(crate) struct Letter {
+pub(crate) struct DeadLetterInfo {
     reason: &'static str,
     /// In Unix milliseconds.
     pub(crate) first_failure: u64,
 }
 
-impl Letter {
+impl DeadLetterInfo {
     /// `reason` is the value of the `idem-dead-reason` header.
     pub(crate) fn new(reason: Option<&[u8]>, first_failure: u64) -> Self {
         Self { reason: known_reasons().find(|known| Some(known.as_bytes()) == reason).unwrap_or(OTHER), first_failure }
@@ -200,9 +200,9 @@ impl Selection {
     }
 
     /// Returns a new selection with the same criteria, to find out which dead letters a redrive would move. It reports
-    /// no progress. Its dry-run mode is off, because `take` selects nothing in that mode.
+    /// no progress. Its dry-run mode is off, because `select` selects nothing in that mode.
     #[cfg(feature = "rdkafka")]
-    pub(crate) fn rehearsal(&self) -> Self {
+    pub(crate) fn preview(&self) -> Self {
         Self { now: self.now, ..Self::unchecked(Redrive { progress: None, ..self.redrive.clone().dry_run(false) }) }
     }
 
@@ -224,7 +224,7 @@ impl Selection {
     }
 
     /// Counts a dead letter unless the redrive is finished, and returns whether to move it.
-    pub(crate) fn take(&mut self, Letter { reason, first_failure }: Letter) -> bool {
+    pub(crate) fn select(&mut self, DeadLetterInfo { reason, first_failure }: DeadLetterInfo) -> bool {
         if self.is_finished() {
             return false;
         }

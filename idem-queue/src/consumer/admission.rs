@@ -15,8 +15,8 @@ use crate::source::Delivery;
 
 /// A message with at least this many crashes runs alone. A single crash is usually caused by a deploy or a host
 /// failure.
-const RUNS_ALONE: u32 = 2;
-const IS_HELD_ALONE: u32 = 3;
+const RUN_ALONE_CRASHES: u32 = 2;
+const REQUEUE_OTHERS_CRASHES: u32 = 3;
 pub(super) const MAX_CRASHES: u32 = 5;
 
 /// The redelivery delay of a requeued neighbor, which keeps it from being prefetched again while the suspect runs.
@@ -25,19 +25,19 @@ const NEIGHBOR_DELAY: Duration = Duration::from_secs(30);
 /// How long a suspect may hold up the consumer, both while it waits and while it runs. Lost connections count as
 /// crashes too, so a suspect may be a harmless message. Without a limit, one slow handler could then stop all other
 /// messages.
-fn patience(crashes: u32) -> Duration {
-    Duration::from_secs(if crashes < IS_HELD_ALONE { 5 } else { 60 })
+fn isolation_timeout(crashes: u32) -> Duration {
+    Duration::from_secs(if crashes < REQUEUE_OTHERS_CRASHES { 5 } else { 60 })
 }
 
 /// Caps the crash count of a message that had no chance to run, so that another message's crash cannot push it to the
 /// limit.
-pub(super) fn forgive(history: &mut History) {
-    history.crashes = history.crashes.min(IS_HELD_ALONE);
+pub(super) fn cap_crashes(history: &mut History) {
+    history.crashes = history.crashes.min(REQUEUE_OTHERS_CRASHES);
 }
 
 pub(super) enum Step<R> {
     Start(Delivery<R>),
-    HandBack(Delivery<R>, Duration),
+    Requeue(Delivery<R>, Duration),
     Fetch,
     /// Fetch what the source has prefetched, regardless of free capacity.
     Drain,
@@ -77,10 +77,10 @@ impl<R> Admission<R> {
             self.held.push_back(delivery);
         }
         self.is_drained |=
-            self.held.iter().all(|delivery| delivery.crashes == 0 && delivery.history.crashes < RUNS_ALONE);
+            self.held.iter().all(|delivery| delivery.crashes == 0 && delivery.history.crashes < RUN_ALONE_CRASHES);
         // A stable sort puts the likeliest culprit first, and otherwise keeps the order.
         let suspicion =
-            |delivery: &Delivery<R>| Some(delivery.history.crashes).filter(|crashes| *crashes >= RUNS_ALONE);
+            |delivery: &Delivery<R>| Some(delivery.history.crashes).filter(|crashes| *crashes >= RUN_ALONE_CRASHES);
         self.held.make_contiguous().sort_by_key(|delivery| std::cmp::Reverse(suspicion(delivery)));
     }
 
@@ -94,7 +94,7 @@ impl<R> Admission<R> {
 
     /// Returns whether a suspect has waited long enough for the `running` handlers.
     fn has_waited(&mut self, running: usize, crashes: u32) -> bool {
-        if self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= patience(crashes) {
+        if self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= isolation_timeout(crashes) {
             self.slow = (running, crashes);
         }
         running == 0 || (running <= self.slow.0 && crashes <= self.slow.1)
@@ -108,11 +108,11 @@ impl<R> Admission<R> {
         let Some(crashes) = self.held.front().map(|first| first.history.crashes) else {
             return if is_suspect_running || is_stopping { Step::Wait } else { Step::Fetch };
         };
-        let is_suspect = (RUNS_ALONE..MAX_CRASHES).contains(&crashes);
+        let is_suspect = (RUN_ALONE_CRASHES..MAX_CRASHES).contains(&crashes);
         let must_wait =
             is_suspect_running || running >= self.concurrency || (is_suspect && !self.has_waited(running, crashes));
         if is_stopping && (is_suspect || must_wait) {
-            return self.held.pop_front().map_or(Step::Wait, |delivery| Step::HandBack(delivery, Duration::ZERO));
+            return self.held.pop_front().map_or(Step::Wait, |delivery| Step::Requeue(delivery, Duration::ZERO));
         }
         // The source's prefetch buffer may hold a message with more crashes than this one. Drain the buffer before
         // starting anything, because a crash would also count against a message that is still waiting there.
@@ -120,18 +120,18 @@ impl<R> Admission<R> {
             return Step::Drain;
         }
         if is_suspect
-            && crashes >= IS_HELD_ALONE
+            && crashes >= REQUEUE_OTHERS_CRASHES
             && let Some(mut neighbor) = self.held.remove(1)
         {
-            // Cap the neighbor's crash count below `IS_HELD_ALONE`. The neighbors are redelivered together, and without
+            // Cap the neighbor's crash count below `REQUEUE_OTHERS_CRASHES`. The neighbors are redelivered together, and without
             // the cap, each of them would in turn make the consumer requeue all the others.
-            neighbor.history.crashes = neighbor.history.crashes.min(RUNS_ALONE);
-            return Step::HandBack(neighbor, NEIGHBOR_DELAY);
+            neighbor.history.crashes = neighbor.history.crashes.min(RUN_ALONE_CRASHES);
+            return Step::Requeue(neighbor, NEIGHBOR_DELAY);
         }
         if must_wait {
             return Step::Wait;
         }
-        self.alone_until = is_suspect.then(|| Instant::now() + patience(crashes));
+        self.alone_until = is_suspect.then(|| Instant::now() + isolation_timeout(crashes));
         self.waiting_since = None;
         self.held.pop_front().map_or(Step::Wait, Step::Start)
     }

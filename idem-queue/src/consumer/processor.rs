@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use idem_core::metrics::oldest::Oldest;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::admission::{Admission, MAX_CRASHES, forgive};
+use super::admission::{Admission, MAX_CRASHES, cap_crashes};
 use super::flow::{Flow, State};
 use super::instruments::Instruments;
 use crate::ages::lock;
@@ -47,11 +47,11 @@ pub(super) struct Processor<'a, S, E> {
 /// What remains to be done for a delivery.
 pub(super) enum Work<F> {
     Await(F),
-    Judge(Verdict),
+    Decide(Verdict),
     Settle(Disposition),
 }
 
-fn panicked(panic: &(dyn Any + Send)) -> Verdict {
+fn panic_verdict(panic: &(dyn Any + Send)) -> Verdict {
     let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
     let detail = format!("the handler panicked: {}", text.unwrap_or("no message"));
     Verdict::Failure(Reason::new(Reason::MAX_FAILURES, detail, None))
@@ -73,15 +73,15 @@ impl<S: Source, E> Processor<'_, S, E> {
         }
         if delivery.history.crashes >= MAX_CRASHES {
             let detail = format!("{} deliveries ended without a result", delivery.history.crashes);
-            return Work::Judge(Verdict::Terminal(Reason::new(Reason::CRASHED, detail, None)));
+            return Work::Decide(Verdict::Terminal(Reason::new(Reason::CRASHED, detail, None)));
         }
         match catch_unwind(AssertUnwindSafe(|| handler.handle(&delivery.message))) {
             Ok(Ok(handling)) => Work::Await(handling),
             Ok(Err(mut reason)) => {
                 reason.may_have_run = !delivery.is_first;
-                Work::Judge(Verdict::Unparsable(reason))
+                Work::Decide(Verdict::Unparsable(reason))
             }
-            Err(panic) => Work::Judge(panicked(&*panic)),
+            Err(panic) => Work::Decide(panic_verdict(&*panic)),
         }
     }
 
@@ -97,7 +97,7 @@ impl<S: Source, E> Processor<'_, S, E> {
         let mut history = delivery.history;
         let decided = match work {
             Work::Settle(disposition) => Ok(disposition),
-            Work::Judge(verdict) => Err(verdict),
+            Work::Decide(verdict) => Err(verdict),
             Work::Await(handling) => {
                 let _running = self.oldest.register(Instant::now());
                 let deciding = handling.map(|result| {
@@ -106,8 +106,8 @@ impl<S: Source, E> Processor<'_, S, E> {
                 });
                 tokio::select! {
                     biased;
-                    decided = AssertUnwindSafe(deciding).catch_unwind() => decided.map_err(|panic| panicked(&*panic)),
-                    verdict = self.time_out() => Err(verdict),
+                    decided = AssertUnwindSafe(deciding).catch_unwind() => decided.map_err(|panic| panic_verdict(&*panic)),
+                    verdict = self.handler_deadline() => Err(verdict),
                     never = self.keep_extending(&delivery) => match never {},
                 }
             }
@@ -141,7 +141,7 @@ impl<S: Source, E> Processor<'_, S, E> {
                 }
             }
             Verdict::Outage(_) => {
-                forgive(history);
+                cap_crashes(history);
                 self.rules.apply(verdict, history)
             }
             _ => self.rules.apply(verdict, history),
@@ -153,13 +153,13 @@ impl<S: Source, E> Processor<'_, S, E> {
         disposition
     }
 
-    async fn time_out(&self) -> Verdict {
+    async fn handler_deadline(&self) -> Verdict {
         let Some(limit) = self.handler_timeout else { return pending().await };
         sleep(limit).await;
         Verdict::Failure(Reason::new(Reason::MAX_FAILURES, format!("the handler timed out after {limit:?}"), None))
     }
 
-    fn remember(&self, delivery: &Delivery<S::Receipt>, reason: Reason) {
+    fn save_unwritten_reason(&self, delivery: &Delivery<S::Receipt>, reason: Reason) {
         let key = self.unwritten_key(delivery);
         let mut unwritten = lock(&self.unwritten);
         // Bound the map, because an entry is never removed if another consumer receives the retry.
@@ -216,7 +216,7 @@ impl<S: Source, E> Processor<'_, S, E> {
                     self.instruments.dead_letter_failed.increment(1);
                     let delay = self.rules.next_delay(&mut delivery.history);
                     delivery.history.verdict = Some(reason.code());
-                    self.remember(delivery, reason);
+                    self.save_unwritten_reason(delivery, reason);
                     self.source.retry(delivery, delay).await
                 }
             },

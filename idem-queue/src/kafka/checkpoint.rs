@@ -16,7 +16,7 @@ use rdkafka::error::KafkaResult;
 use rdkafka::{ClientContext, Offset};
 use tokio::time::timeout;
 
-use super::client::{Client, detach};
+use super::client::{Client, run_on_thread};
 use super::partitions::{Checkpoint, Receipt};
 use crate::history::unix_millis;
 use crate::source::Delivery;
@@ -42,7 +42,7 @@ pub(super) async fn begin<C: ClientContext + 'static>(
         });
         match reading.await {
             Some(Some(checkpoint)) => found = checkpoint,
-            Some(None) => warn_of_replay(&delivery.receipt, queue),
+            Some(None) => warn_if_replaying(&delivery.receipt, queue),
             None => {}
         }
     }
@@ -53,7 +53,7 @@ pub(super) async fn begin<C: ClientContext + 'static>(
 }
 
 /// Warns if a partition without a committed offset starts at an old record, as it does after its group was deleted.
-fn warn_of_replay(Receipt { partition, record, .. }: &Receipt, queue: &str) {
+fn warn_if_replaying(Receipt { partition, record, .. }: &Receipt, queue: &str) {
     let days = record.timestamp.map_or(0, |written| unix_millis().saturating_sub(written) / DAY_MILLIS);
     if days > 0 {
         tracing::warn!(
@@ -88,7 +88,7 @@ async fn request<C: ClientContext + 'static, T: Send + 'static>(
     request: impl FnOnce(&Client<C>) -> KafkaResult<T> + Send + 'static,
 ) -> Option<T> {
     let client = Arc::clone(client);
-    let error = match timeout(TIMEOUT, detach(move || request(&client))).await {
+    let error = match timeout(TIMEOUT, run_on_thread(move || request(&client))).await {
         Ok(Ok(Ok(reply))) => return Some(reply),
         Ok(Ok(Err(error))) => error.to_string(),
         Ok(Err(error)) => error.to_string(),

@@ -17,13 +17,13 @@ use super::context::Context;
 ///
 /// The source has to wait because librdkafka's threads use OpenSSL even without TLS, and can crash if the process exits
 /// while they are running.
-pub(super) type Open = watch::Receiver<()>;
+pub(super) type OpenHandle = watch::Receiver<()>;
 
 /// A consumer that commits the stored offsets and leaves the group in the background when it is dropped.
-pub(super) struct Client<C: ClientContext + 'static>(Option<(StreamConsumer<Context<C>>, Open)>);
+pub(super) struct Client<C: ClientContext + 'static>(Option<(StreamConsumer<Context<C>>, OpenHandle)>);
 
 impl<C: ClientContext + 'static> Client<C> {
-    pub(super) fn new(consumer: StreamConsumer<Context<C>>, open: Open) -> Self {
+    pub(super) fn new(consumer: StreamConsumer<Context<C>>, open: OpenHandle) -> Self {
         Self(Some((consumer, open)))
     }
 }
@@ -39,12 +39,12 @@ impl<C: ClientContext + 'static> Deref for Client<C> {
 impl<C: ClientContext + 'static> Drop for Client<C> {
     fn drop(&mut self) {
         let parts = self.0.take();
-        drop(detach(move || drop(parts)));
+        drop(run_on_thread(move || drop(parts)));
     }
 }
 
 /// Runs `call` on its own thread. The receiver fails if the thread cannot start or panics.
-pub(super) fn detach<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
+pub(super) fn run_on_thread<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
     let (sender, result) = oneshot::channel();
     let _ = thread::Builder::new().name("idem-kafka".into()).spawn(move || drop(sender.send(call())));
     result

@@ -12,7 +12,7 @@ use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use super::client::{Open, detach};
+use super::client::{OpenHandle, run_on_thread};
 use super::context::Context;
 use super::errors::{is_access_error, is_fatal};
 use super::route::Route;
@@ -102,8 +102,8 @@ impl<C: ClientContext + 'static> Inspector<C> {
         let start = Instant::now();
         loop {
             let attempted_at = Instant::now();
-            let left = self.timeout.saturating_sub(start.elapsed());
-            let result = request(start.elapsed().min(left).max(RETRY_INTERVAL));
+            let remaining = self.timeout.saturating_sub(start.elapsed());
+            let result = request(start.elapsed().min(remaining).max(RETRY_INTERVAL));
             if result.as_ref().err().is_none_or(is_refusal) || start.elapsed() >= self.timeout {
                 return result;
             }
@@ -145,25 +145,25 @@ pub(super) async fn check_dead_topic<C: ClientContext + 'static>(
     config: ClientConfig,
     context: Arc<C>,
     route: Route,
-    open: Open,
+    open: OpenHandle,
 ) {
     let Route { topic: queue, dead_topic: topic, .. } = &route;
     loop {
         let config = config.clone();
         let context = Arc::clone(&context);
-        let name = topic.clone();
+        let topic_name = topic.clone();
         let runtime = Handle::current();
         let open = open.clone();
-        let check = detach(move || {
+        let check = run_on_thread(move || {
             // `open` is declared first, so that it is dropped after the clients.
             let mut open = open;
             let inspector = Inspector { timeout: CHECK_TIMEOUT, ..Inspector::new(&config, &context, None)? };
-            inspector.partitions(&name)?;
+            inspector.partitions(&topic_name)?;
             Ok(runtime.block_on(async {
                 tokio::select! {
                     biased;
                     _ = open.changed() => None,
-                    is_compacted = inspector.is_compacted(&name) => is_compacted,
+                    is_compacted = inspector.is_compacted(&topic_name) => is_compacted,
                 }
             }))
         });

@@ -79,7 +79,7 @@ impl Shared {
 #[derive(Default)]
 pub(super) struct Partitions {
     assigned: HashMap<PartitionId, Partition>,
-    last_ticket: u64,
+    last_sequence: u64,
     /// When the first assignment arrived or, with `group.protocol=consumer`, the cluster first replied.
     pub(super) joined_at: Option<Instant>,
     pub(super) fatal: Option<KafkaError>,
@@ -90,7 +90,7 @@ struct Partition {
     buffer: Buffer,
     /// The sequence number of the partition's latest delivery. Numbers are never reused, so a receipt from before a
     /// rebalance does not match, even if the partition was assigned to this consumer again.
-    ticket: u64,
+    sequence: u64,
     is_busy: bool,
     history: History,
     retry_at: Option<Instant>,
@@ -112,7 +112,7 @@ pub struct Receipt {
     pub(super) opens_assignment: bool,
     /// Whether the delivery and its result are committed as checkpoints.
     pub(super) is_watched: bool,
-    ticket: u64,
+    sequence: u64,
 }
 
 impl Partitions {
@@ -162,28 +162,34 @@ impl Partitions {
         let ready = self.assigned.iter_mut().filter(|(_, partition)| {
             !partition.is_busy && partition.buffer.front().is_some() && partition.retry_at.is_none_or(|at| at <= now)
         });
-        let (id, partition) = ready.min_by_key(|(_, partition)| partition.ticket)?;
+        let (id, partition) = ready.min_by_key(|(_, partition)| partition.sequence)?;
         let (offset, record) = partition.buffer.front()?.clone();
-        self.last_ticket += 1;
-        partition.ticket = self.last_ticket;
+        self.last_sequence += 1;
+        partition.sequence = self.last_sequence;
         partition.is_busy = true;
         partition.retry_at = None;
         let opens_assignment = partition.watch_until.is_none();
         // A record stays watched through its retries.
         let is_watched = partition.handover.is_some() || partition.watch_until.is_none_or(|until| now < until);
-        let receipt =
-            Receipt { partition: id.clone(), offset, record, opens_assignment, is_watched, ticket: self.last_ticket };
+        let receipt = Receipt {
+            partition: id.clone(),
+            offset,
+            record,
+            opens_assignment,
+            is_watched,
+            sequence: self.last_sequence,
+        };
         Some(Delivery::new(receipt.record.message(), partition.history, receipt))
     }
 
     /// Starts to watch a delivery, given the previous owner's checkpoint if one was just read.
-    pub(super) fn watch(&mut self, delivery: &mut Delivery<Receipt>, found: Option<Checkpoint>) {
+    pub(super) fn watch(&mut self, delivery: &mut Delivery<Receipt>, previous: Option<Checkpoint>) {
         let Some(partition) = self.current(&delivery.receipt) else { return };
         let offset = delivery.receipt.offset;
-        partition.watch_until.get_or_insert(Instant::now() + found.map_or(Duration::ZERO, |_| WATCH_PERIOD));
-        if let Some(found) = found.filter(|found| found.offset == offset) {
-            delivery.crashes = found.crashes;
-            delivery.history = found.history;
+        partition.watch_until.get_or_insert(Instant::now() + previous.map_or(Duration::ZERO, |_| WATCH_PERIOD));
+        if let Some(previous) = previous.filter(|previous| previous.offset == offset) {
+            delivery.crashes = previous.crashes;
+            delivery.history = previous.history;
         }
         partition.handover = Some(Checkpoint { offset, crashes: delivery.crashes, history: delivery.history });
     }
@@ -221,7 +227,7 @@ impl Partitions {
 
     fn current(&mut self, receipt: &Receipt) -> Option<&mut Partition> {
         let partition = self.assigned.get_mut(&receipt.partition)?;
-        (partition.is_busy && partition.ticket == receipt.ticket).then_some(partition)
+        (partition.is_busy && partition.sequence == receipt.sequence).then_some(partition)
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, coop};
 use tokio::time::{Instant, interval, sleep};
 
-use super::client::{Client, Open, detach};
+use super::client::{Client, OpenHandle, run_on_thread};
 use super::context::Context;
 use super::errors::{is_access_error, is_fatal};
 use super::partitions::PartitionId;
@@ -48,7 +48,7 @@ impl<C: ClientContext + 'static> Poller<C> {
         consumer: StreamConsumer<Context<C>>,
         route: Route,
         config: &ClientConfig,
-        check: impl FnOnce(Open) -> F,
+        check: impl FnOnce(OpenHandle) -> F,
     ) -> Self {
         let uses_oauth = settings::uses_oauth(config);
         let checks_topics = settings::uses_consumer_protocol(config);
@@ -150,7 +150,7 @@ async fn check_topics<C: ClientContext + 'static>(client: &Arc<Client<C>>, route
         for topic in route.subscription() {
             let requester = Arc::clone(client);
             let name = topic.to_owned();
-            let request = detach(move || requester.fetch_metadata(Some(&name), TOPIC_CHECK_TIMEOUT));
+            let request = run_on_thread(move || requester.fetch_metadata(Some(&name), TOPIC_CHECK_TIMEOUT));
             let Ok(Ok(metadata)) = request.await else { continue };
             client.context().shared.lock().joined_at.get_or_insert_with(Instant::now);
             if let Some(error) = metadata.topics().iter().find_map(MetadataTopic::error).map(RDKafkaErrorCode::from) {

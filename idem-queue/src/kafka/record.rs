@@ -70,7 +70,7 @@ impl Record {
                 message.headers.push((name.clone(), value));
             }
         }
-        first_failure::hide(message)
+        first_failure::strip_header(message)
     }
 
     /// Returns the last header called `name`, if it is text.

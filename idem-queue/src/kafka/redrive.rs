@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::Kafka;
-use super::client::detach;
+use super::client::run_on_thread;
 use super::inspector::Inspector;
 use super::record::Record;
 use super::route::Route;
@@ -83,10 +83,11 @@ impl<C: ClientContext + 'static> Kafka<C> {
         let context = Arc::clone(&self.context);
         let route = self.route.clone();
         let runtime = Handle::current();
-        let (caller, _waiting) = oneshot::channel();
-        let finished = detach(move || {
+        let (caller, _caller_guard) = oneshot::channel();
+        let finished = run_on_thread(move || {
             let inspector = Inspector::new(&config, &context, Some(&route.redrive_group()));
-            let inspector = inspector.map_err(|error| QueueError::client(error).about("topic", &route.dead_topic))?;
+            let inspector =
+                inspector.map_err(|error| QueueError::client(error).with_resource("topic", &route.dead_topic))?;
             // A copy waits for the previous one with its key, so lingering would only add latency.
             config.remove("queue.buffering.max.ms").set("linger.ms", "0");
             let writer = Writer::new(&config, &context)?;
@@ -112,7 +113,7 @@ struct Run<C: ClientContext + 'static> {
 }
 
 /// The record that redrives the dead letter at `offset`.
-struct Copy {
+struct RedriveCopy {
     offset: i64,
     topic: Arc<str>,
     record: Record,
@@ -121,8 +122,8 @@ struct Copy {
 impl<C: ClientContext + 'static> Run<C> {
     fn run(self, mut selection: Selection) -> Result<RedriveReport, QueueError> {
         let dead_topic = &self.route.dead_topic;
-        let partitions = self.inspector.partitions(dead_topic).map_err(|error| self.name(error))?;
-        let starts = self.inspector.committed(dead_topic, partitions).map_err(|error| self.name(error))?;
+        let partitions = self.inspector.partitions(dead_topic).map_err(|error| self.add_context(error))?;
+        let starts = self.inspector.committed(dead_topic, partitions).map_err(|error| self.add_context(error))?;
         let mut backlogs = Vec::new();
         for (partition, start) in (0..).zip(&starts) {
             backlogs.push(self.read(partition, *start, &mut selection)?);
@@ -130,10 +131,11 @@ impl<C: ClientContext + 'static> Run<C> {
                 return Ok(selection.report);
             }
         }
-        let counts = checks::destinations(&self.inspector, &self.route, &backlogs, &mut selection, &self.runtime)?;
+        let partition_counts =
+            checks::destinations(&self.inspector, &self.route, &backlogs, &mut selection, &self.runtime)?;
         if selection.is_dry_run() {
             for waiting in backlogs.iter().flat_map(|backlog| backlog.waiting.values()) {
-                selection.take(waiting.letter);
+                selection.select(waiting.letter);
             }
             if starts.iter().all(Option::is_none) && !backlogs.iter().any(|backlog| backlog.names_group) {
                 selection.report.warnings.extend(checks::group(&self.inspector, &self.route));
@@ -144,7 +146,7 @@ impl<C: ClientContext + 'static> Run<C> {
             if selection.is_finished() || self.progress(&mut selection).is_break() {
                 break;
             }
-            self.drain(backlog, &counts, &mut selection)?;
+            self.drain(backlog, &partition_counts, &mut selection)?;
             self.commit(backlog)?;
         }
         Ok(selection.report)
@@ -152,7 +154,7 @@ impl<C: ClientContext + 'static> Run<C> {
 
     fn read(&self, partition: i32, start: Option<i64>, selection: &mut Selection) -> Result<Backlog, QueueError> {
         let mut backlog = Backlog::new(partition);
-        let end = self.inspector.end(&self.route.dead_topic, partition).map_err(|error| self.name(error))?;
+        let end = self.inspector.end(&self.route.dead_topic, partition).map_err(|error| self.add_context(error))?;
         if end > 0 && start != Some(end) {
             self.scan(partition, start.map_or(Offset::Beginning, Offset::Offset), end, |record| {
                 backlog.read(record, &self.route);
@@ -162,35 +164,35 @@ impl<C: ClientContext + 'static> Run<C> {
         Ok(backlog)
     }
 
-    /// Copies the selected dead letters of one partition. `counts` has the number of partitions of each destination.
+    /// Copies the selected dead letters of one partition. `partition_counts` has the number of partitions of each destination.
     fn drain(
         &self,
         backlog: &mut Backlog,
-        counts: &BTreeMap<Arc<str>, i32>,
+        partition_counts: &BTreeMap<Arc<str>, i32>,
         selection: &mut Selection,
     ) -> Result<(), QueueError> {
         let Some(span) = backlog.span() else { return Ok(()) };
         // The first batch has a single record. If the user lacks the permission to record progress, the redrive fails
         // after that batch, so the next redrive duplicates only one record.
         let mut batch = Vec::new();
-        let mut bytes = 0;
-        let mut limit = 1;
+        let mut batch_bytes = 0;
+        let mut max_records = 1;
         let scanned = self.scan(backlog.partition, Offset::Offset(span.start), span.end, |dead| {
             if let Some(waiting) = backlog.waiting.get(&dead.offset())
-                && selection.take(waiting.letter)
+                && selection.select(waiting.letter)
             {
                 let topic = Arc::clone(&waiting.destination);
                 let mut record = self.route.redriven(Record::read(dead), &topic, waiting.letter);
                 // Let the producer choose a partition if the original one no longer exists, because the topic was
                 // recreated with fewer partitions.
                 record.partition =
-                    record.partition.filter(|index| counts.get(&topic).is_some_and(|count| index < count));
-                bytes += record.size();
-                batch.push(Copy { offset: dead.offset(), topic, record });
+                    record.partition.filter(|index| partition_counts.get(&topic).is_some_and(|count| index < count));
+                batch_bytes += record.size();
+                batch.push(RedriveCopy { offset: dead.offset(), topic, record });
             }
-            if batch.len() >= limit || bytes >= BATCH_BYTES {
-                bytes = 0;
-                limit = BATCH_RECORDS;
+            if batch.len() >= max_records || batch_bytes >= BATCH_BYTES {
+                batch_bytes = 0;
+                max_records = BATCH_RECORDS;
                 self.write(&std::mem::take(&mut batch), backlog)?;
             }
             Ok(if selection.is_finished() { ControlFlow::Break(()) } else { self.progress(selection) })
@@ -199,7 +201,7 @@ impl<C: ClientContext + 'static> Run<C> {
     }
 
     /// Writes a batch, and then records the copies that were confirmed, even if others failed.
-    fn write(&self, mut batch: &[Copy], backlog: &mut Backlog) -> Result<(), QueueError> {
+    fn write(&self, mut batch: &[RedriveCopy], backlog: &mut Backlog) -> Result<(), QueueError> {
         let mut confirmed = Vec::new();
         let mut result = Ok(());
         while !batch.is_empty() && result.is_ok() {
@@ -232,7 +234,7 @@ impl<C: ClientContext + 'static> Run<C> {
         mut visit: impl FnMut(&BorrowedMessage<'_>) -> Result<ControlFlow<()>, QueueError>,
     ) -> Result<(), QueueError> {
         let client = &self.inspector.client;
-        self.list(partition, start).and_then(|list| client.assign(&list)).map_err(|error| self.name(error))?;
+        self.list(partition, start).and_then(|list| client.assign(&list)).map_err(|error| self.add_context(error))?;
         let mut last_progress = Instant::now();
         loop {
             match client.poll(Duration::from_millis(100)) {
@@ -243,14 +245,14 @@ impl<C: ClientContext + 'static> Run<C> {
                     last_progress = Instant::now();
                 }
                 Some(Ok(_) | Err(KafkaError::PartitionEOF(_))) => break,
-                Some(Err(error)) if self.inspector.is_final(&error) => return Err(self.name(error)),
+                Some(Err(error)) if self.inspector.is_final(&error) => return Err(self.add_context(error)),
                 _ if last_progress.elapsed() > TIMEOUT => {
-                    return Err(self.name(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut)));
+                    return Err(self.add_context(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut)));
                 }
                 _ => {}
             }
         }
-        client.unassign().map_err(|error| self.name(error))
+        client.unassign().map_err(|error| self.add_context(error))
     }
 
     fn progress(&self, selection: &mut Selection) -> ControlFlow<()> {
@@ -260,7 +262,8 @@ impl<C: ClientContext + 'static> Run<C> {
     fn commit(&self, backlog: &Backlog) -> Result<(), QueueError> {
         let Some(position) = backlog.position() else { return Ok(()) };
         let list = self.list(backlog.partition, Offset::Offset(position));
-        list.and_then(|list| self.inspector.client.commit(&list, CommitMode::Sync)).map_err(|error| self.name(error))
+        list.and_then(|list| self.inspector.client.commit(&list, CommitMode::Sync))
+            .map_err(|error| self.add_context(error))
     }
 
     fn list(&self, partition: i32, offset: Offset) -> KafkaResult<TopicPartitionList> {
@@ -270,11 +273,11 @@ impl<C: ClientContext + 'static> Run<C> {
     }
 
     /// Adds the name of the redrive group or the dead-letter topic to an error from reading the dead letters.
-    fn name(&self, error: KafkaError) -> QueueError {
+    fn add_context(&self, error: KafkaError) -> QueueError {
         if error.rdkafka_error_code() == Some(RDKafkaErrorCode::GroupAuthorizationFailed) {
-            QueueError::client(error).about("group", &self.route.redrive_group())
+            QueueError::client(error).with_resource("group", &self.route.redrive_group())
         } else {
-            QueueError::client(error).about("topic", &self.route.dead_topic)
+            QueueError::client(error).with_resource("topic", &self.route.dead_topic)
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::disposition::Reason;
 use crate::error::{QueueError, require};
 use crate::first_failure;
 use crate::message::Message;
-use crate::redrive::Letter;
+use crate::redrive::DeadLetterInfo;
 use crate::source::Delivery;
 
 const GROUP_HEADER: &str = "idem-dead-group";
@@ -54,7 +54,7 @@ impl Route {
             (GROUP_HEADER, self.group.clone()),
             (ORIGIN_HEADER, format!("{}/{}/{offset}", partition.topic, partition.index)),
             (RETURN_HEADER, self.return_topic().to_owned()),
-            (first_failure::HEADER, first_failure::of_delivery(carried, delivery.history).to_string()),
+            (first_failure::HEADER, first_failure::for_delivery(carried, delivery.history).to_string()),
         ]))
     }
 
@@ -76,7 +76,7 @@ impl Route {
     }
 
     /// Returns the record that redrives a dead letter to `topic`.
-    pub(super) fn redriven(&self, mut dead: Record, topic: &str, letter: Letter) -> Record {
+    pub(super) fn redriven(&self, mut dead: Record, topic: &str, letter: DeadLetterInfo) -> Record {
         // Reuse the original partition, because the record's producer may use another partitioner, as Java clients do
         // by default.
         let origin = dead.header(ORIGIN_HEADER).and_then(|origin| origin.strip_prefix(topic)?.strip_prefix('/'));

@@ -9,7 +9,7 @@ const MESSAGE_TIMEOUT: &[&str] = &["message.timeout.ms", "delivery.timeout.ms"];
 
 pub(super) fn for_source(config: &ClientConfig) -> Result<ClientConfig, QueueError> {
     require(config.get("group.id").is_some_and(|group| !group.is_empty()), "`group.id` is required")?;
-    let (config, native) = complete(
+    let (config, native) = with_defaults(
         config,
         &[
             (&["enable.auto.offset.store"], "false"),
@@ -20,11 +20,11 @@ pub(super) fn for_source(config: &ClientConfig) -> Result<ClientConfig, QueueErr
         ],
     )?;
     require(
-        has(&native, "enable.auto.offset.store", "false"),
+        has_value(&native, "enable.auto.offset.store", "false"),
         "`enable.auto.offset.store` must be false, or unhandled records are committed",
     )?;
     require(
-        has(&native, "enable.auto.commit", "true"),
+        has_value(&native, "enable.auto.commit", "true"),
         "`enable.auto.commit` must be true; only handled records are committed",
     )?;
     require(
@@ -35,7 +35,7 @@ pub(super) fn for_source(config: &ClientConfig) -> Result<ClientConfig, QueueErr
 }
 
 pub(super) fn for_publisher(config: &ClientConfig) -> Result<ClientConfig, QueueError> {
-    Ok(complete(config, &[(&["enable.idempotence"], "true"), (MESSAGE_TIMEOUT, "9000")])?.0)
+    Ok(with_defaults(config, &[(&["enable.idempotence"], "true"), (MESSAGE_TIMEOUT, "9000")])?.0)
 }
 
 /// Returns whether a partition without a committed offset starts at its first record.
@@ -53,7 +53,7 @@ pub(super) fn uses_consumer_protocol(config: &ClientConfig) -> bool {
     config.get("group.protocol").is_some_and(|protocol| protocol.eq_ignore_ascii_case("consumer"))
 }
 
-fn complete(
+fn with_defaults(
     config: &ClientConfig,
     defaults: &[(&[&str], &str)],
 ) -> Result<(ClientConfig, NativeClientConfig), QueueError> {
@@ -75,10 +75,10 @@ fn complete(
         config.get("transactional.id").is_none(),
         "`transactional.id` must not be set, or records cannot be written",
     )?;
-    require(has(&native, "request.required.acks", "-1"), "`acks` must be `all`, or records can be lost")?;
+    require(has_value(&native, "request.required.acks", "-1"), "`acks` must be `all`, or records can be lost")?;
     Ok((config, native))
 }
 
-fn has(native: &NativeClientConfig, name: &str, expected: &str) -> bool {
+fn has_value(native: &NativeClientConfig, name: &str, expected: &str) -> bool {
     native.get(name).is_ok_and(|value| value.trim_end_matches('\0') == expected)
 }

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{ClientConfig, ClientContext};
 
-use super::client::detach;
+use super::client::run_on_thread;
 use super::context::Context;
 use super::publisher::KafkaPublisher;
 use super::record::Record;
@@ -47,10 +47,10 @@ impl<C: ClientContext + 'static> Writer<C> {
             {
                 result = fallback.send(topic, records).await;
                 // Dropping a producer blocks until its threads have exited.
-                drop(detach(move || drop(fallback)));
+                drop(run_on_thread(move || drop(fallback)));
             }
         }
-        result.map_err(|error| error.about("topic", topic))
+        result.map_err(|error| error.with_resource("topic", topic))
     }
 
     /// Writes records concurrently, so one can overtake another that fails. Returns the result of each.
@@ -63,7 +63,7 @@ impl<C: ClientContext + 'static> Writer<C> {
             results.push(if limits.into_iter().any(|code| has_code(&result, code)) {
                 self.write(topic, record).await
             } else {
-                result.map_err(|error| error.about("topic", topic))
+                result.map_err(|error| error.with_resource("topic", topic))
             });
         }
         results

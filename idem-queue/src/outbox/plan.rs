@@ -72,7 +72,7 @@ pub(super) struct Plan {
     blocked: HashSet<OrderKey>,
     /// Rows that another transaction has locked. The next plan skips the later rows of their keys.
     locked: Vec<i64>,
-    made_at: Option<Instant>,
+    created_at: Option<Instant>,
     pause: Duration,
 }
 
@@ -84,7 +84,7 @@ impl Plan {
     /// Replaces the plan if it is exhausted or old. The caller must hold the advisory lock.
     pub(super) async fn refresh(&mut self, tx: &mut PgConnection) -> Result<(), sqlx::Error> {
         let lifetime = if self.has(Lane::New) { self.pause.max(LIFETIME) } else { self.pause };
-        if self.made_at.is_some_and(|at| at.elapsed() < lifetime) {
+        if self.created_at.is_some_and(|at| at.elapsed() < lifetime) {
             return Ok(());
         }
         let locked = take(self).locked;
@@ -96,7 +96,7 @@ impl Plan {
             sqlx::query_as(SCAN).persistent(false).bind(locked).fetch_one(tx).await?
         };
         self.lanes = [new.into(), retries.into()];
-        self.made_at = Some(Instant::now());
+        self.created_at = Some(Instant::now());
         self.pause = Duration::from_secs_f64((seconds * SCAN_PAUSE).clamp(0.0, 60.0));
         Ok(())
     }

@@ -39,7 +39,7 @@ pub(super) async fn publish(publisher: &impl Publisher, mut rows: Vec<Row>) -> R
             let ids = batch.iter().map(|row| row.id);
             if let Err(error) = result {
                 report.blocked.extend(batch.iter().filter_map(|row| row.key));
-                report.failed.push(Failure { ids: ids.collect(), earlier: batch[0].failures, error });
+                report.failed.push(Failure { ids: ids.collect(), earlier_failures: batch[0].failures, error });
             } else {
                 report.published.extend(ids);
             }

@@ -43,10 +43,10 @@ pub(super) struct Row {
     pub(super) message: Message,
 }
 
-/// Rows that failed together. Each of them had already failed `earlier` times.
+/// Rows that failed together. Each of them had already failed `earlier_failures` times.
 pub(super) struct Failure {
     pub(super) ids: Vec<i64>,
-    pub(super) earlier: u32,
+    pub(super) earlier_failures: u32,
     pub(super) error: QueueError,
 }
 
@@ -65,10 +65,16 @@ pub(super) async fn lock(tx: &mut PgConnection, ids: Vec<i64>) -> Result<HashMap
 }
 
 pub(super) async fn settle(tx: &mut PgConnection, published: &[i64], failed: &[Failure]) -> Result<(), sqlx::Error> {
-    for Failure { ids, earlier, error } in failed {
-        let delay = Backoff::DEFAULT.delay(*earlier).as_secs_f64();
-        let text = error.to_string().replace('\0', "");
-        sqlx::query(POSTPONE).persistent(false).bind(ids).bind(delay).bind(text).execute(&mut *tx).await?;
+    for Failure { ids, earlier_failures, error } in failed {
+        let delay_seconds = Backoff::DEFAULT.delay(*earlier_failures).as_secs_f64();
+        let last_error = error.to_string().replace('\0', "");
+        sqlx::query(POSTPONE)
+            .persistent(false)
+            .bind(ids)
+            .bind(delay_seconds)
+            .bind(last_error)
+            .execute(&mut *tx)
+            .await?;
     }
     if !published.is_empty() {
         sqlx::query(DELETE).persistent(false).bind(published).execute(tx).await?;

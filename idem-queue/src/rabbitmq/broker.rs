@@ -122,9 +122,9 @@ impl Broker {
         if target.is_some() {
             self.restore(was_cancelled).await?;
         }
-        let kept = join_all(self.delays.iter().map(|delay| delay.keep(&connection, target)));
-        let kept = timeout(DELAY_QUEUE_TIMEOUT, kept).await;
-        if !kept.is_ok_and(|kept| target.is_none() || kept.iter().all(Result::is_ok)) {
+        let subscribed = join_all(self.delays.iter().map(|delay| delay.ensure_subscribed(&connection, target)));
+        let subscribed = timeout(DELAY_QUEUE_TIMEOUT, subscribed).await;
+        if !subscribed.is_ok_and(|subscribed| target.is_none() || subscribed.iter().all(Result::is_ok)) {
             tracing::warn!(queue = self.queue, "failed to subscribe to a delay queue; its next retry tries again");
         }
         self.link.request(&connection, "subscribe", queues::subscribe(&connection, &self.queue, prefetch)).await
@@ -179,14 +179,14 @@ impl Broker {
         let copy = async {
             let connection = self.link.get().await?;
             let properties = properties::retry(&delivery.receipt.inner, delivery.history.to_string(), crashes, delay);
-            properties::check_size(&properties, room(&connection))?;
+            properties::check_size(&properties, max_copy_size(&connection))?;
             // The queue may accept the copy even if this user cannot declare or read it.
-            if let Err(error) = queue.keep(&connection, Some(&self.queue)).await {
+            if let Err(error) = queue.ensure_subscribed(&connection, Some(&self.queue)).await {
                 tracing::warn!(queue = queue.name, %error, "failed to subscribe to a delay queue");
             }
             self.send(&queue.name, &delivery.message.payload, properties).await
         };
-        bounded(&delivery.receipt, Box::pin(copy)).await?;
+        wait_for_copy(&delivery.receipt, Box::pin(copy)).await?;
         self.ack(&delivery.receipt).await;
         Ok(())
     }
@@ -201,7 +201,8 @@ impl Broker {
         headers.extend(deaths::time_headers(&delivery.receipt.inner, delivery.history));
         let copy = async {
             let connection = self.link.get().await?;
-            let properties = properties::shrink(properties::copy(&delivery.receipt.inner, &headers), room(&connection));
+            let properties =
+                properties::shrink(properties::copy(&delivery.receipt.inner, &headers), max_copy_size(&connection));
             let sent = self.send(&self.dead_queue, &delivery.message.payload, properties).await;
             if sent.is_err() && !connection.status().blocked() {
                 // Declare the dead-letter queue in case it was deleted, so that the next attempt can succeed.
@@ -209,7 +210,7 @@ impl Broker {
             }
             sent
         };
-        bounded(&delivery.receipt, Box::pin(copy)).await
+        wait_for_copy(&delivery.receipt, Box::pin(copy)).await
     }
 
     /// Publishes one message, but does not wait for the end of a resource alarm.
@@ -223,12 +224,15 @@ impl Broker {
     }
 }
 
-pub(super) fn room(connection: &Connection) -> usize {
+pub(super) fn max_copy_size(connection: &Connection) -> usize {
     properties::max_size(connection).saturating_sub(BROKER_HEADER_BYTES)
 }
 
 /// Stops waiting for `copy` when it times out, or when the original's channel closes and the broker requeues it.
-async fn bounded(receipt: &Receipt, copy: impl Future<Output = Result<(), QueueError>>) -> Result<(), QueueError> {
+async fn wait_for_copy(
+    receipt: &Receipt,
+    copy: impl Future<Output = Result<(), QueueError>>,
+) -> Result<(), QueueError> {
     tokio::select! {
         biased;
         () = until(|| receipt.is_lost()) => Err(QueueError::client("the delivery's channel was closed")),

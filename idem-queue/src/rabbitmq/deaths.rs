@@ -7,7 +7,7 @@ use super::properties::{header, number};
 use crate::disposition::Reason;
 use crate::first_failure;
 use crate::history::{History, unix_millis};
-use crate::redrive::Letter;
+use crate::redrive::DeadLetterInfo;
 
 /// When the dead letter was written, in Unix milliseconds. Because the name starts with `idem-dead-`, every release of
 /// idem removes this header from a redriven message.
@@ -15,13 +15,13 @@ const TIME_HEADER: &str = "idem-dead-time";
 
 /// Returns the headers that record when a new dead letter was written and when its message first failed.
 pub(super) fn time_headers(delivery: &Delivery, history: History) -> [(&'static str, String); 2] {
-    let failed_at = first_failure::of_delivery(header(delivery, first_failure::HEADER).and_then(text), history);
+    let failed_at = first_failure::for_delivery(header(delivery, first_failure::HEADER).and_then(text), history);
     [(TIME_HEADER, unix_millis().to_string()), (first_failure::HEADER, failed_at.to_string())]
 }
 
-pub(super) fn describe(letter: &Delivery, queue: &str) -> Letter {
+pub(super) fn describe(letter: &Delivery, queue: &str) -> DeadLetterInfo {
     let carried = header(letter, first_failure::HEADER).and_then(text);
-    Letter::new(reason(letter, queue), first_failure::of_letter(carried, time(letter)))
+    DeadLetterInfo::new(reason(letter, queue), first_failure::for_dead_letter(carried, time(letter)))
 }
 
 /// Returns the letter's reason, which is `crashed` if it exceeded the delivery limit of the work queue.

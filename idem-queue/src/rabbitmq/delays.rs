@@ -24,11 +24,11 @@ const TIERS: [u32; 8] = [250, 1_000, 4_000, 16_000, 64_000, 256_000, 1_024_000, 
 pub(super) struct DelayQueue {
     pub(super) name: String,
     pub(super) max: Duration,
-    keeper: Mutex<Keeper>,
+    subscription: Mutex<Subscription>,
 }
 
 #[derive(Default)]
-struct Keeper {
+struct Subscription {
     /// The subscription's task, which runs for as long as the queue is known to exist.
     task: JoinSet<lapin::Result<()>>,
     /// Dropping this makes the task unsubscribe.
@@ -40,7 +40,7 @@ impl DelayQueue {
         let tier = |millis: u32| Self {
             name: format!("{queue}.retry.{millis}"),
             max: Duration::from_millis(millis.into()),
-            keeper: Mutex::default(),
+            subscription: Mutex::default(),
         };
         TIERS.map(tier).into()
     }
@@ -53,30 +53,34 @@ impl DelayQueue {
 
     /// Subscribes to this queue, unless a subscription is active. If `target` is set and the queue is missing, first
     /// declares it so that its expired messages move to `target`.
-    pub(super) async fn keep(&self, connection: &Connection, target: Option<&str>) -> lapin::Result<()> {
-        let mut keeper = self.keeper.lock().await;
-        keeper.task.try_join_next();
-        if keeper.task.is_empty() {
+    pub(super) async fn ensure_subscribed(&self, connection: &Connection, target: Option<&str>) -> lapin::Result<()> {
+        let mut subscription = self.subscription.lock().await;
+        subscription.task.try_join_next();
+        if subscription.task.is_empty() {
             if target.is_some() {
                 queues::ensure(connection, &self.name, target).await?;
             }
             let (stop, stopped) = oneshot::channel();
-            keeper.task.spawn(stay_subscribed(queues::subscribe(connection, &self.name, 1).await?, self.max, stopped));
-            keeper.stop = Some(stop);
+            subscription.task.spawn(stay_subscribed(
+                queues::subscribe(connection, &self.name, 1).await?,
+                self.max,
+                stopped,
+            ));
+            subscription.stop = Some(stop);
         }
         Ok(())
     }
 
     /// Unsubscribes, and waits until the broker has requeued the message that this subscription held.
     pub(super) async fn unsubscribe(&self) {
-        let mut keeper = self.keeper.lock().await;
-        keeper.stop = None;
-        keeper.task.join_next().await;
+        let mut subscription = self.subscription.lock().await;
+        subscription.stop = None;
+        subscription.task.join_next().await;
     }
 
     /// Drops the subscription without waiting for the broker.
     pub(super) async fn release(&self) {
-        self.keeper.lock().await.task.shutdown().await;
+        self.subscription.lock().await.task.shutdown().await;
     }
 }
 

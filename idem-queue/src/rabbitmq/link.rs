@@ -66,7 +66,7 @@ impl Link {
         *current = None;
         let attempt =
             || async { timeout(CONNECT_TIMEOUT, connect()).await.map_err(QueueError::client)?.map_err(redact) };
-        let connection = Arc::new(persist(attempt, is_refusal).await?);
+        let connection = Arc::new(retry_with_backoff(attempt, is_refusal).await?);
         *current = Some(OwnedConnection(Arc::clone(&connection)));
         Ok(connection)
     }
@@ -111,7 +111,7 @@ impl Link {
 }
 
 /// Repeats `attempt` with backoff until it succeeds or its error is fatal.
-pub(super) async fn persist<T, F: Future<Output = Result<T, QueueError>>>(
+pub(super) async fn retry_with_backoff<T, F: Future<Output = Result<T, QueueError>>>(
     attempt: impl Fn() -> F,
     is_fatal: fn(&QueueError) -> bool,
 ) -> Result<T, QueueError> {

@@ -10,7 +10,7 @@ use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{BasicProperties, Connection};
 
 use super::delays::DelayQueue;
-use super::queues::long;
+use super::queues::long_string;
 use crate::disposition::Reason;
 use crate::error::QueueError;
 use crate::first_failure;
@@ -31,7 +31,7 @@ const PERSISTENT: u8 = 2;
 /// could mistake a retry for a dead-letter cycle and drop it.
 const STALE_PREFIXES: [&str; 5] = [HISTORY_HEADER, "x-death", "x-first-death-", "x-last-death-", DELIVERY_COUNT_HEADER];
 
-pub(super) fn short(text: &str) -> Result<ShortString, QueueError> {
+pub(super) fn short_string(text: &str) -> Result<ShortString, QueueError> {
     let too_long = |_| QueueError::client("AMQP limits names, routing keys and properties to 255 bytes");
     ShortString::try_new(text).map_err(too_long)
 }
@@ -42,7 +42,7 @@ fn parse<T: FromStr>(value: &[u8]) -> Result<T, QueueError> {
 }
 
 fn set(properties: BasicProperties, name: &str, value: &[u8]) -> Result<BasicProperties, QueueError> {
-    let text = || short(&parse::<String>(value)?);
+    let text = || short_string(&parse::<String>(value)?);
     Ok(match name {
         "content-type" => properties.with_content_type(text()?),
         "content-encoding" => properties.with_content_encoding(text()?),
@@ -90,15 +90,15 @@ pub(super) fn encode(message: &Message) -> Result<BasicProperties, QueueError> {
         if let Some(property) = name.strip_prefix("idem-amqp-") {
             properties = set(properties, property, value)?;
         } else {
-            headers.insert(short(name)?, long(value));
+            headers.insert(short_string(name)?, long_string(value));
         }
     }
     if let Some(key) = &message.key {
-        headers.insert(KEY_HEADER.into(), long(key));
+        headers.insert(KEY_HEADER.into(), long_string(key));
     }
     let properties = properties.with_delivery_mode(PERSISTENT).with_headers(headers);
     Ok(match &message.id {
-        Some(id) => properties.with_message_id(short(id)?),
+        Some(id) => properties.with_message_id(short_string(id)?),
         None => properties,
     })
 }
@@ -120,7 +120,7 @@ pub(super) fn decode(delivery: &lapin::message::Delivery, payload: Vec<u8>) -> (
         message = message.with_header(ROUTING_KEY_HEADER, delivery.routing_key.to_string());
     }
     expose(&delivery.properties, &mut message);
-    (first_failure::hide(message), history)
+    (first_failure::strip_header(message), history)
 }
 
 pub(super) fn header<'a>(delivery: &'a lapin::message::Delivery, name: &str) -> Option<&'a AMQPValue> {
@@ -181,7 +181,7 @@ pub(super) fn shrink(mut properties: BasicProperties, max: usize) -> BasicProper
         let Some(largest) = original.max_by_key(|(_, value)| size(value)).map(|(name, _)| name.clone()) else { break };
         headers.remove(&largest);
         omitted += 1;
-        headers.insert("idem-dead-omitted-headers".into(), long(omitted.to_string()));
+        headers.insert("idem-dead-omitted-headers".into(), long_string(omitted.to_string()));
         properties = properties.with_headers(headers.into());
     }
     properties
@@ -231,7 +231,7 @@ pub(super) fn copy(delivery: &lapin::message::Delivery, extra: &[(&'static str, 
 }
 
 /// Returns the properties for republishing a dead letter to its own queue, with its reason and time.
-pub(super) fn renewal(letter: &lapin::message::Delivery) -> BasicProperties {
+pub(super) fn for_republish(letter: &lapin::message::Delivery) -> BasicProperties {
     copy_without(letter, &[], |name| name == DELIVERY_COUNT_HEADER)
 }
 
@@ -246,7 +246,7 @@ fn copy_without(
 ) -> BasicProperties {
     let original = &delivery.properties;
     let mut headers = FieldTable::default();
-    headers.insert(ROUTING_KEY_HEADER.into(), long(delivery.routing_key.as_str()));
+    headers.insert(ROUTING_KEY_HEADER.into(), long_string(delivery.routing_key.as_str()));
     for (name, value) in original.headers().iter().flatten() {
         if !is_stale(name.as_str()) {
             headers.insert(if name.as_str() == "CC" { "idem-cc".into() } else { name.clone() }, value.clone());
@@ -254,11 +254,11 @@ fn copy_without(
     }
     for (name, value) in [("idem-expiration", original.expiration()), ("idem-user-id", original.user_id())] {
         if let Some(value) = value {
-            headers.insert(name.into(), long(value.as_str()));
+            headers.insert(name.into(), long_string(value.as_str()));
         }
     }
     for (name, value) in extra {
-        headers.insert((*name).into(), long(value));
+        headers.insert((*name).into(), long_string(value));
     }
     let mut copy = BasicProperties::default().with_delivery_mode(PERSISTENT).with_headers(headers);
     // lapin cannot unset a property, so the rest are copied one by one.

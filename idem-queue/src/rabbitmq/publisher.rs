@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::link::Link;
-use super::properties::{check_size, encode, max_size, short};
+use super::properties::{check_size, encode, max_size, short_string};
 use crate::error::QueueError;
 use crate::message::Message;
 use crate::source::Publisher;
@@ -59,7 +59,7 @@ impl RabbitMqPublisher {
         F: Future<Output = Result<Connection, E>> + Send + 'static,
         E: Into<Box<dyn Error + Send + Sync>> + 'static,
     {
-        short(exchange)?;
+        short_string(exchange)?;
         let link = Link::reconnecting(connect);
         link.get().await?;
         Ok(Self::with_link(link, exchange))
@@ -80,8 +80,8 @@ impl RabbitMqPublisher {
         routing_key: &str,
         batch: Vec<(&[u8], BasicProperties)>,
     ) -> Result<Option<&'static str>, QueueError> {
-        let exchange = short(&self.exchange)?;
-        let key = short(routing_key)?;
+        let exchange = short_string(&self.exchange)?;
+        let key = short_string(routing_key)?;
         let _permit = self.permits.acquire().await.map_err(QueueError::client)?;
         let connection = self.link.get().await?;
         // An oversized frame would close the whole connection.

@@ -7,7 +7,7 @@ use lapin::{Connection, ErrorKind};
 
 use super::recovery::Subscriber;
 
-pub(super) fn long(bytes: impl AsRef<[u8]>) -> AMQPValue {
+pub(super) fn long_string(bytes: impl AsRef<[u8]>) -> AMQPValue {
     AMQPValue::LongString(bytes.as_ref().into())
 }
 
@@ -18,15 +18,15 @@ pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&
         result => return result.map(drop),
     }
     let mut arguments = FieldTable::default();
-    arguments.insert("x-queue-type".into(), long("quorum"));
+    arguments.insert("x-queue-type".into(), long_string("quorum"));
     // Reject new messages when the queue is full. By default, a `max-length` policy deletes the oldest messages
     // instead.
-    arguments.insert("x-overflow".into(), long("reject-publish"));
+    arguments.insert("x-overflow".into(), long_string("reject-publish"));
     if let Some(target) = target {
-        arguments.insert("x-dead-letter-exchange".into(), long(""));
-        arguments.insert("x-dead-letter-routing-key".into(), long(target));
+        arguments.insert("x-dead-letter-exchange".into(), long_string(""));
+        arguments.insert("x-dead-letter-routing-key".into(), long_string(target));
         // The default strategy can lose messages, and this one requires `reject-publish`.
-        arguments.insert("x-dead-letter-strategy".into(), long("at-least-once"));
+        arguments.insert("x-dead-letter-strategy".into(), long_string("at-least-once"));
     } else {
         // This is the dead-letter queue. Viewing a message requeues it, which counts as a delivery, so with the default
         // delivery limit, viewing a dead letter 21 times would delete it.

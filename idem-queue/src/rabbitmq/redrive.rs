@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tracing::Instrument as _;
 
-use super::broker::{Broker, room};
+use super::broker::{Broker, max_copy_size};
 use super::{Receipt, convert, deaths, properties, queues};
 use crate::error::QueueError;
 use crate::first_failure;
@@ -28,7 +28,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Redrives on a task of its own, because a cancellation between a copy and its ack would duplicate the letter.
 pub(super) async fn run(broker: &Arc<Broker>, selection: Selection) -> Result<RedriveReport, QueueError> {
     let broker = Arc::clone(broker);
-    let (caller, _waiting) = oneshot::channel::<()>();
+    let (caller, _caller_guard) = oneshot::channel::<()>();
     let (_guard, dropped) = oneshot::channel::<()>();
     let task = async move {
         let abandoned = async {
@@ -36,7 +36,7 @@ pub(super) async fn run(broker: &Arc<Broker>, selection: Selection) -> Result<Re
             sleep(GRACE_PERIOD).await;
         };
         tokio::select! {
-            result = Box::pin(walk(&broker, selection, || caller.is_closed())) => result,
+            result = Box::pin(move_selected(&broker, selection, || caller.is_closed())) => result,
             () = abandoned => Err(QueueError::client("the redrive was cancelled")),
         }
     };
@@ -49,7 +49,7 @@ pub(super) async fn count(Broker { link, dead_queue, .. }: &Broker) -> Result<us
     link.request(&connection, "count", queues::count(&connection, dead_queue)).await
 }
 
-async fn walk(
+async fn move_selected(
     broker: &Broker,
     mut selection: Selection,
     is_cancelled: impl Fn() -> bool,
@@ -57,25 +57,25 @@ async fn walk(
     let Broker { link, queue, dead_queue, publisher, .. } = broker;
     let connection = link.get().await?;
     let channel = link.request(&connection, "redrive", connection.create_channel()).await?;
-    let mut has_kept = false;
+    let mut has_skipped = false;
     let mut rejected = Vec::new();
     for _ in 0..count(broker).await? {
-        if is_cancelled() || (selection.is_finished() && !has_kept) {
+        if is_cancelled() || (selection.is_finished() && !has_skipped) {
             break;
         }
         let next = channel.basic_get(dead_queue.as_str().into(), BasicGetOptions::default());
         let Some(next) = link.request(&connection, "redrive", next).await? else { break };
         let letter = convert(next.delivery);
         let inner = &*letter.receipt.inner;
-        let described = deaths::describe(inner, queue);
-        if selection.take(described) {
-            let copy = properties::copy(inner, &[(first_failure::HEADER, described.first_failure.to_string())]);
+        let info = deaths::describe(inner, queue);
+        if selection.select(info) {
+            let copy = properties::copy(inner, &[(first_failure::HEADER, info.first_failure.to_string())]);
             let sent = publisher.send(queue, vec![(&letter.message.payload, copy)]).await;
-            sent.map_err(|error| error.about("queue", queue))?;
+            sent.map_err(|error| error.with_resource("queue", queue))?;
             broker.ack(&letter.receipt).await;
         } else {
-            has_kept = true;
-            rejected.extend(renew(broker, &connection, letter).await?);
+            has_skipped = true;
+            rejected.extend(republish(broker, &connection, letter).await?);
         }
         if selection.report_progress().is_break() {
             break;
@@ -85,7 +85,7 @@ async fn walk(
     // unacknowledged, and a full queue accepts messages again once enough of its messages are in that state.
     let mut requeued = 0_usize;
     for letter in rejected {
-        requeued += usize::from(renew(broker, &connection, letter).await?.is_some());
+        requeued += usize::from(republish(broker, &connection, letter).await?.is_some());
     }
     if requeued > 0 {
         tracing::warn!(
@@ -101,14 +101,14 @@ async fn walk(
 /// Replaces a letter with a copy. Returns the letter, still unacknowledged, if the queue rejects the copy.
 ///
 /// Letters are not batched, because a quorum queue can lose a burst of acks when their channel closes.
-async fn renew(
+async fn republish(
     broker: &Broker,
     connection: &Connection,
     letter: Delivery<Receipt>,
 ) -> Result<Option<Delivery<Receipt>>, QueueError> {
-    let properties = properties::shrink(properties::renewal(&letter.receipt.inner), room(connection));
+    let properties = properties::shrink(properties::for_republish(&letter.receipt.inner), max_copy_size(connection));
     let sent = broker.publisher.try_send(&broker.dead_queue, vec![(&letter.message.payload, properties)]).await;
-    if sent.map_err(|error| error.about("queue", &broker.dead_queue))?.is_some() {
+    if sent.map_err(|error| error.with_resource("queue", &broker.dead_queue))?.is_some() {
         return Ok(Some(letter));
     }
     broker.ack(&letter.receipt).await;

@@ -75,7 +75,7 @@ impl Entry {
                 name => message.headers.push((name.to_owned(), value.clone())),
             }
         }
-        first_failure::hide(Message { payload: payload.unwrap_or_default(), ..message })
+        first_failure::strip_header(Message { payload: payload.unwrap_or_default(), ..message })
     }
 
     /// Builds an `XADD` that copies this entry's fields, and adds its origin and the time of its first failure. The

@@ -12,7 +12,7 @@ use super::reconnect::{Failure, Link, lock};
 use crate::disposition::Reason;
 use crate::error::QueueError;
 use crate::first_failure;
-use crate::redrive::{Letter, RedriveReport, Selection};
+use crate::redrive::{DeadLetterInfo, RedriveReport, Selection};
 
 /// The number of dead letters that a redrive reads at once.
 const PAGE: usize = 16;
@@ -73,7 +73,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> Group<C> {
         format!("{}:{}:{suffix}", self.stream, self.name)
     }
 
-    pub(super) fn stream_of(&self, lane: Lane) -> String {
+    pub(super) fn stream_key(&self, lane: Lane) -> String {
         if lane == Lane::Redriven { self.key("redriven") } else { self.stream.clone() }
     }
 
@@ -87,7 +87,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> Group<C> {
         action: &str,
         arguments: impl ToRedisArgs,
     ) -> Result<T, Failure> {
-        let mut call = SCRIPT.key(self.stream_of(lane));
+        let mut call = SCRIPT.key(self.stream_key(lane));
         call.key(self.key("retries"));
         call.arg((action, &self.name, &self.consumer, self.visibility.as_millis().to_string(), lane == Lane::Redriven));
         let (millis, sequence) = *lock(&self.newest);
@@ -96,7 +96,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> Group<C> {
     }
 
     /// Records that the stream has had an entry with this id.
-    pub(super) fn note(&self, id: &str) {
+    pub(super) fn observe_id(&self, id: &str) {
         let mut newest = lock(&self.newest);
         *newest = position(id).unwrap_or_default().max(*newest);
     }
@@ -115,7 +115,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> Group<C> {
         if matches!(result, Err(Failure::Outage(_))) {
             lock(&self.deferred).push((lane, action, arguments));
         }
-        result.or_else(Failure::tolerate)
+        result.or_else(Failure::ignore_outage)
     }
 
     pub(super) async fn flush_acks(&self) -> Result<(), Failure> {
@@ -142,26 +142,27 @@ impl<C: ConnectionLike + Clone + Send + Sync> Group<C> {
     }
 
     pub(super) async fn redrive(&self, mut selection: Selection) -> Result<RedriveReport, Failure> {
-        let dead = self.key("dead");
-        let redriven = self.stream_of(Lane::Redriven);
+        let dead_stream = self.key("dead");
+        let redriven_stream = self.stream_key(Lane::Redriven);
         selection.now = self.script(Lane::Shared, "now", None::<&str>).await?;
         // Read only the current dead letters. Messages that fail again during the redrive are appended after them.
-        let mut remaining: usize = self.query(cmd("XLEN").arg(&dead)).await?;
+        let mut remaining: usize = self.query(cmd("XLEN").arg(&dead_stream)).await?;
         let mut cursor = "-".to_owned();
         while remaining > 0 && !selection.is_finished() {
-            let page = self.query(cmd("XRANGE").arg((&dead, &cursor, "+", "COUNT", remaining.min(PAGE)))).await?;
+            let page =
+                self.query(cmd("XRANGE").arg((&dead_stream, &cursor, "+", "COUNT", remaining.min(PAGE)))).await?;
             let page = Entry::parse_list(page, Lane::Redriven)?;
             let Some(last) = page.last() else { break };
-            remaining = remaining - page.len();
+            remaining -= page.len();
             cursor = format!("({}", last.id);
             for entry in page {
                 let written = position(&entry.id).map(|(millis, _)| millis);
-                let failed_at = first_failure::of_letter(entry.field(first_failure::HEADER), written);
-                let letter = Letter::new(entry.field(Reason::HEADER), failed_at);
-                if selection.take(letter) {
-                    self.query::<()>(&entry.copy(&dead, &redriven, letter.first_failure)).await?;
+                let failed_at = first_failure::for_dead_letter(entry.field(first_failure::HEADER), written);
+                let letter = DeadLetterInfo::new(entry.field(Reason::HEADER), failed_at);
+                if selection.select(letter) {
+                    self.query::<()>(&entry.copy(&dead_stream, &redriven_stream, letter.first_failure)).await?;
                     self.script::<()>(Lane::Redriven, "release", None::<&str>).await?;
-                    self.query::<()>(cmd("XDEL").arg((&dead, &entry.id))).await?;
+                    self.query::<()>(cmd("XDEL").arg((&dead_stream, &entry.id))).await?;
                 }
                 _ = selection.report_progress();
             }

@@ -47,11 +47,11 @@ impl Membership {
         group: &Group<C>,
     ) -> Result<(), Failure> {
         let interruptions = group.link.interruptions();
-        let is_first = self.joined_at.is_none();
+        let is_first_join = self.joined_at.is_none();
         // Choose where to create the group if it is missing. After the first join, use `0`, because all the entries of
         // a stream that was lost and created again are new to the group. A source that cannot reconnect passes an empty
         // string instead, which forbids creating the group.
-        let start = if is_first {
+        let start = if is_first_join {
             &self.start
         } else if group.link.reconnects() {
             "0"
@@ -62,14 +62,14 @@ impl Membership {
         match &*state {
             "deleted" => return Err(deleted(group).into()),
             "missing" => return Err(QueueError::client(LOST).into()),
-            "created" if !is_first => {
+            "created" if !is_first_join => {
                 tracing::warn!(queue = group.stream, "the consumer group and its entries are gone; created it again");
             }
             _ => {}
         }
         // `newest` is empty if the ACL denies `XREVRANGE`. After an interruption, any entry may then have been
         // delivered before, so the horizon is set to the maximum.
-        group.note(&newest);
+        group.observe_id(&newest);
         if interruptions > 0 {
             self.horizon = position(&newest).or(Some((u64::MAX, 0)));
         }
@@ -82,7 +82,7 @@ impl Membership {
         Ok(())
     }
 
-    pub(super) fn note_reply(&mut self) {
+    pub(super) fn observe_reply(&mut self) {
         self.last_reply = Instant::now();
     }
 

@@ -16,7 +16,7 @@ use crate::message::Message;
 use crate::source::Publisher;
 
 /// How long `publish` waits for a new connection.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECTION_WAIT: Duration = Duration::from_secs(5);
 
 /// Appends messages to the stream that the destination names. It never trims a stream.
 ///
@@ -35,10 +35,10 @@ impl<C> RedisStreamsPublisher<C> {
     /// The publisher counts as closed after 30 seconds of connection errors. Use [`connect`](Self::connect) to outlast
     /// any outage.
     pub fn new(connection: C) -> Self {
-        Self::over(Link::fixed(connection))
+        Self::with_link(Link::fixed(connection))
     }
 
-    fn over(link: Link<C>) -> Self {
+    fn with_link(link: Link<C>) -> Self {
         let payload_field = PAYLOAD_FIELD.to_owned();
         Self { link, payload_field, allows_transactions: OnceLock::new(), failing_since: Mutex::new(None) }
     }
@@ -66,9 +66,9 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreamsPublisher<C> {
         F: Future<Output = Result<C, E>> + Send + 'static,
         E: Into<Box<dyn StdError + Send + Sync>>,
     {
-        let link = Link::reconnecting(connect, PATIENCE);
-        link.send(|_| async { Ok(()) }).await.or_else(Failure::tolerate)?;
-        Ok(Self::over(link))
+        let link = Link::reconnecting(connect, CONNECTION_WAIT);
+        link.send(|_| async { Ok(()) }).await.or_else(Failure::ignore_outage)?;
+        Ok(Self::with_link(link))
     }
 
     /// Returns whether the server accepts `MULTI`. This is tested with an empty transaction, because after a rejected

@@ -58,7 +58,7 @@ impl Failure {
     }
 
     /// Turns an outage into an empty result.
-    pub(super) fn tolerate<T: Default>(self) -> Result<T, QueueError> {
+    pub(super) fn ignore_outage<T: Default>(self) -> Result<T, QueueError> {
         if let Self::Fatal(error) = self { Err(error) } else { Ok(T::default()) }
     }
 }
@@ -108,8 +108,8 @@ impl<C> Link<C> {
         Self { connection: Connection::Fixed(connection), interruptions: AtomicU64::new(0) }
     }
 
-    /// Each request waits up to `patience` for a connection.
-    pub(super) fn reconnecting<F, E>(connect: impl Fn() -> F + Send + Sync + 'static, patience: Duration) -> Self
+    /// Each request waits up to `connection_wait` for a connection.
+    pub(super) fn reconnecting<F, E>(connect: impl Fn() -> F + Send + Sync + 'static, connection_wait: Duration) -> Self
     where
         F: Future<Output = Result<C, E>> + Send + 'static,
         E: Into<BoxError>,
@@ -119,7 +119,8 @@ impl<C> Link<C> {
             async move { attempt.await?.map_err(Into::into) }.boxed()
         };
         let state = State { current: None, connected_at: None, failures: 0, next_attempt: Instant::now() };
-        let connector = Connector { connect: Box::new(connect), patience, attempt: None.into(), state: state.into() };
+        let connector =
+            Connector { connect: Box::new(connect), connection_wait, attempt: None.into(), state: state.into() };
         Self { connection: Connection::Replaceable(AssertUnwindSafe(connector.into())), interruptions: 0.into() }
     }
 
@@ -156,11 +157,11 @@ impl<C: Clone> Link<C> {
         F: Future<Output = RedisResult<T>>,
     {
         let mut retries = 0;
-        let mut since = None;
+        let mut failing_since = None;
         loop {
             match self.send(&request).await {
                 Err(Failure::Outage(error)) if !self.reconnects() && !lacks_group(&error) => {
-                    if since.get_or_insert_with(Instant::now).elapsed() >= RECOVERY_LIMIT {
+                    if failing_since.get_or_insert_with(Instant::now).elapsed() >= RECOVERY_LIMIT {
                         return Err(Failure::Fatal(error));
                     }
                 }
@@ -174,7 +175,7 @@ impl<C: Clone> Link<C> {
 
 struct Connector<C> {
     connect: Box<dyn Fn() -> Attempt<C> + Send + Sync>,
-    patience: Duration,
+    connection_wait: Duration,
     /// The current attempt to connect. It outlives the request that started it, so that a slow handshake can finish.
     attempt: tokio::sync::Mutex<Option<Attempt<C>>>,
     state: Mutex<State<C>>,
@@ -203,7 +204,7 @@ impl<C: Clone> Connector<C> {
     async fn send<T, F: Future<Output = RedisResult<T>>>(&self, request: impl FnOnce(C) -> F) -> Result<T, Failure> {
         let connection = match self.current() {
             Some(connection) => connection,
-            None => Box::pin(timeout(self.patience, self.reconnect()))
+            None => Box::pin(timeout(self.connection_wait, self.reconnect()))
                 .await
                 .map_err(|_| Failure::Outage(QueueError::client("not connected to Redis")))??,
         };
@@ -238,7 +239,10 @@ impl<C: Clone> Connector<C> {
             *attempt = None;
             let mut state = lock(&self.state);
             match result {
-                Ok(connection) => (state.current, state.connected_at) = (Some(connection.into()), Some(Instant::now())),
+                Ok(connection) => {
+                    state.current = Some(connection.into());
+                    state.connected_at = Some(Instant::now());
+                }
                 // Fail only before the first connection. Credentials that worked before may be in the middle of a
                 // rotation.
                 Err(error) if state.connected_at.is_none() && is_misconfigured(&*error) => {

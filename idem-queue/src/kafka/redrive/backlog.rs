@@ -17,10 +17,10 @@ use crate::disposition::Reason;
 use crate::first_failure;
 use crate::kafka::record::Record;
 use crate::kafka::route::Route;
-use crate::redrive::Letter;
+use crate::redrive::DeadLetterInfo;
 
 pub(super) struct Waiting {
-    pub(super) letter: Letter,
+    pub(super) letter: DeadLetterInfo,
     pub(super) destination: Arc<str>,
     pub(super) has_key: bool,
     pub(super) is_tombstone: bool,
@@ -53,11 +53,11 @@ impl Backlog {
             }
         } else if route.owns(&record) {
             let header = |name| record.header(name).map(str::as_bytes);
-            let failed_at = first_failure::of_letter(header(first_failure::HEADER), record.timestamp);
+            let failed_at = first_failure::for_dead_letter(header(first_failure::HEADER), record.timestamp);
             let topic = route.destination(&record);
             let previous = self.waiting.values().next_back().map(|last| &last.destination);
             let waiting = Waiting {
-                letter: Letter::new(header(Reason::HEADER), failed_at),
+                letter: DeadLetterInfo::new(header(Reason::HEADER), failed_at),
                 destination: previous.filter(|known| ***known == *topic).map_or_else(|| topic.into(), Arc::clone),
                 has_key: record.key.is_some(),
                 is_tombstone: received.payload().is_none(),

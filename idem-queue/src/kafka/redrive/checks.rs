@@ -32,16 +32,16 @@ pub(super) fn destinations<C: ClientContext + 'static>(
     selection: &mut Selection,
     runtime: &Handle,
 ) -> Result<BTreeMap<Arc<str>, i32>, QueueError> {
-    let mut rehearsal = selection.rehearsal();
+    let mut preview = selection.preview();
     let mut topics = BTreeMap::<_, Copies>::new();
     for waiting in backlogs.iter().flat_map(|backlog| backlog.waiting.values()) {
-        if rehearsal.take(waiting.letter) {
+        if preview.select(waiting.letter) {
             let copies = topics.entry(Arc::clone(&waiting.destination)).or_default();
             copies.have_keys |= waiting.has_key;
             copies.have_tombstones |= waiting.has_key && waiting.is_tombstone;
         }
     }
-    let mut counts = BTreeMap::new();
+    let mut partition_counts = BTreeMap::new();
     for (topic, copies) in topics {
         // These dead letters name a different redrive topic than this source uses. Their topic may have no consumer
         // anymore, for example if the deploy that introduced it was rolled back.
@@ -59,12 +59,12 @@ pub(super) fn destinations<C: ClientContext + 'static>(
                 Ok(count)
             });
         match checked {
-            Ok(count) => drop(counts.insert(topic, count)),
+            Ok(count) => drop(partition_counts.insert(topic, count)),
             Err(refusal) if selection.is_dry_run() => selection.report.warnings.push(refusal),
             Err(refusal) => return Err(QueueError::client(refusal)),
         }
     }
-    Ok(counts)
+    Ok(partition_counts)
 }
 
 /// Returns an error or a warning if `topic` is or may be compacted. On a compacted topic, a copy replaces the newer
