@@ -16,6 +16,7 @@ use redis::aio::ConnectionLike;
 use redis::{Value, cmd};
 use tokio::time::{Instant, sleep};
 
+use crate::ages::lock;
 use crate::disposition::Reason;
 use crate::error::{QueueError, require};
 use crate::first_failure;
@@ -24,7 +25,7 @@ use crate::source::{Delivery, Source, close_or_warn};
 use entry::{Entry, Lane, PAYLOAD_FIELD, check_payload_field};
 use group::Group;
 use membership::Membership;
-use reconnect::{Failure, Link, lock};
+use reconnect::{Failure, Link};
 
 /// How long a request waits for a new connection. This wait can delay a shutdown.
 const CONNECTION_WAIT: Duration = Duration::from_secs(1);

@@ -8,7 +8,8 @@ use redis::aio::ConnectionLike;
 use redis::{Cmd, FromRedisValue, Script, ToRedisArgs, cmd};
 
 use super::entry::{Entry, Lane, Position, position};
-use super::reconnect::{Failure, Link, lock};
+use super::reconnect::{Failure, Link};
+use crate::ages::lock;
 use crate::disposition::Reason;
 use crate::error::QueueError;
 use crate::first_failure;

@@ -10,7 +10,8 @@ use redis::{RedisError, RedisResult};
 use tokio::time::Instant;
 
 use super::entry::{PAYLOAD_FIELD, check_payload_field, xadd};
-use super::reconnect::{Failure, Link, RECOVERY_LIMIT, is_outage, lock};
+use super::reconnect::{Failure, Link, RECOVERY_LIMIT, is_outage};
+use crate::ages::lock;
 use crate::error::QueueError;
 use crate::message::Message;
 use crate::source::Publisher;

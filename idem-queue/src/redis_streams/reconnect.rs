@@ -11,6 +11,7 @@ use futures_util::{FutureExt, TryFutureExt};
 use redis::{ErrorKind, RedisError, RedisResult, RetryMethod};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::ages::lock;
 use crate::backoff::Backoff;
 use crate::error::QueueError;
 
@@ -86,10 +87,6 @@ fn has_code(error: &RedisError, code: &str) -> bool {
 
 fn lacks_group(error: &QueueError) -> bool {
     error.source().and_then(|source| source.downcast_ref()).is_some_and(|error| has_code(error, NO_GROUP))
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 /// The connection through which all requests to Redis are sent.
