@@ -54,7 +54,7 @@ impl Change {
 
     /// Explains why the change does not apply to a record with `status`.
     pub(crate) fn explain_wrong_status(&self, status: &str) -> String {
-        let default_rule = match self {
+        let rule = match self {
             Self::RunAgain => return format!("the status is {status}, and only an unknown outcome can run again"),
             Self::Rejected => return format!("the status is {status}, and only an unfinished attempt can be rejected"),
             Self::Store(_) => "only an unknown outcome is resolved",
@@ -62,9 +62,7 @@ impl Change {
             Self::Unknown => "only a released key is blocked",
             Self::Forget => "--yes deletes no result",
         };
-        format!(
-            "the status is {status}, and by default {default_rule}; if you have seen this status, pass --expect {status}"
-        )
+        format!("the status is {status}, and by default {rule}; if you have seen this status, pass --expect {status}")
     }
 
     /// Returns whether `record` is what the change leaves behind.

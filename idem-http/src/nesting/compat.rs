@@ -23,8 +23,8 @@ use crate::target::{Address, Received};
 pub(super) struct Twin {
     outer: Arc<Protection>,
     /// The call that writes the twin's own record. Set only if the twin may have to claim the outer record instead, to
-    /// continue a request that release 0.1.3 left unfinished there. `move_to_own_record` then uses this call to store the
-    /// response.
+    /// continue a request that release 0.1.3 left unfinished there. `move_to_own_record` then uses this call to store
+    /// the response.
     own_call: Mutex<Option<Call>>,
 }
 

@@ -123,8 +123,8 @@ impl<R> Admission<R> {
             && crashes >= REQUEUE_OTHERS_CRASHES
             && let Some(mut neighbor) = self.held.remove(1)
         {
-            // Cap the neighbor's crash count below `REQUEUE_OTHERS_CRASHES`. The neighbors are redelivered together, and without
-            // the cap, each of them would in turn make the consumer requeue all the others.
+            // Cap the neighbor's crash count below `REQUEUE_OTHERS_CRASHES`. The neighbors are redelivered together,
+            // and without the cap, each of them would in turn make the consumer requeue all the others.
             neighbor.history.crashes = neighbor.history.crashes.min(RUN_ALONE_CRASHES);
             return Step::Requeue(neighbor, NEIGHBOR_DELAY);
         }

@@ -51,7 +51,7 @@ pub(super) enum Work<F> {
     Settle(Disposition),
 }
 
-fn panic_verdict(panic: &(dyn Any + Send)) -> Verdict {
+fn panicked(panic: &(dyn Any + Send)) -> Verdict {
     let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
     let detail = format!("the handler panicked: {}", text.unwrap_or("no message"));
     Verdict::Failure(Reason::new(Reason::MAX_FAILURES, detail, None))
@@ -81,7 +81,7 @@ impl<S: Source, E> Processor<'_, S, E> {
                 reason.may_have_run = !delivery.is_first;
                 Work::Decide(Verdict::Unparsable(reason))
             }
-            Err(panic) => Work::Decide(panic_verdict(&*panic)),
+            Err(panic) => Work::Decide(panicked(&*panic)),
         }
     }
 
@@ -106,7 +106,7 @@ impl<S: Source, E> Processor<'_, S, E> {
                 });
                 tokio::select! {
                     biased;
-                    decided = AssertUnwindSafe(deciding).catch_unwind() => decided.map_err(|panic| panic_verdict(&*panic)),
+                    decided = AssertUnwindSafe(deciding).catch_unwind() => decided.map_err(|panic| panicked(&*panic)),
                     verdict = self.handler_deadline() => Err(verdict),
                     never = self.keep_extending(&delivery) => match never {},
                 }

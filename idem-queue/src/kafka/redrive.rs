@@ -164,7 +164,8 @@ impl<C: ClientContext + 'static> Run<C> {
         Ok(backlog)
     }
 
-    /// Copies the selected dead letters of one partition. `partition_counts` has the number of partitions of each destination.
+    /// Copies the selected dead letters of one partition. `partition_counts` has the number of partitions of each
+    /// destination.
     fn drain(
         &self,
         backlog: &mut Backlog,
