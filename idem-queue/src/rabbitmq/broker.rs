@@ -144,7 +144,7 @@ impl Broker {
                 self.has_stuck_ack.store(true, Ordering::Relaxed);
                 return;
             }
-            if ticks % WARNING_TICKS == 0 {
+            if ticks.is_multiple_of(WARNING_TICKS) {
                 tracing::warn!(queue = self.queue, "still waiting to send an ack; RabbitMQ may have a resource alarm");
             }
         }

@@ -95,7 +95,7 @@ impl Link {
             let has_alarm = connection.status().blocked();
             silent_ticks = if has_alarm { 0 } else { silent_ticks + 1 };
             ticks += 1;
-            if ticks % WARNING_TICKS == 0 {
+            if ticks.is_multiple_of(WARNING_TICKS) {
                 tracing::warn!(request = name, has_alarm, "still waiting for RabbitMQ");
             }
         }
