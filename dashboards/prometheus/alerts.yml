@@ -134,8 +134,9 @@ groups:
         annotations:
           summary: Calls to {{ $labels.operation }} found or recorded an unknown outcome
           description: >-
-            An attempt returned an `unknown` error, or crashed under OnCrash::Refuse. Its key is blocked until an
-            operator or `recover` resolves it, or the record expires.
+            An attempt crashed or returned an unclassified error under `at_most_once`, crashed under OnCrash::Refuse, or
+            returned an `unknown` error. Its key is blocked until an operator or `recover` resolves it, or the record
+            expires.
           action: List the unresolved records, check the downstream system, and resolve each record.
           runbook: dashboards/runbook.md#idemunknownoutcomes
       - alert: IdemUnresolved
@@ -145,7 +146,7 @@ groups:
         annotations:
           summary: An outcome of {{ $labels.operation }} has been unknown for {{ $value | humanizeDuration }}
           description: >-
-            An attempt crashed or returned an `unknown` error, and neither a retry nor an operator has resolved it.
+            An attempt crashed or its outcome is unknown, and neither a retry nor an operator has resolved it.
           action: List the unresolved records, check the downstream system, and resolve each record.
           runbook: dashboards/runbook.md#idemunresolved
       - alert: IdemSamplerStale
