@@ -46,7 +46,8 @@ async fn main() -> anyhow::Result<()> {
         async move { client.get_multiplexed_async_connection().await }
     };
 
-    let result = Consumer::new(RedisStreams::connect(connect, "payments", "billing").await?)
+    let source = RedisStreams::connect(connect, "payments", "billing").await?;
+    let result = Consumer::new(source)
         .rules(Rules::new().permanent(|error| matches!(error, ReceiptError::NoAmount)))
         .run(json(send_receipt), idem::shutdown_signal()?)
         .await;

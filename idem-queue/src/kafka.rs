@@ -51,7 +51,8 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(50);
 /// # use idem::queue::{Consumer, Rules};
 /// # async fn open() -> anyhow::Result<()> {
 /// let mut config = rdkafka::ClientConfig::new();
-/// config.set("bootstrap.servers", std::env::var("KAFKA_BROKERS")?).set("group.id", "billing");
+/// config.set("bootstrap.servers", std::env::var("KAFKA_BROKERS")?);
+/// config.set("group.id", "billing");
 /// let source = idem::queue::Kafka::new(&config, "payments")?;
 /// let rules = Rules::new()
 ///     .min_age(Duration::from_secs(10))

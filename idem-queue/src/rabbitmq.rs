@@ -50,7 +50,8 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// let url = std::env::var("AMQP_URL")?;
 /// let connect = move || {
 ///     let url = url.clone();
-///     async move { lapin::Connection::connect(&url, lapin::ConnectionProperties::default()).await }
+///     let properties = lapin::ConnectionProperties::default();
+///     async move { lapin::Connection::connect(&url, properties).await }
 /// };
 /// let source = idem::queue::RabbitMq::connect(connect, "payments").await?;
 /// # Ok(())
