@@ -37,16 +37,24 @@ const PRIVATE: [&str; 9] =
 
 const WORKSPACE: &str = "[workspace]\nresolver = \"3\"\nmembers = [\"members/*\"]\n\n[profile.dev]\ndebug = false\n";
 
-pub(crate) fn check() -> Result<Outcome, Error> {
+/// Checks that no lower bound is too high.
+pub(crate) fn check_adoption() -> Result<Outcome, Error> {
+    adoption::check(&lower_bounds(&packages()?)?)
+}
+
+/// Checks that no lower bound is too low. This builds most dependencies several times.
+pub(crate) fn check_lowest() -> Result<Outcome, Error> {
     let packages = packages()?;
+    lowest::check(&packages, &lower_bounds(&packages)?)
+}
+
+fn lower_bounds(packages: &[PathBuf]) -> Result<Versions, Error> {
     let mut bounds = Versions::new();
-    for package in &packages {
-        bounds.extend(versions::lower_bounds(&fs::read_to_string(package.join("Cargo.toml")).map_err(failed)?));
+    for package in packages {
+        let manifest = fs::read_to_string(package.join("Cargo.toml")).map_err(failed)?;
+        bounds.extend(versions::lower_bounds(&manifest));
     }
-    match adoption::check(&bounds)? {
-        Outcome::Passed => lowest::check(&packages, &bounds),
-        other => Ok(other),
-    }
+    Ok(bounds)
 }
 
 fn target() -> PathBuf {

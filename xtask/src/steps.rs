@@ -19,8 +19,7 @@ pub(crate) enum Step {
     Fmt,
     /// luacheck on the Lua scripts
     Lua,
-    /// idem by git URL in a year-old lock file, and the built packages with their lowest dependency versions
-    #[value(alias = "features", alias = "package")]
+    /// idem by git URL in a year-old lock file
     Published,
     /// Clippy on all targets
     Clippy,
@@ -52,6 +51,9 @@ pub(crate) enum Step {
     Install,
     /// Every published package builds from its archive
     Archives,
+    /// The built packages with their lowest dependency versions, for each group of features
+    #[value(alias = "features", alias = "package")]
+    Lowest,
     /// rustdoc with all features, without warnings
     AllDocs,
     /// The SQS example, against moto
@@ -85,6 +87,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Msrv,
     Step::Install,
     Step::Archives,
+    Step::Lowest,
     Step::AllDocs,
     Step::Semver,
     Step::Sqs,
@@ -126,7 +129,8 @@ impl Step {
                 check(&mut cargo(&["fmt", "--all", "--check"]))?.and(cargo(&["fmt", "--check"]).args(brokers::SQS))
             }
             Self::Lua => check(&mut lua::lint()?),
-            Self::Published => published::check(),
+            Self::Published => published::check_adoption(),
+            Self::Lowest => published::check_lowest(),
             Self::Clippy => {
                 check(&mut clippy(&["--workspace", "--features", FEATURES]))?.and(&mut clippy(&bench::PEER))
             }

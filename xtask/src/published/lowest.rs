@@ -37,7 +37,7 @@ pub(super) fn check(packages: &[PathBuf], bounds: &Versions) -> Result<Outcome, 
         eprintln!("\nxtask: SKIPPED the feature {NATIVE}: there is no OpenSSL to build with");
     }
     for (index, group) in APART.into_iter().enumerate() {
-        eprintln!("\nxtask: published: the features '{group}' alone, with the lowest versions");
+        eprintln!("\nxtask: lowest: the features '{group}' alone, with the lowest versions");
         let application = Application::new(&format!("lowest-{index}"), &patches)?;
         let enable = |without: Option<&str>| {
             let features = group.split(',').filter(|feature| Some(*feature) != without);
@@ -52,7 +52,7 @@ pub(super) fn check(packages: &[PathBuf], bounds: &Versions) -> Result<Outcome, 
             return Ok(Outcome::Failed);
         }
     }
-    eprintln!("\nxtask: published: README's program, with the lowest versions");
+    eprintln!("\nxtask: lowest: README's program, with the lowest versions");
     let application = Application::new("lowest-readme", &patches)?;
     readme::write_project(&application.member("readme"), SOURCE).map_err(failed)?;
     lock_lowest(&application, &mut unproven)?;
