@@ -35,11 +35,14 @@ const SLOW: [&str; 13] = [
     "support",
     "ui",
 ];
+/// Modules of the `engine` test that simulate tens of thousands of calls each, and so run with the slow tests.
+const SIMULATIONS: [&str; 2] = ["refusal::", "workloads::"];
 
 /// Runs the libraries' unit tests, the quick integration tests and the doctests.
 pub(crate) fn quick() -> Result<Outcome, Error> {
     let mut quick = tests(&["--exclude", "model", "--lib"])?;
     quick.args(QUICK.iter().flat_map(|name| ["--test", name]));
+    quick.arg("--").args(SIMULATIONS.iter().flat_map(|name| ["--skip", name]));
     // An HTTP test runs this example.
     let mut example = cargo(&["build", "--workspace", "--features", FEATURES, "--example", "actix_service"]);
     check(&mut example)?.and(&mut quick)?.and(&mut tests(&["--doc"])?)
@@ -50,8 +53,10 @@ pub(crate) fn slow(skipped: &[&str]) -> Result<Outcome, Error> {
     let mut slow = tests(&["--lib", "--bins"])?;
     slow.args(SLOW.iter().flat_map(|name| ["--test", name]));
     slow.arg("--").args(skipped.iter().flat_map(|name| ["--skip", name]));
+    let mut simulations = tests(&["--test", "engine", "--"])?;
+    simulations.args(SIMULATIONS);
     // Some tests run the examples, which cargo builds only if no target is selected.
-    check(&mut tests(&["--no-run"])?)?.and(&mut slow)
+    check(&mut tests(&["--no-run"])?)?.and(&mut slow)?.and(&mut simulations)
 }
 
 /// Returns `cargo test` for the workspace, followed by `args`.
