@@ -10,9 +10,10 @@ use tokio::runtime::Runtime;
 
 use crate::by_hand::ByHand;
 use crate::contenders::{CALLERS, Contender, Row, compare};
+use crate::failure::Failure;
 use crate::peer::{self, Peer};
-use crate::side::{Failure, Side};
-use crate::throughput::Plan;
+use crate::plan::Plan;
+use crate::side::Side;
 
 /// One row per contender, starting with idem.
 #[derive(Serialize)]

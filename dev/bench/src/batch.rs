@@ -10,10 +10,11 @@ use tokio::runtime::Runtime;
 
 use crate::by_hand::ByHand;
 use crate::effect;
+use crate::failure::Failure;
 use crate::load::per_second;
-use crate::report::median;
-use crate::side::{Answer, Failure};
-use crate::throughput::{Plan, expect_result};
+use crate::outcome::{Answer, expect_result};
+use crate::plan::Plan;
+use crate::stats::median;
 use crate::with_idem::call;
 
 const MESSAGES: usize = 500;

@@ -11,7 +11,8 @@ use redis::io::tcp::TcpSettings;
 use redis::{AsyncConnectionConfig, Cmd, IntoConnectionInfo, Script};
 
 use crate::effect::effect;
-use crate::side::{Answer, Failure};
+use crate::failure::Failure;
+use crate::outcome::Answer;
 
 /// More of them are no faster.
 const CONNECTIONS: usize = 2;

@@ -2,15 +2,22 @@
 
 use std::time::Duration;
 
+use serde::Serialize;
 use test_support::{Monitor, RedisServer, wait_until};
 use tokio::runtime::Runtime;
 
 use crate::effect;
-use crate::report::CommandsPerCall;
-use crate::side::Failure;
+use crate::failure::Failure;
 use crate::with_idem::call;
 
 const LIMIT: Duration = Duration::from_secs(20);
+
+#[derive(Serialize)]
+pub(crate) struct CommandsPerCall {
+    pub(crate) first: usize,
+    pub(crate) replay: usize,
+    pub(crate) conflict: usize,
+}
 
 pub(crate) fn count(runtime: &Runtime, server: &RedisServer) -> Result<CommandsPerCall, Failure> {
     let order = |number| effect::key(0, 0, number);

@@ -13,11 +13,11 @@ use test_support::RedisServer;
 use tokio::runtime::Runtime;
 
 use crate::effect;
+use crate::failure::Failure;
 use crate::load::{Stop, drive};
 use crate::memory::{FEW_KEYS, Filled, each};
-use crate::report::median;
-use crate::side::Failure;
-use crate::throughput::Plan;
+use crate::plan::Plan;
+use crate::stats::median;
 
 /// Each pair holds the uncompressed figure, then the compressed one.
 #[derive(Serialize)]

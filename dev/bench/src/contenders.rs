@@ -5,11 +5,14 @@ use serde::Serialize;
 use test_support::RedisServer;
 use tokio::runtime::Runtime;
 
+use crate::failure::Failure;
 use crate::load::{Round, Stop, drive};
+use crate::outcome::expect_result;
 use crate::peer::Peer;
-use crate::report::median;
-use crate::side::{Failure, Side};
-use crate::throughput::{Plan, expect_result, server_time};
+use crate::plan::Plan;
+use crate::side::Side;
+use crate::stats::median;
+use crate::throughput::server_time;
 use crate::{effect, route};
 
 pub(crate) const CALLERS: usize = 64;

@@ -9,10 +9,10 @@ use test_support::{RedisServer, wait_until};
 use tokio::runtime::Runtime;
 
 use crate::effect;
+use crate::failure::Failure;
 use crate::load::{Stop, drive};
-use crate::report::median;
-use crate::side::Failure;
-use crate::throughput::Plan;
+use crate::plan::Plan;
+use crate::stats::median;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

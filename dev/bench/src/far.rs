@@ -10,10 +10,10 @@ use tokio::runtime::Runtime;
 
 use crate::by_hand::client;
 use crate::effect;
+use crate::failure::Failure;
 use crate::load::{Stop, drive};
-use crate::report::median;
-use crate::side::Failure;
-use crate::throughput::Plan;
+use crate::plan::Plan;
+use crate::stats::median;
 
 const ONE_WAY: Duration = Duration::from_micros(2500);
 const CALLERS: [usize; 2] = [1, 64];

@@ -9,10 +9,10 @@ use test_support::RedisServer;
 use tokio::runtime::Runtime;
 
 use crate::contenders::{CALLERS, Contender, Row, compare};
+use crate::failure::Failure;
 use crate::peer::{self, Peer};
+use crate::plan::Plan;
 use crate::route;
-use crate::side::Failure;
-use crate::throughput::Plan;
 
 #[derive(Serialize)]
 pub(crate) struct Layers(Vec<Row>);

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use idem::{CachedStore, Engine, RedisStore};
 use metrics_exporter_prometheus::PrometheusBuilder;
+use serde::Serialize;
 use test_support::RedisServer;
 use tokio::runtime::Runtime;
 
 use crate::effect;
-use crate::report::{InProcess, PerCall};
-use crate::side::Failure;
+use crate::failure::Failure;
 use crate::with_idem::charge;
 
 const ROUNDS: usize = 9;
@@ -18,6 +18,24 @@ const ROUNDS: usize = 9;
 const TOGETHER: usize = 500;
 const CALLS: u32 = 50_000;
 const FEW_CALLS: u32 = 5_000;
+
+/// Nanoseconds per call, in the least disturbed round.
+#[derive(Serialize)]
+pub(crate) struct InProcess {
+    pub(crate) alone: PerCall,
+    /// With a Prometheus exporter.
+    pub(crate) measured: PerCall,
+    /// And with a subscriber that takes the spans.
+    pub(crate) traced: PerCall,
+    /// With a `CachedStore` in front of a Redis, which first calls ask.
+    pub(crate) cached: PerCall,
+}
+
+#[derive(Serialize)]
+pub(crate) struct PerCall {
+    pub(crate) first: f64,
+    pub(crate) replay: f64,
+}
 
 pub(crate) fn measure(server: &RedisServer, quick: bool) -> Result<InProcess, Failure> {
     let calls = if quick { FEW_CALLS } else { CALLS };

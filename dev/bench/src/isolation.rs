@@ -9,8 +9,8 @@ use test_support::Cluster;
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
+use crate::failure::Failure;
 use crate::open_loop::offer;
-use crate::side::Failure;
 
 /// Calls per second, and the seconds that each body takes.
 const LOADS: [(u32, u64); 2] = [(300, 1), (600, 2)];

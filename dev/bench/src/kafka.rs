@@ -14,8 +14,8 @@ use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::report::median;
-use crate::side::Failure;
+use crate::failure::Failure;
+use crate::stats::median;
 
 const RECORD_BYTES: usize = 100_000;
 const RECORDS: u32 = 2000;

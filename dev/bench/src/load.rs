@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-use crate::side::Failure;
+use crate::failure::Failure;
 
 /// When the callers stop.
 #[derive(Clone, Copy)]

@@ -13,6 +13,7 @@ mod compression;
 mod contenders;
 mod durability;
 mod effect;
+mod failure;
 mod far;
 mod http;
 mod in_process;
@@ -23,15 +24,18 @@ mod load;
 mod many_keys;
 mod memory;
 mod open_loop;
+mod outcome;
 mod overhead;
 mod overload;
 mod peer;
+mod plan;
 mod postgres;
 mod queues;
 mod report;
 mod resident;
 mod route;
 mod side;
+mod stats;
 mod throughput;
 mod with_idem;
 
@@ -48,8 +52,8 @@ use serde_json::{Map, Value};
 use test_support::RedisServer;
 use tokio::runtime::Runtime;
 
-use side::Failure;
-use throughput::Plan;
+use failure::Failure;
+use plan::Plan;
 
 /// Measure idem's throughput, latency and memory use
 #[derive(Parser)]

@@ -6,11 +6,11 @@ use test_support::{RedisServer, Reply};
 use tokio::runtime::Runtime;
 
 use crate::effect;
+use crate::failure::Failure;
 use crate::load::{Stop, drive};
 use crate::memory::{each, used_memory};
-use crate::report::median;
-use crate::side::Failure;
-use crate::throughput::Plan;
+use crate::plan::Plan;
+use crate::stats::median;
 
 const FEW: usize = 10_000;
 pub(crate) const MANY: usize = 1_000_000;

@@ -6,14 +6,14 @@ use std::thread;
 use std::time::Duration;
 
 use idem::idempotent;
+use serde::Serialize;
 use test_support::RedisServer;
 use tokio::runtime::Runtime;
 
 use crate::by_hand::{ByHand, TTL_MS};
 use crate::effect;
+use crate::failure::Failure;
 use crate::load::{Stop, drive};
-use crate::report::BytesPerKey;
-use crate::side::Failure;
 
 pub(crate) const KEYS: usize = 100_000;
 pub(crate) const FEW_KEYS: usize = 10_000;
@@ -39,6 +39,19 @@ async fn uuid(order: &str) -> Result<String, idem::Error> {
 
 fn text(order: &str, length: usize) -> String {
     order[order.len() - length..].to_owned()
+}
+
+/// `bare_set` and `idem` are the figures to compare: the same 36 bytes of JSON under Redis keys of the same length, in
+/// which the user's key is 36 characters and the rest is what idem puts around it.
+#[derive(Serialize)]
+pub(crate) struct BytesPerKey {
+    pub(crate) bare_set: f64,
+    pub(crate) idem: f64,
+    /// The same payload under the user's 36 characters alone.
+    pub(crate) bare_set_users_key: f64,
+    /// A text of 36 characters, so 38 bytes of JSON.
+    pub(crate) bare_set_uuid: f64,
+    pub(crate) idem_uuid: f64,
 }
 
 pub(crate) fn compare(

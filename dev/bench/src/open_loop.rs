@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::side::Failure;
+use crate::failure::Failure;
 
 /// Starts `rate` calls per second for `length`. Returns when each was due, and its result.
 pub(crate) async fn offer<T: Send + 'static, F: Future<Output = Result<T, Failure>> + Send + 'static>(

@@ -4,9 +4,9 @@ use test_support::RedisServer;
 use tokio::runtime::Runtime;
 
 use crate::by_hand::ByHand;
+use crate::failure::Failure;
+use crate::plan::Plan;
 use crate::report::Report;
-use crate::side::Failure;
-use crate::throughput::Plan;
 use crate::{batch, commands, far, in_process, many_keys, memory, throughput};
 
 pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan, quick: bool) -> Result<Report, Failure> {

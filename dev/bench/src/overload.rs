@@ -9,7 +9,7 @@ use idem::store::protocol::{InspectReply, Status};
 use idem::{Engine, RedisStore};
 use test_support::RedisServer;
 
-use crate::side::Failure;
+use crate::failure::Failure;
 
 /// How long deferred writes may take after the last call has returned.
 const SHUTDOWN: Duration = Duration::from_secs(30);

@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use crate::failure::Failure;
 use crate::load::Round;
-use crate::side::Failure;
 
 pub(crate) const NAME: &str = "idempotent 2.0";
 

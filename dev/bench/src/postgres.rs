@@ -12,10 +12,10 @@ use sqlx::{Connection, PgConnection, PgPool};
 use test_support::{Direction, Postgres, Proxy};
 use tokio::runtime::Runtime;
 
+use crate::failure::Failure;
 use crate::load::{Stop, drive, per_second};
-use crate::report::median;
-use crate::side::Failure;
-use crate::throughput::Plan;
+use crate::plan::Plan;
+use crate::stats::median;
 
 const STORE_DELAY: Duration = Duration::from_millis(5);
 const TX_DELAY: Duration = Duration::from_micros(500);

@@ -16,10 +16,10 @@ use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 
 use crate::effect;
-use crate::report::median;
+use crate::failure::Failure;
+use crate::plan::Plan;
 use crate::resident::peak_resident_kib;
-use crate::side::Failure;
-use crate::throughput::Plan;
+use crate::stats::median;
 use crate::with_idem::charge;
 
 const STREAM: &str = "payments";

@@ -1,14 +1,16 @@
-//! The figures, and how they are shown.
+//! The report of the overhead benchmarks, as JSON and as text.
 
 use std::fmt;
 
 use serde::Serialize;
 
 use crate::batch::Batch;
+use crate::commands::CommandsPerCall;
 use crate::far::Far;
-use crate::load::Round;
+use crate::in_process::InProcess;
 use crate::many_keys::ManyKeys;
-use crate::throughput::{Case, Load};
+use crate::memory::BytesPerKey;
+use crate::throughput::{Case, Load, Row};
 
 #[derive(Serialize)]
 pub(crate) struct Report {
@@ -19,120 +21,6 @@ pub(crate) struct Report {
     pub(crate) bytes_per_key: BytesPerKey,
     pub(crate) commands_per_call: CommandsPerCall,
     pub(crate) in_process_ns: InProcess,
-}
-
-/// idem beside the same commands by hand, under one load. Ratios are idem's figures over the others.
-#[derive(Serialize)]
-pub(crate) struct Row {
-    #[serde(flatten)]
-    load: Load,
-    idem: Summary,
-    by_hand: Summary,
-    /// By hand, without `TCP_NODELAY`.
-    by_hand_nagle: Summary,
-    ratio: f64,
-    ratio_nagle: f64,
-    p50_ratio: f64,
-    p99_ratio: f64,
-}
-
-#[derive(Serialize)]
-struct Summary {
-    /// The median round.
-    per_second: f64,
-    p50_us: f64,
-    p99_us: f64,
-    /// Processor time of the server for each call.
-    server_us: f64,
-}
-
-/// The measurements of one side.
-pub(crate) struct Figures {
-    per_second: Vec<f64>,
-    took: Vec<f32>,
-    server_time: f64,
-}
-
-impl Figures {
-    pub(crate) const fn new() -> Self {
-        Self { per_second: Vec::new(), took: Vec::new(), server_time: 0.0 }
-    }
-
-    pub(crate) fn add(&mut self, round: Round, server_time: f64) {
-        self.per_second.push(round.per_second);
-        self.took.extend(round.took);
-        self.server_time += server_time;
-    }
-
-    #[expect(clippy::cast_precision_loss, reason = "nobody makes 2^52 calls")]
-    fn summary(mut self) -> Summary {
-        self.took.sort_unstable_by(f32::total_cmp);
-        let quantile = |percent| f64::from(self.took.get(self.took.len() * percent / 100).copied().unwrap_or_default());
-        Summary {
-            per_second: median(&self.per_second).round(),
-            p50_us: quantile(50).round(),
-            p99_us: quantile(99).round(),
-            server_us: rounded(self.server_time * 1e6 / self.took.len() as f64),
-        }
-    }
-}
-
-impl Row {
-    pub(crate) fn new(load: Load, figures: [Figures; 3]) -> Self {
-        let [idem, by_hand, by_hand_nagle] = figures.map(Figures::summary);
-        Self {
-            load,
-            ratio: rounded(idem.per_second / by_hand.per_second),
-            ratio_nagle: rounded(idem.per_second / by_hand_nagle.per_second),
-            p50_ratio: rounded(idem.p50_us / by_hand.p50_us),
-            p99_ratio: rounded(idem.p99_us / by_hand.p99_us),
-            idem,
-            by_hand,
-            by_hand_nagle,
-        }
-    }
-}
-
-fn rounded(value: f64) -> f64 {
-    (value * 1000.0).round() / 1000.0
-}
-
-/// `bare_set` and `idem` are the figures to compare: the same 36 bytes of JSON under Redis keys of the same length, in
-/// which the user's key is 36 characters and the rest is what idem puts around it.
-#[derive(Serialize)]
-pub(crate) struct BytesPerKey {
-    pub(crate) bare_set: f64,
-    pub(crate) idem: f64,
-    /// The same payload under the user's 36 characters alone.
-    pub(crate) bare_set_users_key: f64,
-    /// A text of 36 characters, so 38 bytes of JSON.
-    pub(crate) bare_set_uuid: f64,
-    pub(crate) idem_uuid: f64,
-}
-
-#[derive(Serialize)]
-pub(crate) struct CommandsPerCall {
-    pub(crate) first: usize,
-    pub(crate) replay: usize,
-    pub(crate) conflict: usize,
-}
-
-/// Nanoseconds per call, in the least disturbed round.
-#[derive(Serialize)]
-pub(crate) struct InProcess {
-    pub(crate) alone: PerCall,
-    /// With a Prometheus exporter.
-    pub(crate) measured: PerCall,
-    /// And with a subscriber that takes the spans.
-    pub(crate) traced: PerCall,
-    /// With a `CachedStore` in front of a Redis, which first calls ask.
-    pub(crate) cached: PerCall,
-}
-
-#[derive(Serialize)]
-pub(crate) struct PerCall {
-    pub(crate) first: f64,
-    pub(crate) replay: f64,
 }
 
 impl fmt::Display for Report {
@@ -199,11 +87,4 @@ impl Report {
         }
         writeln!(out, "{:32} {:>9} {:10}", "from a cache", "", cached.replay)
     }
-}
-
-/// The middle value; 0 of none.
-pub(crate) fn median(values: &[f64]) -> f64 {
-    let mut values = values.to_vec();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or_default()
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::side::Failure;
+use crate::failure::Failure;
 
 /// Returns the peak resident memory in KiB. This needs Linux.
 pub(crate) fn peak_resident_kib() -> Result<u32, Failure> {

@@ -7,8 +7,8 @@ use axum::routing::{MethodRouter, post};
 use tower::ServiceExt;
 
 use crate::effect;
+use crate::failure::Failure;
 use crate::load::{Round, Stop, drive};
-use crate::side::Failure;
 
 const PATH: &str = "/charges";
 const KEY: &str = "idempotency-key";

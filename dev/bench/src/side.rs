@@ -1,21 +1,9 @@
 //! The sides of the comparison.
 
-use std::time::Duration;
-
 use crate::by_hand::ByHand;
+use crate::failure::Failure;
+use crate::outcome::Answer;
 use crate::with_idem;
-
-/// Ends the bench: a figure measured among errors is no figure.
-pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
-
-/// What a call came to.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
-    /// Executed or replayed.
-    Result(String),
-    /// Another call with this key is running.
-    Conflict(Duration),
-}
 
 /// A way to run [`effect`](crate::effect::effect) once per key.
 #[derive(Clone)]

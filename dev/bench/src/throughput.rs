@@ -9,21 +9,12 @@ use tokio::task::JoinHandle;
 
 use crate::by_hand::ByHand;
 use crate::effect::{self, KEY_BYTES};
+use crate::failure::Failure;
 use crate::load::{Round, Stop, drive};
-use crate::report::{Figures, Row};
-use crate::side::{Answer, Failure, Side};
-
-/// How much is measured.
-#[derive(Clone, Copy)]
-pub(crate) struct Plan {
-    pub(crate) rounds: usize,
-    pub(crate) round: Duration,
-}
-
-impl Plan {
-    pub(crate) const FULL: Self = Self { rounds: 31, round: Duration::from_millis(100) };
-    pub(crate) const QUICK: Self = Self { rounds: 7, round: Duration::from_millis(50) };
-}
+use crate::outcome::{Answer, expect_result};
+use crate::plan::Plan;
+use crate::side::Side;
+use crate::stats::{Figures, Summary, rounded};
 
 /// What the callers meet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -43,6 +34,37 @@ pub(crate) struct Load {
     pub(crate) callers: usize,
     /// The length of a result.
     pub(crate) bytes: usize,
+}
+
+/// idem beside the same commands by hand, under one load. Ratios are idem's figures over the others.
+#[derive(Serialize)]
+pub(crate) struct Row {
+    #[serde(flatten)]
+    pub(crate) load: Load,
+    pub(crate) idem: Summary,
+    pub(crate) by_hand: Summary,
+    /// By hand, without `TCP_NODELAY`.
+    by_hand_nagle: Summary,
+    pub(crate) ratio: f64,
+    pub(crate) ratio_nagle: f64,
+    pub(crate) p50_ratio: f64,
+    pub(crate) p99_ratio: f64,
+}
+
+impl Row {
+    fn new(load: Load, figures: [Figures; 3]) -> Self {
+        let [idem, by_hand, by_hand_nagle] = figures.map(Figures::summary);
+        Self {
+            load,
+            ratio: rounded(idem.per_second / by_hand.per_second),
+            ratio_nagle: rounded(idem.per_second / by_hand_nagle.per_second),
+            p50_ratio: rounded(idem.p50_us / by_hand.p50_us),
+            p99_ratio: rounded(idem.p99_us / by_hand.p99_us),
+            idem,
+            by_hand,
+            by_hand_nagle,
+        }
+    }
 }
 
 const CALLERS: [usize; 4] = [1, 8, 64, 512];
@@ -188,13 +210,5 @@ async fn call(side: &Side, case: Case, round: usize, caller: usize, done: usize)
         (Case::Conflict, Answer::Conflict(left)) if !left.is_zero() => Ok(()),
         (Case::Conflict, other) => Err(format!("no conflict but {other:?}").into()),
         (_, answer) => expect_result(&order, &answer),
-    }
-}
-
-pub(crate) fn expect_result(order: &str, answer: &Answer) -> Result<(), Failure> {
-    match answer {
-        Answer::Result(result) if effect::is_receipt(result, order) => Ok(()),
-        Answer::Result(result) => Err(format!("a wrong result of {} bytes", result.len()).into()),
-        conflict @ Answer::Conflict(_) => Err(format!("not the result but {conflict:?}").into()),
     }
 }

@@ -3,7 +3,8 @@
 use idem::{ErrorKind, idempotent};
 
 use crate::effect::effect;
-use crate::side::{Answer, Failure};
+use crate::failure::Failure;
+use crate::outcome::Answer;
 
 #[idempotent(name = "bench.charge", key = order)]
 pub(crate) async fn charge(order: &str, cents: u64) -> Result<String, idem::Error> {

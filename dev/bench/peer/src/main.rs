@@ -5,14 +5,12 @@
 #[expect(dead_code, reason = "shared with the main benchmark")]
 #[path = "../../src/effect.rs"]
 mod effect;
+#[path = "../../src/failure.rs"]
+mod failure;
 #[path = "../../src/load.rs"]
 mod load;
 #[path = "../../src/route.rs"]
 mod route;
-
-mod side {
-    pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
-}
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +21,8 @@ use idempotent::{ExecutionOutcome, IdempotencyKey, IdempotencyStore};
 use redis::IntoConnectionInfo;
 use redis::io::tcp::TcpSettings;
 
+use failure::Failure;
 use load::Stop;
-use side::Failure;
 
 const USAGE: &str = "usage: bench-peer URL function|http, or bench-peer URL http first|replay CALLERS CALLS";
 

@@ -8,9 +8,14 @@ mod by_hand;
 #[expect(dead_code, reason = "shared with the main benchmark")]
 #[path = "../effect.rs"]
 mod effect;
+#[path = "../failure.rs"]
+mod failure;
 #[expect(dead_code, reason = "shared with the main benchmark")]
 #[path = "../load.rs"]
 mod load;
+#[expect(dead_code, reason = "shared with the main benchmark")]
+#[path = "../outcome.rs"]
+mod outcome;
 #[path = "../route.rs"]
 mod route;
 #[expect(dead_code, reason = "shared with the main benchmark")]
@@ -26,8 +31,10 @@ use idem::{Engine, RedisStore};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
 use by_hand::ByHand;
+use failure::Failure;
 use load::{Round, Stop, drive};
-use side::{Answer, Failure, Side};
+use outcome::Answer;
+use side::Side;
 
 const USAGE: &str = "usage: counted URL idem|hand-written|named|unnamed first|replay CALLERS CALLS";
 

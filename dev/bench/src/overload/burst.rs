@@ -13,9 +13,9 @@ use tokio::runtime::Runtime;
 
 use super::{SHUTDOWN, blocked_keys};
 use crate::effect;
-use crate::report::median;
+use crate::failure::Failure;
 use crate::resident::peak_resident_kib;
-use crate::side::Failure;
+use crate::stats::median;
 use crate::with_idem::charge;
 
 const SIZES: [usize; 2] = [20_000, 200_000];

@@ -20,9 +20,9 @@ use tower::ServiceExt as _;
 
 use super::{SHUTDOWN, blocked_keys};
 use crate::effect;
+use crate::failure::Failure;
 use crate::load::{Stop, drive, per_second};
 use crate::open_loop::offer;
-use crate::side::Failure;
 
 /// In bits per second. It makes the store the bottleneck, and leaves the client time to start and refuse the excess
 /// calls.
