@@ -1,4 +1,4 @@
-//! Why a setup could not be run.
+//! The errors of a setup and of the calls that its workers make.
 
 use std::io;
 
@@ -32,4 +32,15 @@ impl Error {
     pub(crate) fn setup(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         Self::Setup(cause.into())
     }
+}
+
+/// The error of an idempotent function that a worker runs.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CallError {
+    #[error("declined")]
+    Declined,
+    #[error(transparent)]
+    Sql(#[from] sqlx::Error),
+    #[error("{0}")]
+    Idem(#[from] idem::Error),
 }

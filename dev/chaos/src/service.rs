@@ -29,7 +29,7 @@ use super::journal::{CallId, Entry, Event, LEASE, Reply, Step, Writer, now};
 use super::options::{Choice, Options};
 use super::setup::Setup;
 use super::{rollout, shipping};
-use crate::error::Error;
+use crate::error::{CallError, Error};
 
 /// The line that a worker prints when it accepts jobs.
 pub(crate) const READY: &str = "ready";
@@ -65,16 +65,6 @@ pub(super) enum Work {
 struct Receipt {
     call: CallId,
     padding: String,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum CallError {
-    #[error("declined")]
-    Declined,
-    #[error(transparent)]
-    Sql(#[from] sqlx::Error),
-    #[error("{0}")]
-    Idem(#[from] idem::Error),
 }
 
 struct Service {

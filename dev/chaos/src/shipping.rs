@@ -13,8 +13,7 @@ use sqlx::{PgConnection, PgPool};
 use test_support::Out;
 
 use super::fault::OUTAGE;
-use super::service::CallError;
-use crate::error::Error;
+use crate::error::{CallError, Error};
 
 pub(super) const STREAM: &str = "orders";
 /// An order's message key is its account, which is the call's key modulo this number.
