@@ -1,6 +1,7 @@
 //! A network that fails when told to: between one client and one server, on loopback.
 
 mod link;
+mod sockets;
 mod state;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -10,7 +11,8 @@ use std::time::Duration;
 
 use crate::Error;
 use crate::wait::wait_until;
-use link::{Link, Sockets};
+use link::Link;
+use sockets::Sockets;
 use state::Shared;
 
 /// On loopback an answer comes at once, also from a frozen process.

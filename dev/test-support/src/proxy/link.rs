@@ -4,24 +4,12 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
-
-use rustix::net::sockopt::set_socket_linger;
 
 use super::Direction;
+use super::sockets::Sockets;
 use super::state::{Piece, Shared};
 
 const CHUNK: usize = 64 * 1024;
-/// How soon a cut is seen by a thread that writes to somebody who does not read.
-const WRITE_LIMIT: Duration = Duration::from_millis(50);
-
-/// Both ends. They close when the last owner is gone, and then with a reset: whoever has closed properly before does
-/// not notice.
-#[derive(Debug)]
-pub(super) struct Sockets {
-    client: TcpStream,
-    server: TcpStream,
-}
 
 /// A connection that is carried.
 #[derive(Debug)]
@@ -29,32 +17,6 @@ pub(super) struct Link {
     id: u64,
     sockets: Arc<Sockets>,
     shared: Arc<Shared>,
-}
-
-impl Sockets {
-    pub(super) fn new(client: TcpStream, server: TcpStream) -> io::Result<Self> {
-        for socket in [&client, &server] {
-            set_socket_linger(socket, Some(Duration::ZERO))?;
-            socket.set_write_timeout(Some(WRITE_LIMIT))?;
-            socket.set_nodelay(true)?;
-        }
-        Ok(Self { client, server })
-    }
-
-    /// Wakes the threads that read. Nothing is sent by this, so that the reset is the first that the peers notice.
-    pub(super) fn stop_reading(&self) {
-        for socket in [&self.client, &self.server] {
-            let _ = socket.shutdown(Shutdown::Read);
-        }
-    }
-
-    /// From where, and where to.
-    fn ends(&self, direction: Direction) -> (&TcpStream, &TcpStream) {
-        match direction {
-            Direction::ToServer => (&self.client, &self.server),
-            Direction::ToClient => (&self.server, &self.client),
-        }
-    }
 }
 
 impl Link {

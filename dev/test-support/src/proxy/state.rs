@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use super::link::Sockets;
+use super::sockets::Sockets;
 use super::{Connections, Direction};
 
 /// One lock for everything: tests carry a handful of connections, and a change must be seen by all of them at once.
