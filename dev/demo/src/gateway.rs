@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::ledger::{Entry, Ledger};
-use crate::wire::Report;
 
 /// What befalls the gateway during one delivery. No part of the order: a repeat of the same intent meets another world.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -49,25 +48,24 @@ pub(crate) struct Gateway {
     pub(crate) ledger: Ledger,
     pub(crate) faults: Faults,
     pub(crate) resume: Arc<Notify>,
-    /// Whom it tells how far a charge has come.
-    pub(crate) tell: fn(&Report),
+    /// Called when a charge reaches a point, before any latency or pause there.
+    pub(crate) on_reach: fn(Point),
 }
 
 impl Gateway {
     /// Charges: writes the entry into the ledger.
     pub(crate) async fn charge(&self, entry: Entry) -> Result<(), GatewayError> {
-        (self.tell)(&Report::Charging);
         self.reach(Point::BeforeEffect).await;
         if self.faults.decline {
             return Err(GatewayError::Declined);
         }
         self.ledger.append(&entry).await?;
-        (self.tell)(&Report::Charged);
         self.reach(Point::AfterEffect).await;
         Ok(())
     }
 
     async fn reach(&self, point: Point) {
+        (self.on_reach)(point);
         tokio::time::sleep(Duration::from_millis(self.faults.latency_ms)).await;
         if self.faults.pause == Some(point) {
             self.resume.notified().await;

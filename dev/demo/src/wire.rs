@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::charge::{Order, Receipt};
-use crate::gateway::Faults;
+use crate::gateway::{Faults, Point};
 
 /// From the broker to a worker.
 #[derive(Debug, Serialize, Deserialize)]
@@ -40,6 +40,15 @@ pub(crate) enum Report {
     Answer(Answer),
     /// The last word: all that was counted, in Prometheus' text form. Who is killed has no last word.
     Metrics(String),
+}
+
+impl From<Point> for Report {
+    fn from(point: Point) -> Self {
+        match point {
+            Point::BeforeEffect => Self::Charging,
+            Point::AfterEffect => Self::Charged,
+        }
+    }
 }
 
 /// How one delivery ended.

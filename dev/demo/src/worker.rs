@@ -48,7 +48,8 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
     while let Some(line) = lines.next_line().await? {
         match serde_json::from_str(&line)? {
             Request::Deliver(Delivery { order, faults, at_most_once }) => {
-                let gateway = Gateway { ledger: ledger.clone(), faults, resume: Arc::clone(&resume), tell };
+                let on_reach = |point| tell(&Report::from(point));
+                let gateway = Gateway { ledger: ledger.clone(), faults, resume: Arc::clone(&resume), on_reach };
                 // In a task, so that this loop goes on to hear that a charge may resume.
                 tokio::spawn(async move {
                     let answer =

@@ -8,7 +8,7 @@ use std::time::Duration;
 use test_support::Out;
 use tokio::time::sleep;
 
-use super::load::{declined_charge, quick_charge, slow_charge};
+use super::charges::{declined_charge, quick_charge, slow_charge};
 use super::service::{Bank, export, pay_out};
 use super::shop::{RETENTION, Shop};
 use super::{crash, outage, queue};

@@ -5,13 +5,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-use super::cause::Cause;
-use super::outage;
+use super::charges::{declined_charge, quick_charge, slow_charge};
 use super::service::{Bank, mail_receipt, pay_out, quote};
 use super::shop::Shop;
 use crate::charge::Order;
-use crate::error::Error;
-use crate::gateway::Faults;
 
 /// A steady load in which nothing goes wrong that an alert is for.
 #[derive(Debug, Clone, Copy)]
@@ -90,70 +87,4 @@ enum Sent {
     Charge,
     Payout,
     Quote,
-}
-
-/// Causes each trouble of a bad day now and then, and resolves unknown outcomes as a person would.
-pub(super) fn start_bad_days(shop: &Arc<Shop>) {
-    for (cause, pause) in [
-        (Cause::Retries, 500),
-        (Cause::DeadLetters, 1_000),
-        (Cause::Conflicts, 2_000),
-        (Cause::Mismatches, 5_000),
-        (Cause::UnknownOutcomes, 4_000),
-        (Cause::Takeovers, 15_000),
-        (Cause::LeasesLost, 20_000),
-        (Cause::LostRecords, 20_000),
-        (Cause::Unprotected, 30_000),
-    ] {
-        cause.start(shop, Duration::from_millis(pause));
-    }
-    let restarted = Arc::clone(shop);
-    tokio::spawn(async move {
-        loop {
-            sleep(Duration::from_secs(40)).await;
-            let _ = outage::restart(&restarted).await;
-        }
-    });
-    let batches = Arc::clone(shop);
-    tokio::spawn(async move {
-        loop {
-            sleep(Duration::from_secs(20)).await;
-            // More than the engine sends at once, so that some wait for admission.
-            for order in (0..100).map(|_| batches.order()) {
-                tokio::spawn(async move { drop(quote(&order).await) });
-            }
-        }
-    });
-    let clerk = Arc::clone(shop);
-    tokio::spawn(async move {
-        loop {
-            // A store that is down for a moment is asked again.
-            let _ = settle(&clerk).await;
-            sleep(Duration::from_secs(10)).await;
-        }
-    });
-}
-
-/// Asks the bank about payouts whose outcome is unknown; it says that the money arrived.
-async fn settle(shop: &Shop) -> Result<(), Error> {
-    let old = Duration::from_secs(5);
-    for (payout, known) in shop.engine.unresolved("payments.payout", old).await.map_err(Error::setup)? {
-        shop.engine.resolve(&payout, known.fence).completed(&0_u64).await.map_err(Error::setup)?;
-    }
-    Ok(())
-}
-
-const LATENCY_MS: u64 = 5;
-
-/// A charge that takes long enough for others to meet it.
-pub(super) async fn slow_charge(shop: &Shop, order: &Order, latency_ms: u64) {
-    let _ = shop.charge(order, Faults { latency_ms, ..Faults::default() }).await;
-}
-
-pub(super) async fn declined_charge(shop: &Shop, order: &Order) {
-    let _ = shop.charge(order, Faults { latency_ms: LATENCY_MS, decline: true, ..Faults::default() }).await;
-}
-
-pub(super) async fn quick_charge(shop: &Shop, order: &Order) {
-    slow_charge(shop, order, LATENCY_MS).await;
 }

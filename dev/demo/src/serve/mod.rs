@@ -4,15 +4,19 @@
 //! |---|---|
 //! | `service.rs` | the annotated functions, each with another policy |
 //! | `shop.rs` | what they run on: a private Redis behind a proxy, an engine, a way to meddle with records |
-//! | `load.rs` | what customers do, and what goes wrong every day |
+//! | `load.rs` | what customers do |
+//! | `charges.rs` | quick, slow and declined charges |
+//! | `incidents.rs` | the default mix of occasional faults |
 //! | `cause.rs`, `crash.rs`, `outage.rs`, `queue.rs` | what each alert of `dashboards/` is there for, made to happen |
 //! | `http.rs` | `/metrics` |
 //! | `dashboard.rs` | a Prometheus with the shipped rules, and the live page |
 
 mod cause;
+mod charges;
 mod crash;
 mod dashboard;
 mod http;
+mod incidents;
 mod load;
 mod outage;
 mod queue;
@@ -81,7 +85,7 @@ pub(crate) fn run(args: &Args, out: Out) -> Result<(), Error> {
         let repeats_until = end.map(|(_, seconds)| Instant::now() + Duration::from_secs(seconds.into()));
         Load { rate: args.rate, repeats_until }.start(&shop);
         if args.provoke.is_empty() && !args.healthy {
-            load::start_bad_days(&shop);
+            incidents::start(&shop);
         }
         for cause in &args.provoke {
             cause.start(&shop, Duration::ZERO);

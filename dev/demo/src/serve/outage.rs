@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{interval, sleep};
 
-use super::load::{quick_charge, slow_charge};
+use super::charges::{quick_charge, slow_charge};
 use super::service::quote;
 use super::shop::{LEASE, Shop};
 use crate::charge::Order;

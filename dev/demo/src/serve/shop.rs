@@ -54,7 +54,8 @@ impl Shop {
     }
 
     pub(super) async fn charge(&self, order: &Order, faults: Faults) -> Result<Outcome<Receipt>, ChargeError> {
-        let gateway = Gateway { ledger: Ledger::forgetful(), faults, resume: Arc::new(Notify::new()), tell: |_| {} };
+        let gateway =
+            Gateway { ledger: Ledger::forgetful(), faults, resume: Arc::new(Notify::new()), on_reach: |_| {} };
         charge(&gateway, order).await
     }
 
