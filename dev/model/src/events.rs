@@ -3,7 +3,8 @@
 use crate::mutation::Mutation;
 use crate::network::{BLOCK, CORRECT, DISCARD, FINISHED, FORGET, FORGET_RUNNING, RUN_AGAIN, Request, Verb};
 use crate::past::Loss;
-use crate::state::{Kind, Rec, Replica, State};
+use crate::record::{Kind, Rec};
+use crate::state::{Replica, State};
 use crate::steps::{Label, Model};
 
 impl Model {

@@ -4,6 +4,7 @@
 
 #![cfg(test)]
 
+mod decision;
 mod events;
 mod explore;
 mod guards;
@@ -14,11 +15,13 @@ mod network;
 mod past;
 mod people;
 mod probe;
+mod record;
 mod replies;
 mod server;
 mod state;
 mod steps;
 mod unknown;
+mod verdict;
 mod watch;
 mod world;
 

@@ -2,10 +2,10 @@
 
 use idem_core::protocol::OnCrash;
 
+use crate::decision::{Decision, Question};
 use crate::network::{FORGET, REJECTED, RELEASED, UNKNOWN, Verb};
+use crate::record::{FOREVER, Kind, NOBODY, OPEN, Rec};
 use crate::replies::{AFTER_TAKEOVER, FRESH, RECOVERING, Reply, TAKEOVER};
-use crate::server::{Decision, NOBODY, Question};
-use crate::state::{FOREVER, Kind, OPEN, Rec};
 
 /// A tick in milliseconds.
 const A_TICK: u16 = 100;

@@ -30,7 +30,7 @@ pub(crate) struct Request {
     /// See [`UNKNOWN`] and the like.
     pub(crate) choice: u8,
     pub(crate) restore: bool,
-    /// Of an amendment: the [`status`](crate::state::Rec::status) that was seen.
+    /// Of an amendment: the [`status`](crate::record::Rec::status) that was seen.
     pub(crate) expects: u8,
     /// In ticks; counted only where records expire.
     pub(crate) age: u8,

@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use crate::state::{Kind, Rec};
+use crate::record::{Kind, Rec};
 
 /// What has happened. Sets of workers are a bit each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,11 +3,11 @@
 
 use crate::network::{BLOCK, CORRECT, DISCARD, FINISHED, FORGET_RUNNING, Request};
 use crate::past::Loss;
+use crate::record::{Kind, NOBODY, PERSON, Rec};
 use crate::replies::Reply;
-use crate::server::{NOBODY, PERSON};
-use crate::state::{Kind, Rec, State};
+use crate::state::State;
 use crate::unknown;
-use crate::watch::{Verdict, need};
+use crate::verdict::{Verdict, need};
 
 /// A resolution was served.
 pub(super) fn resolved(before: Rec, request: Request, reply: Reply, state: &mut State) -> Verdict {

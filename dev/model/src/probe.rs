@@ -3,11 +3,12 @@
 
 use idem_core::protocol::OnCrash::{self, Recover, Refuse, Rerun};
 
+use crate::decision::Question;
 use crate::network::{FORGET, RUN_AGAIN, Verb};
+use crate::record::{Kind, Rec, STRANGER};
 use crate::replies::Reply;
-use crate::server::{Question, STRANGER, Server};
-use crate::state::{Kind, Rec};
-use crate::watch::{Verdict, need};
+use crate::server::Server;
+use crate::verdict::{Verdict, need};
 use crate::world::TICK;
 
 impl Server {

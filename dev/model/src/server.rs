@@ -1,7 +1,6 @@
 //! The server of a world: the pure functions of the protocol, fed with real requests and records.
 
 use std::collections::HashMap;
-use std::hash::{Hash, Hasher};
 
 use idem_core::conformance::Intent;
 use idem_core::protocol::{
@@ -10,45 +9,14 @@ use idem_core::protocol::{
 use idem_core::record::{Ending, Fence, Kept, Owner, Record, State as RecordState, Token};
 use idem_core::{Codec, Fingerprint};
 
+use crate::decision::{Decision, Question};
 use crate::hash::Fast;
 use crate::mutation::Mutation;
 use crate::network::{BLOCK, CORRECT, FAILED, FINISHED, FORGET, GIVEN_UP, RUN_AGAIN, Request, Verb};
+use crate::record::{ANY, FOREVER, Kind, NOBODY, OPEN, PERSON, Rec, WITHDRAWN};
 use crate::replies::{ORIGINS, Reply, origin, small};
-use crate::state::{ANY, FOREVER, Kind, OPEN, Rec, WITHDRAWN, Worker};
+use crate::state::Worker;
 use crate::world::{TICK, World};
-
-/// Everything that a decision depends on.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Question {
-    pub(crate) record: Rec,
-    pub(crate) verb: Verb,
-    pub(crate) from: u8,
-    pub(crate) restore: bool,
-    pub(crate) choice: u8,
-    /// The fence, attempt and origin of the grant; in a claim, the proposed fence; of a person, the fence and status
-    /// that were seen.
-    pub(crate) fence: u8,
-    pub(crate) attempt: u8,
-    pub(crate) origin: u8,
-    /// Of a claim.
-    pub(crate) policy: OnCrash,
-    pub(crate) limit: u8,
-    /// Whether there is no memory for the record of a release.
-    pub(crate) is_cramped: bool,
-}
-
-impl Hash for Question {
-    fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let Self { record, verb, from, restore, choice, fence, attempt, origin, policy, limit, is_cramped } = *self;
-        record.hash(hasher);
-        let flags = choice << 4 | u8::from(restore) << 1 | u8::from(is_cramped);
-        let word = [verb as u8, from, flags, fence, attempt, origin, policy as u8, limit];
-        hasher.write_u64(u64::from_le_bytes(word));
-    }
-}
-
-/// The answer, and the record after it; `None` where the server refuses.
-pub(crate) type Decision = Option<(Reply, Rec)>;
 
 /// The server. The same question is put to the code once: the functions are pure.
 pub(crate) struct Server {
@@ -60,12 +28,6 @@ pub(crate) struct Server {
     pub(super) probed: HashMap<Rec, Result<(), &'static str>, Fast>,
 }
 
-/// The owner of a record with a token that is none of the workers'.
-pub(crate) const NOBODY: u8 = 3;
-/// One who comes by and is not seen again.
-pub(crate) const STRANGER: u8 = 4;
-/// Whose result a person's is.
-pub(crate) const PERSON: u8 = 5;
 /// How [`WITHDRAWN`] is stored.
 const WITHDRAWN_FLOOR: u64 = 9_999_999_999_999;
 

@@ -4,10 +4,12 @@ use std::fmt;
 
 use crate::mutation::Mutation;
 use crate::network::{COMPLETED, FAILED, Heard, REJECTED, RELEASED, Request, UNKNOWN, Verb};
+use crate::record::Kind;
 use crate::replies::{RECOVERING, Reply};
 use crate::server::Server;
-use crate::state::{Kind, Phase, State, Worker};
-use crate::watch::{self, Verdict};
+use crate::state::{Phase, State, Worker};
+use crate::verdict::Verdict;
+use crate::watch;
 use crate::world::World;
 
 /// What a step is called in a trace.

@@ -8,9 +8,10 @@
 use idem_core::protocol::OnCrash;
 
 use crate::past::Past;
+use crate::record::Kind;
 use crate::replies::{ORIGINS, RECOVERING};
-use crate::state::{Kind, State};
-use crate::watch::{Verdict, need};
+use crate::state::State;
+use crate::verdict::{Verdict, need};
 
 pub(crate) fn follows_takeover(origin: u8) -> bool {
     ORIGINS[usize::from(origin)].follows_takeover()

@@ -3,16 +3,12 @@
 use crate::network::{COMPLETED, CORRECT, FORGET, REJECTED, RELEASED, Request, UNKNOWN, Verb};
 use crate::past::Loss;
 use crate::people;
+use crate::record::{ANY, Kind, OPEN, Rec, WITHDRAWN};
 use crate::replies::Reply;
-use crate::state::{ANY, Kind, OPEN, Phase, Rec, State, WITHDRAWN};
+use crate::state::{Phase, State};
 use crate::unknown;
+use crate::verdict::{Verdict, need};
 use crate::world::{TICK, World};
-
-pub(crate) type Verdict = Result<(), &'static str>;
-
-pub(crate) fn need(holds: bool, otherwise: &'static str) -> Verdict {
-    if holds { Ok(()) } else { Err(otherwise) }
-}
 
 /// Judges what the server did with `request`, from the record `before` to the one in `state`, and remembers it.
 pub(crate) fn served(world: &World, before: Rec, request: Request, reply: Reply, state: &mut State) -> Verdict {

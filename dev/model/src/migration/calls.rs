@@ -5,7 +5,7 @@ use idem_core::protocol::locate::{Finding, locate};
 use idem_core::record::Origin;
 
 use super::records::{ABSENT, Change, Id, Records};
-use crate::watch::{Verdict, need};
+use crate::verdict::{Verdict, need};
 
 const NEW: usize = 0;
 const OLD: usize = 1;

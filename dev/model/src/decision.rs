@@ -1,0 +1,42 @@
+//! The input and output of one decision of the server.
+
+use std::hash::{Hash, Hasher};
+
+use idem_core::protocol::OnCrash;
+
+use crate::network::Verb;
+use crate::record::Rec;
+use crate::replies::Reply;
+
+/// Everything that a decision depends on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Question {
+    pub(crate) record: Rec,
+    pub(crate) verb: Verb,
+    pub(crate) from: u8,
+    pub(crate) restore: bool,
+    pub(crate) choice: u8,
+    /// The fence, attempt and origin of the grant; in a claim, the proposed fence; of a person, the fence and status
+    /// that were seen.
+    pub(crate) fence: u8,
+    pub(crate) attempt: u8,
+    pub(crate) origin: u8,
+    /// Of a claim.
+    pub(crate) policy: OnCrash,
+    pub(crate) limit: u8,
+    /// Whether there is no memory for the record of a release.
+    pub(crate) is_cramped: bool,
+}
+
+impl Hash for Question {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        let Self { record, verb, from, restore, choice, fence, attempt, origin, policy, limit, is_cramped } = *self;
+        record.hash(hasher);
+        let flags = choice << 4 | u8::from(restore) << 1 | u8::from(is_cramped);
+        let word = [verb as u8, from, flags, fence, attempt, origin, policy as u8, limit];
+        hasher.write_u64(u64::from_le_bytes(word));
+    }
+}
+
+/// The answer, and the record after it; `None` where the server refuses.
+pub(crate) type Decision = Option<(Reply, Rec)>;
