@@ -82,9 +82,8 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
 fn build(name: &str, source: &str) -> Result<PathBuf, Error> {
     let root = workspace_root();
     let target = root.join("target/count");
-    let program = root.join("dev/bench/src/bin/counted.rs");
     let project = target.join(name);
-    let program = program.display().to_string();
+    let program = root.join("dev/bench/src/bin/counted.rs").display().to_string();
     let manifest = format!(
         r#"package = {{ name = "{name}", edition = "2024" }}
         bin = [{{ name = "{name}", path = {program:?} }}]

@@ -28,9 +28,9 @@ pub(crate) struct Batch {
 }
 
 pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, by_hand: &ByHand, plan: Plan) -> Result<Batch, Failure> {
-    let mut one_by_one = Vec::new();
-    let mut together = Vec::new();
-    let mut pipelines = Vec::new();
+    let mut sequential_rates = Vec::new();
+    let mut concurrent_rates = Vec::new();
+    let mut pipelined_rates = Vec::new();
     for round in 0..plan.rounds {
         let messages: Vec<_> = (0..MESSAGES).map(|number| effect::key(round, 0, number)).collect();
         let timed = |per_second: &mut Vec<f64>, handle: &dyn Fn() -> Result<Vec<Answer>, Failure>| {
@@ -40,7 +40,7 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, by_hand: &ByHand,
             per_second.push(self::per_second(MESSAGES, began.elapsed()));
             messages.iter().zip(&answers).try_for_each(|(message, answer)| expect_result(message, answer))
         };
-        timed(&mut one_by_one, &|| {
+        timed(&mut sequential_rates, &|| {
             runtime.block_on(async {
                 let mut answers = Vec::new();
                 for message in &messages {
@@ -49,8 +49,12 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, by_hand: &ByHand,
                 Ok(answers)
             })
         })?;
-        timed(&mut together, &|| runtime.block_on(try_join_all(messages.iter().map(|message| call(message)))))?;
-        timed(&mut pipelines, &|| runtime.block_on(by_hand.call_all(&messages)))?;
+        timed(&mut concurrent_rates, &|| runtime.block_on(try_join_all(messages.iter().map(|message| call(message)))))?;
+        timed(&mut pipelined_rates, &|| runtime.block_on(by_hand.call_all(&messages)))?;
     }
-    Ok(Batch { one_by_one: median(&one_by_one), together: median(&together), by_hand: median(&pipelines) })
+    Ok(Batch {
+        one_by_one: median(&sequential_rates),
+        together: median(&concurrent_rates),
+        by_hand: median(&pipelined_rates),
+    })
 }

@@ -37,10 +37,10 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Re
     let engine = Engine::builder(RedisStore::from_url(&proxy.url())?).store_timeout(Duration::from_secs(10)).build()?;
     let client = client(&proxy.url(), true)?;
     let patient = AsyncConnectionConfig::new().set_response_timeout(None);
-    let pings = runtime.block_on(client.get_multiplexed_async_connection_with_config(&patient))?;
+    let ping_times = runtime.block_on(client.get_multiplexed_async_connection_with_config(&patient))?;
     let ping = move |_, _| {
-        let mut pings = pings.clone();
-        async move { Ok(redis::cmd("PING").exec_async(&mut pings).await?) }
+        let mut ping_times = ping_times.clone();
+        async move { Ok(redis::cmd("PING").exec_async(&mut ping_times).await?) }
     };
     let first = |round| {
         let engine = engine.clone();
@@ -52,20 +52,20 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Re
     CALLERS
         .into_iter()
         .map(|callers| {
-            let mut pings = Vec::new();
-            let mut firsts = Vec::new();
+            let mut ping_times = Vec::new();
+            let mut first_call_times = Vec::new();
             let stop = Stop::Calls(callers * CALLS_EACH);
             for round in 0..=plan.rounds {
-                let answered = runtime.block_on(drive(callers, stop, ping.clone()))?.took;
+                let pinged = runtime.block_on(drive(callers, stop, ping.clone()))?.took;
                 let called = runtime.block_on(drive(callers, stop, first(round * 1000 + callers)))?.took;
                 // The first round connects.
                 if round > 0 {
-                    pings.extend(answered.into_iter().map(f64::from));
-                    firsts.extend(called.into_iter().map(f64::from));
+                    ping_times.extend(pinged.into_iter().map(f64::from));
+                    first_call_times.extend(called.into_iter().map(f64::from));
                 }
             }
-            let ping = median(&pings);
-            let first = median(&firsts);
+            let ping = median(&ping_times);
+            let first = median(&first_call_times);
             Ok(Far { callers, ping, first, round_trips: first / ping })
         })
         .collect()

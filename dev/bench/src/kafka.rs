@@ -121,14 +121,14 @@ async fn backlog(server: &KafkaServer, rounds: usize) -> Result<Backlog, Failure
 
 async fn redrive(server: &KafkaServer, keys: u32) -> Result<Duration, Failure> {
     let topic = format!("keys-{keys}");
-    let dead = format!("keys-{keys}.dead");
-    for topic in [&topic, &dead] {
+    let dead_letter_topic = format!("keys-{keys}.dead");
+    for topic in [&topic, &dead_letter_topic] {
         server.create_topic(topic, 4, &[])?;
     }
     let letter = |n: u32| {
         Message::new(format!("{n:200}")).with_key((n % keys).to_string()).with_header("idem-dead-reason", "unparsable")
     };
-    publish(server, &dead, &(0..LETTERS).map(letter).collect::<Vec<_>>()).await?;
+    publish(server, &dead_letter_topic, &(0..LETTERS).map(letter).collect::<Vec<_>>()).await?;
     let config = config(server, &topic);
     let started = Instant::now();
     let moved = Kafka::new(&config, &topic)?.redrive_with(Redrive::new()).await?.total_selected();

@@ -38,17 +38,17 @@ pub(crate) struct ManyKeys {
 pub(crate) fn measure(runtime: &Runtime, keys: usize, plan: Plan) -> Result<ManyKeys, Failure> {
     let few = Filled::start(runtime, FEW)?;
     let many = Filled::start(runtime, keys)?;
-    let mut of_few = Vec::new();
-    let mut of_many = Vec::new();
+    let mut few_rates = Vec::new();
+    let mut many_rates = Vec::new();
     for round in 0..=plan.rounds {
-        let few = few.round(runtime, round)?;
-        let many = many.round(runtime, round)?;
+        let few_rate = few.round(runtime, round)?;
+        let many_rate = many.round(runtime, round)?;
         if round > 0 {
-            of_few.push(few);
-            of_many.push(many);
+            few_rates.push(few_rate);
+            many_rates.push(many_rate);
         }
     }
-    Ok(ManyKeys { keys, few: median(&of_few), many: median(&of_many), bytes_per_key: many.bytes_per_key })
+    Ok(ManyKeys { keys, few: median(&few_rates), many: median(&many_rates), bytes_per_key: many.bytes_per_key })
 }
 
 struct Filled {

@@ -89,8 +89,8 @@ async fn load(engine: &Engine, callers: usize, duration: Duration) -> Result<Loa
 }
 
 async fn latencies(engine: &Engine, pool: &PgPool, samples: usize) -> Result<[Latency; 2], Failure> {
-    let mut held = [Vec::new(), Vec::new()];
-    let mut pooled = [Vec::new(), Vec::new()];
+    let mut held_ms = [Vec::new(), Vec::new()];
+    let mut pooled_ms = [Vec::new(), Vec::new()];
     for with_idem in [false, true].repeat(samples) {
         let began = Instant::now();
         let mut connection = pool.acquire().await?;
@@ -103,10 +103,10 @@ async fn latencies(engine: &Engine, pool: &PgPool, samples: usize) -> Result<[La
             book(&mut tx).await?;
         }
         tx.commit().await?;
-        held[usize::from(with_idem)].push(acquired.elapsed().as_secs_f64() * 1e3);
-        pooled[usize::from(with_idem)].push(began.elapsed().as_secs_f64() * 1e3);
+        held_ms[usize::from(with_idem)].push(acquired.elapsed().as_secs_f64() * 1e3);
+        pooled_ms[usize::from(with_idem)].push(began.elapsed().as_secs_f64() * 1e3);
     }
-    Ok([(false, held), (true, pooled)].map(|(from_pool, [bare, with_idem])| Latency {
+    Ok([(false, held_ms), (true, pooled_ms)].map(|(from_pool, [bare, with_idem])| Latency {
         from_pool,
         bare: median(&bare),
         with_idem: median(&with_idem),

@@ -133,10 +133,10 @@ async fn fill(mut connection: MultiplexedConnection, count: u32) -> Result<(), F
 }
 
 async fn consumer(connection: MultiplexedConnection, concurrency: u16, count: u32) -> Result<(), Failure> {
-    let left = Cell::new(count);
+    let remaining = Cell::new(count);
     let done = Notify::new();
     let handler = json(|order: String| {
-        if left.replace(left.get().saturating_sub(1)) == 1 {
+        if remaining.replace(remaining.get().saturating_sub(1)) == 1 {
             done.notify_one();
         }
         async move { charge(&order, 4200).await }

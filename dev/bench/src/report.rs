@@ -37,12 +37,12 @@ impl fmt::Display for Report {
                 Case::Conflict => self.commands_per_call.conflict,
             };
             let Load { case, callers, bytes } = load;
-            let idem = idem.per_second;
-            let by_hand = by_hand.per_second;
+            let idem_rate = idem.per_second;
+            let baseline_rate = by_hand.per_second;
             writeln!(
                 out,
-                "| {case:?} | {callers} | {bytes} B | {idem} | {by_hand} | {ratio:.2} | {ratio_nagle:.2} | {p50_ratio:.2} \
-                 | {p99_ratio:.2} | {commands} |"
+                "| {case:?} | {callers} | {bytes} B | {idem_rate} | {baseline_rate} | {ratio:.2} | {ratio_nagle:.2} \
+                 | {p50_ratio:.2} | {p99_ratio:.2} | {commands} |"
             )?;
         }
         for Far { callers, round_trips, .. } in &self.far {

@@ -171,7 +171,7 @@ impl Measured<'_> {
     }
 
     fn round(&self, side: &Side, number: usize, length: Duration) -> Result<Round, Failure> {
-        let before = effect::runs();
+        let runs_before = effect::runs();
         let case = self.load.case;
         let side = side.clone();
         let call = move |caller, done| {
@@ -179,7 +179,7 @@ impl Measured<'_> {
             async move { call(&side, case, number, caller, done).await }
         };
         let round = self.runtime.block_on(drive(self.load.callers, Stop::After(length), call))?;
-        let ran = effect::runs() - before;
+        let ran = effect::runs() - runs_before;
         if case == Case::First {
             let kept = self.server.command(&["DBSIZE"])?.int().and_then(|kept| u64::try_from(kept).ok());
             if kept != Some(ran) {

@@ -198,10 +198,17 @@ impl Storm {
         let flagged = repeated.iter().filter(|flag| **flag).count();
         let silent = repeated.len() - flagged;
         let lost = orders.iter().filter(|order| !flags_of.contains_key(order.as_str())).count();
-        let orders = orders.len();
-        let effects = entries.len();
-        let second_effects = repeated.len();
-        Self { ok: silent == 0 && lost == 0, seed, kills, orders, effects, second_effects, flagged, silent, lost }
+        Self {
+            ok: silent == 0 && lost == 0,
+            seed,
+            kills,
+            orders: orders.len(),
+            effects: entries.len(),
+            second_effects: repeated.len(),
+            flagged,
+            silent,
+            lost,
+        }
     }
 
     /// Shows everything; tells whether nothing repeated in silence.

@@ -36,9 +36,14 @@ impl Server {
         let intent = Intent::of("model");
         let other = intent.with_other_arguments();
         let tokens = [(); 5].map(|()| Token::random());
-        let decided = HashMap::default();
-        let probed = HashMap::default();
-        Self { world, mutation, intents: [intent, other], tokens, decided, probed }
+        Self {
+            world,
+            mutation,
+            intents: [intent, other],
+            tokens,
+            decided: HashMap::default(),
+            probed: HashMap::default(),
+        }
     }
 
     /// The answer to a request, and the record after it.

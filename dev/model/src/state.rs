@@ -164,22 +164,22 @@ impl State {
 
     /// Forgets of an ended worker what no request of its own needs, so that equal states look equal.
     pub(crate) fn forget_ended(&mut self, worker: u8) {
-        let mine = *self.worker(worker);
-        if mine.phase != Phase::Ended {
+        let ended = *self.worker(worker);
+        if ended.phase != Phase::Ended {
             return;
         }
-        let mut kept = Worker { phase: Phase::Ended, ..Worker::IDLE };
+        let mut reduced = Worker { phase: Phase::Ended, ..Worker::IDLE };
         for request in self.requests().iter().filter(|request| request.from == worker && request.verb != Verb::Resolve)
         {
             if request.verb == Verb::Claim {
-                kept.proposed = mine.proposed;
+                reduced.proposed = ended.proposed;
             } else {
-                kept.fence = mine.fence;
-                kept.attempt = mine.attempt;
-                kept.origin = mine.origin;
+                reduced.fence = ended.fence;
+                reduced.attempt = ended.attempt;
+                reduced.origin = ended.origin;
             }
         }
-        *self.worker_mut(worker) = kept;
+        *self.worker_mut(worker) = reduced;
     }
 }
 

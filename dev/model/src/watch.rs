@@ -163,7 +163,7 @@ fn completed(before: Rec, request: Request, reply: Reply, state: &mut State) -> 
 }
 
 fn released(world: &World, before: Rec, request: Request, reply: Reply, state: &mut State) -> Verdict {
-    let bit = 1 << request.from;
+    let sender_bit = 1 << request.from;
     let ran = request.verb == Verb::Release;
     let owned = before.owner == request.from && matches!(before.kind, Kind::InFlight | Kind::Unknown);
     if reply == Reply::Unchanged {
@@ -172,12 +172,12 @@ fn released(world: &World, before: Rec, request: Request, reply: Reply, state: &
     }
     need(owned, "the claim of another is released")?;
     let past = &mut state.past;
-    need(ran || past.began & bit == 0, "an attempt that began is released as if nothing had run")?;
+    need(ran || past.began & sender_bit == 0, "an attempt that began is released as if nothing had run")?;
     need(request.choice != UNKNOWN || reply == Reply::Unknown, "an outcome that nobody knows is called a failure")?;
     if ran && request.choice == UNKNOWN {
-        past.questioned |= bit;
+        past.questioned |= sender_bit;
     } else if ran {
-        past.spoke |= bit;
+        past.spoke |= sender_bit;
     }
     // Without memory, a store may only be able to delete the record or end its lease.
     let is_shed = state.record.kind == Kind::None || Rec { left: before.left, ..state.record } == before;

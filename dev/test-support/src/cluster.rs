@@ -76,16 +76,14 @@ impl Cluster {
     /// Begins to move `slots` from one master to another: keys that are missing at the old one are asked for at the new
     /// one.
     pub fn begin_move(&self, slots: impl IntoIterator<Item = usize>, from: usize, to: usize) -> Result<(), Error> {
-        let from = &self.masters[from];
-        let to = &self.masters[to];
-        let from_id = id(from)?;
-        let to_id = id(to)?;
-        let mut old = from.client()?;
-        let mut new = to.client()?;
+        let source_id = id(&self.masters[from])?;
+        let target_id = id(&self.masters[to])?;
+        let mut source = self.masters[from].client()?;
+        let mut target = self.masters[to].client()?;
         for slot in slots {
             let slot = slot.to_string();
-            new.call(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &from_id])?;
-            old.call(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &to_id])?;
+            target.call(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &source_id])?;
+            source.call(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &target_id])?;
         }
         Ok(())
     }
@@ -93,22 +91,22 @@ impl Cluster {
     /// Moves the keys of `slots`, and then the slots themselves.
     pub fn end_move(&self, slots: impl IntoIterator<Item = usize>, from: usize, to: usize) -> Result<(), Error> {
         let port = self.masters[to].port().to_string();
-        let to_id = id(&self.masters[to])?;
-        let mut old = self.masters[from].client()?;
-        let mut new = self.masters[to].client()?;
+        let target_id = id(&self.masters[to])?;
+        let mut source = self.masters[from].client()?;
+        let mut target = self.masters[to].client()?;
         for slot in slots {
             let slot = slot.to_string();
-            while let Reply::Array(keys) = old.call(&["CLUSTER", "GETKEYSINSLOT", &slot, "100"])?
+            while let Reply::Array(keys) = source.call(&["CLUSTER", "GETKEYSINSLOT", &slot, "100"])?
                 && !keys.is_empty()
             {
                 let keys = keys.iter().filter_map(Reply::text);
                 let mut migrate: Vec<String> =
                     ["MIGRATE", "127.0.0.1", &port, "", "0", "5000", "KEYS"].map(Into::into).into();
                 migrate.extend(keys);
-                old.call(&migrate)?;
+                source.call(&migrate)?;
             }
-            new.call(&["CLUSTER", "SETSLOT", &slot, "NODE", &to_id])?;
-            old.call(&["CLUSTER", "SETSLOT", &slot, "NODE", &to_id])?;
+            target.call(&["CLUSTER", "SETSLOT", &slot, "NODE", &target_id])?;
+            source.call(&["CLUSTER", "SETSLOT", &slot, "NODE", &target_id])?;
         }
         Ok(())
     }

@@ -185,7 +185,7 @@ impl KafkaServer {
         let listeners = format!("PLAINTEXT://127.0.0.1:{port},SASL://127.0.0.1:{sasl_port}");
         let voters = self.join(|id, node| format!("{id}@127.0.0.1:{}", node.controller_port));
         let replicas = self.nodes.len();
-        let additional = self.settings.join("\n");
+        let extra_settings = self.settings.join("\n");
         format!(
             "{SETTINGS}node.id={id}\n\
              listeners={listeners},CONTROLLER://127.0.0.1:{controller_port}\n\
@@ -194,7 +194,7 @@ impl KafkaServer {
              default.replication.factor={replicas}\n\
              offsets.topic.replication.factor={replicas}\n\
              transaction.state.log.replication.factor={replicas}\n\
-             {additional}\n"
+             {extra_settings}\n"
         )
     }
 }

@@ -16,10 +16,10 @@ use crate::process::Worker;
 /// A worker is killed after the money moved; the order is delivered again, to this process, until it is charged.
 pub(super) async fn kill_and_redeliver(shop: &Arc<Shop>, order: Order) -> Result<(), Error> {
     let setup = shop.setup();
-    let doomed = order.clone();
+    let interrupted_order = order.clone();
     let killed = tokio::task::spawn_blocking(move || {
         let worker = Worker::start(&setup)?;
-        Broker::new(Out::Nowhere).deliver_and_kill(worker, &doomed, Point::AfterEffect)
+        Broker::new(Out::Nowhere).deliver_and_kill(worker, &interrupted_order, Point::AfterEffect)
     });
     killed.await.map_err(Error::setup)??;
     loop {

@@ -38,24 +38,24 @@ pub(super) fn create_topic(port: u16, name: &str, partitions: i32, settings: &[(
 }
 
 pub(super) fn allow(port: u16, principal: &str, permission: Permission<'_>) -> Result<(), Error> {
-    let topic = 2;
-    let group = 3;
-    let literal = 3;
-    let allow = 3;
+    let topic_resource = 2;
+    let group_resource = 3;
+    let literal_pattern = 3;
+    let allow_permission = 3;
     let (resource, name, operation) = match permission {
-        Permission::Read(name) => (topic, name, 3),
-        Permission::Write(name) => (topic, name, 4),
-        Permission::DescribeConfigs(name) => (topic, name, 10),
-        Permission::Group(name) => (group, name, 3),
+        Permission::Read(name) => (topic_resource, name, 3),
+        Permission::Write(name) => (topic_resource, name, 4),
+        Permission::DescribeConfigs(name) => (topic_resource, name, 10),
+        Permission::Group(name) => (group_resource, name, 3),
     };
     let body = [
         &length(1)?[..],
         &[resource],
         &string(name)?,
-        &[literal],
+        &[literal_pattern],
         &string(principal)?,
         &string("*")?,
-        &[operation, allow],
+        &[operation, allow_permission],
     ];
     match &request(port, CREATE_ACLS, &body.concat())?[..] {
         [0, 0, ..] => Ok(()),

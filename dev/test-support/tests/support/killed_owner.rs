@@ -26,12 +26,12 @@ fn a_killed_owner_takes_its_server_along() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let told = BufReader::new(owner.stdout.take().unwrap())
+    let announcement = BufReader::new(owner.stdout.take().unwrap())
         .lines()
         .map(Result::unwrap)
-        .find_map(|line| line.split_once("owns ").map(|(_, told)| told.to_owned()))
+        .find_map(|line| line.split_once("owns ").map(|(_, announcement)| announcement.to_owned()))
         .unwrap();
-    let (port, dir) = told.split_once(' ').unwrap();
+    let (port, dir) = announcement.split_once(' ').unwrap();
     let port = port.parse().unwrap();
     let dir = PathBuf::from(dir);
     Client::connect(port).unwrap().call(&["PING"]).unwrap();
