@@ -8,7 +8,7 @@ use serde::Serialize;
 use test_support::RedisServer;
 use tokio::runtime::Runtime;
 
-use crate::by_hand::ByHand;
+use crate::baseline::Baseline;
 use crate::contenders::{CALLERS, Contender, Row, compare};
 use crate::failure::Failure;
 use crate::peer::{self, Peer};
@@ -21,15 +21,15 @@ pub(crate) struct Alternatives(Vec<Row>);
 
 pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Result<Alternatives, Failure> {
     let url = server.url();
-    let baseline = runtime.block_on(ByHand::connect(&url, true))?;
+    let baseline = runtime.block_on(Baseline::connect(&url, true))?;
     let scripts = Engine::new(RedisStoreBuilder::from_url(&url)?.scripts_only().build()?);
     let mut contenders = vec![
         ("idem", Contender::Local(Side::Idem)),
         ("idem with scripts_only", Contender::Local(Side::On(scripts))),
-        ("hand-written, Lua", Contender::Local(Side::ByHand(baseline.clone()))),
+        ("hand-written, Lua", Contender::Local(Side::Baseline(baseline.clone()))),
     ];
     if server.accepts(&["SET", "probe", "a", "IFEQ", "b"]).is_ok() {
-        contenders.push(("hand-written, IFEQ", Contender::Local(Side::ByHand(baseline.with_ifeq()))));
+        contenders.push(("hand-written, IFEQ", Contender::Local(Side::Baseline(baseline.with_ifeq()))));
     }
     contenders.extend(Peer::start(&url, "function")?.map(|peer| (peer::NAME, Contender::Peer(peer))));
     compare(runtime, server, plan, contenders).map(Alternatives)

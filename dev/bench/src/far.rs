@@ -8,7 +8,7 @@ use serde::Serialize;
 use test_support::{Direction, Proxy, RedisServer};
 use tokio::runtime::Runtime;
 
-use crate::by_hand::client;
+use crate::baseline::client;
 use crate::effect;
 use crate::failure::Failure;
 use crate::load::{Stop, drive};

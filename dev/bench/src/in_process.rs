@@ -15,7 +15,7 @@ use crate::with_idem::charge;
 
 const ROUNDS: usize = 9;
 /// Timed at a time: so few that a busy machine leaves some of them undisturbed.
-const TOGETHER: usize = 500;
+const CHUNK: usize = 500;
 const CALLS: u32 = 50_000;
 const FEW_CALLS: u32 = 5_000;
 
@@ -89,7 +89,7 @@ fn least(times: &[f64]) -> f64 {
 
 async fn call_all(orders: &[String]) -> Result<f64, idem::Error> {
     let mut times = Vec::new();
-    for some in orders.chunks(TOGETHER) {
+    for some in orders.chunks(CHUNK) {
         let start = Instant::now();
         for order in some {
             charge(order, 4200).await?;

@@ -6,8 +6,8 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks through them")]
 
 mod alternatives;
+mod baseline;
 mod batch;
-mod by_hand;
 mod commands;
 mod compression;
 mod contenders;

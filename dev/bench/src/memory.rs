@@ -10,7 +10,7 @@ use serde::Serialize;
 use test_support::RedisServer;
 use tokio::runtime::Runtime;
 
-use crate::by_hand::{ByHand, TTL_MS};
+use crate::baseline::{Baseline, TTL_MS};
 use crate::effect;
 use crate::failure::Failure;
 use crate::load::{Stop, drive};
@@ -57,30 +57,30 @@ pub(crate) struct BytesPerKey {
 pub(crate) fn compare(
     runtime: &Runtime,
     server: &RedisServer,
-    by_hand: &ByHand,
+    baseline: &Baseline,
     keys: usize,
 ) -> Result<BytesPerKey, Failure> {
     let filled = Filled { runtime, server, keys };
     // As long as idem's whole key.
     let whole_key = |order: &str| format!("bare:{{bench.result::{order}}}");
     Ok(BytesPerKey {
-        bare_set: filled.by(bare_set(by_hand, whole_key, 34))?,
+        bare_set: filled.by(bare_set(baseline, whole_key, 34))?,
         idem: filled.by(|order| async move { Ok(result(&order).await.map(drop)?) })?,
-        bare_set_users_key: filled.by(bare_set(by_hand, str::to_owned, 34))?,
-        bare_set_uuid: filled.by(bare_set(by_hand, whole_key, 36))?,
+        bare_set_users_key: filled.by(bare_set(baseline, str::to_owned, 34))?,
+        bare_set_uuid: filled.by(bare_set(baseline, whole_key, 36))?,
         idem_uuid: filled.by(|order| async move { Ok(uuid(&order).await.map(drop)?) })?,
     })
 }
 
 /// Sets a text of `length` as JSON.
 fn bare_set(
-    by_hand: &ByHand,
+    baseline: &Baseline,
     key: fn(&str) -> String,
     length: usize,
 ) -> impl Fn(String) -> Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>> + Clone + Send + 'static {
-    let by_hand = by_hand.clone();
+    let baseline = baseline.clone();
     move |order| {
-        let mut connection = by_hand.connection();
+        let mut connection = baseline.connection();
         Box::pin(async move {
             let json = serde_json::to_string(&text(&order, length))?;
             let mut set = redis::cmd("SET");

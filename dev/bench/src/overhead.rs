@@ -3,7 +3,7 @@
 use test_support::RedisServer;
 use tokio::runtime::Runtime;
 
-use crate::by_hand::ByHand;
+use crate::baseline::Baseline;
 use crate::failure::Failure;
 use crate::plan::Plan;
 use crate::report::Report;
@@ -11,7 +11,7 @@ use crate::{batch, commands, far, in_process, many_keys, memory, throughput};
 
 pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan, quick: bool) -> Result<Report, Failure> {
     let (keys, many) = if quick { (memory::FEW_KEYS, many_keys::QUICK_MANY) } else { (memory::KEYS, many_keys::MANY) };
-    let connect = |nodelay| runtime.block_on(ByHand::connect(&server.url(), nodelay));
+    let connect = |nodelay| runtime.block_on(Baseline::connect(&server.url(), nodelay));
     let baseline = connect(true)?;
     let nagle = connect(false)?;
     server.command(&["FLUSHALL"])?;

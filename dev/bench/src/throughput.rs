@@ -7,11 +7,11 @@ use test_support::RedisServer;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use crate::by_hand::ByHand;
+use crate::baseline::Baseline;
 use crate::effect::{self, KEY_BYTES};
 use crate::failure::Failure;
 use crate::load::{Round, Stop, drive};
-use crate::outcome::{Answer, expect_result};
+use crate::outcome::{Outcome, expect_result};
 use crate::plan::Plan;
 use crate::side::Side;
 use crate::stats::{Figures, Summary, rounded};
@@ -78,10 +78,10 @@ fn loads() -> Vec<Load> {
 }
 
 /// A call that goes on until it is told to end.
-type Holder = JoinHandle<Result<Answer, Failure>>;
+type Holder = JoinHandle<Result<Outcome, Failure>>;
 
 /// Each caller's keys to be replayed.
-const KEPT: usize = 16;
+const REPLAY_KEYS: usize = 16;
 /// In the place of the round's number: keys made before the rounds.
 const PREPARED: usize = usize::MAX >> 32;
 
@@ -89,11 +89,11 @@ const PREPARED: usize = usize::MAX >> 32;
 pub(crate) fn compare(
     runtime: &Runtime,
     server: &RedisServer,
-    at_once: &ByHand,
-    nagle: &ByHand,
+    at_once: &Baseline,
+    nagle: &Baseline,
     plan: Plan,
 ) -> Result<Vec<Row>, Failure> {
-    let sides = [Side::Idem, Side::ByHand(at_once.clone()), Side::ByHand(nagle.clone())];
+    let sides = [Side::Idem, Side::Baseline(at_once.clone()), Side::Baseline(nagle.clone())];
     let compare = |load: Load| {
         eprintln!("  {:?}, {} callers, {} bytes", load.case, load.callers, load.bytes);
         let row = Measured { runtime, server, load }.compare(&sides, plan);
@@ -151,7 +151,7 @@ impl Measured<'_> {
         match self.load.case {
             Case::First => Ok(None),
             Case::Replay => {
-                drive(self.load.callers, Stop::Calls(KEPT * self.load.callers), move |caller, number| {
+                drive(self.load.callers, Stop::Calls(REPLAY_KEYS * self.load.callers), move |caller, number| {
                     let side = side.clone();
                     let order = effect::key(PREPARED, caller, number);
                     async move { expect_result(&order, &side.call(&order).await?) }
@@ -181,9 +181,9 @@ impl Measured<'_> {
         let round = self.runtime.block_on(drive(self.load.callers, Stop::After(length), call))?;
         let ran = effect::runs() - runs_before;
         if case == Case::First {
-            let kept = self.server.command(&["DBSIZE"])?.int().and_then(|kept| u64::try_from(kept).ok());
-            if kept != Some(ran) {
-                return Err(format!("{ran} effects, but {kept:?} results").into());
+            let stored = self.server.command(&["DBSIZE"])?.int().and_then(|stored| u64::try_from(stored).ok());
+            if stored != Some(ran) {
+                return Err(format!("{ran} effects, but {stored:?} results").into());
             }
         } else if ran != 0 {
             return Err(format!("{ran} effects where none may happen").into());
@@ -202,13 +202,13 @@ pub(crate) fn server_time(server: &RedisServer) -> Result<f64, Failure> {
 async fn call(side: &Side, case: Case, round: usize, caller: usize, done: usize) -> Result<(), Failure> {
     let order = match case {
         Case::First => effect::key(round, caller, done),
-        Case::Replay => effect::key(PREPARED, caller, done % KEPT),
+        Case::Replay => effect::key(PREPARED, caller, done % REPLAY_KEYS),
         Case::Conflict => effect::held_key(),
     };
-    let answer = side.call(&order).await?;
-    match (case, answer) {
-        (Case::Conflict, Answer::Conflict(left)) if !left.is_zero() => Ok(()),
+    let outcome = side.call(&order).await?;
+    match (case, outcome) {
+        (Case::Conflict, Outcome::Conflict(left)) if !left.is_zero() => Ok(()),
         (Case::Conflict, other) => Err(format!("no conflict but {other:?}").into()),
-        (_, answer) => expect_result(&order, &answer),
+        (_, outcome) => expect_result(&order, &outcome),
     }
 }

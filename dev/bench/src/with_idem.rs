@@ -4,7 +4,7 @@ use idem::{ErrorKind, idempotent};
 
 use crate::effect::effect;
 use crate::failure::Failure;
-use crate::outcome::Answer;
+use crate::outcome::Outcome;
 
 #[idempotent(name = "bench.charge", key = order)]
 pub(crate) async fn charge(order: &str, cents: u64) -> Result<String, idem::Error> {
@@ -12,11 +12,11 @@ pub(crate) async fn charge(order: &str, cents: u64) -> Result<String, idem::Erro
     Ok(effect(order).await)
 }
 
-pub(crate) async fn call(order: &str) -> Result<Answer, Failure> {
+pub(crate) async fn call(order: &str) -> Result<Outcome, Failure> {
     match charge(order, 4200).await {
-        Ok(receipt) => Ok(Answer::Result(receipt)),
+        Ok(receipt) => Ok(Outcome::Result(receipt)),
         Err(error) if error.kind() == ErrorKind::InFlight => {
-            Ok(Answer::Conflict(error.retry_after().unwrap_or_default()))
+            Ok(Outcome::Conflict(error.retry_after().unwrap_or_default()))
         }
         Err(error) => Err(error.into()),
     }

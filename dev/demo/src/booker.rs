@@ -12,8 +12,8 @@ use tokio::io::AsyncReadExt;
 
 use crate::charge::{Order, Receipt};
 use crate::error::Error;
-use crate::wire::{Answer, Report, tell};
-use crate::worker::{self, answered};
+use crate::wire::{Answer, Report, send_report};
+use crate::worker::{self, success_response};
 
 /// The environment variable that holds the Postgres URL.
 pub(crate) const URL_VARIABLE: &str = "DATABASE_URL";
@@ -60,10 +60,10 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
     let pool = PgPool::connect(&env::var(URL_VARIABLE).map_err(Error::setup)?).await?;
     let redis = connect(&env::var(worker::URL_VARIABLE).map_err(Error::setup)?).await?;
     let source = RedisStreams::new(redis.clone(), STREAM, GROUP).await?.visibility_timeout(Duration::from_secs(1));
-    tell(&Report::Ready);
+    send_report(&Report::Ready);
     let handler = json(|order| handle(&pool, redis.clone(), order, args.bare));
     Consumer::new(source).concurrency(2).run(handler, tokio::io::stdin().read_u8()).await?;
-    tell(&Report::Metrics(String::new()));
+    send_report(&Report::Metrics(String::new()));
     Ok(())
 }
 
@@ -72,7 +72,7 @@ async fn handle(pool: &PgPool, mut redis: MultiplexedConnection, order: Order, i
     let mut tx = pool.begin().await?;
     let receipt = if is_bare { insert(&mut tx, &order).await?.into() } else { book(&mut tx, &order).await? };
     tx.commit().await?;
-    if matches!(answered(receipt), Answer::Replayed { .. }) {
+    if matches!(success_response(receipt), Answer::Replayed { .. }) {
         redis.incr(SUPPRESSED, 1).await?;
     }
     Ok(())

@@ -80,7 +80,7 @@ pub(crate) enum Answer {
 }
 
 /// Writes a line to the broker, at once and whole.
-pub(crate) fn tell(report: &Report) {
+pub(crate) fn send_report(report: &Report) {
     let Ok(line) = serde_json::to_string(report) else { return };
     // Without a broker there is nobody to tell; the end of standard input then ends this process.
     let _ = writeln!(io::stdout().lock(), "{line}");

@@ -15,7 +15,7 @@ use crate::charge::{ChargeError, charge, charge_once};
 use crate::error::Error;
 use crate::gateway::{Gateway, GatewayError};
 use crate::ledger::Ledger;
-use crate::wire::{Answer, Delivery, Report, Request, tell};
+use crate::wire::{Answer, Delivery, Report, Request, send_report};
 
 /// Names the server. In the environment and not among the arguments, which everybody on the machine can read: a URL may
 /// hold a password.
@@ -42,19 +42,19 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
     idem::install(engine(args)?).map_err(Error::setup)?;
     let ledger = Ledger::open(&args.ledger)?;
     let resume = Arc::new(Notify::new());
-    tell(&Report::Ready);
+    send_report(&Report::Ready);
 
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         match serde_json::from_str(&line)? {
             Request::Deliver(Delivery { order, faults, at_most_once }) => {
-                let on_reach = |point| tell(&Report::from(point));
+                let on_reach = |point| send_report(&Report::from(point));
                 let gateway = Gateway { ledger: ledger.clone(), faults, resume: Arc::clone(&resume), on_reach };
                 // In a task, so that this loop goes on to hear that a charge may resume.
                 tokio::spawn(async move {
                     let answer =
                         if at_most_once { charge_once(&gateway, &order).await } else { charge(&gateway, &order).await };
-                    tell(&Report::Answer(answer.map_or_else(|error| refused(&error), answered)));
+                    send_report(&Report::Answer(answer.map_or_else(|error| refused(&error), success_response)));
                 });
             }
             Request::Resume => resume.notify_one(),
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
     }
     // The broker is done with this worker, or dead. A charge that still runs ends here as in a crash: that is always
     // safe.
-    tell(&Report::Metrics(metrics.render()));
+    send_report(&Report::Metrics(metrics.render()));
     Ok(())
 }
 
@@ -74,7 +74,7 @@ fn engine(args: &Args) -> Result<Engine, Error> {
     Engine::builder(store).policy(policy).build().map_err(Error::setup)
 }
 
-pub(crate) fn answered(outcome: idem::Outcome<crate::charge::Receipt>) -> Answer {
+pub(crate) fn success_response(outcome: idem::Outcome<crate::charge::Receipt>) -> Answer {
     let attempt = outcome.attempt();
     let is_replayed = outcome.is_replayed();
     let receipt = outcome.into_inner();

@@ -4,15 +4,15 @@ use std::hash::{Hash, Hasher};
 
 use idem_core::protocol::OnCrash;
 
-use crate::network::Verb;
+use crate::network::Command;
 use crate::record::Rec;
 use crate::replies::Reply;
 
 /// Everything that a decision depends on.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Question {
+pub(crate) struct Query {
     pub(crate) record: Rec,
-    pub(crate) verb: Verb,
+    pub(crate) command: Command,
     pub(crate) from: u8,
     pub(crate) restore: bool,
     pub(crate) choice: u8,
@@ -28,12 +28,12 @@ pub(crate) struct Question {
     pub(crate) is_cramped: bool,
 }
 
-impl Hash for Question {
+impl Hash for Query {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let Self { record, verb, from, restore, choice, fence, attempt, origin, policy, limit, is_cramped } = *self;
+        let Self { record, command, from, restore, choice, fence, attempt, origin, policy, limit, is_cramped } = *self;
         record.hash(hasher);
         let flags = choice << 4 | u8::from(restore) << 1 | u8::from(is_cramped);
-        let word = [verb as u8, from, flags, fence, attempt, origin, policy as u8, limit];
+        let word = [command as u8, from, flags, fence, attempt, origin, policy as u8, limit];
         hasher.write_u64(u64::from_le_bytes(word));
     }
 }

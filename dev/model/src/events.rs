@@ -1,7 +1,7 @@
 //! What happens in a world without its workers: time, losses, and people.
 
 use crate::mutation::Mutation;
-use crate::network::{BLOCK, CORRECT, DISCARD, FINISHED, FORGET, FORGET_RUNNING, RUN_AGAIN, Request, Verb};
+use crate::network::{BLOCK, CORRECT, Command, DISCARD, FINISHED, FORGET, FORGET_RUNNING, RUN_AGAIN, Request};
 use crate::past::Loss;
 use crate::record::{Kind, Rec};
 use crate::state::{Replica, State};
@@ -42,7 +42,7 @@ impl Model {
             worker.renewed = worker.renewed.saturating_sub(1);
         }
         if expires {
-            later.age_requests(self.world.life - self.world.lease);
+            later.age_requests(self.world.ttl - self.world.lease);
             for worker in 0..self.world.workers {
                 later.forget_ended(worker);
             }
@@ -120,7 +120,7 @@ impl Model {
         let Rec { owner: from, fence: number, .. } = state.record;
         let expects = if choice >= CORRECT { state.record.status() } else { 0 };
         for _ in 0..self.world.letters {
-            state.send(Request { verb: Verb::Resolve, from, number, choice, expects, ..Request::NONE });
+            state.send(Request { command: Command::Resolve, from, number, choice, expects, ..Request::NONE });
         }
     }
 }

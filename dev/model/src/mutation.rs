@@ -2,8 +2,8 @@
 
 use idem_core::protocol::OnCrash;
 
-use crate::decision::{Decision, Question};
-use crate::network::{FORGET, REJECTED, RELEASED, UNKNOWN, Verb};
+use crate::decision::{Decision, Query};
+use crate::network::{Command, FORGET, REJECTED, RELEASED, UNKNOWN};
 use crate::record::{FOREVER, Kind, NOBODY, OPEN, Rec};
 use crate::replies::{AFTER_TAKEOVER, FRESH, RECOVERING, Reply, TAKEOVER};
 
@@ -94,53 +94,53 @@ use Mutation as M;
 
 impl Mutation {
     /// The question that the code is asked in place of `question`, by who comes with `fingerprint`.
-    pub(crate) fn show(self, question: &Question, fingerprint: u8) -> Question {
-        let record = self.show_record(question, fingerprint).unwrap_or(question.record);
-        let asked = Question { record, ..*question };
-        match (self, question.verb) {
-            (M::RefuseReruns, Verb::Claim) if question.policy == OnCrash::Refuse => {
-                Question { policy: OnCrash::Rerun, ..asked }
+    pub(crate) fn show(self, query: &Query, fingerprint: u8) -> Query {
+        let record = self.show_record(query, fingerprint).unwrap_or(query.record);
+        let mutated = Query { record, ..*query };
+        match (self, query.command) {
+            (M::RefuseReruns, Command::Claim) if query.policy == OnCrash::Refuse => {
+                Query { policy: OnCrash::Rerun, ..mutated }
             }
-            (M::RecoverReruns, Verb::Claim) if question.policy == OnCrash::Recover => {
-                Question { policy: OnCrash::Rerun, ..asked }
+            (M::RecoverReruns, Command::Claim) if query.policy == OnCrash::Recover => {
+                Query { policy: OnCrash::Rerun, ..mutated }
             }
-            (M::UnknownClaimed, Verb::Claim) if question.record.kind == Kind::Unknown => {
-                Question { policy: OnCrash::Recover, ..asked }
+            (M::UnknownClaimed, Command::Claim) if query.record.kind == Kind::Unknown => {
+                Query { policy: OnCrash::Recover, ..mutated }
             }
-            (M::LimitIgnored, Verb::Claim) => Question { limit: 0, ..asked },
-            (M::CompleteOverFinished, Verb::Complete) => Question { restore: true, ..asked },
-            (M::UnknownIsReleased, Verb::Release) if question.choice == UNKNOWN => {
-                Question { choice: RELEASED, ..asked }
+            (M::LimitIgnored, Command::Claim) => Query { limit: 0, ..mutated },
+            (M::CompleteOverFinished, Command::Complete) => Query { restore: true, ..mutated },
+            (M::UnknownIsReleased, Command::Release) if query.choice == UNKNOWN => {
+                Query { choice: RELEASED, ..mutated }
             }
-            (M::RejectedStaysBound, Verb::Release) if question.choice == REJECTED => {
-                Question { choice: RELEASED, ..asked }
+            (M::RejectedStaysBound, Command::Release) if query.choice == REJECTED => {
+                Query { choice: RELEASED, ..mutated }
             }
-            (M::ReleasedOpens, Verb::Release) if question.choice == RELEASED => Question { choice: REJECTED, ..asked },
-            (M::ResolveUncompared, Verb::Resolve) => Question { fence: question.record.fence, ..asked },
-            (M::AmendUncompared, Verb::Resolve) => Question { attempt: question.record.status(), ..asked },
-            _ => asked,
+            (M::ReleasedOpens, Command::Release) if query.choice == RELEASED => Query { choice: REJECTED, ..mutated },
+            (M::ResolveUncompared, Command::Resolve) => Query { fence: query.record.fence, ..mutated },
+            (M::AmendUncompared, Command::Resolve) => Query { attempt: query.record.status(), ..mutated },
+            _ => mutated,
         }
     }
 
     /// The record that the code is shown; `None` for the true one.
-    fn show_record(self, question: &Question, fingerprint: u8) -> Option<Rec> {
-        match question.verb {
-            Verb::Claim => self.show_claim(question, fingerprint),
-            Verb::Renew | Verb::Complete => self.show_holder(question),
-            Verb::Release | Verb::Retract => self.show_leaver(question),
-            Verb::Resolve => self.show_person(question),
-            Verb::None => None,
+    fn show_record(self, query: &Query, fingerprint: u8) -> Option<Rec> {
+        match query.command {
+            Command::Claim => self.show_claim(query, fingerprint),
+            Command::Renew | Command::Complete => self.show_holder(query),
+            Command::Release | Command::Retract => self.show_leaver(query),
+            Command::Resolve => self.show_operator(query),
+            Command::None => None,
         }
     }
 
-    fn show_claim(self, question: &Question, fingerprint: u8) -> Option<Rec> {
-        let record = question.record;
+    fn show_claim(self, query: &Query, fingerprint: u8) -> Option<Rec> {
+        let record = query.record;
         Some(match (self, record.kind) {
             (M::ResultOfOtherArguments, Kind::Completed | Kind::Failed) => Rec { fingerprint, ..record },
             (_, Kind::None | Kind::Completed | Kind::Failed) => return None,
             (M::ClaimSeesNothing, _) => Rec::NONE,
             (M::FingerprintUnchecked, _) => Rec { fingerprint, ..record },
-            (M::LiveLeaseTakenOver, Kind::InFlight) if record.owner != question.from => Rec { left: 0, ..record },
+            (M::LiveLeaseTakenOver, Kind::InFlight) if record.owner != query.from => Rec { left: 0, ..record },
             (M::OwnTokenNotRecognised, Kind::InFlight) | (M::StaleTokenGranted, Kind::Released) => {
                 Rec { owner: NOBODY, ..record }
             }
@@ -151,57 +151,58 @@ impl Mutation {
         })
     }
 
-    fn show_holder(self, question: &Question) -> Option<Rec> {
-        let Question { record, verb, from, fence, attempt, restore, .. } = *question;
+    fn show_holder(self, query: &Query) -> Option<Rec> {
+        let Query { record, command, from, fence, attempt, restore, .. } = *query;
         let foreign = record.owner != from || record.fence != fence;
-        Some(match (self, verb, record.kind) {
-            (M::RenewAnybody, Verb::Renew, Kind::InFlight) | (M::CompleteAnybody, Verb::Complete, Kind::InFlight) => {
-                Rec { owner: from, fence, ..record }
-            }
-            (M::RenewByTokenAlone, Verb::Renew, Kind::InFlight)
-            | (M::CompleteByTokenAlone, Verb::Complete, Kind::InFlight) => Rec { fence, ..record },
-            (M::RenewRevivesReleased, Verb::Renew, Kind::Released)
-            | (M::RenewRevivesUnknown, Verb::Renew, Kind::Unknown) => Rec { kind: Kind::InFlight, ..record },
-            (M::RenewOverUnknown, Verb::Renew, Kind::Unknown) if foreign => Rec { kind: Kind::Released, ..record },
-            (M::RenewOverLive, Verb::Renew, Kind::InFlight) if foreign && restore => Rec { left: 0, ..record },
+        Some(match (self, command, record.kind) {
+            (M::RenewAnybody, Command::Renew, Kind::InFlight)
+            | (M::CompleteAnybody, Command::Complete, Kind::InFlight) => Rec { owner: from, fence, ..record },
+            (M::RenewByTokenAlone, Command::Renew, Kind::InFlight)
+            | (M::CompleteByTokenAlone, Command::Complete, Kind::InFlight) => Rec { fence, ..record },
+            (M::RenewRevivesReleased, Command::Renew, Kind::Released)
+            | (M::RenewRevivesUnknown, Command::Renew, Kind::Unknown) => Rec { kind: Kind::InFlight, ..record },
+            (M::RenewOverUnknown, Command::Renew, Kind::Unknown) if foreign => Rec { kind: Kind::Released, ..record },
+            (M::RenewOverLive, Command::Renew, Kind::InFlight) if foreign && restore => Rec { left: 0, ..record },
             (M::BehindByFenceAlone, _, Kind::InFlight | Kind::Released) if foreign && attempt > 0 => {
                 Rec { attempt: attempt - 1, ..record }
             }
             (M::BehindByAttemptAlone, _, Kind::InFlight | Kind::Released) if foreign => {
                 Rec { fence: fence - 1, ..record }
             }
-            (M::CompleteOverFinished, Verb::Complete, Kind::Completed | Kind::Failed) => Rec::NONE,
+            (M::CompleteOverFinished, Command::Complete, Kind::Completed | Kind::Failed) => Rec::NONE,
             (M::RestoreOverFinished, _, Kind::Completed | Kind::Failed) if foreign && restore => {
                 Rec { kind: Kind::Released, owner: NOBODY, ..record }
             }
-            (M::LateCompletionRefused, Verb::Complete, Kind::Unknown) => Rec { owner: NOBODY, ..record },
+            (M::LateCompletionRefused, Command::Complete, Kind::Unknown) => Rec { owner: NOBODY, ..record },
             _ => return None,
         })
     }
 
-    fn show_leaver(self, question: &Question) -> Option<Rec> {
-        let Question { record, verb, from, fence, .. } = *question;
+    fn show_leaver(self, query: &Query) -> Option<Rec> {
+        let Query { record, command, from, fence, .. } = *query;
         Some(match (self, record.kind) {
             (M::ReleaseAnybody, Kind::InFlight | Kind::Unknown) => Rec { owner: from, fence, ..record },
             (M::ReleaseByTokenAlone, Kind::InFlight | Kind::Unknown) => Rec { fence, ..record },
             (M::ReleaseOverFinished, Kind::Completed) => Rec { kind: Kind::InFlight, owner: from, fence, ..record },
             (M::LateReleaseRefused, Kind::Unknown) => Rec { owner: NOBODY, ..record },
-            (M::UnaskedIsReleased, _) if verb == Verb::Retract && record.origin == RECOVERING => {
+            (M::UnaskedIsReleased, _) if command == Command::Retract && record.origin == RECOVERING => {
                 Rec { origin: AFTER_TAKEOVER, kind: Kind::InFlight, ..record }
             }
-            (M::UnmetTakeoverGranted, Kind::InFlight) if verb == Verb::Retract && record.origin == TAKEOVER => {
+            (M::UnmetTakeoverGranted, Kind::InFlight) if command == Command::Retract && record.origin == TAKEOVER => {
                 Rec { origin: AFTER_TAKEOVER, ..record }
             }
-            (M::DeclaredIsRetracted, Kind::Unknown) if verb == Verb::Retract => Rec { kind: Kind::InFlight, ..record },
+            (M::DeclaredIsRetracted, Kind::Unknown) if command == Command::Retract => {
+                Rec { kind: Kind::InFlight, ..record }
+            }
             _ => return None,
         })
     }
 
-    fn show_person(self, question: &Question) -> Option<Rec> {
-        let record = question.record;
+    fn show_operator(self, query: &Query) -> Option<Rec> {
+        let record = query.record;
         Some(match (self, record.kind) {
             (M::ResolveRunning, Kind::InFlight) => Rec { left: 0, ..record },
-            (M::ResolveOverFinished, kind) if kind.is_finished() && question.choice < FORGET => {
+            (M::ResolveOverFinished, kind) if kind.is_finished() && query.choice < FORGET => {
                 Rec { kind: Kind::Unknown, ..record }
             }
             _ => return None,
@@ -209,26 +210,26 @@ impl Mutation {
     }
 
     /// What becomes of a release that the code refuses.
-    pub(crate) fn unrefused(self, question: &Question) -> Decision {
-        (self == M::ShedsUnknown && question.is_cramped).then_some((Reply::Unknown, Rec::NONE))
+    pub(crate) fn unrefused(self, query: &Query) -> Decision {
+        (self == M::ShedsUnknown && query.is_cramped).then_some((Reply::Unknown, Rec::NONE))
     }
 
     /// What the world sees of the decision about `question`.
-    pub(crate) fn tamper(self, question: &Question, reply: Reply, after: Rec) -> (Reply, Rec) {
+    pub(crate) fn tamper(self, query: &Query, reply: Reply, after: Rec) -> (Reply, Rec) {
         match reply {
-            Reply::Acquired { .. } | Reply::Unknown | Reply::Exhausted if question.verb == Verb::Claim => {
-                self.tamper_claim(question, reply, after)
+            Reply::Acquired { .. } | Reply::Unknown | Reply::Exhausted if query.command == Command::Claim => {
+                self.tamper_claim(query, reply, after)
             }
-            _ => self.tamper_rest(question, reply, after),
+            _ => self.tamper_rest(query, reply, after),
         }
     }
 
-    fn tamper_claim(self, question: &Question, reply: Reply, after: Rec) -> (Reply, Rec) {
-        let before = question.record;
+    fn tamper_claim(self, query: &Query, reply: Reply, after: Rec) -> (Reply, Rec) {
+        let before = query.record;
         let wrote = after != before;
         match (self, reply) {
             (M::ProposedFenceOnly, Reply::Acquired { attempt, origin, .. }) if wrote => {
-                let fence = question.fence;
+                let fence = query.fence;
                 (Reply::Acquired { fence, attempt, origin }, Rec { fence, ..after })
             }
             (M::AttemptNotCarriedOn, Reply::Acquired { fence, origin, .. }) if wrote => {
@@ -253,8 +254,8 @@ impl Mutation {
         }
     }
 
-    fn tamper_rest(self, question: &Question, reply: Reply, after: Rec) -> (Reply, Rec) {
-        let before = question.record;
+    fn tamper_rest(self, query: &Query, reply: Reply, after: Rec) -> (Reply, Rec) {
+        let before = query.record;
         match (self, reply) {
             // The code extended the record that it was shown; the real one lives on.
             (M::RenewAnybody | M::RenewByTokenAlone, Reply::Renewed) => (reply, Rec { left: after.left, ..before }),
@@ -262,7 +263,7 @@ impl Mutation {
                 (reply, Rec { owner: before.owner, fence: before.fence, ..after })
             }
             (M::AlreadyNotRecognised, Reply::Already) => (Reply::Lost, after),
-            (M::RestoreForgets, Reply::Restored) => (reply, Rec { origin: question.origin, ..after }),
+            (M::RestoreForgets, Reply::Restored) => (reply, Rec { origin: query.origin, ..after }),
             (M::EndingLost, Reply::Completed) => (reply, Rec { kind: Kind::Completed, ..after }),
             (M::FreedForgetsToken, Reply::Resolved) if after.kind == Kind::Released => {
                 (reply, Rec { owner: NOBODY, ..after })
@@ -274,21 +275,21 @@ impl Mutation {
                 (reply, Rec { attempt: before.attempt, ..after })
             }
             (M::ForgetDeletes, Reply::Resolved) | (M::ReleaseDeletes, Reply::Released) => (reply, Rec::NONE),
-            (M::RejectedDeletes, Reply::Released) if question.choice == REJECTED => (reply, Rec::NONE),
-            (M::RejectedOpensUnknown, Reply::Released) if question.choice == REJECTED => {
+            (M::RejectedDeletes, Reply::Released) if query.choice == REJECTED => (reply, Rec::NONE),
+            (M::RejectedOpensUnknown, Reply::Released) if query.choice == REJECTED => {
                 (reply, Rec { fingerprint: OPEN, ..after })
             }
-            (M::RejectedOpensFailed, Reply::Released) if question.choice == REJECTED && before.origin == FRESH => {
+            (M::RejectedOpensFailed, Reply::Released) if query.choice == REJECTED && before.origin == FRESH => {
                 (reply, Rec { fingerprint: OPEN, ..after })
             }
             (M::WithdrawalCounts, Reply::Released) => (reply, Rec { attempt: before.attempt, ..after }),
             (M::WithdrawalRepeats, Reply::Released) if after == before => {
                 (reply, Rec { attempt: before.attempt - 1, ..after })
             }
-            (M::WithdrawalStaysBound, Reply::Released) if question.verb == Verb::Retract => {
+            (M::WithdrawalStaysBound, Reply::Released) if query.command == Command::Retract => {
                 (reply, Rec { fingerprint: before.fingerprint, ..after })
             }
-            (M::ShedsTakeover, Reply::Released) if question.is_cramped => (reply, Rec::NONE),
+            (M::ShedsTakeover, Reply::Released) if query.is_cramped => (reply, Rec::NONE),
             _ => (reply, after),
         }
     }

@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use idem_core::protocol::GivenUp;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
-pub(crate) enum Verb {
+pub(crate) enum Command {
     None,
     Claim,
     Renew,
@@ -22,7 +22,7 @@ pub(crate) enum Verb {
 /// way.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Request {
-    pub(crate) verb: Verb,
+    pub(crate) command: Command,
     /// Which worker's; of a person's request: whose record was looked at.
     pub(crate) from: u8,
     /// Which of a worker's renewals it is; of a person's request: the fence that was seen.
@@ -56,13 +56,13 @@ pub(crate) const DISCARD: u8 = 6;
 
 impl Request {
     pub(crate) const NONE: Self =
-        Self { verb: Verb::None, from: 0, number: 0, choice: 0, restore: false, expects: 0, age: 0 };
+        Self { command: Command::None, from: 0, number: 0, choice: 0, restore: false, expects: 0, age: 0 };
 }
 
 /// A reply in the network. Only those that let a worker go on: hearing any other is like crashing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Heard {
-    pub(crate) verb: Verb,
+    pub(crate) command: Command,
     pub(crate) to: u8,
     pub(crate) number: u8,
     pub(crate) fence: u8,
@@ -71,7 +71,7 @@ pub(crate) struct Heard {
 }
 
 impl Heard {
-    pub(crate) const NONE: Self = Self { verb: Verb::None, to: 0, number: 0, fence: 0, attempt: 0, origin: 0 };
+    pub(crate) const NONE: Self = Self { command: Command::None, to: 0, number: 0, fence: 0, attempt: 0, origin: 0 };
 }
 
 // Each in one word: derived, hashing would be most of the work.
@@ -79,14 +79,14 @@ impl Heard {
 impl Hash for Request {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let word =
-            [self.verb as u8, self.from, self.number, self.choice, self.restore.into(), self.age, self.expects, 0];
+            [self.command as u8, self.from, self.number, self.choice, self.restore.into(), self.age, self.expects, 0];
         hasher.write_u64(u64::from_le_bytes(word));
     }
 }
 
 impl Hash for Heard {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let word = [self.verb as u8, self.to, self.number, self.fence, self.attempt, self.origin, 0, 0];
+        let word = [self.command as u8, self.to, self.number, self.fence, self.attempt, self.origin, 0, 0];
         hasher.write_u64(u64::from_le_bytes(word));
     }
 }

@@ -53,7 +53,7 @@ pub(crate) enum Loss {
     /// A release deleted it, for want of memory.
     Shed = 4,
     /// A person deleted a result.
-    Forgotten = 8,
+    Deleted = 8,
     /// A person freed a live claim. The record stays.
     Forced = 16,
     /// A person let the next call run: attempts are counted anew. The record stays.

@@ -3,8 +3,8 @@
 
 use idem_core::protocol::OnCrash::{self, Recover, Refuse, Rerun};
 
-use crate::decision::Question;
-use crate::network::{FORGET, RUN_AGAIN, Verb};
+use crate::decision::Query;
+use crate::network::{Command, FORGET, RUN_AGAIN};
 use crate::record::{Kind, Rec, STRANGER};
 use crate::replies::Reply;
 use crate::server::Server;
@@ -30,7 +30,7 @@ impl Server {
     fn opens(&mut self, record: Rec) -> Verdict {
         let ended = record.kind.is_finished();
         for policy in [Rerun, Refuse, Recover] {
-            let fits = match self.visit(record, (Verb::Claim, 0), policy, 0).0 {
+            let fits = match self.visit(record, (Command::Claim, 0), policy, 0).0 {
                 Reply::Replay { .. } => ended,
                 Reply::Acquired { .. } => !ended,
                 // Only where there is something to resolve.
@@ -41,20 +41,20 @@ impl Server {
         }
         if !ended {
             for choice in [RUN_AGAIN, FORGET] {
-                let freed = self.visit(record, (Verb::Resolve, choice), Rerun, 0).1;
+                let freed = self.visit(record, (Command::Resolve, choice), Rerun, 0).1;
                 // Also for a caller that refuses crashes and allows one attempt.
-                let reply = self.visit(freed, (Verb::Claim, 0), Refuse, 1).0;
+                let reply = self.visit(freed, (Command::Claim, 0), Refuse, 1).0;
                 need(matches!(reply, Reply::Acquired { .. }), "a key is stuck, whatever a person does")?;
             }
         }
         Ok(())
     }
 
-    fn visit(&mut self, record: Rec, (verb, choice): (Verb, u8), policy: OnCrash, limit: u8) -> (Reply, Rec) {
-        let fence = if verb == Verb::Claim { 0 } else { record.fence };
-        let question = Question {
+    fn visit(&mut self, record: Rec, (command, choice): (Command, u8), policy: OnCrash, limit: u8) -> (Reply, Rec) {
+        let fence = if command == Command::Claim { 0 } else { record.fence };
+        let query = Query {
             record,
-            verb,
+            command,
             from: STRANGER,
             restore: false,
             choice,
@@ -65,6 +65,6 @@ impl Server {
             limit,
             is_cramped: false,
         };
-        self.answer(question).expect("no want of memory")
+        self.query(query).expect("no want of memory")
     }
 }

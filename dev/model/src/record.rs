@@ -42,7 +42,7 @@ pub(crate) const NOBODY: u8 = 3;
 /// One who comes by and is not seen again.
 pub(crate) const STRANGER: u8 = 4;
 /// Whose result a person's is.
-pub(crate) const PERSON: u8 = 5;
+pub(crate) const OPERATOR: u8 = 5;
 
 /// The fingerprint of a record that is bound to none.
 pub(crate) const OPEN: u8 = 2;

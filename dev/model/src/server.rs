@@ -9,11 +9,11 @@ use idem_core::protocol::{
 use idem_core::record::{Ending, Fence, Kept, Owner, Record, State as RecordState, Token};
 use idem_core::{Codec, Fingerprint};
 
-use crate::decision::{Decision, Question};
+use crate::decision::{Decision, Query};
 use crate::hash::Fast;
 use crate::mutation::Mutation;
-use crate::network::{BLOCK, CORRECT, FAILED, FINISHED, FORGET, GIVEN_UP, RUN_AGAIN, Request, Verb};
-use crate::record::{ANY, FOREVER, Kind, NOBODY, OPEN, PERSON, Rec, WITHDRAWN};
+use crate::network::{BLOCK, CORRECT, Command, FAILED, FINISHED, FORGET, GIVEN_UP, RUN_AGAIN, Request};
+use crate::record::{ANY, FOREVER, Kind, NOBODY, OPEN, OPERATOR, Rec, WITHDRAWN};
 use crate::replies::{ORIGINS, Reply, origin, small};
 use crate::state::Worker;
 use crate::world::{TICK, World};
@@ -24,7 +24,7 @@ pub(crate) struct Server {
     mutation: Option<Mutation>,
     intents: [Intent; 2],
     tokens: [Token; 5],
-    decided: HashMap<Question, Decision, Fast>,
+    decided: HashMap<Query, Decision, Fast>,
     pub(super) probed: HashMap<Rec, Result<(), &'static str>, Fast>,
 }
 
@@ -48,116 +48,116 @@ impl Server {
 
     /// The answer to a request, and the record after it.
     pub(crate) fn decide(&mut self, record: Rec, request: Request, sender: &Worker, is_cramped: bool) -> Decision {
-        let Request { verb, from, number, choice, restore, .. } = request;
-        let (fence, attempt, origin) = match verb {
-            Verb::Claim => (sender.proposed, 0, 0),
-            Verb::Retract => (0, 0, 0),
-            Verb::Resolve => (number, request.expects, 0),
+        let Request { command, from, number, choice, restore, .. } = request;
+        let (fence, attempt, origin) = match command {
+            Command::Claim => (sender.proposed, 0, 0),
+            Command::Retract => (0, 0, 0),
+            Command::Resolve => (number, request.expects, 0),
             _ => (sender.fence, sender.attempt, sender.origin),
         };
         // What does not bear on the question is left out of it.
-        let (policy, limit) = match verb {
-            Verb::Claim => (self.world.policy(from), self.world.limit(from)),
+        let (policy, limit) = match command {
+            Command::Claim => (self.world.policy(from), self.world.limit(from)),
             _ => (OnCrash::Rerun, 0),
         };
-        let from = if verb == Verb::Resolve { NOBODY } else { from };
-        self.answer(Question { record, verb, from, restore, choice, fence, attempt, origin, policy, limit, is_cramped })
+        let from = if command == Command::Resolve { NOBODY } else { from };
+        self.query(Query { record, command, from, restore, choice, fence, attempt, origin, policy, limit, is_cramped })
     }
 
-    pub(crate) fn answer(&mut self, question: Question) -> Decision {
-        if let Some(known) = self.decided.get(&question) {
+    pub(crate) fn query(&mut self, query: Query) -> Decision {
+        if let Some(known) = self.decided.get(&query) {
             return *known;
         }
-        let decision = self.perturbed(&question);
-        self.decided.insert(question, decision);
+        let decision = self.perturbed(&query);
+        self.decided.insert(query, decision);
         decision
     }
 
     /// The decision of the code about what the mutation shows it, as the mutation lets it be seen.
-    fn perturbed(&self, question: &Question) -> Decision {
-        let Some(mutation) = self.mutation else { return self.ask(question) };
-        let asked = mutation.show(question, self.fingerprint(question));
-        let (reply, after) = self.ask(&asked).or_else(|| mutation.unrefused(question))?;
-        let after = if after == asked.record { question.record } else { after };
-        Some(mutation.tamper(question, reply, after))
+    fn perturbed(&self, query: &Query) -> Decision {
+        let Some(mutation) = self.mutation else { return self.evaluate(query) };
+        let mutated = mutation.show(query, self.fingerprint(query));
+        let (reply, after) = self.evaluate(&mutated).or_else(|| mutation.unrefused(query))?;
+        let after = if after == mutated.record { query.record } else { after };
+        Some(mutation.tamper(query, reply, after))
     }
 
-    fn ask(&self, question: &Question) -> Decision {
-        let shown = question.record;
+    fn evaluate(&self, query: &Query) -> Decision {
+        let shown = query.record;
         let record = self.record(shown);
         let left = if shown.left == FOREVER { UNKNOWN_TTL } else { u64::from(shown.left) * TICK };
         let stored = record.as_ref().map(|record| Stored { record, left: Some(left) });
-        let intent = &self.intents[usize::from(self.fingerprint(question))];
-        let claim = self.claim(question, intent);
-        let grant = granted(question, &claim);
-        Some(match question.verb {
-            Verb::Claim => self.outcome(shown, protocol::claim(stored, &claim)),
-            Verb::Renew => self.outcome(shown, protocol::renew(stored, &intent.renew(&claim, grant, question.restore))),
-            Verb::Complete => {
-                let mut request = intent.complete(&claim, grant, vec![question.from], question.restore);
+        let intent = &self.intents[usize::from(self.fingerprint(query))];
+        let claim = self.claim(query, intent);
+        let grant = granted(query, &claim);
+        Some(match query.command {
+            Command::Claim => self.outcome(shown, protocol::claim(stored, &claim)),
+            Command::Renew => self.outcome(shown, protocol::renew(stored, &intent.renew(&claim, grant, query.restore))),
+            Command::Complete => {
+                let mut request = intent.complete(&claim, grant, vec![query.from], query.restore);
                 request.retention = claim.ttl;
-                request.ending = if question.choice == FAILED { Ending::Failed } else { Ending::Completed };
+                request.ending = if query.choice == FAILED { Ending::Failed } else { Ending::Completed };
                 self.outcome(shown, protocol::complete(stored, &request))
             }
-            Verb::Release | Verb::Retract => {
-                let mut request = intent.release(&claim, (question.verb == Verb::Release).then_some(grant));
+            Command::Release | Command::Retract => {
+                let mut request = intent.release(&claim, (query.command == Command::Release).then_some(grant));
                 request.ttl = claim.ttl;
-                request.given_up = GIVEN_UP[usize::from(question.choice)];
-                if question.is_cramped {
+                request.given_up = GIVEN_UP[usize::from(query.choice)];
+                if query.is_cramped {
                     self.outcome(shown, protocol::release_without_memory(stored, &request)?)
                 } else {
                     self.outcome(shown, protocol::release(stored, &request))
                 }
             }
-            Verb::Resolve if question.choice >= CORRECT => {
-                self.outcome(shown, protocol::amend(stored, &self.amend(question, &claim)))
+            Command::Resolve if query.choice >= CORRECT => {
+                self.outcome(shown, protocol::amend(stored, &self.amend(query, &claim)))
             }
-            Verb::Resolve => self.outcome(shown, protocol::resolve(stored, &self.resolve(question, &claim))),
-            Verb::None => unreachable!("no request"),
+            Command::Resolve => self.outcome(shown, protocol::resolve(stored, &self.resolve(query, &claim))),
+            Command::None => unreachable!("no request"),
         })
     }
 
     /// Whose arguments are asked with: a stranger comes with those of the record.
-    fn fingerprint(&self, question: &Question) -> u8 {
-        match question.from {
+    fn fingerprint(&self, query: &Query) -> u8 {
+        match query.from {
             worker @ 0..3 => self.world.fingerprint(worker),
-            _ => question.record.fingerprint % OPEN,
+            _ => query.record.fingerprint % OPEN,
         }
     }
 
-    fn claim(&self, question: &Question, intent: &Intent) -> Claim {
-        let mut claim = intent.claim_from(Fence::new(question.fence.into()));
-        claim.token = self.tokens[usize::from(question.from)];
+    fn claim(&self, query: &Query, intent: &Intent) -> Claim {
+        let mut claim = intent.claim_from(Fence::new(query.fence.into()));
+        claim.token = self.tokens[usize::from(query.from)];
         claim.lease = self.world.lease_millis();
-        claim.ttl = u64::from(self.world.life) * TICK;
-        claim.on_crash = question.policy;
-        claim.max_attempts = (question.limit > 0).then_some(question.limit.into());
+        claim.ttl = u64::from(self.world.ttl) * TICK;
+        claim.on_crash = query.policy;
+        claim.max_attempts = (query.limit > 0).then_some(query.limit.into());
         claim
     }
 
-    fn resolve(&self, question: &Question, claim: &Claim) -> Resolve {
-        let resolution = match question.choice {
-            FINISHED => Resolution::Finished(Ending::Completed, kept(PERSON)),
+    fn resolve(&self, query: &Query, claim: &Claim) -> Resolve {
+        let resolution = match query.choice {
+            FINISHED => Resolution::Finished(Ending::Completed, stored_result(OPERATOR)),
             RUN_AGAIN => Resolution::RunAgain,
             FORGET => Resolution::Forget,
             _ => Resolution::ForgetRunning,
         };
-        let mut request = self.intents[0].resolve(Fence::new(question.fence.into()), resolution);
+        let mut request = self.intents[0].resolve(Fence::new(query.fence.into()), resolution);
         request.ttl = claim.ttl;
         request
     }
 
-    fn amend(&self, question: &Question, claim: &Claim) -> Amend {
+    fn amend(&self, query: &Query, claim: &Claim) -> Amend {
         use Expected::{Absent, Completed, Failed, InFlight, Released, Unknown};
-        let fence = Fence::new(question.fence.into());
+        let fence = Fence::new(query.fence.into());
         // In the order of `Kind`.
         let statuses = [Absent, InFlight(fence), Released(fence), Unknown(fence), Completed(fence), Failed(fence)];
-        let amendment = match question.choice {
-            CORRECT => Amendment::Finished(Ending::Completed, kept(PERSON)),
+        let amendment = match query.choice {
+            CORRECT => Amendment::Finished(Ending::Completed, stored_result(OPERATOR)),
             BLOCK => Amendment::Unknown,
             _ => Amendment::Forget,
         };
-        let mut request = self.intents[0].amend(statuses[usize::from(question.attempt)], amendment);
+        let mut request = self.intents[0].amend(statuses[usize::from(query.attempt)], amendment);
         if request.expected == Absent {
             request.fence = Fence::new(1);
         }
@@ -175,8 +175,8 @@ impl Server {
             Kind::InFlight => RecordState::InFlight(claimed),
             Kind::Released => RecordState::Released(claimed),
             Kind::Unknown => RecordState::Unknown(claimed),
-            Kind::Completed => RecordState::Completed(kept(shown.owner)),
-            Kind::Failed => RecordState::Failed(kept(shown.owner)),
+            Kind::Completed => RecordState::Completed(stored_result(shown.owner)),
+            Kind::Failed => RecordState::Failed(stored_result(shown.owner)),
         };
         let bound = self.intents.get(usize::from(shown.fingerprint)).map(|intent| intent.fingerprint);
         Some(Record {
@@ -217,32 +217,32 @@ impl Server {
             RecordState::InFlight(claimed) => unfinished(Kind::InFlight, claimed),
             RecordState::Released(claimed) => unfinished(Kind::Released, claimed),
             RecordState::Unknown(claimed) => unfinished(Kind::Unknown, claimed),
-            RecordState::Completed(kept) => Rec { kind: Kind::Completed, owner: kept.payload[0], ..base },
-            RecordState::Failed(kept) => Rec { kind: Kind::Failed, owner: kept.payload[0], ..base },
+            RecordState::Completed(result) => Rec { kind: Kind::Completed, owner: result.payload[0], ..base },
+            RecordState::Failed(result) => Rec { kind: Kind::Failed, owner: result.payload[0], ..base },
             other => unreachable!("a state that no world has: {other:?}"),
         }
     }
 }
 
-fn kept(of: u8) -> Kept {
-    Kept { codec: Some(Codec::Json), payload: vec![of].into(), trace: None }
+fn stored_result(owner: u8) -> Kept {
+    Kept { codec: Some(Codec::Json), payload: vec![owner].into(), trace: None }
 }
 
-fn ticks(life: u64) -> u8 {
-    if life >= UNKNOWN_TTL {
+fn ticks(ttl: u64) -> u8 {
+    if ttl >= UNKNOWN_TTL {
         return FOREVER;
     }
-    assert_eq!(life % TICK, 0, "a life of whole ticks");
-    small(life / TICK)
+    assert_eq!(ttl % TICK, 0, "a life of whole ticks");
+    small(ttl / TICK)
 }
 
 /// The grant that a worker was told of.
-fn granted(question: &Question, claim: &Claim) -> Grant {
+fn granted(query: &Query, claim: &Claim) -> Grant {
     let mut record = claim.first_record();
-    record.fence = Fence::new(question.fence.into());
-    record.attempt = question.attempt.into();
+    record.fence = Fence::new(query.fence.into());
+    record.attempt = query.attempt.into();
     if let RecordState::InFlight(claimed) = &mut record.state {
-        claimed.origin = ORIGINS[usize::from(question.origin)];
+        claimed.origin = ORIGINS[usize::from(query.origin)];
     }
     Grant::of(&record).expect("a record in flight")
 }

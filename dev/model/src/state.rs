@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use crate::network::{Heard, Request, Verb};
+use crate::network::{Command, Heard, Request};
 use crate::past::Past;
 use crate::record::Rec;
 
@@ -27,7 +27,7 @@ pub(crate) struct Worker {
     pub(crate) origin: u8,
     pub(crate) proposed: u8,
     /// Whether it has asked for the unknown outcome, and may run.
-    pub(crate) asked: bool,
+    pub(crate) queried: bool,
     /// How its completion ends.
     pub(crate) ending: u8,
     /// How many of each it has sent.
@@ -46,7 +46,7 @@ impl Worker {
         attempt: 0,
         origin: 0,
         proposed: 0,
-        asked: false,
+        queried: false,
         ending: 0,
         claims: 0,
         renews: 0,
@@ -104,12 +104,12 @@ impl State {
     }
 
     pub(crate) fn requests(&self) -> &[Request] {
-        let length = self.requests.iter().take_while(|request| request.verb != Verb::None).count();
+        let length = self.requests.iter().take_while(|request| request.command != Command::None).count();
         &self.requests[..length]
     }
 
     pub(crate) fn replies(&self) -> &[Heard] {
-        let length = self.replies.iter().take_while(|reply| reply.verb != Verb::None).count();
+        let length = self.replies.iter().take_while(|reply| reply.command != Command::None).count();
         &self.replies[..length]
     }
 
@@ -132,13 +132,13 @@ impl State {
     pub(crate) fn age_requests(&mut self, oldest: u8) {
         let old = self.requests;
         self.requests = [Request::NONE; REQUESTS];
-        for request in old.into_iter().filter(|request| request.verb != Verb::None && request.age < oldest) {
+        for request in old.into_iter().filter(|request| request.command != Command::None && request.age < oldest) {
             self.send(Request { age: request.age + 1, ..request });
         }
     }
 
     /// A reply is on its way. Hearing the same one twice tells nothing new.
-    pub(crate) fn answer(&mut self, reply: Heard) {
+    pub(crate) fn send_reply(&mut self, reply: Heard) {
         let end = self.replies().len();
         if !self.replies[..end].contains(&reply) {
             self.replies[end] = reply;
@@ -149,8 +149,8 @@ impl State {
     pub(crate) fn drop_replies(&mut self, is_over: impl Fn(&Heard) -> bool) {
         let old = self.replies;
         self.replies = [Heard::NONE; REPLIES];
-        let kept = old.into_iter().filter(|reply| reply.verb != Verb::None && !is_over(reply));
-        for (place, reply) in self.replies.iter_mut().zip(kept) {
+        let remaining = old.into_iter().filter(|reply| reply.command != Command::None && !is_over(reply));
+        for (place, reply) in self.replies.iter_mut().zip(remaining) {
             *place = reply;
         }
     }
@@ -169,9 +169,10 @@ impl State {
             return;
         }
         let mut reduced = Worker { phase: Phase::Ended, ..Worker::IDLE };
-        for request in self.requests().iter().filter(|request| request.from == worker && request.verb != Verb::Resolve)
+        for request in
+            self.requests().iter().filter(|request| request.from == worker && request.command != Command::Resolve)
         {
-            if request.verb == Verb::Claim {
+            if request.command == Command::Claim {
                 reduced.proposed = ended.proposed;
             } else {
                 reduced.fence = ended.fence;
@@ -187,11 +188,23 @@ impl State {
 
 impl Hash for Worker {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let Self { phase, sure, fence, attempt, origin, proposed, asked, ending, claims, renews, completions, renewed } =
-            *self;
+        let Self {
+            phase,
+            sure,
+            fence,
+            attempt,
+            origin,
+            proposed,
+            queried,
+            ending,
+            claims,
+            renews,
+            completions,
+            renewed,
+        } = *self;
         let grant = attempt << 4 | origin;
         let sent = claims << 4 | renews;
-        let end = completions << 4 | u8::from(asked) << 1 | ending;
+        let end = completions << 4 | u8::from(queried) << 1 | ending;
         let word = [phase as u8, sure, fence, grant, proposed, sent, end, renewed];
         hasher.write_u64(u64::from_le_bytes(word));
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::mutation::Mutation;
-use crate::network::{COMPLETED, FAILED, Heard, REJECTED, RELEASED, Request, UNKNOWN, Verb};
+use crate::network::{COMPLETED, Command, FAILED, Heard, REJECTED, RELEASED, Request, UNKNOWN};
 use crate::record::Kind;
 use crate::replies::{RECOVERING, Reply};
 use crate::server::Server;
@@ -17,8 +17,8 @@ use crate::world::World;
 pub(crate) enum Label {
     Happens(&'static str),
     Does(u8, &'static str),
-    Serves(u8, Verb, Reply),
-    Hears(u8, Verb),
+    Serves(u8, Command, Reply),
+    Hears(u8, Command),
 }
 
 impl fmt::Display for Label {
@@ -26,8 +26,8 @@ impl fmt::Display for Label {
         match self {
             Self::Happens(what) => f.write_str(what),
             Self::Does(worker, what) => write!(f, "{worker} {what}"),
-            Self::Serves(worker, verb, reply) => write!(f, "the server does {verb:?} of {worker}: {reply:?}"),
-            Self::Hears(worker, verb) => write!(f, "{worker} hears of its {verb:?}"),
+            Self::Serves(worker, command, reply) => write!(f, "the server does {command:?} of {worker}: {reply:?}"),
+            Self::Hears(worker, command) => write!(f, "{worker} hears of its {command:?}"),
         }
     }
 }
@@ -72,7 +72,7 @@ impl Model {
             // Of equal requests one is enough.
             if at == 0 || state.requests()[at] != state.requests()[at - 1] {
                 self.serve(state, at, false);
-                let gives_up = matches!(state.requests()[at].verb, Verb::Release | Verb::Retract);
+                let gives_up = matches!(state.requests()[at].command, Command::Release | Command::Retract);
                 if self.world.is_cramped && gives_up && state.record.kind != Kind::None {
                     self.serve(state, at, true);
                 }
@@ -109,27 +109,27 @@ impl Model {
         mine.proposed = CLOCK + started * self.world.pace - self.world.skew[usize::from(worker)];
         mine.sure = self.world.lease;
         mine.claims = 1;
-        self.send(&mut sent, worker, Verb::Claim, 0);
+        self.send(&mut sent, worker, Command::Claim, 0);
         self.found(Label::Does(worker, "claims"), sent);
     }
 
-    fn send(&self, state: &mut State, from: u8, verb: Verb, choice: u8) {
+    fn send(&self, state: &mut State, from: u8, command: Command, choice: u8) {
         let mine = *state.worker(from);
-        let regardless = match verb {
-            Verb::Renew => self.is(Mutation::RenewalRestoredUnsure),
-            Verb::Complete => self.is(Mutation::CompletionRestoredUnsure),
+        let regardless = match command {
+            Command::Renew => self.is(Mutation::RenewalRestoredUnsure),
+            Command::Complete => self.is(Mutation::CompletionRestoredUnsure),
             _ => false,
         };
-        let restore = (mine.sure > 0 || regardless) && matches!(verb, Verb::Renew | Verb::Complete);
-        let number = if verb == Verb::Renew { mine.renews } else { 0 };
-        state.send(Request { verb, from, number, choice, restore, ..Request::NONE });
+        let restore = (mine.sure > 0 || regardless) && matches!(command, Command::Renew | Command::Complete);
+        let number = if command == Command::Renew { mine.renews } else { 0 };
+        state.send(Request { command, from, number, choice, restore, ..Request::NONE });
     }
 
     /// Ends after sending a release, in all its copies.
-    fn give_up(&mut self, state: &State, worker: u8, (verb, choice): (Verb, u8), label: Label) {
+    fn give_up(&mut self, state: &State, worker: u8, (command, choice): (Command, u8), label: Label) {
         let mut sent = *state;
         for _ in 0..self.world.releases {
-            self.send(&mut sent, worker, verb, choice);
+            self.send(&mut sent, worker, command, choice);
         }
         sent.end(worker);
         self.found(label, sent);
@@ -152,39 +152,40 @@ impl Model {
             if self.is(Mutation::LeaseFromRepeatedClaim) {
                 mine.sure = self.world.lease;
             }
-            self.send(&mut sent, worker, Verb::Claim, 0);
+            self.send(&mut sent, worker, Command::Claim, 0);
             self.found(Label::Does(worker, "repeats its claim"), sent);
         }
-        self.give_up(state, worker, (Verb::Retract, 0), Label::Does(worker, "is dropped unanswered"));
+        self.give_up(state, worker, (Command::Retract, 0), Label::Does(worker, "is dropped unanswered"));
         self.crash(state, worker);
     }
 
     fn held(&mut self, state: &State, worker: u8) {
         let mine = state.worker(worker);
-        if mine.origin == RECOVERING && !mine.asked && !self.is(Mutation::RecoveryNotAsked) {
-            self.ask(state, worker);
-        } else if mine.sure > 0 || self.is(Mutation::BodyOnDeadLease) || mine.asked && self.is(Mutation::AskOutlasts) {
+        if mine.origin == RECOVERING && !mine.queried && !self.is(Mutation::RecoveryNotAsked) {
+            self.query_outcome(state, worker);
+        } else if mine.sure > 0 || self.is(Mutation::BodyOnDeadLease) || mine.queried && self.is(Mutation::AskOutlasts)
+        {
             let mut begun = *state;
             begun.worker_mut(worker).phase = Phase::Body;
             let verdict = watch::begins(&self.world, worker, &mut begun);
             self.judged(Label::Does(worker, "begins its body"), begun, verdict);
         }
         self.renew(state, worker);
-        self.give_up(state, worker, (Verb::Retract, 0), Label::Does(worker, "is dropped before its body"));
+        self.give_up(state, worker, (Command::Retract, 0), Label::Does(worker, "is dropped before its body"));
         self.crash(state, worker);
     }
 
     /// Asks what came of the attempts before. Nobody knows when in the meantime the answer was true.
-    fn ask(&mut self, state: &State, worker: u8) {
+    fn query_outcome(&mut self, state: &State, worker: u8) {
         let mut heard = *state;
-        heard.worker_mut(worker).asked = true;
+        heard.worker_mut(worker).queried = true;
         self.found(Label::Does(worker, "asks, and nothing happened"), heard);
         if state.past.began & !(1 << worker) != 0 {
             let mut heard = *state;
             heard.past.found |= 1 << worker;
             self.complete(&heard, worker, "asks, and completes with the result", COMPLETED);
         }
-        self.give_up(state, worker, (Verb::Release, UNKNOWN), Label::Does(worker, "asks in vain"));
+        self.give_up(state, worker, (Command::Release, UNKNOWN), Label::Does(worker, "asks in vain"));
     }
 
     fn renew(&mut self, state: &State, worker: u8) {
@@ -194,8 +195,8 @@ impl Model {
             let mine = sent.worker_mut(worker);
             mine.renews += 1;
             mine.renewed = self.world.lease;
-            sent.drop_replies(|reply| reply.to == worker && reply.verb == Verb::Renew);
-            self.send(&mut sent, worker, Verb::Renew, 0);
+            sent.drop_replies(|reply| reply.to == worker && reply.command == Command::Renew);
+            self.send(&mut sent, worker, Command::Renew, 0);
             self.found(Label::Does(worker, "renews"), sent);
         }
     }
@@ -208,16 +209,16 @@ impl Model {
         }
         let World { fails, unknown, rejects, .. } = self.world;
         if fails {
-            self.give_up(state, worker, (Verb::Release, RELEASED), Label::Does(worker, "fails and releases"));
+            self.give_up(state, worker, (Command::Release, RELEASED), Label::Does(worker, "fails and releases"));
         }
         if unknown {
-            self.give_up(state, worker, (Verb::Release, UNKNOWN), Label::Does(worker, "fails, and knows not how"));
+            self.give_up(state, worker, (Command::Release, UNKNOWN), Label::Does(worker, "fails, and knows not how"));
         }
         if rejects {
-            self.give_up(state, worker, (Verb::Release, REJECTED), Label::Does(worker, "rejects its arguments"));
+            self.give_up(state, worker, (Command::Release, REJECTED), Label::Does(worker, "rejects its arguments"));
         }
         if self.is(Mutation::RetractAfterBody) {
-            self.give_up(state, worker, (Verb::Retract, 0), Label::Does(worker, "fails and releases by its token"));
+            self.give_up(state, worker, (Command::Retract, 0), Label::Does(worker, "fails and releases by its token"));
         }
         self.crash(state, worker);
     }
@@ -237,7 +238,7 @@ impl Model {
         mine.ending = ending;
         mine.completions += 1;
         sent.drop_replies(|reply| reply.to == worker);
-        self.send(&mut sent, worker, Verb::Complete, ending);
+        self.send(&mut sent, worker, Command::Complete, ending);
         // Nothing is to be done after the last one.
         if sent.worker(worker).completions == self.world.completions {
             sent.end(worker);
@@ -249,26 +250,26 @@ impl Model {
         let mut served = *state;
         let request = served.take(at);
         let worker = request.from;
-        let sender = if request.verb == Verb::Resolve { Worker::IDLE } else { *state.worker(worker) };
+        let sender = if request.command == Command::Resolve { Worker::IDLE } else { *state.worker(worker) };
         // What is refused is as good as lost on its way.
         let Some((reply, after)) = self.server.decide(state.record, request, &sender, is_cramped) else { return };
         served.record = after;
         let verdict = watch::served(&self.world, state.record, request, reply, &mut served);
-        let label = Label::Serves(worker, request.verb, reply);
-        if request.verb == Verb::Resolve {
+        let label = Label::Serves(worker, request.command, reply);
+        if request.command == Command::Resolve {
             return self.judged(label, served, verdict);
         }
         served.forget_ended(worker);
-        let none = Heard { verb: request.verb, to: worker, number: request.number, ..Heard::NONE };
+        let none = Heard { command: request.command, to: worker, number: request.number, ..Heard::NONE };
         let mine = served.worker(worker);
         match reply {
             Reply::Acquired { fence, attempt, origin } if mine.phase == Phase::Claiming => {
-                served.answer(Heard { fence, attempt, origin, ..none });
+                served.send_reply(Heard { fence, attempt, origin, ..none });
             }
             Reply::Renewed | Reply::Restored
                 if matches!(mine.phase, Phase::Held | Phase::Body) && mine.renews == request.number =>
             {
-                served.answer(none);
+                served.send_reply(none);
             }
             _ => {}
         }
@@ -277,9 +278,9 @@ impl Model {
 
     fn hear(&mut self, state: &State, reply: Heard) {
         let worker = reply.to;
-        let label = Label::Hears(worker, reply.verb);
+        let label = Label::Hears(worker, reply.command);
         let mut heard = *state;
-        if reply.verb == Verb::Renew {
+        if reply.command == Command::Renew {
             heard.drop_replies(|other| *other == reply);
             let from_reply = self.is(Mutation::RenewalFromItsReply);
             let mine = heard.worker_mut(worker);
@@ -295,7 +296,7 @@ impl Model {
             let goes_on = self.is(Mutation::BodyOnDeadLease) || self.is(Mutation::LateAnswerRenewed);
             if mine.sure == 0 && !goes_on {
                 // Answered too late to begin under.
-                return self.give_up(&heard, worker, (Verb::Retract, 0), label);
+                return self.give_up(&heard, worker, (Command::Retract, 0), label);
             }
         }
         self.found(label, heard);

@@ -22,13 +22,13 @@ pub(crate) fn granted(policy: OnCrash, origin: u8, past: &mut Past) -> Verdict {
     need(past.open() == 0 || follows_takeover(origin), "an attempt without an answer is forgotten")?;
     if origin == RECOVERING {
         need(policy == OnCrash::Recover, "who would not ask is let in to ask")?;
-        question(past);
+        query(past);
     }
     Ok(())
 }
 
 /// Nothing may run any more until somebody has decided about the attempts of unknown outcome.
-pub(crate) fn question(past: &mut Past) {
+pub(crate) fn query(past: &mut Past) {
     past.questioned |= past.undecided();
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn decide(past: &mut Past) {
 }
 
 /// The body of `worker` begins, after asking or not.
-pub(crate) fn begins(worker: u8, policy: OnCrash, origin: u8, asked: bool, past: &mut Past) -> Verdict {
+pub(crate) fn begins(worker: u8, policy: OnCrash, origin: u8, queried: bool, past: &mut Past) -> Verdict {
     let mine = 1 << worker;
     past.began |= mine;
     // After a loss, or after its claim was freed by force, it cannot know of who came since, nor be known of.
@@ -48,7 +48,7 @@ pub(crate) fn begins(worker: u8, policy: OnCrash, origin: u8, asked: bool, past:
     }
     need(past.open() & !mine == 0 || follows_takeover(origin), "a second execution that nothing explains")?;
     let undecided = past.undecided() & !mine;
-    if undecided != 0 && !asked {
+    if undecided != 0 && !queried {
         match policy {
             OnCrash::Recover => return Err("runs before it asked for an unknown outcome"),
             OnCrash::Rerun => {

@@ -1,8 +1,8 @@
 //! The invariants: what no step and no state may show.
 
-use crate::network::{COMPLETED, CORRECT, FORGET, REJECTED, RELEASED, Request, UNKNOWN, Verb};
+use crate::network::{COMPLETED, CORRECT, Command, FORGET, REJECTED, RELEASED, Request, UNKNOWN};
+use crate::operator;
 use crate::past::Loss;
-use crate::people;
 use crate::record::{ANY, Kind, OPEN, Rec, WITHDRAWN};
 use crate::replies::Reply;
 use crate::state::{Phase, State};
@@ -14,20 +14,20 @@ use crate::world::{TICK, World};
 pub(crate) fn served(world: &World, before: Rec, request: Request, reply: Reply, state: &mut State) -> Verdict {
     let after = state.record;
     need(reply != Reply::Corrupt, "a record cannot be read")?;
-    let by_hand = request.verb == Verb::Resolve && request.choice >= FORGET;
-    need(!before.kind.is_finished() || before == after || by_hand, "a finished record changed")?;
+    let is_operator_change = request.command == Command::Resolve && request.choice >= FORGET;
+    need(!before.kind.is_finished() || before == after || is_operator_change, "a finished record changed")?;
     // Through every loss: who writes over a record knows what is in it.
-    let counts_on = after.attempt >= before.attempt || matches!(request.verb, Verb::Resolve | Verb::Retract);
+    let counts_on = after.attempt >= before.attempt || matches!(request.command, Command::Resolve | Command::Retract);
     let rises = after.fence >= before.fence && counts_on;
     need(rises || after.kind == Kind::None, "a record is replaced by an earlier one")?;
-    match request.verb {
-        Verb::Claim => claimed(world, before, request.from, reply, state),
-        Verb::Renew => renewed(before, request.from, reply, state),
-        Verb::Complete => completed(before, request, reply, state),
-        Verb::Release | Verb::Retract => released(world, before, request, reply, state),
-        Verb::Resolve if request.choice >= CORRECT => people::amended(before, request, reply, state),
-        Verb::Resolve => people::resolved(before, request, reply, state),
-        Verb::None => Ok(()),
+    match request.command {
+        Command::Claim => claimed(world, before, request.from, reply, state),
+        Command::Renew => renewed(before, request.from, reply, state),
+        Command::Complete => completed(before, request, reply, state),
+        Command::Release | Command::Retract => released(world, before, request, reply, state),
+        Command::Resolve if request.choice >= CORRECT => operator::amended(before, request, reply, state),
+        Command::Resolve => operator::resolved(before, request, reply, state),
+        Command::None => Ok(()),
     }
 }
 
@@ -45,7 +45,7 @@ fn claimed(world: &World, before: Rec, from: u8, reply: Reply, state: &mut State
         Reply::Unknown => {
             need(before.lease_left() == 0, "a live attempt is recorded as unknown")?;
             if wrote {
-                unknown::question(&mut state.past);
+                unknown::query(&mut state.past);
             }
             Ok(())
         }
@@ -107,7 +107,7 @@ fn restored(before: Rec, from: u8, state: &State) -> Verdict {
     need(!past.lost_nothing(), "written again although nothing was lost")?;
     // Nor where a person deleted a result, or a release its record: nothing is left then to tell a message of before
     // from one of after.
-    let excused = [Loss::Vanished, Loss::Forgotten, Loss::Shed].into_iter().any(|loss| past.has_seen(loss));
+    let excused = [Loss::Vanished, Loss::Deleted, Loss::Shed].into_iter().any(|loss| past.has_seen(loss));
     need(excused || past.last == from + 1, "written again after another claim, and no loss between")?;
     let mine = state.worker(from);
     let is_earlier = before.kind == Kind::None || before.attempt < mine.attempt && before.fence < mine.fence;
@@ -155,8 +155,8 @@ fn completed(before: Rec, request: Request, reply: Reply, state: &mut State) -> 
     let bit = 1 << from;
     need((state.past.began | state.past.found) & bit != 0, "a result that no body made is recorded")?;
     let kind = if request.choice == COMPLETED { Kind::Completed } else { Kind::Failed };
-    let kept = state.record.kind == kind && state.record.owner == from;
-    need(kept, "told to be recorded, and is not")?;
+    let is_stored = state.record.kind == kind && state.record.owner == from;
+    need(is_stored, "told to be recorded, and is not")?;
     state.past.result = from + 1;
     state.past.spoke |= bit;
     Ok(())
@@ -164,7 +164,7 @@ fn completed(before: Rec, request: Request, reply: Reply, state: &mut State) -> 
 
 fn released(world: &World, before: Rec, request: Request, reply: Reply, state: &mut State) -> Verdict {
     let sender_bit = 1 << request.from;
-    let ran = request.verb == Verb::Release;
+    let ran = request.command == Command::Release;
     let owned = before.owner == request.from && matches!(before.kind, Kind::InFlight | Kind::Unknown);
     if reply == Reply::Unchanged {
         let heard = !owned || ran && before.fence != state.worker(request.from).fence;
@@ -226,7 +226,7 @@ pub(crate) fn begins(world: &World, worker: u8, state: &mut State) -> Verdict {
         need(mine.fence > past.began_under, "a body begins under a fence that does not rise")?;
     }
     state.past.began_under = past.began_under.max(mine.fence);
-    unknown::begins(worker, world.policy(worker), mine.origin, mine.asked, &mut state.past)
+    unknown::begins(worker, world.policy(worker), mine.origin, mine.queried, &mut state.past)
 }
 
 /// Judges a state as it stands.

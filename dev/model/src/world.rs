@@ -13,7 +13,7 @@ pub(crate) struct World {
     /// The lease, in ticks.
     pub(crate) lease: u8,
     /// Life of every record but an unknown outcome, in ticks.
-    pub(crate) life: u8,
+    pub(crate) ttl: u8,
     /// How often each worker sends its claim, under one token.
     pub(crate) claims: u8,
     /// How often each of the `renewers` (a bit each) renews.
@@ -64,7 +64,7 @@ impl World {
     pub(crate) const LEAN: Self = Self {
         workers: 2,
         lease: 2,
-        life: 4,
+        ttl: 4,
         claims: 1,
         renews: 0,
         renewers: 0b111,
@@ -120,8 +120,8 @@ impl World {
 
 pub(crate) const REPEATING: World = World { claims: 2, renews: 1, completions: 2, releases: 2, ..World::LEAN };
 pub(crate) const RENEWING: World = World { renews: 2, ..World::LEAN };
-pub(crate) const LONG: World = World { lease: 3, life: 6, renews: 1, completions: 2, ..World::LEAN };
-pub(crate) const THREE: World = World { workers: 3, lease: 1, life: 2, ..World::LEAN };
+pub(crate) const LONG: World = World { lease: 3, ttl: 6, renews: 1, completions: 2, ..World::LEAN };
+pub(crate) const THREE: World = World { workers: 3, lease: 1, ttl: 2, ..World::LEAN };
 pub(crate) const THREE_REPEATING: World = World { claims: 2, ..THREE };
 pub(crate) const THREE_RENEWING: World = World { renews: 1, ..THREE };
 pub(crate) const MISMATCHING: World = World { fingerprints: [0, 0, 1], ..THREE };
@@ -179,7 +179,7 @@ pub(crate) const VANISHING_SKEWED: World = World {
 /// The lost claim may be the retry of a failed attempt.
 pub(crate) const VANISHING_RETRYING: World = World { fails: true, unknown: false, ..VANISHING_SKEWED };
 pub(crate) const EXPIRING: World =
-    World { expires: true, claims: 2, renews: 1, lease: 1, life: 3, pace: 4, ..World::LEAN };
+    World { expires: true, claims: 2, renews: 1, lease: 1, ttl: 3, pace: 4, ..World::LEAN };
 pub(crate) const THREE_EXPIRING: World = World { workers: 3, claims: 1, renews: 0, ..EXPIRING };
 pub(crate) const EXPIRING_MIXED: World =
     World { policies: [Refuse, Recover, Rerun], unknown: true, claims: 1, ..EXPIRING };

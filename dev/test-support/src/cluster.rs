@@ -30,12 +30,12 @@ impl Cluster {
     pub fn start(masters: usize, replicas: usize) -> Result<Self, Error> {
         let start = |count| (0..count).map(|_| node()).collect::<Result<Vec<_>, _>>();
         let cluster = Self { masters: start(masters)?, replicas: start(replicas)? };
-        for (at, master) in cluster.masters.iter().enumerate() {
+        for (at, primary) in cluster.masters.iter().enumerate() {
             let slots = (at * SLOTS / masters..(at + 1) * SLOTS / masters).map(|slot| slot.to_string());
             // The range form of this command is younger than Redis 6.2.
-            master
+            primary
                 .accepts(&["CLUSTER".to_owned(), "ADDSLOTS".to_owned()].into_iter().chain(slots).collect::<Vec<_>>())?;
-            master.accepts(&["CLUSTER", "SET-CONFIG-EPOCH", &(at + 1).to_string()])?;
+            primary.accepts(&["CLUSTER", "SET-CONFIG-EPOCH", &(at + 1).to_string()])?;
         }
         let first = cluster.masters[0].port().to_string();
         for node in cluster.nodes().skip(1) {
@@ -44,9 +44,9 @@ impl Cluster {
         let all_met = format!("cluster_known_nodes:{}", masters + replicas);
         expect_within(FORMING_LIMIT, || cluster.nodes().all(|node| state(node).contains(&all_met)));
         for (at, replica) in cluster.replicas.iter().enumerate() {
-            let master = cluster.masters[at % masters].command(&["CLUSTER", "MYID"])?.text().unwrap_or_default();
+            let primary = cluster.masters[at % masters].command(&["CLUSTER", "MYID"])?.text().unwrap_or_default();
             // Refused until the replica has heard that the other one is a master.
-            expect_within(FORMING_LIMIT, || replica.accepts(&["CLUSTER", "REPLICATE", &master]).is_ok());
+            expect_within(FORMING_LIMIT, || replica.accepts(&["CLUSTER", "REPLICATE", &primary]).is_ok());
         }
         expect_within(FORMING_LIMIT, || cluster.nodes().all(|node| state(node).contains("cluster_state:ok")));
         if replicas > 0 {
@@ -69,8 +69,8 @@ impl Cluster {
     /// The slot of `key`.
     pub fn slot_of(&self, key: &str) -> Result<usize, Error> {
         // Any node that answers can compute it.
-        let asked = self.nodes().find_map(|node| node.command(&["CLUSTER", "KEYSLOT", key]).ok()?.int());
-        asked.and_then(|slot| usize::try_from(slot).ok()).ok_or(Error::NotRunning)
+        let slot = self.nodes().find_map(|node| node.command(&["CLUSTER", "KEYSLOT", key]).ok()?.int());
+        slot.and_then(|slot| usize::try_from(slot).ok()).ok_or(Error::NotRunning)
     }
 
     /// Begins to move `slots` from one master to another: keys that are missing at the old one are asked for at the new
@@ -122,10 +122,10 @@ impl Cluster {
             replicas.sum::<usize>() == self.replicas.len()
         };
         expect_within(FORMING_LIMIT, || {
-            for (at, master) in self.masters.iter().enumerate() {
+            for (at, primary) in self.masters.iter().enumerate() {
                 // Each master takes only keys of its own slots; one of these is.
                 for key in 0..8 * self.masters.len() {
-                    let _ = master.command(&["SET", &format!("{at}:{key}"), "", "PX", "1"]);
+                    let _ = primary.command(&["SET", &format!("{at}:{key}"), "", "PX", "1"]);
                 }
             }
             self.nodes().all(is_listed)

@@ -3,8 +3,8 @@
 //! This program is also built against earlier releases, so it uses only the API of 70c77ef.
 
 #[expect(dead_code, reason = "shared with the main benchmark")]
-#[path = "../by_hand.rs"]
-mod by_hand;
+#[path = "../baseline.rs"]
+mod baseline;
 #[expect(dead_code, reason = "shared with the main benchmark")]
 #[path = "../effect.rs"]
 mod effect;
@@ -30,10 +30,10 @@ use idem::http::IdempotencyLayer;
 use idem::{Engine, RedisStore};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-use by_hand::ByHand;
+use baseline::Baseline;
 use failure::Failure;
 use load::{Round, Stop, drive};
-use outcome::Answer;
+use outcome::Outcome;
 use side::Side;
 
 const USAGE: &str = "usage: counted URL idem|hand-written|named|unnamed first|replay CALLERS CALLS";
@@ -57,7 +57,7 @@ async fn main() -> Result<(), Failure> {
         |layer: IdempotencyLayer| route::round(route::router(|route| route.layer(layer)), callers, stop, keys);
     match side.as_str() {
         "idem" => call(Side::Idem, callers, stop, keys).await,
-        "hand-written" => call(Side::ByHand(ByHand::connect(url, true).await?), callers, stop, keys).await,
+        "hand-written" => call(Side::Baseline(Baseline::connect(url, true).await?), callers, stop, keys).await,
         "named" => requests(IdempotencyLayer::shared(&engine).name("bench.charge")).await,
         "unnamed" => requests(IdempotencyLayer::shared(&engine)).await,
         _ => Err(USAGE.into()),
@@ -75,7 +75,7 @@ async fn call(side: Side, callers: usize, stop: Stop, keys: usize) -> Result<Rou
         let order = effect::key(0, caller, number % keys);
         async move {
             match side.call(&order).await? {
-                Answer::Result(result) if effect::is_receipt(&result, &order) => Ok(()),
+                Outcome::Result(result) if effect::is_receipt(&result, &order) => Ok(()),
                 other => Err(format!("expected the result, got {other:?}").into()),
             }
         }

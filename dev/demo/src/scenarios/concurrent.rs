@@ -13,7 +13,7 @@ const WORKERS: usize = 4;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "concurrent-duplicates",
-    story: "one order is delivered to four workers at once, and redelivered after each conflict",
+    description: "one order is delivered to four workers at once, and redelivered after each conflict",
     // Long enough for four claims to arrive while the winner is held up, however busy the machine is.
     lease: Duration::from_secs(2),
     restarts_redis: false,

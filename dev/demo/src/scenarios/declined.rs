@@ -7,7 +7,7 @@ use crate::wire::Answer;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "declined-then-charged",
-    story: "the card is declined once, and the order is then redelivered twice",
+    description: "the card is declined once, and the order is then redelivered twice",
     lease: LEASE,
     restarts_redis: false,
     play,

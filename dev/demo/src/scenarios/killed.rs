@@ -7,7 +7,7 @@ use crate::wire::Answer;
 
 pub(super) const BEFORE_EFFECT: Scenario = Scenario {
     name: "killed-before-effect",
-    story: "a worker is killed before it charges the card, and the order is redelivered",
+    description: "a worker is killed before it charges the card, and the order is redelivered",
     lease: LEASE,
     restarts_redis: false,
     play: |play| kill_and_redeliver(play, Point::BeforeEffect),
@@ -18,7 +18,7 @@ pub(super) const BEFORE_EFFECT: Scenario = Scenario {
 
 pub(super) const AFTER_EFFECT: Scenario = Scenario {
     name: "killed-after-effect",
-    story: "a worker is killed between charging the card and storing the result, and the order is redelivered",
+    description: "a worker is killed between charging the card and storing the result, and the order is redelivered",
     lease: LEASE,
     restarts_redis: false,
     play: |play| kill_and_redeliver(play, Point::AfterEffect),
@@ -30,7 +30,7 @@ pub(super) const AFTER_EFFECT: Scenario = Scenario {
 
 pub(super) const AT_MOST_ONCE: Scenario = Scenario {
     name: "killed-at-most-once",
-    story: "the same crash, in a function that is annotated with `at_most_once`",
+    description: "the same crash, in a function that is annotated with `at_most_once`",
     lease: LEASE,
     restarts_redis: false,
     play: |play| {

@@ -40,7 +40,7 @@ const AMOUNT_CENTS: u64 = 4200;
 pub(crate) struct Scenario {
     name: &'static str,
     /// What happens.
-    story: &'static str,
+    description: &'static str,
     lease: Duration,
     /// Whether it restarts Redis, which only a private one may be.
     restarts_redis: bool,
@@ -84,7 +84,7 @@ pub(crate) fn run(out: Out) -> Result<Results, Error> {
             ));
             Row::skipped(scenario.name)
         } else {
-            out.line(format_args!("\n{}. {}: {}", index + 1, scenario.name, scenario.story));
+            out.line(format_args!("\n{}. {}: {}", index + 1, scenario.name, scenario.description));
             let order = Order { id: format!("order-{}", index + 1), amount_cents: AMOUNT_CENTS };
             play(scenario, order, &stage, &mut results.totals, out)?
         };

@@ -8,7 +8,7 @@ use crate::gateway::Faults;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarted-redis",
-    story: "Redis (appendonly yes, appendfsync always) is killed and restarted before the duplicates arrive",
+    description: "Redis (appendonly yes, appendfsync always) is killed and restarted before the duplicates arrive",
     lease: LEASE,
     restarts_redis: true,
     play,

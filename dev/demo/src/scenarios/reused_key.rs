@@ -8,7 +8,7 @@ use crate::wire::Answer;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "reused-key",
-    story: "an order ID is reused with a different amount, then retried with the original amount",
+    description: "an order ID is reused with a different amount, then retried with the original amount",
     lease: LEASE,
     restarts_redis: false,
     play,

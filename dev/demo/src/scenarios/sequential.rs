@@ -6,7 +6,7 @@ use crate::gateway::Faults;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "sequential-duplicates",
-    story: "one order is delivered five times, to two workers in turn",
+    description: "one order is delivered five times, to two workers in turn",
     lease: LEASE,
     restarts_redis: false,
     play,

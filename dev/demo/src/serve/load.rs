@@ -16,7 +16,7 @@ pub(super) struct Load {
     /// Orders per second.
     pub(super) rate: u32,
     /// When senders stop sending duplicates.
-    pub(super) repeats_until: Option<Instant>,
+    pub(super) duplicates_until: Option<Instant>,
 }
 
 impl Load {
@@ -35,8 +35,8 @@ impl Load {
         });
     }
 
-    fn repeats(self) -> bool {
-        self.repeats_until.is_none_or(|until| Instant::now() < until)
+    fn sends_duplicates(self) -> bool {
+        self.duplicates_until.is_none_or(|until| Instant::now() < until)
     }
 
     /// One order, of one kind in a hundred. Errors are in the metrics, which is what this is about.
@@ -50,13 +50,13 @@ impl Load {
                 self.send(shop, &order, Sent::Charge).await;
             }
             // Two at a time: one of them is refused, and comes back.
-            58..61 if self.repeats() => {
+            58..61 if self.sends_duplicates() => {
                 tokio::join!(slow_charge(shop, &order, 30), slow_charge(shop, &order, 30));
                 quick_charge(shop, &order).await;
             }
             61..75 => self.send(shop, &order, Sent::Payout).await,
             75..88 => self.send(shop, &order, Sent::Quote).await,
-            _ if self.repeats() => {
+            _ if self.sends_duplicates() => {
                 let took = Duration::from_millis(100);
                 // The second one waits for the first one's answer.
                 let _ = tokio::join!(mail_receipt(took, &order), mail_receipt(took, &order));
@@ -67,9 +67,9 @@ impl Load {
 
     /// Once, and then up to twice more.
     async fn send(self, shop: &Shop, order: &Order, sent: Sent) {
-        let repeats = if self.repeats() { rand::random_range(0..=2) } else { 0 };
-        for repeat in 0..=repeats {
-            if repeat > 0 {
+        let duplicates = if self.sends_duplicates() { rand::random_range(0..=2) } else { 0 };
+        for delivery in 0..=duplicates {
+            if delivery > 0 {
                 sleep(Duration::from_millis(rand::random_range(1..500))).await;
             }
             match sent {

@@ -82,8 +82,8 @@ pub(crate) fn run(args: &Args, out: Out) -> Result<(), Error> {
         let _sampler = shop.engine.sample(SAMPLE_INTERVAL);
         let ends = [(Cause::DuplicatesZero, 0), (Cause::DuplicatesDropped, args.warm_up)];
         let end = ends.into_iter().find(|(cause, _)| args.provoke.contains(cause));
-        let repeats_until = end.map(|(_, seconds)| Instant::now() + Duration::from_secs(seconds.into()));
-        Load { rate: args.rate, repeats_until }.start(&shop);
+        let duplicates_until = end.map(|(_, seconds)| Instant::now() + Duration::from_secs(seconds.into()));
+        Load { rate: args.rate, duplicates_until }.start(&shop);
         if args.provoke.is_empty() && !args.healthy {
             incidents::start(&shop);
         }

@@ -3,7 +3,7 @@
 
 use crate::network::{BLOCK, CORRECT, DISCARD, FINISHED, FORGET_RUNNING, Request};
 use crate::past::Loss;
-use crate::record::{Kind, NOBODY, PERSON, Rec};
+use crate::record::{Kind, NOBODY, OPERATOR, Rec};
 use crate::replies::Reply;
 use crate::state::State;
 use crate::unknown;
@@ -14,7 +14,7 @@ pub(super) fn resolved(before: Rec, request: Request, reply: Reply, state: &mut 
     let after = state.record;
     if after == before {
         let done = match request.choice {
-            FINISHED => state.past.result == PERSON + 1,
+            FINISHED => state.past.result == OPERATOR + 1,
             _ => is_free(before),
         };
         return need(reply != Reply::Resolved || done, "told to be resolved, and is not");
@@ -26,15 +26,15 @@ pub(super) fn resolved(before: Rec, request: Request, reply: Reply, state: &mut 
         state.past.note(Loss::Forced);
     }
     if request.choice == FINISHED {
-        need(after.kind == Kind::Completed && after.owner == PERSON, "told to be resolved, and is not")?;
-        state.past.result = PERSON + 1;
+        need(after.kind == Kind::Completed && after.owner == OPERATOR, "told to be resolved, and is not")?;
+        state.past.result = OPERATOR + 1;
         return Ok(());
     }
     if before.kind.is_finished() {
         need(after.kind == Kind::None, "a result is half forgotten")?;
         // From here the fence rises by the clock only, and a copy of the completion that is still on its way while its
         // owner is sure of its lease brings the result back.
-        state.past.lose(Loss::Forgotten);
+        state.past.lose(Loss::Deleted);
         return Ok(());
     }
     free(before, state)
@@ -44,7 +44,7 @@ pub(super) fn resolved(before: Rec, request: Request, reply: Reply, state: &mut 
 pub(super) fn amended(before: Rec, request: Request, reply: Reply, state: &mut State) -> Verdict {
     let after = state.record;
     let is_done = match request.choice {
-        CORRECT => after.kind == Kind::Completed && after.owner == PERSON,
+        CORRECT => after.kind == Kind::Completed && after.owner == OPERATOR,
         BLOCK => after.kind == Kind::Unknown,
         _ => is_free(after) || after.kind == Kind::None,
     };
@@ -56,7 +56,7 @@ pub(super) fn amended(before: Rec, request: Request, reply: Reply, state: &mut S
     need((before.status(), before.fence) == (request.expects, request.number), "amends what was not expected")?;
     if after.kind == Kind::None {
         need(before.kind.is_finished(), "an unfinished record is forgotten altogether")?;
-        state.past.lose(Loss::Forgotten);
+        state.past.lose(Loss::Deleted);
         return Ok(());
     }
     need(after.fence > before.fence, "an amendment keeps the fence")?;
@@ -67,10 +67,10 @@ pub(super) fn amended(before: Rec, request: Request, reply: Reply, state: &mut S
     }
     let past = &mut state.past;
     past.fence = past.fence.max(after.fence);
-    past.result = if request.choice == CORRECT { PERSON + 1 } else { 0 };
+    past.result = if request.choice == CORRECT { OPERATOR + 1 } else { 0 };
     if request.choice == BLOCK {
         need(after.owner == NOBODY, "a worker can still release a key that an operator has blocked")?;
-        unknown::question(past);
+        unknown::query(past);
         past.let_go = 0;
     }
     if request.choice == DISCARD { free(before, state) } else { Ok(()) }
@@ -78,7 +78,7 @@ pub(super) fn amended(before: Rec, request: Request, reply: Reply, state: &mut S
 
 /// What changes is what the person saw: by the owner, where the protocol goes by the fence.
 fn seen(before: Rec, request: Request, state: &State) -> Verdict {
-    let same = before.owner == request.from || before.owner == PERSON;
+    let same = before.owner == request.from || before.owner == OPERATOR;
     need(same || !state.past.lost_nothing(), "another attempt than the one that was looked at")
 }
 

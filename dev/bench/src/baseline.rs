@@ -12,7 +12,7 @@ use redis::{AsyncConnectionConfig, Cmd, IntoConnectionInfo, Script};
 
 use crate::effect::effect;
 use crate::failure::Failure;
-use crate::outcome::Answer;
+use crate::outcome::Outcome;
 
 /// More of them are no faster.
 const CONNECTIONS: usize = 2;
@@ -35,7 +35,7 @@ static COMPLETE: LazyLock<Script> = LazyLock::new(|| {
 });
 
 #[derive(Clone)]
-pub(crate) struct ByHand {
+pub(crate) struct Baseline {
     shared: Arc<Shared>,
     ifeq: bool,
 }
@@ -45,7 +45,7 @@ struct Shared {
     turn: AtomicUsize,
 }
 
-impl ByHand {
+impl Baseline {
     /// Without `at_once` (`TCP_NODELAY`) the kernel sends fewer, fuller packets. On a real network that costs up to a
     /// round trip.
     pub(crate) async fn connect(url: &str, at_once: bool) -> Result<Self, Failure> {
@@ -78,7 +78,7 @@ impl ByHand {
         completed.then_some(()).ok_or_else(|| "the claim was lost".into())
     }
 
-    pub(crate) async fn call(&self, order: &str) -> Result<Answer, Failure> {
+    pub(crate) async fn call(&self, order: &str) -> Result<Outcome, Failure> {
         let key = key(order);
         let token = token();
         let earlier: Option<Vec<u8>> = claim(&key, &token).query_async(&mut self.connection()).await?;
@@ -86,17 +86,17 @@ impl ByHand {
             None => {
                 let result = effect(order).await;
                 self.complete(&key, &token, &result).await?;
-                Ok(Answer::Result(result))
+                Ok(Outcome::Result(result))
             }
-            Some([b'C', rest @ ..]) => Ok(Answer::Result(serde_json::from_slice(&rest[HEADER_LENGTH - 1..])?)),
+            Some([b'C', rest @ ..]) => Ok(Outcome::Result(serde_json::from_slice(&rest[HEADER_LENGTH - 1..])?)),
             Some(_) => {
                 let left: u64 = redis::cmd("PTTL").arg(&key).query_async(&mut self.connection()).await?;
-                Ok(Answer::Conflict(Duration::from_millis(left)))
+                Ok(Outcome::Conflict(Duration::from_millis(left)))
             }
         }
     }
     /// Handles fresh orders, which are all claimed in one pipeline and completed in another.
-    pub(crate) async fn call_all(&self, orders: &[String]) -> Result<Vec<Answer>, Failure> {
+    pub(crate) async fn call_all(&self, orders: &[String]) -> Result<Vec<Outcome>, Failure> {
         let mut connection = self.connection();
         let tokens: Vec<_> = orders.iter().map(|_| token()).collect();
         let mut claims = redis::pipe();
@@ -109,17 +109,17 @@ impl ByHand {
         }
         COMPLETE.load_async(&mut connection).await?;
         let mut completions = redis::pipe();
-        let mut answers = Vec::new();
+        let mut outcomes = Vec::new();
         for (order, token) in orders.iter().zip(&tokens) {
             let result = effect(order).await;
             completions.invoke_script(COMPLETE.key(key(order)).arg(token).arg(settled(&result)?).arg(TTL_MS));
-            answers.push(Answer::Result(result));
+            outcomes.push(Outcome::Result(result));
         }
         let completed: Vec<bool> = completions.query_async(&mut connection).await?;
         if completed.contains(&false) {
             return Err("a claim was lost".into());
         }
-        Ok(answers)
+        Ok(outcomes)
     }
 }
 
