@@ -8,16 +8,16 @@ use syn::{Expr, ExprLit, Item, ItemMod, Lit, UseTree};
 use crate::paths::{self, Mention};
 
 /// The way to a module from the root, which is empty.
-pub(crate) type Place = Vec<String>;
+pub(crate) type ModulePath = Vec<String>;
 
 type Read<'a> = dyn Fn(&Path) -> Option<String> + 'a;
 
 /// How deep a name may be handed on; deeper is a circle of `use`s, which does not compile.
-const MOST_ALIASES: usize = 20;
+const MAX_ALIASES: usize = 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Crate {
-    pub(crate) modules: BTreeMap<Place, Module>,
+    pub(crate) modules: BTreeMap<ModulePath, Module>,
 }
 
 #[derive(Debug, Default)]
@@ -33,13 +33,13 @@ impl Crate {
     /// Reads `lib.rs` and what belongs to it. `read` gives the text of a file, by its path in `src`.
     pub(crate) fn read(read: &Read<'_>) -> Self {
         let mut all = Self::default();
-        all.add_file(read, Place::new(), Path::new("lib.rs"), Path::new(""));
+        all.add_file(read, ModulePath::new(), Path::new("lib.rs"), Path::new(""));
         assert!(!all.modules.is_empty(), "there is no lib.rs");
         all
     }
 
     /// Its own modules are in the folder `dir`. Tells whether there is such a file.
-    fn add_file(&mut self, read: &Read<'_>, place: Place, file: &Path, dir: &Path) -> bool {
+    fn add_file(&mut self, read: &Read<'_>, place: ModulePath, file: &Path, dir: &Path) -> bool {
         let Some(text) = read(file) else { return false };
         let parsed = syn::parse_file(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         self.add(read, place, &parsed.items, dir, &file.with_file_name(""));
@@ -47,7 +47,7 @@ impl Crate {
     }
 
     /// A `#[path]` is relative to `base`.
-    fn add(&mut self, read: &Read<'_>, place: Place, items: &[Item], dir: &Path, base: &Path) {
+    fn add(&mut self, read: &Read<'_>, place: ModulePath, items: &[Item], dir: &Path, base: &Path) {
         let mut module = Module { mentions: paths::mentions(items), ..Module::default() };
         for item in items.iter().filter(|item| !paths::is_test(item)) {
             match item {
@@ -76,11 +76,11 @@ impl Crate {
     }
 
     /// The module in which that lives which a path in the module `from` means; `None` of other crates.
-    pub(crate) fn lookup(&self, from: &Place, path: &[String]) -> Option<Place> {
-        self.follow(from, path, MOST_ALIASES)
+    pub(crate) fn lookup(&self, from: &ModulePath, path: &[String]) -> Option<ModulePath> {
+        self.follow(from, path, MAX_ALIASES)
     }
 
-    fn follow(&self, from: &Place, path: &[String], aliases: usize) -> Option<Place> {
+    fn follow(&self, from: &ModulePath, path: &[String], aliases: usize) -> Option<ModulePath> {
         let mut at = from.clone();
         let mut is_relative = true;
         for (index, name) in path.iter().enumerate() {
@@ -93,9 +93,9 @@ impl Crate {
                     if self.modules.contains_key(&inner) {
                         at = inner;
                     } else {
-                        let handed_on = self.handed_on(&at, &path[index..], aliases.checked_sub(1)?);
+                        let reexported = self.reexported(&at, &path[index..], aliases.checked_sub(1)?);
                         // An item of this module; or, where a path begins with its name, perhaps another crate.
-                        return handed_on.or_else(|| (!is_relative).then_some(at));
+                        return reexported.or_else(|| (!is_relative).then_some(at));
                     }
                 }
             }
@@ -105,7 +105,7 @@ impl Crate {
     }
 
     /// Follows a `use` of the module `at` that brings the first name of `rest` into it.
-    fn handed_on(&self, at: &Place, rest: &[String], aliases: usize) -> Option<Place> {
+    fn reexported(&self, at: &ModulePath, rest: &[String], aliases: usize) -> Option<ModulePath> {
         let module = self.modules.get(at)?;
         if let Some(target) = module.names.get(&rest[0]) {
             // `use idem::…` names another crate, and not itself.
@@ -116,7 +116,7 @@ impl Crate {
         module.globs.iter().find_map(|glob| {
             let source = self.follow(at, glob, aliases)?;
             let inner = [&source[..], &rest[..1]].concat();
-            if self.modules.contains_key(&inner) { Some(inner) } else { self.handed_on(&source, rest, aliases) }
+            if self.modules.contains_key(&inner) { Some(inner) } else { self.reexported(&source, rest, aliases) }
         })
     }
 }

@@ -3,27 +3,27 @@
 //! Among the modules of a folder, none may need another that needs it in turn, not even by way of a third. A module and
 //! its folder are one: `call.rs` and `call/claim.rs` may use each other, and count as `call` to all others.
 
-mod circles;
 mod crates;
+mod cycles;
 mod paths;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use circles::circles;
 use crates::Crate;
-use serde_json::{Value, json};
+use cycles::cycles;
+use serde_json::Value;
 
-/// Returns the root file of every library and binary that the workspace publishes.
-fn published_roots() -> Vec<PathBuf> {
+/// Returns the root file of every library and binary in the workspace, except those of `tests/compat`.
+fn workspace_roots() -> Vec<PathBuf> {
     let arguments = ["metadata", "--format-version=1", "--no-deps", "--offline"];
     let output = Command::new(env!("CARGO")).args(arguments).output().expect("cargo starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let packages = metadata["packages"].as_array().expect("packages").iter();
     packages
-        .filter(|package| package["publish"] != json!([]))
+        .filter(|package| package["name"] != "compat")
         .flat_map(|package| package["targets"].as_array().expect("targets"))
         .filter(|target| !matches!(target["kind"][0].as_str(), Some("test" | "example" | "bench" | "custom-build")))
         .map(|target| target["src_path"].as_str().expect("a path").into())
@@ -37,19 +37,20 @@ fn read(root: &Path) -> Crate {
 
 #[test]
 fn modules_import_each_other_in_no_circle() {
-    let roots = published_roots();
+    let roots = workspace_roots();
     assert!(roots.iter().any(|root| root.ends_with("idem-http/src/lib.rs")), "{roots:?}");
+    assert!(roots.iter().any(|root| root.ends_with("dev/bench/src/main.rs")), "{roots:?}");
     let mut found = Vec::new();
     for root in roots {
-        found.extend(circles(&read(&root)).iter().map(|cycle| format!("{}: {cycle}", root.display())));
+        found.extend(cycles(&read(&root)).iter().map(|cycle| format!("{}: {cycle}", root.display())));
     }
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 /// A crate of these files.
-fn made_up(files: &[(&str, &str)]) -> Vec<String> {
+fn cycles_in(files: &[(&str, &str)]) -> Vec<String> {
     let read = |file: &Path| files.iter().find(|(name, _)| Path::new(name) == file).map(|(_, text)| (*text).to_owned());
-    circles(&Crate::read(&read))
+    cycles(&Crate::read(&read))
 }
 
 #[test]
@@ -62,13 +63,13 @@ fn a_circle_is_found_however_it_is_written() {
         ("fn f(b: &crate::b::B) {}", "fn f() { assert!(super::a::A == 1); }"),
         ("use crate::b; fn f() { b::g(); }", "use crate::{c::C, a as other};"),
     ] {
-        let found = made_up(&[("lib.rs", lib), ("a.rs", a), ("b.rs", b), ("c.rs", c)]);
+        let found = cycles_in(&[("lib.rs", lib), ("a.rs", a), ("b.rs", b), ("c.rs", c)]);
         assert_eq!(found.len(), 1, "{a} {b}");
         assert!(found[0].starts_with("a, b\n"), "{}", found[0]);
     }
     // By way of a third, and of a name that the crate exports.
     let found =
-        made_up(&[("lib.rs", lib), ("a.rs", "use crate::b;"), ("b.rs", "use crate::C;"), ("c.rs", "use crate::a;")]);
+        cycles_in(&[("lib.rs", lib), ("a.rs", "use crate::b;"), ("b.rs", "use crate::C;"), ("c.rs", "use crate::a;")]);
     assert_eq!(found, ["a, b, c\n  a -> b: crate::b\n  b -> c: crate::C\n  c -> a: crate::a"]);
 }
 
@@ -76,24 +77,24 @@ fn a_circle_is_found_however_it_is_written() {
 fn a_module_and_its_folder_are_one() {
     let lib = "mod a; mod b;";
     let inside = [("lib.rs", lib), ("a.rs", "mod x; mod y; use x::X;"), ("a/x.rs", "use super::A; use crate::b;")];
-    let with = |y, b| made_up(&[&inside[..], &[("a/y.rs", y), ("b.rs", b)]].concat());
+    let with = |y, b| cycles_in(&[&inside[..], &[("a/y.rs", y), ("b.rs", b)]].concat());
     assert_eq!(with("use super::x;", ""), [""; 0]);
     assert_eq!(with("", "use crate::a::y;"), ["a, b\n  a -> b: crate::b\n  b -> a: crate::a::y"]);
 
     let siblings =
         [("lib.rs", "mod a;"), ("a.rs", "mod x; mod y;"), ("a/x.rs", "use super::y;"), ("a/y.rs", "use super::x;")];
-    assert_eq!(made_up(&siblings), ["a::x, a::y\n  a::x -> a::y: super::y\n  a::y -> a::x: super::x"]);
+    assert_eq!(cycles_in(&siblings), ["a::x, a::y\n  a::x -> a::y: super::y\n  a::y -> a::x: super::x"]);
 }
 
 #[test]
 fn tests_may_import_what_they_like() {
     let lib = "mod a; mod b;";
     let b = "#[cfg(test)] mod tests { use crate::a; } #[cfg(test)] use crate::a; #[test] fn f() { crate::a::f(); }";
-    assert_eq!(made_up(&[("lib.rs", lib), ("a.rs", "use crate::b;"), ("b.rs", b)]), [""; 0]);
+    assert_eq!(cycles_in(&[("lib.rs", lib), ("a.rs", "use crate::b;"), ("b.rs", b)]), [""; 0]);
 }
 
 #[test]
 fn a_path_attribute_is_followed() {
     let lib = r#"#[path = "x"] mod a { mod inner; } #[path = "y.rs"] mod b;"#;
-    assert_eq!(made_up(&[("lib.rs", lib), ("x/inner.rs", "use crate::b;"), ("y.rs", "use crate::a;")]).len(), 1);
+    assert_eq!(cycles_in(&[("lib.rs", lib), ("x/inner.rs", "use crate::b;"), ("y.rs", "use crate::a;")]).len(), 1);
 }

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::crates::{Crate, Place};
+use crate::crates::{Crate, ModulePath};
 
 /// Who needs whom, and a path that says so.
-type Needs = BTreeMap<(String, String), String>;
+type Imports = BTreeMap<(String, String), String>;
 
 /// Each circle: its modules, and beneath them who needs whom by which path.
-pub(crate) fn circles(of: &Crate) -> Vec<String> {
-    let mut folders: BTreeMap<Place, Needs> = BTreeMap::new();
+pub(crate) fn cycles(of: &Crate) -> Vec<String> {
+    let mut folders: BTreeMap<ModulePath, Imports> = BTreeMap::new();
     for (place, module) in &of.modules {
         for mention in &module.mentions {
             if let Some((folder, user, used)) = of.lookup(place, mention).and_then(|target| siblings(place, &target)) {
@@ -17,42 +17,42 @@ pub(crate) fn circles(of: &Crate) -> Vec<String> {
             }
         }
     }
-    folders.iter().flat_map(|(folder, needs)| in_folder(folder, needs)).collect()
+    folders.iter().flat_map(|(folder, imports)| in_folder(folder, imports)).collect()
 }
 
 /// The folder in which the ways to both part, and the two modules there. None where one of them holds the other.
-fn siblings(one: &Place, other: &Place) -> Option<(Place, String, String)> {
+fn siblings(one: &ModulePath, other: &ModulePath) -> Option<(ModulePath, String, String)> {
     let shared = one.iter().zip(other).take_while(|(one, other)| one == other).count();
     Some((one[..shared].to_vec(), one.get(shared)?.clone(), other.get(shared)?.clone()))
 }
 
-fn in_folder(folder: &Place, needs: &Needs) -> Vec<String> {
+fn in_folder(folder: &ModulePath, imports: &Imports) -> Vec<String> {
     let reached: BTreeMap<&String, BTreeSet<&String>> =
-        needs.keys().map(|(user, _)| (user, reached(needs, user))).collect();
-    let mut circles = BTreeSet::new();
+        imports.keys().map(|(user, _)| (user, reached(imports, user))).collect();
+    let mut cycles = BTreeSet::new();
     for (user, used) in &reached {
         // All that it needs and that need it.
-        let circle: Vec<&String> =
+        let cycle: Vec<&String> =
             used.iter().copied().filter(|other| reached.get(other).is_some_and(|back| back.contains(user))).collect();
-        if !circle.is_empty() {
-            circles.insert(circle);
+        if !cycle.is_empty() {
+            cycles.insert(cycle);
         }
     }
     let full = |name: &String| [&folder[..], std::slice::from_ref(name)].concat().join("::");
-    let told = |circle: Vec<&String>| {
-        let names: Vec<_> = circle.iter().map(|name| full(name)).collect();
-        let inside = needs.iter().filter(|((user, used), _)| circle.contains(&user) && circle.contains(&used));
+    let describe = |cycle: Vec<&String>| {
+        let names: Vec<_> = cycle.iter().map(|name| full(name)).collect();
+        let inside = imports.iter().filter(|((user, used), _)| cycle.contains(&user) && cycle.contains(&used));
         let lines = inside.map(|((user, used), path)| format!("\n  {} -> {}: {path}", full(user), full(used)));
         names.join(", ") + &lines.collect::<String>()
     };
-    circles.into_iter().map(told).collect()
+    cycles.into_iter().map(describe).collect()
 }
 
-fn reached<'a>(needs: &'a Needs, from: &'a String) -> BTreeSet<&'a String> {
+fn reached<'a>(imports: &'a Imports, from: &'a String) -> BTreeSet<&'a String> {
     let mut reached = BTreeSet::new();
     let mut next = vec![from];
     while let Some(user) = next.pop() {
-        let used = needs.keys().filter(|(who, _)| who == user).map(|(_, used)| used);
+        let used = imports.keys().filter(|(who, _)| who == user).map(|(_, used)| used);
         next.extend(used.filter(|used| reached.insert(*used)));
     }
     reached
