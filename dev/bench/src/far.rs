@@ -37,10 +37,10 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Re
     let engine = Engine::builder(RedisStore::from_url(&proxy.url())?).store_timeout(Duration::from_secs(10)).build()?;
     let client = client(&proxy.url(), true)?;
     let patient = AsyncConnectionConfig::new().set_response_timeout(None);
-    let ping_times = runtime.block_on(client.get_multiplexed_async_connection_with_config(&patient))?;
+    let pings = runtime.block_on(client.get_multiplexed_async_connection_with_config(&patient))?;
     let ping = move |_, _| {
-        let mut ping_times = ping_times.clone();
-        async move { Ok(redis::cmd("PING").exec_async(&mut ping_times).await?) }
+        let mut pings = pings.clone();
+        async move { Ok(redis::cmd("PING").exec_async(&mut pings).await?) }
     };
     let first = |round| {
         let engine = engine.clone();

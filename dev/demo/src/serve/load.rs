@@ -29,8 +29,8 @@ impl Load {
             loop {
                 orders.tick().await;
                 let shop = Arc::clone(&shop);
-                let percentile = rand::random_range(0..100);
-                tokio::spawn(async move { self.serve(&shop, percentile).await });
+                let kind = rand::random_range(0..100);
+                tokio::spawn(async move { self.serve(&shop, kind).await });
             }
         });
     }
@@ -40,9 +40,9 @@ impl Load {
     }
 
     /// One order, of one kind in a hundred. Errors are in the metrics, which is what this is about.
-    async fn serve(self, shop: &Shop, percentile: u32) {
+    async fn serve(self, shop: &Shop, kind: u32) {
         let order = shop.order();
-        match percentile {
+        match kind {
             0..55 => self.send(shop, &order, Sent::Charge).await,
             // Of charges one in twenty is declined at first.
             55..58 => {
