@@ -28,7 +28,7 @@ use serde::Serialize;
 
 use self::attempt::Attempt;
 use self::earlier::{Earlier, Former};
-use self::replay::Answer;
+use self::replay::EarlyReturn;
 use self::run::Run;
 use crate::engine::Engine;
 use crate::fingerprint::{Argument, Fingerprint, FingerprintBuilder, FingerprintError};
@@ -64,7 +64,7 @@ impl Operation {
     }
 
     /// Creates the operation for an annotated function.
-    pub(crate) fn of_site(site: &'static Site) -> Self {
+    pub(crate) fn from_site(site: &'static Site) -> Self {
         Self { site: Some(site), ..Self::new(site.name.into()) }
     }
 
@@ -97,7 +97,7 @@ impl Operation {
     pub fn key<K: IdempotencyKey + ?Sized>(mut self, key: &K) -> Call {
         self.engine = self.engine.or_else(Engine::try_current);
         let earlier =
-            self.engine.as_ref().is_some_and(Engine::reads_first_release).then(|| Earlier::of_first_release(key));
+            self.engine.as_ref().is_some_and(Engine::reads_first_release).then(|| Earlier::for_first_release(key));
         let arguments = Arguments::Listed(key.fingerprint(FingerprintBuilder::new()));
         let key = Key::of(key);
         Call { operation: self, key, arguments, earlier, former: None, recovers: false, is_at_most_once: false }
@@ -132,7 +132,7 @@ enum Arguments {
 
 /// The future returned by [`Call::begin`]. It is boxed, so that it adds only a pointer to an annotated function's
 /// future.
-pub(crate) type Beginning = Pin<Box<dyn Future<Output = Result<Box<Run>, Answer>> + Send>>;
+pub(crate) type ClaimFuture = Pin<Box<dyn Future<Output = Result<Box<Run>, EarlyReturn>> + Send>>;
 
 impl Call {
     /// Sets the scope. See [`Operation::scope`].
@@ -235,7 +235,7 @@ impl Call {
     async fn run_as<R, E>(self, returns: &Returns<R, E>, body: impl AsyncFnOnce(Attempt) -> R) -> R {
         let mut run = match self.begin(returns).await {
             Ok(run) => run,
-            Err(answer) => return answer.reply(returns),
+            Err(early) => return early.into_reply(returns),
         };
         // A closure can have side effects before it returns its future, so the body counts as started from here.
         let body = pin!(body(run.begin()));
@@ -249,12 +249,12 @@ impl Call {
     }
 
     /// Validates the call, then claims its key.
-    pub(crate) fn begin<R, E>(self, returns: &Returns<R, E>) -> Beginning {
+    pub(crate) fn begin<R, E>(self, returns: &Returns<R, E>) -> ClaimFuture {
         // Validate before creating the future, which then stores only the `Claiming` and not also the `Call` that it is
         // built from.
-        match self.check(returns.may_be_unknown(), false) {
+        match self.validate(returns.may_be_unknown(), false) {
             Ok(claiming) => Box::pin(claiming.claim()),
-            Err(error) => Box::pin(ready(Err(Answer::Refused(error)))),
+            Err(error) => Box::pin(ready(Err(EarlyReturn::Refused(error)))),
         }
     }
 }
@@ -353,12 +353,12 @@ impl<E, A> Recovering<E, A> {
         returns.errors = errors;
         let run = match call.recovering().begin(&returns).await {
             Ok(run) => run,
-            Err(answer) => return answer.reply(&returns),
+            Err(early) => return early.into_reply(&returns),
         };
         let recover = pin!(async { returns.recovered(recover().await) });
         let mut run = match run.recover(&returns, recover).await {
             Ok(run) => run,
-            Err(answer) => return answer,
+            Err(reply) => return reply,
         };
         let body = pin!(body(run.begin()));
         run.run(&returns, body).await

@@ -25,7 +25,7 @@ pub use crate::telemetry::throttle::Throttle;
 impl Site {
     /// Returns the operation for this annotated function.
     pub fn operation(&'static self) -> Operation {
-        Operation::of_site(self)
+        Operation::from_site(self)
     }
 }
 
@@ -49,13 +49,13 @@ impl Call {
     ) -> impl Future<Output = R> {
         // `begin` consumes the `Call` before the `async` block is created, which keeps the future small. Called inside
         // the block, it would make the future store both the `Call` and the state that `begin` builds from it.
-        let beginning = self.begin(returns);
+        let claiming = self.begin(returns);
         async move {
             // The body runs after this `match` and not in its `Ok` arm, so that the future does not have to store the
-            // matched value, with its room for an `Answer`, while the body runs.
-            let run = match beginning.await {
+            // matched value, with its room for an `EarlyReturn`, while the body runs.
+            let run = match claiming.await {
                 Ok(run) => run,
-                Err(answer) => return answer.reply(returns),
+                Err(early) => return early.into_reply(returns),
             };
             run.run(returns, body).await
         }
@@ -69,9 +69,9 @@ impl Call {
         returns: &Returns<R, E>,
         recover: Pin<&mut A>,
     ) -> impl Future<Output = Result<Ready, R>> {
-        let beginning = self.recovering().begin(returns);
+        let claiming = self.recovering().begin(returns);
         async move {
-            let run = beginning.await.map_err(|answer| answer.reply(returns))?;
+            let run = claiming.await.map_err(|early| early.into_reply(returns))?;
             run.recover(returns, recover).await.map(Ready)
         }
     }

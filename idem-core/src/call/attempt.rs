@@ -171,8 +171,8 @@ impl Attempt {
         }
         loop {
             // After the call has ended, the renewer no longer reports an expiry, so this wait needs its own timeout.
-            let told = tokio::time::timeout_at(lease.sure_until(), lease.lost(Loss::Expired)).await;
-            if let Some(loss) = told.ok().or_else(|| self.loss()) {
+            let reported = tokio::time::timeout_at(lease.sure_until(), lease.lost(Loss::Expired)).await;
+            if let Some(loss) = reported.ok().or_else(|| self.loss()) {
                 return loss;
             }
         }
@@ -181,13 +181,13 @@ impl Attempt {
     /// Returns whether the lease is known to be expired or lost, without contacting the store.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
-        let is_over = || self.is_protected() && self.remaining().is_zero();
-        self.0.lease.loss().or_else(|| is_over().then_some(Loss::Expired))
+        let has_expired = || self.is_protected() && self.remaining().is_zero();
+        self.0.lease.loss().or_else(|| has_expired().then_some(Loss::Expired))
     }
 
-    /// Calls `something` with this attempt as the current one.
-    pub(crate) fn enter<T>(&self, something: impl FnOnce() -> T) -> T {
-        CURRENT.sync_scope(Context { attempt: Some(self.clone()), nesting: None }, something)
+    /// Calls `f` with this attempt as the current one.
+    pub(crate) fn enter<T>(&self, f: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(Context { attempt: Some(self.clone()), nesting: None }, f)
     }
 }
 

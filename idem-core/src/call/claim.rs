@@ -16,7 +16,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use self::waiting::Waiting;
 use super::earlier::Former;
 use super::locations::{Location, Locations};
-use super::replay::Answer;
+use super::replay::EarlyReturn;
 use super::run::Run;
 use super::span::CallSpan;
 use crate::clock::{self, Instant, Moment};
@@ -59,7 +59,7 @@ pub(crate) struct Claiming {
     span: CallSpan,
     /// Whether any reply has shown a record of another attempt. If so, the call never runs unprotected during an
     /// outage.
-    knows_record: AtomicBool,
+    has_seen_record: AtomicBool,
     background: Handle,
     running: TaskTrackerToken,
 }
@@ -75,8 +75,8 @@ struct Target<'a> {
 }
 
 /// The result of a claim that did not fail.
-enum Won {
-    Claim(Box<Guarded>, Grant, Lease),
+enum Decision {
+    Acquired(Box<GuardedClaim>, Grant, Lease),
     Replay {
         replay: Replay,
         is_confirmed: bool,
@@ -86,16 +86,16 @@ enum Won {
 }
 
 /// A claim request with the guard that withdraws it on drop. Boxed, to keep the call's future small.
-struct Guarded {
+struct GuardedClaim {
     claim: Claim,
     pending: Pending,
 }
 
-impl Won {
+impl Decision {
     /// Converts a reply that grants no claim.
     fn without_claim(reply: ClaimReply, lease: u64) -> Result<Self, Failure> {
         Err(match reply {
-            ClaimReply::Replay(known) => return Ok(Self::Replay { replay: known, is_confirmed: true }),
+            ClaimReply::Replay(replay) => return Ok(Self::Replay { replay, is_confirmed: true }),
             ClaimReply::InFlight { left } => in_flight(left, lease),
             ClaimReply::Mismatch => Failure::Mismatch,
             ClaimReply::Unknown { fence } => Failure::UnknownOutcome { fence },
@@ -113,7 +113,7 @@ impl Claiming {
         let identity = has_key.then(|| claim.identity.clone());
         let span = CallSpan::begin(&engine, claim.identity.shared_name(), identity, &nesting);
         let Some(running) = engine.enter(nesting.is_step) else { return Err(span.refuse(Failure::ShutDown)) };
-        let knows_record = AtomicBool::new(false);
+        let has_seen_record = AtomicBool::new(false);
         let background = renewer::background();
         Ok(Box::new(Self {
             engine,
@@ -123,56 +123,60 @@ impl Claiming {
             former,
             nesting,
             span,
-            knows_record,
+            has_seen_record,
             background,
             running,
         }))
     }
 
     /// Claims the key, and returns the call if its body may run.
-    pub(crate) async fn claim(mut self: Box<Self>) -> Result<Box<Run>, Answer> {
-        // The block drops `won` before the next await, which keeps the future small.
+    pub(crate) async fn claim(mut self: Box<Self>) -> Result<Box<Run>, EarlyReturn> {
+        // The block drops `decision` before the next await, which keeps the future small.
         let confirming = {
-            let (at, won) = self.span.inside(pin!(self.win())).await;
-            if let Some(engine) = self.locations.as_ref().and_then(|locations| locations.all[at].engine.as_ref()) {
+            let (index, decision) = self.span.inside(pin!(self.decide())).await;
+            if let Some(engine) = self.locations.as_ref().and_then(|locations| locations.all[index].engine.as_ref()) {
                 self.policy = engine.adapt(self.policy);
             }
-            match won {
-                Ok(mut won) if self.policy.confirms_writes() => Box::pin(async move {
-                    let confirmed = self.confirm(at, &mut won).await;
-                    self.own(at, confirmed.map(|()| won))
+            match decision {
+                Ok(mut decision) if self.policy.confirms_writes() => Box::pin(async move {
+                    let confirmed = self.confirm(index, &mut decision).await;
+                    self.into_run(index, confirmed.map(|()| decision))
                 }),
-                won => return self.own(at, won).map(Run::renewed),
+                decision => return self.into_run(index, decision).map(Run::with_renewal),
             }
         };
-        confirming.await.map(Run::renewed)
+        confirming.await.map(Run::with_renewal)
     }
 
     fn several_locations(&self) -> Option<&Locations> {
         self.locations.as_deref().filter(|locations| locations.all.len() > 1)
     }
 
-    /// Converts the claim's result into a `Run`, or into a replay or an error. `at` is the index of the location that
+    /// Converts the claim's result into a `Run`, or into a replay or an error. `index` is the index of the location that
     /// produced it.
     #[expect(clippy::result_large_err, reason = "it is moved once, and the large variant is the usual one")]
-    fn own(mut self: Box<Self>, at: usize, won: Result<Won, Failure>) -> Result<Box<Run>, Answer> {
-        self.report_hit(at);
+    fn into_run(
+        mut self: Box<Self>,
+        index: usize,
+        decision: Result<Decision, Failure>,
+    ) -> Result<Box<Run>, EarlyReturn> {
+        self.report_hit(index);
         self.span.claim_ended();
-        let (engine, continues) = match self.locations.take().filter(|_| at > 0).map(|mut old| old.all.swap_remove(at))
-        {
-            None => (None, None),
-            Some(Location { engine, identity, .. }) => {
-                self.span.relocate(identity.clone());
-                (engine, Some(Box::new(identity)))
-            }
-        };
-        let (guarded, grant, lease) = match won {
-            Ok(Won::Claim(guarded, grant, lease)) => {
+        let (engine, continues) =
+            match self.locations.take().filter(|_| index > 0).map(|mut old| old.all.swap_remove(index)) {
+                None => (None, None),
+                Some(Location { engine, identity, .. }) => {
+                    self.span.relocate(identity.clone());
+                    (engine, Some(Box::new(identity)))
+                }
+            };
+        let (guarded, grant, lease) = match decision {
+            Ok(Decision::Acquired(guarded, grant, lease)) => {
                 self.report_grant(grant);
                 (guarded, grant, lease)
             }
-            Ok(Won::Replay { replay, is_confirmed }) => {
-                return Err(Answer::replay(
+            Ok(Decision::Replay { replay, is_confirmed }) => {
+                return Err(EarlyReturn::replay(
                     engine.unwrap_or(self.engine),
                     self.span,
                     replay,
@@ -180,18 +184,19 @@ impl Claiming {
                     &self.policy,
                 ));
             }
-            Ok(Won::Unprotected) => {
+            Ok(Decision::Unprotected) => {
                 let grant = Grant { fence: clock::proposed_fence(), attempt: 0, origin: Origin::Fresh };
                 (self.guard(&self.engine, self.claim.clone()), grant, Lease::since(Moment::now(), 0))
             }
             Err(failure) => {
                 // During a migration, any of the stores may have failed, so the error does not name one.
-                let is_located = at == 0 && matches!(failure, Failure::Store(_)) && self.engine.fallbacks().is_empty();
+                let is_located =
+                    index == 0 && matches!(failure, Failure::Store(_)) && self.engine.fallbacks().is_empty();
                 let location = is_located.then(|| self.engine.store().store().location()).flatten();
-                return Err(Answer::Refused(self.span.refuse_at(failure, location)));
+                return Err(EarlyReturn::Refused(self.span.refuse_at(failure, location)));
             }
         };
-        let Guarded { claim, pending } = *guarded;
+        let GuardedClaim { claim, pending } = *guarded;
         let Self { engine: current, policy, mut nesting, span, running, .. } = *self;
         nesting.is_under_claim |= grant.attempt > 0;
         let owned = OwnedClaim {
@@ -210,25 +215,27 @@ impl Claiming {
         Ok(Box::new(Run::new(owned, span, pending, running)))
     }
 
-    fn guard(&self, engine: &Engine, claim: Claim) -> Box<Guarded> {
+    fn guard(&self, engine: &Engine, claim: Claim) -> Box<GuardedClaim> {
         let pending = Pending::new(engine, &claim, &self.policy, self.span.instruments(), &self.background);
-        Box::new(Guarded { claim, pending })
+        Box::new(GuardedClaim { claim, pending })
     }
 
     /// Claims the key, and waits for a concurrent call if the policy says so. Returns the index of the location that
     /// produced the result, and the result.
-    async fn win(&self) -> (usize, Result<Won, Failure>) {
+    async fn decide(&self) -> (usize, Result<Decision, Failure>) {
         if !self.span.has_identity() {
-            return (0, Ok(Won::Unprotected));
+            return (0, Ok(Decision::Unprotected));
         }
         let mut waiting = Waiting::since(Instant::now());
-        let (at, won) = loop {
+        let (index, decision) = loop {
             let pause = {
-                let (at, won) = match self.several_locations() {
+                let (index, decision) = match self.several_locations() {
                     Some(locations) => Box::pin(self.locate_and_claim(locations)).await,
                     None => (0, self.claim_at(self.current()).await),
                 };
-                let Some(pause) = waiting.next_pause(&won, self.policy.on_conflict) else { break (at, won) };
+                let Some(pause) = waiting.next_pause(&decision, self.policy.on_conflict) else {
+                    break (index, decision);
+                };
                 pause
             };
             tokio::time::sleep(pause).await;
@@ -238,16 +245,16 @@ impl Claiming {
         };
         let instruments = self.span.instruments();
         waiting.report(instruments);
-        match won {
-            Err(failure) if self.tolerates(&failure) && !self.knows_record.load(Ordering::Relaxed) => {
+        match decision {
+            Err(failure) if self.tolerates(&failure) && !self.has_seen_record.load(Ordering::Relaxed) => {
                 instruments.add_one(metrics::UNPROTECTED);
                 tracing::warn!(
                     operation = self.claim.identity.name(),
                     "the store is unavailable, so the body runs unprotected"
                 );
-                (at, Ok(Won::Unprotected))
+                (index, Ok(Decision::Unprotected))
             }
-            won => (at, won),
+            decision => (index, decision),
         }
     }
 
@@ -265,78 +272,78 @@ impl Claiming {
         }
     }
 
-    fn note(&self, finding: Finding) {
+    fn note_finding(&self, finding: Finding) {
         if finding > Finding::Absent {
-            self.knows_record.store(true, Ordering::Relaxed);
+            self.has_seen_record.store(true, Ordering::Relaxed);
         }
     }
 
     /// Claims `target`. If the reply arrives so late that too little of the lease remains to start the body, tries once
     /// more.
-    async fn claim_at(&self, target: Target<'_>) -> Result<Won, Failure> {
+    async fn claim_at(&self, target: Target<'_>) -> Result<Decision, Failure> {
         for _ in 0..2 {
-            let mut won = self.send(self.request(target, |_| ())).await;
-            match won {
+            let mut decision = self.send(self.request(target, |_| ())).await;
+            match decision {
                 Err(Failure::Mismatch) if self.locations.is_some() || self.former.is_some() => {
-                    won = Box::pin(self.send_former(target)).await;
+                    decision = Box::pin(self.send_former(target)).await;
                 }
                 Err(Failure::Exhausted) if self.claim.on_crash == OnCrash::Recover => {
-                    won = Box::pin(self.send_for_lookup(target)).await;
+                    decision = Box::pin(self.send_for_lookup(target)).await;
                 }
                 _ => {}
             }
-            match won {
+            match decision {
                 // Withdraw the late claim, because the next try would otherwise find it in flight.
-                Ok(Won::Claim(mut late, _, lease)) if !lease.is_worth_starting() => {
+                Ok(Decision::Acquired(mut late, _, lease)) if !lease.is_worth_starting() => {
                     Box::pin(late.pending.withdraw(None)).await.map_err(Failure::Store)?;
                 }
                 Err(Failure::TooLate) => {}
-                won => return won,
+                decision => return decision,
             }
         }
         Err(Failure::TooLate)
     }
 
     /// Returns the claim for one try, with new tokens.
-    fn request(&self, target: Target<'_>, adjust: impl FnOnce(&mut Claim)) -> Box<Guarded> {
+    fn request(&self, target: Target<'_>, adjust: impl FnOnce(&mut Claim)) -> Box<GuardedClaim> {
         let proposed = target.follows.unwrap_or_else(clock::proposed_fence);
         let mut claim = Claim { identity: target.identity.clone(), token: Token::random(), proposed, ..self.claim };
         adjust(&mut claim);
         self.guard(target.engine, claim)
     }
 
-    async fn send(&self, mut guarded: Box<Guarded>) -> Result<Won, Failure> {
-        let Guarded { claim, pending } = &mut *guarded;
+    async fn send(&self, mut guarded: Box<GuardedClaim>) -> Result<Decision, Failure> {
+        let GuardedClaim { claim, pending } = &mut *guarded;
         // A call with several locations has already passed admission control for its lookups, so its claim goes ahead
         // of new calls.
         let priority = if self.several_locations().is_some() { Priority::Begun } else { self.nesting.priority() };
         let reply = pending.claim(claim, priority, self.policy.max_result).await;
         let (sent, reply) = reply.map_err(|error| self.failure("claim", error))?;
         if reply != ClaimReply::Stale {
-            self.note(Finding::of_claim(&reply));
+            self.note_finding(Finding::of_claim(&reply));
         }
         match reply {
-            ClaimReply::Acquired(grant) => Ok(Won::Claim(guarded, grant, Lease::since(sent, self.claim.lease))),
-            reply => Won::without_claim(reply, self.claim.lease),
+            ClaimReply::Acquired(grant) => Ok(Decision::Acquired(guarded, grant, Lease::since(sent, self.claim.lease))),
+            reply => Decision::without_claim(reply, self.claim.lease),
         }
     }
 
     /// Repeats a mismatched claim with the fingerprints of earlier releases.
-    async fn send_former(&self, target: Target<'_>) -> Result<Won, Failure> {
-        let mut all = self.former.as_ref().map_or_else(Vec::new, |former| former.fingerprints());
-        all.extend(self.locations.as_ref().and_then(|locations| locations.first_fingerprint));
-        all.retain(|former| *former != self.claim.fingerprint);
-        for former in all {
+    async fn send_former(&self, target: Target<'_>) -> Result<Decision, Failure> {
+        let mut fingerprints = self.former.as_ref().map_or_else(Vec::new, |former| former.fingerprints());
+        fingerprints.extend(self.locations.as_ref().and_then(|locations| locations.first_fingerprint));
+        fingerprints.retain(|former| *former != self.claim.fingerprint);
+        for former in fingerprints {
             match self.send(self.request(target, |claim| claim.fingerprint = former)).await {
                 Err(Failure::Mismatch) => {}
                 // The key has become free since the mismatch, so this claim has bound it to an outdated fingerprint.
                 // Withdraw the claim. `TooLate` makes `claim_at` start again with the current fingerprint, if it has a
                 // try left.
-                Ok(Won::Claim(mut guarded, grant, _)) if grant.origin.binds_key(grant.attempt) => {
+                Ok(Decision::Acquired(mut guarded, grant, _)) if grant.origin.binds_key(grant.attempt) => {
                     guarded.pending.withdraw(None).await.map_err(Failure::Store)?;
                     return Err(Failure::TooLate);
                 }
-                won => return won,
+                decision => return decision,
             }
         }
         Err(Failure::Mismatch)
@@ -344,7 +351,7 @@ impl Claiming {
 
     /// Handles a claim that failed with `Exhausted`. If the record's outcome is unknown, claims again without
     /// `max_attempts`, so that `recover` can still look the outcome up.
-    async fn send_for_lookup(&self, target: Target<'_>) -> Result<Won, Failure> {
+    async fn send_for_lookup(&self, target: Target<'_>) -> Result<Decision, Failure> {
         match self.inspect(target.engine, target.identity, Priority::Begun).await? {
             InspectReply::Known(record) if record.is_unresolved() => {
                 self.send(self.request(target, |claim| claim.max_attempts = None)).await
@@ -370,7 +377,7 @@ impl Claiming {
 
     fn report_grant(&self, grant: Grant) {
         self.span.claimed(&grant);
-        let what = match grant.origin {
+        let message = match grant.origin {
             Origin::Takeover => "took over from a crashed attempt, whose side effect may have happened",
             Origin::Recovering => "the outcome of an earlier attempt is unknown; running `recover` first",
             Origin::Fresh | Origin::AfterRejection | Origin::AfterTakeover => return,
@@ -378,7 +385,7 @@ impl Claiming {
         self.span.instruments().add_one(metrics::TAKEOVERS);
         let operation = self.claim.identity.name();
         let fence = grant.fence.get();
-        tracing::warn!(parent: self.span.span(), operation, attempt = grant.attempt, fence, "{what}");
+        tracing::warn!(parent: self.span.span(), operation, attempt = grant.attempt, fence, "{message}");
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn spawn<R: Send + 'static>(
                 failure.0 = None;
                 Some(result)
             }
-            Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => None,
         }
     }

@@ -64,7 +64,7 @@ pub(super) struct Earlier {
 }
 
 impl Earlier {
-    pub(super) fn of_first_release<K: IdempotencyKey + ?Sized>(key: &K) -> Box<Self> {
+    pub(super) fn for_first_release<K: IdempotencyKey + ?Sized>(key: &K) -> Box<Self> {
         Box::new(Self {
             first_key: Key::encode(key, true).ok(),
             first_arguments: Some(key.fingerprint(FingerprintBuilder::first_release())),

@@ -57,9 +57,9 @@ impl Locations {
                 };
                 let engine = place.engine.cloned();
                 let cutoff = place.cutoff;
-                let at = insert(&mut all, Location { engine, identity, cutoff, is_shared: alias.is_shared });
+                let index = insert(&mut all, Location { engine, identity, cutoff, is_shared: alias.is_shared });
                 if alias.overlaps && place.is_home {
-                    home = at;
+                    home = index;
                 }
             }
         }
@@ -71,7 +71,7 @@ impl Locations {
 /// Adds `new` unless the same record is listed already, and returns its index.
 fn insert(all: &mut Vec<Location>, new: Location) -> usize {
     let store = |location: &Location| location.engine.as_ref().map(Engine::id);
-    all.iter().position(|known| store(known) == store(&new) && known.identity == new.identity).unwrap_or_else(|| {
+    all.iter().position(|listed| store(listed) == store(&new) && listed.identity == new.identity).unwrap_or_else(|| {
         all.push(new);
         all.len() - 1
     })

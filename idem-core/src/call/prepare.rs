@@ -13,7 +13,7 @@ use crate::protocol::{Claim, OnCrash};
 use crate::record::{Fence, Token};
 
 impl Call {
-    pub(super) fn check(mut self, may_be_unknown: bool, in_tx: bool) -> Result<Box<Claiming>, Error> {
+    pub(super) fn validate(mut self, may_be_unknown: bool, in_tx: bool) -> Result<Box<Claiming>, Error> {
         let name = self.operation.name.clone();
         let Some(engine) = self.operation.engine.take() else { return Err(span::no_engine(name)) };
         let nesting = attempt::enclosing().enter(&engine);

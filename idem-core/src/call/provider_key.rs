@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use super::attempt::Attempt;
-use crate::engine::provider_keys::{Generation, counter, finding, numbered};
+use crate::engine::provider_keys::{Generation, counter, finding, numbered_key};
 use crate::error::{Error, Failure};
 use crate::protocol::{UNKNOWN_TTL, Written};
 use crate::store::StoreError;
@@ -92,20 +92,20 @@ impl Attempt {
         E: From<Error>,
         F: Future<Output = Result<T, E>>,
     {
-        let first = self.downstream_key(label);
+        let base_key = self.downstream_key(label);
         if !self.is_protected() {
-            return request(first).await;
+            return request(base_key).await;
         }
         let failed = |failure| Error::new(self.identity().shared_name(), Some(self.identity().clone()), failure);
         // Advancing stores the finding's fencing token, so each finding advances the key only once.
-        let found_at = Box::pin(self.latest_finding()).await.map_err(failed)?;
-        let used = Box::pin(self.advance(&first, found_at, None)).await.map_err(failed)?;
-        let error = match request(numbered(&first, used)).await {
+        let finding_fence = Box::pin(self.latest_finding()).await.map_err(failed)?;
+        let used = Box::pin(self.advance(&base_key, finding_fence, None)).await.map_err(failed)?;
+        let error = match request(numbered_key(&base_key, used)).await {
             Err(error) => error,
             success => return success,
         };
         if is_declined(&error) {
-            Box::pin(self.advance(&first, found_at, Some(used))).await.map_err(failed)?;
+            Box::pin(self.advance(&base_key, finding_fence, Some(used))).await.map_err(failed)?;
         }
         Err(error)
     }
@@ -120,17 +120,17 @@ impl Attempt {
         Ok(claim.engine.read_generation(&finding, &claim.instruments).await?.1.fence)
     }
 
-    /// Returns the number of the current key. First advances it if it is older than the finding `found_at`, or if it is
+    /// Returns the number of the current key. First advances it if it is older than the finding `finding_fence`, or if it is
     /// the `declined` one.
-    async fn advance(&self, first: &str, found_at: u64, declined: Option<u32>) -> Result<u32, Failure> {
+    async fn advance(&self, base_key: &str, finding_fence: u64, declined: Option<u32>) -> Result<u32, Failure> {
         let claim = &self.0;
-        let counter = counter(first);
+        let counter = counter(base_key);
         // The TTL of the call's record restarts when the attempt ends, and the counter must still outlive it.
         let ttl = claim.claim.ttl + UNKNOWN_TTL;
         for _ in 0..MAX_TRIES {
             let (expected, mut generation) = claim.engine.read_generation(&counter, &claim.instruments).await?;
-            if generation.fence < found_at || declined == Some(generation.number) {
-                let fence = generation.fence.max(found_at).max(self.fence().get());
+            if generation.fence < finding_fence || declined == Some(generation.number) {
+                let fence = generation.fence.max(finding_fence).max(self.fence().get());
                 generation = Generation { number: generation.number.saturating_add(1), fence };
             }
             if generation.number == 0 {

@@ -142,10 +142,10 @@ impl Run {
         kept
     }
 
-    fn report_unrecorded(&mut self, what: &str) {
+    fn report_unrecorded(&mut self, message: &str) {
         self.pending.is_reported = true;
         self.claim.instruments.add_one(metrics::UNRECORDED);
-        self.log_error(what);
+        self.log_error(message);
     }
 
     /// Releases the claim after an error, or records its outcome as unknown.
@@ -225,9 +225,9 @@ impl Run {
         self.span.refuse(Failure::LeaseLost)
     }
 
-    fn log_error(&self, what: &str) {
+    fn log_error(&self, message: &str) {
         let operation = self.claim.claim.identity.name();
         let fence = self.claim.grant.fence.get();
-        tracing::error!(parent: self.span.span(), operation, fence, "{what}");
+        tracing::error!(parent: self.span.span(), operation, fence, "{message}");
     }
 }

@@ -15,7 +15,7 @@ use super::span::CallSpan;
 
 /// The result of a call whose body does not run.
 #[expect(clippy::large_enum_variant, reason = "it is moved once, and the large variant is the usual one")]
-pub(crate) enum Answer {
+pub(crate) enum EarlyReturn {
     Replayed(Replayed),
     Refused(Error),
 }
@@ -32,12 +32,12 @@ pub(crate) struct Replayed {
     is_late: bool,
 }
 
-impl Answer {
+impl EarlyReturn {
     /// Prepares to replay an earlier call's result to a duplicate that runs under `policy`.
     pub(crate) fn replay(engine: Engine, span: CallSpan, replay: Replay, durable: bool, policy: &Policy) -> Self {
         let Replay { fence, attempt, ending, kept } = replay;
-        if let Some(made_in) = kept.trace {
-            trace::link(span.span(), made_in);
+        if let Some(original) = kept.trace {
+            trace::link(span.span(), original);
         }
         #[cfg(feature = "compression")]
         let kept = match kept.decompressed() {
@@ -59,10 +59,10 @@ impl Answer {
         Self::Replayed(Replayed { engine, span, ending, codec, kept, answered, is_late })
     }
 
-    /// Converts the answer to the function's return type. Not inlined, so it is compiled once for all functions that
+    /// Converts this to the function's return type. Not inlined, so it is compiled once for all functions that
     /// return `R`.
     #[inline(never)]
-    pub(crate) fn reply<R, E>(self, returns: &Returns<R, E>) -> R {
+    pub(crate) fn into_reply<R, E>(self, returns: &Returns<R, E>) -> R {
         let replayed = match self {
             Self::Replayed(replayed) => replayed,
             Self::Refused(error) => return returns.refuse(error),

@@ -40,7 +40,7 @@ impl Run {
     }
 
     /// Starts renewing the lease, if there is one.
-    pub(super) fn renewed(mut self: Box<Self>) -> Box<Self> {
+    pub(super) fn with_renewal(mut self: Box<Self>) -> Box<Self> {
         if self.claim.is_protected() {
             self.pending.renew(&self.claim);
         }
@@ -72,7 +72,7 @@ impl Run {
         self.begin();
         let ended = self.until_lost(body).await;
         let mut record = pin!(self.record(returns, ended));
-        poll_fn(|cx| poll_apart(record.as_mut(), cx)).await
+        poll_fn(|cx| poll_out_of_line(record.as_mut(), cx)).await
     }
 
     /// Runs `body` in the caller's transaction, where there is no lease to lose.
@@ -91,7 +91,7 @@ impl Run {
     ) -> Result<Box<Self>, R> {
         if self.claim.grant.origin == Origin::Recovering {
             match self.until_lost(recover).await {
-                Ok(Some(answer)) => return Err(self.record_recovered(returns, answer).await),
+                Ok(Some(reply)) => return Err(self.record_recovered(returns, reply).await),
                 // Too little of the lease remains, so another call may have taken over and run during the lookup.
                 // Dropping this call leaves the outcome unknown.
                 Ok(None) if !self.claim.lease.is_worth_starting() => {
@@ -141,8 +141,8 @@ impl Run {
         cx: &mut Context<'_>,
         poll: &mut dyn FnMut(&mut Context<'_>) -> bool,
     ) -> Poll<Loss> {
-        let has_asked = ready!(waking.poll(cx));
-        if has_asked && let Poll::Ready(loss) = loss.as_mut().poll(cx) {
+        let has_queried = ready!(waking.poll(cx));
+        if has_queried && let Poll::Ready(loss) = loss.as_mut().poll(cx) {
             return Poll::Ready(loss);
         }
         let is_done = self.span.span().in_scope(|| attempt.enter(|| poll(cx)));
@@ -152,7 +152,7 @@ impl Run {
     /// Waits until the lease is expired or lost, whichever the policy's `cancel_on` selects.
     async fn loss(&self) -> Loss {
         match self.claim.policy.cancel_on {
-            Some(least) => self.claim.lease.lost(least).await,
+            Some(min_loss) => self.claim.lease.lost(min_loss).await,
             None => std::future::pending().await,
         }
     }
@@ -177,6 +177,6 @@ impl Drop for Run {
 /// Polls `future` without inlining it. The caller is compiled once per body, so inlining would duplicate the future's
 /// code.
 #[inline(never)]
-fn poll_apart<F: Future>(future: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
+fn poll_out_of_line<F: Future>(future: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
     future.poll(cx)
 }

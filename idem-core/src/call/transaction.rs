@@ -53,7 +53,7 @@ impl Call {
     {
         let mut run = match self.begin_in(returns, tx).await {
             Ok(run) => run,
-            Err(answer) => return answer,
+            Err(reply) => return reply,
         };
         let reply = {
             let body = pin!(body(tx, run.begin()));
@@ -70,8 +70,8 @@ impl Call {
         if let Some(engine) = &self.operation.engine {
             warn_if_in_memory(engine);
         }
-        let claiming = self.check(false, true).map_err(|error| returns.refuse(error))?;
-        claiming.claim_in(tx).await.map_err(|answer| answer.reply(returns))
+        let claiming = self.validate(false, true).map_err(|error| returns.refuse(error))?;
+        claiming.claim_in(tx).await.map_err(|early| early.into_reply(returns))
     }
 }
 

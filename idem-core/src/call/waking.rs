@@ -76,7 +76,7 @@ mod tests {
     use crate::{Attempt, Call, Engine, Error, ErrorKind, Identity, Key, Loss, MemoryStore};
 
     /// Twice the default lease.
-    const NIGHT: Duration = Duration::from_secs(60);
+    const SUSPENSION: Duration = Duration::from_secs(60);
 
     fn job(engine: &Engine) -> Call {
         engine.operation("job").key("k").fingerprint(&())
@@ -93,9 +93,9 @@ mod tests {
     async fn a_body_that_was_followed_while_its_host_was_suspended_does_not_go_on() {
         let engine = Engine::in_memory();
         let identity = Identity::new("job", None, &Key::of("k").expect("a key"));
-        let kept = Cell::new(None::<Attempt>);
-        let sleeps = job(&engine).run(async |attempt| {
-            kept.set(Some(attempt));
+        let captured = Cell::new(None::<Attempt>);
+        let sleeper = job(&engine).run(async |attempt| {
+            captured.set(Some(attempt));
             sleep(Duration::from_millis(10)).await;
             unreachable!("it goes on");
             #[expect(unreachable_code, reason = "says what it returns")]
@@ -111,11 +111,11 @@ mod tests {
                 .await
                 .expect("an answer");
             job(&engine).run(async |_| Ok::<u32, Error>(2)).await.expect("it runs");
-            clock::suspend(NIGHT);
-            let attempt = kept.take().expect("it began");
+            clock::suspend(SUSPENSION);
+            let attempt = captured.take().expect("it began");
             assert_eq!((attempt.remaining(), attempt.loss()), (Duration::ZERO, Some(Loss::Expired)));
         };
-        let (slept, ()) = tokio::join!(sleeps, others);
+        let (slept, ()) = tokio::join!(sleeper, others);
         assert_eq!(slept.expect_err("cancelled").kind(), ErrorKind::LeaseLost);
     }
 
@@ -123,37 +123,37 @@ mod tests {
     async fn a_body_that_nobody_followed_goes_on_under_a_new_lease() {
         let engine = Engine::in_memory();
         let run = job(&engine).run(async |attempt| {
-            clock::suspend(NIGHT);
+            clock::suspend(SUSPENSION);
             assert!(attempt.remaining().is_zero());
             tokio::task::yield_now().await;
             Ok::<_, Error>((attempt.remaining(), attempt.loss().is_some()))
         });
         let (remaining, is_lost) = timeout(Duration::from_secs(1), run).await.expect("at once").expect("it runs");
-        assert!(remaining > NIGHT / 3 && !is_lost, "{remaining:?}");
+        assert!(remaining > SUSPENSION / 3 && !is_lost, "{remaining:?}");
     }
 
     /// A store that suspends the host after it has granted the first claim, but before the reply arrives.
     #[derive(Debug, Default)]
-    struct Sleepy {
+    struct SuspendingStore {
         store: MemoryStore,
-        has_slept: AtomicBool,
-        is_noticed: bool,
+        has_suspended: AtomicBool,
+        is_detected: bool,
     }
 
-    impl RecordStore for Sleepy {
+    impl RecordStore for SuspendingStore {
         async fn update<R: Send>(
             &self,
             identity: &Identity,
             decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
         ) -> Result<R, StoreError> {
-            let answer = self.store.update(identity, decide).await;
-            if !self.has_slept.swap(true, Ordering::Relaxed) {
-                clock::suspend(NIGHT);
-                if self.is_noticed {
+            let early = self.store.update(identity, decide).await;
+            if !self.has_suspended.swap(true, Ordering::Relaxed) {
+                clock::suspend(SUSPENSION);
+                if self.is_detected {
                     clock::suspended();
                 }
             }
-            answer
+            early
         }
 
         async fn page(&self, request: &List) -> Result<Page, StoreError> {
@@ -163,29 +163,29 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn no_body_begins_under_a_lease_that_ended_in_a_suspension() {
-        for is_noticed in [false, true] {
-            let engine = Engine::new(Sleepy { is_noticed, ..Sleepy::default() });
+        for is_detected in [false, true] {
+            let engine = Engine::new(SuspendingStore { is_detected, ..SuspendingStore::default() });
             let run = job(&engine).run(async |attempt| Ok::<_, Error>((attempt.number(), attempt.remaining())));
             let (number, remaining) = run.await.expect("claimed anew");
-            assert!(number == 1 && remaining > NIGHT / 3, "{number} {remaining:?}");
+            assert!(number == 1 && remaining > SUSPENSION / 3, "{number} {remaining:?}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_that_begins_after_a_suspension_has_all_of_its_lease() {
         let engine = Engine::in_memory();
-        let remaining = async || job(&engine).run(async |attempt| Err::<u32, _>(Told(attempt.remaining()))).await;
-        let Told(before) = remaining().await.expect_err("its own");
-        clock::suspend(NIGHT);
-        let Told(after) = remaining().await.expect_err("its own");
+        let remaining = async || job(&engine).run(async |attempt| Err::<u32, _>(Remaining(attempt.remaining()))).await;
+        let Remaining(before) = remaining().await.expect_err("its own");
+        clock::suspend(SUSPENSION);
+        let Remaining(after) = remaining().await.expect_err("its own");
         assert_eq!(before, after);
     }
 
     #[derive(Debug, thiserror::Error)]
     #[error("told")]
-    struct Told(Duration);
+    struct Remaining(Duration);
 
-    impl From<Error> for Told {
+    impl From<Error> for Remaining {
         fn from(error: Error) -> Self {
             panic!("{error}")
         }

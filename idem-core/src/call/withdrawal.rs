@@ -111,8 +111,8 @@ impl Call {
     /// Claims the key. `Err` is the call's result, such as a replay.
     #[doc(hidden)]
     pub fn claim<R, E>(self, returns: &Returns<R, E>) -> impl Future<Output = Result<Claimed, R>> {
-        let beginning = self.begin(returns);
-        async move { beginning.await.map(Claimed).map_err(|answer| answer.reply(returns)) }
+        let claiming = self.begin(returns);
+        async move { claiming.await.map(Claimed).map_err(|early| early.into_reply(returns)) }
     }
 
     /// Returns whether any of the call's locations has a record, without claiming.
@@ -120,7 +120,7 @@ impl Call {
     pub async fn has_record(mut self) -> Result<bool, Error> {
         // This makes the call list its locations even if it has only one.
         self.earlier.get_or_insert_default();
-        Box::pin(self.check(false, false)?.has_record()).await
+        Box::pin(self.validate(false, false)?.has_record()).await
     }
 }
 

@@ -100,7 +100,7 @@ impl Call {
         let returns = returns();
         match self.begin(&returns).await {
             Ok(run) => detach(run, returns, body).await,
-            Err(answer) => answer.reply(&returns),
+            Err(early) => early.into_reply(&returns),
         }
     }
 }
@@ -136,7 +136,7 @@ impl<E> Judged<E> {
         returns.errors = self.errors;
         match self.call.begin(&returns).await {
             Ok(run) => detach(run, returns, body).await,
-            Err(answer) => answer.reply(&returns),
+            Err(early) => early.into_reply(&returns),
         }
     }
 }
@@ -156,11 +156,11 @@ impl<E, A> Recovering<E, A> {
         returns.errors = errors;
         let run = match call.recovering().begin(&returns).await {
             Ok(run) => run,
-            Err(answer) => return answer.reply(&returns),
+            Err(early) => return early.into_reply(&returns),
         };
         match run.recover(&returns, pin!(async { recover().await.transpose() })).await {
             Ok(run) => detach(run, returns, body).await,
-            Err(answer) => answer,
+            Err(reply) => reply,
         }
     }
 }

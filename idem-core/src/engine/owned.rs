@@ -132,9 +132,9 @@ impl OwnedClaim {
         self.warn("the store lost a claim's record; it was written again");
     }
 
-    fn warn(&self, what: &str) {
+    fn warn(&self, message: &str) {
         let operation = self.claim.identity.name();
         let fence = self.grant.fence.get();
-        tracing::warn!(parent: self.span.clone(), operation, fence, "{what}");
+        tracing::warn!(parent: self.span.clone(), operation, fence, "{message}");
     }
 }

@@ -27,9 +27,9 @@ pub(crate) struct Generation {
     pub(crate) fence: u64,
 }
 
-/// Returns the identity of the counter for the keys that start with `first`.
-pub(crate) fn counter(first: &str) -> Identity {
-    Identity::new(NAME, None, &Key::of(first).expect("a downstream key is not blank"))
+/// Returns the identity of the counter for the keys that start with `base_key`.
+pub(crate) fn counter(base_key: &str) -> Identity {
+    Identity::new(NAME, None, &Key::of(base_key).expect("a downstream key is not blank"))
 }
 
 /// Returns the identity of the finding about the call `identity`.
@@ -38,9 +38,9 @@ pub(crate) fn finding(identity: &Identity) -> Identity {
     Identity::new(NAME, None, &key.expect("the key is not blank"))
 }
 
-/// Returns the key with the given `number` among those that start with `first`.
-pub(crate) fn numbered(first: &str, number: u32) -> String {
-    if number == 0 { first.to_owned() } else { format!("{first}-{number}") }
+/// Returns the key with the given `number` among those that start with `base_key`.
+pub(crate) fn numbered_key(base_key: &str, number: u32) -> String {
+    if number == 0 { base_key.to_owned() } else { format!("{base_key}-{number}") }
 }
 
 /// # Administration: provider keys
@@ -54,8 +54,8 @@ impl Engine {
     ///
     /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
     pub async fn provider_key(&self, identity: &Identity, label: &str) -> Result<String, Error> {
-        let first = identity.downstream_key(label);
-        let counter = counter(&first);
+        let base_key = identity.downstream_key(label);
+        let counter = counter(&base_key);
         let instruments = self.instrumentation().of(identity.shared_name());
         let mut number = 0;
         for store in self.stores() {
@@ -63,7 +63,7 @@ impl Engine {
             let failed = |failure| Error::new(identity.shared_name(), Some(identity.clone()), failure);
             number = number.max(reading.map_err(failed)?.1.number);
         }
-        Ok(numbered(&first, number))
+        Ok(numbered_key(&base_key, number))
     }
 
     /// Reads a counter or a finding from this engine's own store.

@@ -6,7 +6,7 @@
 use std::pin::pin;
 
 use super::locate::Lookup;
-use super::{Claiming, Guarded, Target, Won};
+use super::{Claiming, Decision, GuardedClaim, Target};
 use crate::engine::Engine;
 use crate::error::Failure;
 use crate::lease::Lease;
@@ -15,16 +15,16 @@ use crate::protocol::{Grant, Written};
 use crate::record::Ending;
 
 impl Claiming {
-    pub(super) async fn confirm(&self, at: usize, won: &mut Won) -> Result<(), Failure> {
+    pub(super) async fn confirm(&self, index: usize, decision: &mut Decision) -> Result<(), Failure> {
         let Target { engine, identity, .. } = self
             .locations
             .as_ref()
-            .map_or(self.current(), |locations| self.target(&locations.all[at], &Lookup::ABSENT));
-        match won {
-            Won::Claim(guarded, grant, lease) => {
+            .map_or(self.current(), |locations| self.target(&locations.all[index], &Lookup::ABSENT));
+        match decision {
+            Decision::Acquired(guarded, grant, lease) => {
                 self.span.inside(pin!(self.confirm_claim(engine, guarded, *grant, lease))).await
             }
-            Won::Replay { replay, is_confirmed } => {
+            Decision::Replay { replay, is_confirmed } => {
                 let write = (identity, replay.fence, Written::Result);
                 let confirm = engine.confirm("replay", write, self.policy.result_durability, self.span.instruments());
                 let confirmed = self.span.inside(pin!(confirm)).await;
@@ -34,14 +34,14 @@ impl Claiming {
                 }
                 Ok(())
             }
-            Won::Unprotected => Ok(()),
+            Decision::Unprotected => Ok(()),
         }
     }
 
     async fn confirm_claim(
         &self,
         engine: &Engine,
-        guarded: &mut Guarded,
+        guarded: &mut GuardedClaim,
         grant: Grant,
         lease: &Lease,
     ) -> Result<(), Failure> {

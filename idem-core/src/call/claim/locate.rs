@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use futures_util::future::{join, join_all};
 
 use super::waiting::FIRST_PAUSE;
-use super::{Claiming, Target, Won};
+use super::{Claiming, Decision, Target};
 use crate::call::locations::{Location, Locations};
 use crate::clock::Instant;
 use crate::engine::admission::Priority;
@@ -50,7 +50,7 @@ impl Lookup {
 
 impl Claiming {
     /// Claims in the location that decides the key, and returns its index with the result.
-    pub(super) async fn locate_and_claim(&self, locations: &Locations) -> (usize, Result<Won, Failure>) {
+    pub(super) async fn locate_and_claim(&self, locations: &Locations) -> (usize, Result<Decision, Failure>) {
         let mut lookups = locations.all.iter().map(|_| Lookup::ABSENT).collect::<Vec<_>>();
         let home = locations.home;
         self.span.instruments().has_steps.store(true, Ordering::Relaxed);
@@ -59,48 +59,48 @@ impl Claiming {
             let began = Instant::now();
             if self.engine.store().store().has_cached_result(&self.claim) && lookups[0].failure().is_none() {
                 lookups[0] = Lookup::Found(Finding::Finished, None);
-                self.note(Finding::Finished);
+                self.note_finding(Finding::Finished);
             } else {
                 // Look up every location except `home`, where new keys are claimed. If none of them has a record, the
                 // call claims in `home`, and the reply to that claim reveals what `home` holds.
-                let others = self.refresh(locations, &mut lookups, |at| at != home, None);
+                let others = self.refresh(locations, &mut lookups, |index| index != home, None);
                 if let (Some(peeked), ()) = join(self.peek(&locations.all[home]), others).await {
-                    return (home, peeked.map(|replay| Won::Replay { replay, is_confirmed: true }));
+                    return (home, peeked.map(|replay| Decision::Replay { replay, is_confirmed: true }));
                 }
                 if lookups.iter().any(|lookup| lookup.finding() != Finding::Absent) {
-                    self.refresh(locations, &mut lookups, |at| at == home, None).await;
+                    self.refresh(locations, &mut lookups, |index| index == home, None).await;
                 }
             }
-            let Some(at) = self.choose(&lookups, home, self.policy.on_outage) else {
-                return (home, Err(self.blame(lookups)));
+            let Some(index) = self.choose(&lookups, home, self.policy.on_outage) else {
+                return (home, Err(self.blocking_failure(lookups)));
             };
-            let target = self.target(&locations.all[at], &lookups[at]);
-            let found = lookups[at].finding();
+            let target = self.target(&locations.all[index], &lookups[index]);
+            let found = lookups[index].finding();
             match self.claim_at(target).await {
-                Ok(Won::Claim(mut guarded, grant, lease)) => {
-                    lookups[at] = Lookup::Found(found.before(grant), None);
+                Ok(Decision::Acquired(mut guarded, grant, lease)) => {
+                    lookups[index] = Lookup::Found(found.before(grant), None);
                     let held = Some((&guarded.claim, grant));
-                    self.refresh(locations, &mut lookups, |other| other != at, held).await;
-                    let is_target = self.choose(&lookups, home, self.policy.on_outage) == Some(at);
+                    self.refresh(locations, &mut lookups, |other| other != index, held).await;
+                    let is_target = self.choose(&lookups, home, self.policy.on_outage) == Some(index);
                     if is_target && lease.is_worth_starting() {
                         self.report_outage(&lookups);
-                        return (at, Ok(Won::Claim(guarded, grant, lease)));
+                        return (index, Ok(Decision::Acquired(guarded, grant, lease)));
                     }
                     if let Err(error) = guarded.pending.withdraw(None).await {
-                        lookups[at] = Lookup::Failed(Failure::Store(error));
+                        lookups[index] = Lookup::Failed(Failure::Store(error));
                     }
                     withdrawals += 1;
                     // The competing call may have withdrawn its claim too. Jitter lets one of the two retry first.
                     let pause = began.elapsed().clamp(FIRST_PAUSE / 5, FIRST_PAUSE * 4) * withdrawals;
                     tokio::time::sleep(pause.mul_f64(rand::random())).await;
                 }
-                Err(Failure::Mismatch) if locations.all[at].is_shared => lookups[at] = Lookup::Unrelated,
+                Err(Failure::Mismatch) if locations.all[index].is_shared => lookups[index] = Lookup::Unrelated,
                 // The store is unavailable, and the policy tolerates that. Its lookup found nothing that prevents a
                 // run, so the call can claim in another location instead.
                 Err(failure) if self.tolerates(&failure) && found <= Finding::Released => {
-                    lookups[at] = Lookup::Failed(failure);
+                    lookups[index] = Lookup::Failed(failure);
                 }
-                result => return (at, result),
+                result => return (index, result),
             }
         }
         (home, Err(Failure::InFlight { retry_after: FIRST_PAUSE }))
@@ -111,7 +111,9 @@ impl Claiming {
         let locations = self.locations.iter().flat_map(|locations| &locations.all);
         let lookups = join_all(locations.map(|location| self.look_up(location, None))).await;
         let is_found = lookups.iter().flatten().any(|lookup| lookup.finding() > Finding::Absent);
-        if !is_found && let Some(failure) = lookups.into_iter().filter_map(Result::err).find(|it| !self.tolerates(it)) {
+        if !is_found
+            && let Some(failure) = lookups.into_iter().filter_map(Result::err).find(|failure| !self.tolerates(failure))
+        {
             return Err(self.span.refuse(failure));
         }
         self.span.end_uncounted();
@@ -125,7 +127,7 @@ impl Claiming {
     }
 
     /// Returns the failure that prevented a choice, preferring one that the outage policy does not tolerate.
-    pub(super) fn blame(&self, lookups: Vec<Lookup>) -> Failure {
+    pub(super) fn blocking_failure(&self, lookups: Vec<Lookup>) -> Failure {
         let failure = |lookup| if let Lookup::Failed(failure) = lookup { Some(failure) } else { None };
         let worst = lookups.into_iter().filter_map(failure).min_by_key(|failure| self.tolerates(failure));
         worst.expect("only a failed lookup prevents a choice")
@@ -167,8 +169,8 @@ impl Claiming {
         held: Option<(&Claim, Grant)>,
     ) {
         let mut pending = Vec::new();
-        for (at, (lookup, location)) in lookups.iter_mut().zip(&locations.all).enumerate() {
-            if selected(at) && matches!(lookup, Lookup::Found(..)) {
+        for (index, (lookup, location)) in lookups.iter_mut().zip(&locations.all).enumerate() {
+            if selected(index) && matches!(lookup, Lookup::Found(..)) {
                 pending
                     .push(async move { *lookup = self.look_up(location, held).await.unwrap_or_else(Lookup::Failed) });
             }
@@ -192,13 +194,15 @@ impl Claiming {
             && (record.fence, &location.identity) == (grant.fence, &claim.identity)
         {
             let store = engine.store();
-            let is_own = Renew { ttl: 0, ..Renew::of(claim.clone(), grant, false) };
-            let reply = store.request("renew", 2, store.timeout() / 2, self.span.instruments(), |it| it.renew(&is_own));
+            let ownership_check = Renew { ttl: 0, ..Renew::of(claim.clone(), grant, false) };
+            let reply = store.request("renew", 2, store.timeout() / 2, self.span.instruments(), |store| {
+                store.renew(&ownership_check)
+            });
             if reply.await.map_err(Failure::Store)? == RenewReply::Renewed {
                 return Ok(Lookup::ABSENT);
             }
         }
-        self.note(Finding::of(&reply));
+        self.note_finding(Finding::of(&reply));
         Ok(Lookup::Found(Finding::of(&reply), record))
     }
 
@@ -210,11 +214,11 @@ impl Claiming {
         }
     }
 
-    /// Counts a fallback hit if the deciding location, `at`, is not the current one.
-    pub(super) fn report_hit(&self, at: usize) {
-        let Some(locations) = self.locations.as_ref().filter(|_| at > 0) else { return };
+    /// Counts a fallback hit if the deciding location, `index`, is not the current one.
+    pub(super) fn report_hit(&self, index: usize) {
+        let Some(locations) = self.locations.as_ref().filter(|_| index > 0) else { return };
         self.span.instruments().add_one(metrics::FALLBACK_HITS);
-        if at != locations.home {
+        if index != locations.home {
             let operation = self.claim.identity.name();
             tracing::info!(parent: self.span.span(), operation, "the fallback lookup found a record");
         }

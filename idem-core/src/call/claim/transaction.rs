@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::locate::Lookup;
 use super::waiting::Waiting;
-use super::{Claiming, Won};
+use super::{Claiming, Decision};
 use crate::call::locations::{Location, Locations};
-use crate::call::replay::Answer;
+use crate::call::replay::EarlyReturn;
 use crate::call::run::Run;
 use crate::clock::{self, Instant, Moment};
 use crate::error::Failure;
@@ -24,35 +24,37 @@ impl Claiming {
     pub(crate) async fn claim_in<Via, X: Transaction<Via> + ?Sized>(
         self: Box<Self>,
         tx: &mut X,
-    ) -> Result<Box<Run>, Answer> {
+    ) -> Result<Box<Run>, EarlyReturn> {
         // `max_attempts` cannot work here, because a rollback also undoes the attempt count.
-        let (at, won) = if self.policy.max_attempts.is_some() {
+        let (index, decision) = if self.policy.max_attempts.is_some() {
             (0, Err(Failure::Policy(ConfigError::Transaction)))
         } else if self.policy.confirms_writes() {
             (0, Err(Failure::Policy(ConfigError::UnsupportedDurability)))
         } else if !self.span.has_identity() {
             let entered = self.span.inside(pin!(tx.enter_keyless_call(depth()))).await;
             let is_guarded = matches!(entered, Ok(true));
-            let mut run = self.own(0, entered.map(|_| Won::Unprotected).map_err(Failure::CannotCommit))?;
+            let mut run = self.into_run(0, entered.map(|_| Decision::Unprotected).map_err(Failure::CannotCommit))?;
             run.is_guarded = is_guarded;
             return Ok(run);
         } else {
-            self.span.inside(pin!(self.win_in(tx))).await
+            self.span.inside(pin!(self.decide_in(tx))).await
         };
-        self.own(at, won)
+        self.into_run(index, decision)
     }
 
     /// Claims the key, and polls if the policy is to wait. No statement or guard is open between polls, so the call can
     /// safely be cancelled there.
-    async fn win_in<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X) -> (usize, Result<Won, Failure>) {
+    async fn decide_in<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X) -> (usize, Result<Decision, Failure>) {
         let mut waiting = Waiting::since(Instant::now());
-        let (at, won) = loop {
+        let (index, decision) = loop {
             let pause = {
-                let (at, won) = match self.several_locations() {
+                let (index, decision) = match self.several_locations() {
                     Some(locations) => Box::pin(self.locate_and_enter(tx, locations)).await,
                     None => (0, self.enter(tx, self.claim.clone(), false).await),
                 };
-                let Some(pause) = waiting.next_pause(&won, self.policy.on_conflict) else { break (at, won) };
+                let Some(pause) = waiting.next_pause(&decision, self.policy.on_conflict) else {
+                    break (index, decision);
+                };
                 pause
             };
             tokio::time::sleep(pause).await;
@@ -61,14 +63,14 @@ impl Claiming {
             }
         };
         waiting.report(self.span.instruments());
-        match won {
+        match decision {
             // The transaction's snapshot hides later lease renewals. If this call has waited for an owner that runs
             // outside a transaction, that owner can look crashed while it is still running. Report a conflict, so that
             // the caller retries in a new transaction, which sees the owner's true state.
             Err(Failure::UnknownOutcome { .. }) if waiting.has_paused() => {
-                (at, Err(Failure::InFlight { retry_after: Duration::ZERO }))
+                (index, Err(Failure::InFlight { retry_after: Duration::ZERO }))
             }
-            won => (at, won),
+            decision => (index, decision),
         }
     }
 
@@ -76,7 +78,7 @@ impl Claiming {
         &self,
         tx: &mut X,
         locations: &Locations,
-    ) -> (usize, Result<Won, Failure>) {
+    ) -> (usize, Result<Decision, Failure>) {
         let mut lookups = Vec::new();
         for location in &locations.all {
             let lookup = match location.engine {
@@ -89,8 +91,8 @@ impl Claiming {
             lookups.push(lookup);
         }
         match self.choose(&lookups, locations.home, OnOutage::Refuse) {
-            Some(at) => (at, self.enter_at(tx, locations, &locations.all[at], &lookups[at]).await),
-            None => (0, Err(self.blame(lookups))),
+            Some(index) => (index, self.enter_at(tx, locations, &locations.all[index], &lookups[index]).await),
+            None => (0, Err(self.blocking_failure(lookups))),
         }
     }
 
@@ -102,13 +104,13 @@ impl Claiming {
         locations: &Locations,
         chosen: &Location,
         lookup: &Lookup,
-    ) -> Result<Won, Failure> {
+    ) -> Result<Decision, Failure> {
         let mut follows_crash = false;
         if chosen.engine.is_some() {
             // Claim in the store first. This checks the fingerprint, applies the crash policy, and replaces the
             // record's tokens, so that a slow previous owner can no longer write to it.
             let (mut guarded, grant) = match self.claim_at(self.target(chosen, lookup)).await? {
-                Won::Claim(guarded, grant, _) => (guarded, grant),
+                Decision::Acquired(guarded, grant, _) => (guarded, grant),
                 replay => return Ok(replay),
             };
             // The transaction may roll back, so withdraw the claim and leave the old record with its status and TTL.
@@ -132,7 +134,7 @@ impl Claiming {
         for location in locks {
             match tx.lock_call(&self.request_at(location)).await.map_err(Failure::CannotCommit)? {
                 ClaimReply::Acquired(grant) => follows_crash |= grant.origin.follows_takeover(),
-                reply => return Won::without_claim(reply, self.claim.lease),
+                reply => return Decision::without_claim(reply, self.claim.lease),
             }
         }
         let recorded = if chosen.engine.is_none() { chosen } else { &locations.all[locations.home] };
@@ -148,12 +150,12 @@ impl Claiming {
         tx: &mut X,
         mut claim: Claim,
         follows_crash: bool,
-    ) -> Result<Won, Failure> {
+    ) -> Result<Decision, Failure> {
         // The fencing token doubles as the attempt's start time, so take a new one in case the call has been waiting.
         claim.proposed = clock::proposed_fence();
         let mut grant = match tx.enter_call(&claim, depth()).await.map_err(Failure::CannotCommit)? {
             ClaimReply::Acquired(grant) => grant,
-            reply => return Won::without_claim(reply, claim.lease),
+            reply => return Decision::without_claim(reply, claim.lease),
         };
         if self.policy.on_conflict != OnConflict::Refuse {
             check_snapshot(tx, &claim).await?;
@@ -164,7 +166,7 @@ impl Claiming {
         // The claim ends with the transaction, so its `Pending` guard never sends a write, and its lease is only a
         // placeholder.
         let lease = Lease::since(Moment::now(), millis(Policy::MAX_DURATION));
-        Ok(Won::Claim(self.guard(&self.engine, claim), grant, lease))
+        Ok(Decision::Acquired(self.guard(&self.engine, claim), grant, lease))
     }
 }
 
