@@ -15,7 +15,7 @@ pub(crate) use suspension::suspend;
 pub(crate) use suspension::{Moment, has_passed, suspended};
 
 /// Returns the wall-clock time since the Unix epoch.
-pub(crate) fn since_1970() -> Duration {
+pub(crate) fn unix_time() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
@@ -23,8 +23,8 @@ pub(crate) fn since_1970() -> Duration {
 /// tokens increasing even after a record has expired and its token is gone. While the record exists, the store also
 /// ensures that a new token exceeds the stored one.
 pub(crate) fn proposed_fence() -> Fence {
-    let now = since_1970();
-    suspension::notice(now.as_secs());
+    let now = unix_time();
+    suspension::refresh_once_per_second(now.as_secs());
     Fence::new(u64::try_from(now.as_micros()).unwrap_or(u64::MAX - 1).max(1))
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct Lease {
     pub(crate) restored: AtomicBool,
     /// Whether renewals were still being tried in the second half of the lease, so that an outage explains its expiry.
     is_failing: AtomicBool,
-    /// Identifies the last expiry that [`was_slept_through`](Self::was_slept_through) has reported.
+    /// Identifies the last expiry that [`expired_while_paused`](Self::expired_while_paused) has reported.
     reported: AtomicU64,
     changed: Notify,
 }
@@ -41,7 +41,7 @@ pub enum Loss {
     Lost,
 }
 
-const SURE: u8 = 0;
+const VALID: u8 = 0;
 const EXPIRED: u8 = 1;
 const LOST: u8 = 2;
 
@@ -49,12 +49,12 @@ impl Lease {
     /// Creates a lease of `millis` milliseconds for a claim whose first request was sent at `sent`.
     pub(crate) fn since(sent: Moment, millis: u64) -> Self {
         let length = Duration::from_millis(millis);
-        let sure_for = AtomicU64::new(micros(sure_part(length)));
+        let sure_for = AtomicU64::new(micros(usable_length(length)));
         Self {
             length,
             began: sent,
             sure_for,
-            loss: AtomicU8::new(SURE),
+            loss: AtomicU8::new(VALID),
             restored: false.into(),
             is_failing: AtomicBool::new(false),
             reported: AtomicU64::new(0),
@@ -71,7 +71,7 @@ impl Lease {
     }
 
     /// Returns the local deadline, adjusted for the suspensions detected so far.
-    pub(crate) fn sure_until(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         self.began.after(Duration::from_micros(self.sure_for.load(Ordering::Acquire)))
     }
 
@@ -81,20 +81,20 @@ impl Lease {
             return Duration::ZERO;
         }
         clock::suspended();
-        self.sure_until().saturating_duration_since(Instant::now())
+        self.deadline().saturating_duration_since(Instant::now())
     }
 
     /// Returns whether at least a third of the lease remains, which is enough to start the body.
-    pub(crate) fn is_worth_starting(&self) -> bool {
-        if clock::has_passed(self.sure_until() - self.length / 3) {
+    pub(crate) fn has_time_to_start(&self) -> bool {
+        if clock::has_passed(self.deadline() - self.length / 3) {
             clock::suspended();
         }
-        self.sure_until().saturating_duration_since(Instant::now()) >= self.length / 3
+        self.deadline().saturating_duration_since(Instant::now()) >= self.length / 3
     }
 
     /// Notes a renewal that is being `sent`.
     pub(crate) fn on_renewal(&self, sent: Instant) {
-        let left = self.sure_until().saturating_duration_since(sent);
+        let left = self.deadline().saturating_duration_since(sent);
         if !left.is_zero() && left < self.length / 2 {
             self.is_failing.store(true, Ordering::Relaxed);
         }
@@ -102,13 +102,13 @@ impl Lease {
 
     /// Returns whether the deadline has passed while the process was not running, once for each deadline and once more
     /// after each suspension of the host.
-    pub(crate) fn was_slept_through(&self) -> bool {
-        if !clock::has_passed(self.sure_until()) {
+    pub(crate) fn expired_while_paused(&self) -> bool {
+        if !clock::has_passed(self.deadline()) {
             return false;
         }
         let suspended = clock::suspended();
         let is_outage = self.is_failing.load(Ordering::Relaxed) && suspended == self.began.suspended;
-        if is_outage || self.sure_until() > Instant::now() {
+        if is_outage || self.deadline() > Instant::now() {
             return false;
         }
         // Both terms only grow, so the sum changes with each renewal and each suspension.
@@ -119,18 +119,18 @@ impl Lease {
     /// Extends the lease from `sent`, the time at which the acknowledged renewal was sent. This can revive an expired
     /// lease.
     pub(crate) fn extend(&self, sent: Moment) {
-        let until = sent.since(&self.began) + sure_part(self.length);
+        let until = sent.since(&self.began) + usable_length(self.length);
         self.sure_for.fetch_max(micros(until), Ordering::AcqRel);
         self.is_failing.store(false, Ordering::Relaxed);
-        if self.sure_until() > Instant::now() {
-            let _ = self.loss.compare_exchange(EXPIRED, SURE, Ordering::AcqRel, Ordering::Relaxed);
+        if self.deadline() > Instant::now() {
+            let _ = self.loss.compare_exchange(EXPIRED, VALID, Ordering::AcqRel, Ordering::Relaxed);
         }
     }
 
     /// Returns the loss that has been recorded, if any.
     pub(crate) fn loss(&self) -> Option<Loss> {
         match self.loss.load(Ordering::Acquire) {
-            SURE => None,
+            VALID => None,
             EXPIRED => Some(Loss::Expired),
             _ => Some(Loss::Lost),
         }
@@ -138,26 +138,27 @@ impl Lease {
 
     /// Marks the claim as lost and wakes the waiters. Returns whether that changed its state.
     pub(crate) fn lose(&self) -> bool {
-        let news = self.loss.swap(LOST, Ordering::AcqRel) != LOST;
+        let is_new = self.loss.swap(LOST, Ordering::AcqRel) != LOST;
         self.changed.notify_waiters();
-        news
+        is_new
     }
 
     /// Marks the lease as expired if its deadline has passed. Returns whether that changed its state.
     pub(crate) fn expire(&self, now: Instant) -> bool {
-        let over = self.sure_until() <= now;
-        let news = over && self.loss.compare_exchange(SURE, EXPIRED, Ordering::AcqRel, Ordering::Relaxed).is_ok();
-        if news {
+        let is_past_deadline = self.deadline() <= now;
+        let is_new =
+            is_past_deadline && self.loss.compare_exchange(VALID, EXPIRED, Ordering::AcqRel, Ordering::Relaxed).is_ok();
+        if is_new {
             self.changed.notify_waiters();
         }
-        news
+        is_new
     }
 
-    /// Waits for a loss that is at least as severe as `least`. `Lost` is more severe than `Expired`.
-    pub(crate) async fn lost(&self, least: Loss) -> Loss {
+    /// Waits for a loss that is at least as severe as `min_loss`. `Lost` is more severe than `Expired`.
+    pub(crate) async fn lost(&self, min_loss: Loss) -> Loss {
         loop {
             let changed = self.changed.notified();
-            if let Some(loss) = self.loss().filter(|loss| *loss >= least) {
+            if let Some(loss) = self.loss().filter(|loss| *loss >= min_loss) {
                 return loss;
             }
             changed.await;
@@ -166,7 +167,7 @@ impl Lease {
 }
 
 /// Returns `length` minus the margins for clock drift and rounding.
-fn sure_part(length: Duration) -> Duration {
+fn usable_length(length: Duration) -> Duration {
     (length * 99 / 100).saturating_sub(Duration::from_millis(2))
 }
 
@@ -182,9 +183,9 @@ mod tests {
     async fn an_owner_counts_on_less_than_the_server_grants() {
         let lease = Lease::since(Moment::now(), 1000);
         assert_eq!(lease.remaining(), Duration::from_millis(988));
-        assert!(lease.is_worth_starting());
+        assert!(lease.has_time_to_start());
         tokio::time::advance(Duration::from_millis(700)).await;
-        assert!(!lease.is_worth_starting());
+        assert!(!lease.has_time_to_start());
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(lease.remaining(), Duration::ZERO);
     }
@@ -241,18 +242,18 @@ mod tests {
     async fn an_expiry_is_reported_once_for_each_deadline_and_each_suspension() {
         let lease = Lease::since(Moment::now(), 1000);
         clock::suspend(Duration::from_millis(500));
-        assert!(!lease.was_slept_through(), "half of it");
+        assert!(!lease.expired_while_paused(), "half of it");
         clock::suspend(Duration::from_millis(500));
-        assert!(lease.was_slept_through());
-        assert!(!lease.was_slept_through());
+        assert!(lease.expired_while_paused());
+        assert!(!lease.expired_while_paused());
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert!(!lease.was_slept_through());
+        assert!(!lease.expired_while_paused());
         clock::suspend(Duration::from_millis(10));
-        assert!(lease.was_slept_through());
+        assert!(lease.expired_while_paused());
 
         lease.extend(Moment::now());
-        assert!(!lease.was_slept_through());
+        assert!(!lease.expired_while_paused());
         clock::suspend(Duration::from_secs(60));
-        assert!(lease.was_slept_through());
+        assert!(lease.expired_while_paused());
     }
 }

@@ -171,7 +171,7 @@ impl Attempt {
         }
         loop {
             // After the call has ended, the renewer no longer reports an expiry, so this wait needs its own timeout.
-            let reported = tokio::time::timeout_at(lease.sure_until(), lease.lost(Loss::Expired)).await;
+            let reported = tokio::time::timeout_at(lease.deadline(), lease.lost(Loss::Expired)).await;
             if let Some(loss) = reported.ok().or_else(|| self.loss()) {
                 return loss;
             }

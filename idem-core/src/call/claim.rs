@@ -294,7 +294,7 @@ impl Claiming {
             }
             match decision {
                 // Withdraw the late claim, because the next try would otherwise find it in flight.
-                Ok(Decision::Acquired(mut late, _, lease)) if !lease.is_worth_starting() => {
+                Ok(Decision::Acquired(mut late, _, lease)) if !lease.has_time_to_start() => {
                     Box::pin(late.pending.withdraw(None)).await.map_err(Failure::Store)?;
                 }
                 Err(Failure::TooLate) => {}

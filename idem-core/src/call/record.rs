@@ -190,7 +190,7 @@ impl Run {
             instruments.record(metrics::BODY_SECONDS, (ended - began).as_secs_f64());
         }
         if self.pending.is_renewed() {
-            let left = self.claim.lease.sure_until().saturating_duration_since(ended);
+            let left = self.claim.lease.deadline().saturating_duration_since(ended);
             instruments.record(metrics::LEASE_LEFT_SECONDS, left.as_secs_f64());
         }
     }

@@ -94,7 +94,7 @@ impl Run {
                 Ok(Some(reply)) => return Err(self.record_recovered(returns, reply).await),
                 // Too little of the lease remains, so another call may have taken over and run during the lookup.
                 // Dropping this call leaves the outcome unknown.
-                Ok(None) if !self.claim.lease.is_worth_starting() => {
+                Ok(None) if !self.claim.lease.has_time_to_start() => {
                     let failure = Failure::UnknownOutcome { fence: self.claim.grant.fence };
                     return Err(returns.refuse(self.span.refuse(failure)));
                 }

@@ -36,7 +36,7 @@ impl<'a> Waking<'a> {
         if mem::take(&mut self.is_first_poll) || !self.claim.is_protected() {
             return Poll::Ready(false);
         }
-        if self.check.is_none() && !self.claim.lease.was_slept_through() {
+        if self.check.is_none() && !self.claim.lease.expired_while_paused() {
             return Poll::Ready(false);
         }
         let check = self.check.get_or_insert_with(|| Box::pin(check_claim(self.claim)));

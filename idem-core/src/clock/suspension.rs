@@ -12,7 +12,7 @@ use super::Instant;
 #[cfg(test)]
 pub(crate) use tests::suspend;
 #[cfg(test)]
-use tests::{boot_time, host};
+use tests::{boot_time, with_host};
 
 /// The cached suspension state of this host.
 struct Host {
@@ -20,35 +20,35 @@ struct Host {
     /// distinguished from the delay between reading the boot clock and reading the monotonic clock.
     suspended: AtomicU64,
     /// Unix time, in seconds, at which a call last checked for a suspension.
-    looked_in: AtomicU64,
+    last_check: AtomicU64,
 }
 
 impl Host {
     const fn new() -> Self {
-        Self { suspended: AtomicU64::new(0), looked_in: AtomicU64::new(0) }
+        Self { suspended: AtomicU64::new(0), last_check: AtomicU64::new(0) }
     }
 
-    fn known(&self) -> Duration {
+    fn cached(&self) -> Duration {
         Duration::from_millis(self.suspended.load(Ordering::Acquire))
     }
 
-    fn look(&self) -> Duration {
-        let (start, began) = start();
+    fn refresh(&self) -> Duration {
+        let (start, boot_start) = start();
         // The suspension time is the elapsed boot time minus the elapsed monotonic time. The boot clock is read first,
         // so a thread that is preempted between the two reads can only underestimate the suspension.
         if let Some(now) = boot_time() {
             let awake = std::time::Instant::now().saturating_duration_since(start);
-            let suspended = now.saturating_sub(began).saturating_sub(awake);
+            let suspended = now.saturating_sub(boot_start).saturating_sub(awake);
             self.suspended.fetch_max(u64::try_from(suspended.as_millis()).unwrap_or(u64::MAX), Ordering::AcqRel);
         }
-        self.known()
+        self.cached()
     }
 }
 
 #[cfg(not(test))]
-fn host<T>(ask: impl FnOnce(&Host) -> T) -> T {
+fn with_host<T>(f: impl FnOnce(&Host) -> T) -> T {
     static HOST: Host = Host::new();
-    ask(&HOST)
+    f(&HOST)
 }
 
 /// Reads a clock that includes suspensions and has an arbitrary origin. Returns `None` if the platform has no such
@@ -72,16 +72,16 @@ fn start() -> (std::time::Instant, Duration) {
 
 /// Refreshes and returns the total time for which the host has been suspended since the first check.
 pub(crate) fn suspended() -> Duration {
-    host(Host::look)
+    with_host(Host::refresh)
 }
 
 /// Refreshes the cached suspension time unless that was already done in this wall-clock `second`. The wall clock keeps
 /// running during a suspension, so the first call after the host resumes normally sees a new second and refreshes.
-pub(super) fn notice(second: u64) {
-    host(|host| {
-        if host.looked_in.load(Ordering::Relaxed) != second {
-            host.looked_in.store(second, Ordering::Relaxed);
-            host.look();
+pub(super) fn refresh_once_per_second(second: u64) {
+    with_host(|host| {
+        if host.last_check.load(Ordering::Relaxed) != second {
+            host.last_check.store(second, Ordering::Relaxed);
+            host.refresh();
         }
     });
 }
@@ -90,10 +90,10 @@ pub(super) fn notice(second: u64) {
 /// function runs before every poll of a body, so it reads only the boot clock and does not refresh the cached
 /// suspension time.
 pub(crate) fn has_passed(moment: Instant) -> bool {
-    let (start, began) = start();
-    let at = moment.into_std().saturating_duration_since(start);
+    let (start, boot_start) = start();
+    let offset = moment.into_std().saturating_duration_since(start);
     match boot_time() {
-        Some(now) => now.saturating_sub(began) >= at + host(Host::known),
+        Some(now) => now.saturating_sub(boot_start) >= offset + with_host(Host::cached),
         None => Instant::now() >= moment,
     }
 }
@@ -112,8 +112,8 @@ impl Moment {
     }
 
     /// Creates a moment from the current time `at` and the cached suspension time, without reading a clock.
-    pub(crate) fn known(at: Instant) -> Self {
-        Self { at, suspended: host(Host::known) }
+    pub(crate) fn cached(at: Instant) -> Self {
+        Self { at, suspended: with_host(Host::cached) }
     }
 
     /// Returns the time from `earlier` to this moment, including suspensions.
@@ -123,7 +123,7 @@ impl Moment {
 
     /// Returns the instant that is `time` after this moment, adjusted for the suspensions detected so far.
     pub(crate) fn after(&self, time: Duration) -> Instant {
-        let suspended = host(Host::known).saturating_sub(self.suspended);
+        let suspended = with_host(Host::cached).saturating_sub(self.suspended);
         self.at + time.saturating_sub(suspended)
     }
 }

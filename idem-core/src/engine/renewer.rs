@@ -215,7 +215,7 @@ impl Claims {
                 // task panics.
                 *renew_at = Some(now + period(claim) * 9 / 8);
             }
-            let expires_at = (!is_ending && claim.lease.loss().is_none()).then(|| claim.lease.sure_until());
+            let expires_at = (!is_ending && claim.lease.loss().is_none()).then(|| claim.lease.deadline());
             next = next.into_iter().chain(*renew_at).chain(expires_at).min();
         }
         if let Some(lag) = lag {

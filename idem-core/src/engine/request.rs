@@ -171,7 +171,7 @@ impl Request for Claim {
         let mut sent = Instant::now();
         let gives_up = sent + via.client.timeout() * MAX_WAIT;
         // Noted before the request, because the host may be suspended until the reply arrives.
-        let mut began = Moment::known(sent);
+        let mut began = Moment::cached(sent);
         let mut until = sent + limit;
         let mut pause = FIRST_PAUSE;
         let mut missing: Option<StoreError> = None;
@@ -184,7 +184,7 @@ impl Request for Claim {
                 // Nothing was sent, and the store is making progress, so the claim waits for its turn there.
                 Err(error) if missing.is_none() && error.is_busy() && !error.is_outage() && sent < gives_up => {
                     sent = Instant::now();
-                    began = Moment::known(sent);
+                    began = Moment::cached(sent);
                     until = sent + 2 * wait;
                     continue;
                 }

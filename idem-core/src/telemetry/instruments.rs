@@ -205,7 +205,7 @@ impl Instruments {
 
 fn counted_since(recorder: RecorderId, operation: Cow<'static, str>) -> Duration {
     let mut since = COUNTED_SINCE.lock().unwrap_or_else(PoisonError::into_inner);
-    *since.entry((recorder, operation)).or_insert_with(clock::since_1970)
+    *since.entry((recorder, operation)).or_insert_with(clock::unix_time)
 }
 
 /// Counts a call that failed because it found no engine.

@@ -48,7 +48,7 @@ impl Claiming {
         let instruments = self.span.instruments();
         let write = (&guarded.claim.identity, grant.fence, Written::Claim(guarded.claim.token));
         let failure = match engine.confirm("claim", write, self.policy.claim_durability, instruments).await {
-            Ok(_) if lease.is_worth_starting() => return Ok(()),
+            Ok(_) if lease.has_time_to_start() => return Ok(()),
             Ok(_) => {
                 instruments.not_durable("claim");
                 Failure::NotDurable("confirming the claim took most of its lease".into())

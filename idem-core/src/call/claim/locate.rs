@@ -82,7 +82,7 @@ impl Claiming {
                     let held = Some((&guarded.claim, grant));
                     self.refresh(locations, &mut lookups, |other| other != index, held).await;
                     let is_target = self.choose(&lookups, home, self.policy.on_outage) == Some(index);
-                    if is_target && lease.is_worth_starting() {
+                    if is_target && lease.has_time_to_start() {
                         self.report_outage(&lookups);
                         return (index, Ok(Decision::Acquired(guarded, grant, lease)));
                     }

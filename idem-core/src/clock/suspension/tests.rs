@@ -11,8 +11,8 @@ thread_local! {
     static SUSPENDED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-pub(super) fn host<T>(ask: impl FnOnce(&Host) -> T) -> T {
-    HOST.with(ask)
+pub(super) fn with_host<T>(f: impl FnOnce(&Host) -> T) -> T {
+    HOST.with(f)
 }
 
 /// Returns the monotonic time since the first call, plus this thread's simulated suspensions.
@@ -27,5 +27,5 @@ pub(crate) fn suspend(time: Duration) {
     super::start();
     SUSPENDED.set(SUSPENDED.get() + time);
     // The wall clock advances during a real suspension, which makes the next call check again.
-    host(|host| host.looked_in.store(0, Ordering::Relaxed));
+    with_host(|host| host.last_check.store(0, Ordering::Relaxed));
 }

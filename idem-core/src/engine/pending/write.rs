@@ -97,7 +97,7 @@ impl Write {
             }
             Self::Release { claim, .. } | Self::Complete { claim, .. } => {
                 let has_level = claim.policy.result_durability != Durability::Acknowledged;
-                State::new(self.kind(), has_level, now, claim.lease.sure_until(), millis(claim.claim.ttl))
+                State::new(self.kind(), has_level, now, claim.lease.deadline(), millis(claim.claim.ttl))
             }
         }
     }
@@ -106,7 +106,7 @@ impl Write {
     pub(super) fn refresh(&self, mut state: State) -> State {
         if let (Some(claim), false) = (self.owner(), state.has_reply) {
             // The deadline is capped, because a result must not be resent after its retention has elapsed.
-            state.lease_ends = claim.lease.sure_until().min(state.began + claim.policy.retention);
+            state.lease_ends = claim.lease.deadline().min(state.began + claim.policy.retention);
         }
         state
     }
@@ -171,7 +171,7 @@ impl Request for Write {
             Self::Release { claim, given_up } => Box::pin(give_up(via, claim, *given_up, limit)).await,
             Self::Complete { claim, ending, kept, is_retry } => {
                 let sent = Instant::now();
-                let left = claim.lease.sure_until().saturating_duration_since(sent);
+                let left = claim.lease.deadline().saturating_duration_since(sent);
                 // A lost record may be restored only during the lease, so a request with `restore` must not arrive
                 // after the lease expires.
                 let (restore, limit) = if left.is_zero() { (false, limit) } else { (true, limit.min(left)) };
