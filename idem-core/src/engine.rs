@@ -39,7 +39,7 @@ use crate::store::none::NoStore;
 use crate::telemetry::instruments::Instrumentation;
 
 /// The timeout of the readiness check.
-const READY_LIMIT: Duration = Duration::from_secs(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs idempotent operations against a store.
 ///
@@ -85,7 +85,7 @@ struct Inner {
 
 /// # Startup and shutdown
 impl Engine {
-    fn built(
+    fn from_parts(
         settings: Settings,
         store: Client,
         required: Required,
@@ -131,7 +131,7 @@ impl Engine {
     ///
     /// This method is cancel safe. Later calls reuse any connections that it opened.
     pub async fn ready(&self) -> Result<(), NotReady> {
-        let deadline = tokio::time::Instant::now() + READY_LIMIT;
+        let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
         self.check_stores().await?;
         Ok(tokio::time::timeout_at(deadline, self.check_claim_level()).await.unwrap_or(Ok(()))?)
     }
@@ -139,8 +139,9 @@ impl Engine {
     async fn check_stores(&self) -> Result<(), NotReady> {
         let all = async {
             self.store().store().ready().await?;
-            for old in self.old_engines() {
-                old.store()
+            for fallback in self.fallback_engines() {
+                fallback
+                    .store()
                     .store()
                     .ready()
                     .await
@@ -148,7 +149,7 @@ impl Engine {
             }
             Ok::<_, crate::store::Cause>(())
         };
-        let ready = tokio::time::timeout(READY_LIMIT, all).await;
+        let ready = tokio::time::timeout(READY_TIMEOUT, all).await;
         Ok(ready.unwrap_or_else(|elapsed| Err(elapsed.into()))?)
     }
 
@@ -187,17 +188,17 @@ impl Engine {
 
     /// Counts a call as running until the token is dropped. Returns `None` if the engine is shutting down and refuses
     /// the call.
-    pub(crate) fn enter(&self, is_step: bool) -> Option<TaskTrackerToken> {
+    pub(crate) fn enter(&self, is_nested: bool) -> Option<TaskTrackerToken> {
         let token = self.0.running.token();
-        self.admits(is_step).then_some(token)
+        self.admits(is_nested).then_some(token)
     }
 
     /// Returns whether a call that is already counted as running may claim. During a shutdown, only nested calls
     /// (steps) may.
-    pub(crate) fn admits(&self, is_step: bool) -> bool {
+    pub(crate) fn admits(&self, is_nested: bool) -> bool {
         // The count includes this call, so a nested call is admitted only while something else is running. A detached
         // nested call can outlive its caller, and if it is the only call left, `shutdown` may have returned already.
-        !self.is_closed() || (is_step && self.0.running.len() > 1)
+        !self.is_closed() || (is_nested && self.0.running.len() > 1)
     }
 
     /// Returns an ID that is unique to this engine and its clones. Not public API.
@@ -235,7 +236,7 @@ impl Engine {
 
     /// Returns the engines of all stores that hold records, starting with the current one.
     pub(crate) fn stores(&self) -> Vec<&Self> {
-        let mut all = self.old_engines();
+        let mut all = self.fallback_engines();
         // Without any store, requests go to the `NoStore` placeholder, whose error explains the problem.
         if all.is_empty() || self.store().store().type_of() != TypeId::of::<NoStore>() {
             all.insert(0, self);
@@ -244,7 +245,7 @@ impl Engine {
     }
 
     /// Returns the engines of the fallback stores.
-    fn old_engines(&self) -> Vec<&Self> {
+    fn fallback_engines(&self) -> Vec<&Self> {
         self.fallbacks().iter().filter_map(|source| source.engine.as_ref()).collect()
     }
 

@@ -199,7 +199,7 @@ pub struct Returns<R, E> {
     pub(crate) answered: fn(R, Answered) -> R,
     encode: fn(&R, Codec, usize) -> Result<Encoded, &E>,
     decode: fn(Codec, &[u8]) -> Result<R, DecodeError>,
-    of_error: fn(E) -> R,
+    from_error: fn(E) -> R,
     pub(crate) is_error: fn(&R) -> bool,
     /// The classification of the operation's errors.
     pub errors: Errors<E>,
@@ -217,7 +217,7 @@ pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
         answered: |reply, answered| R::from_result(reply.into_result().map(|value| value.answered(answered))),
         encode: |reply, codec, max| reply.as_result().map(|value| value.encode(codec, max)),
         decode: |codec, payload| R::Value::decode(codec, payload).map(|value| R::from_result(Ok(value))),
-        of_error: |error| R::from_result(Err(error)),
+        from_error: |error| R::from_result(Err(error)),
         is_error: |reply| reply.as_result().is_err(),
         errors: Errors::new(),
         is_exhaustive: false,
@@ -232,7 +232,7 @@ pub const fn returns_mapped<T: Keepable, E>(map_err: fn(Error) -> E) -> Returns<
         answered: |reply, answered| reply.map(|value| value.answered(answered)),
         encode: |reply, codec, max| reply.as_ref().map(|value| value.encode(codec, max)),
         decode: |codec, payload| T::decode(codec, payload).map(Ok),
-        of_error: Err,
+        from_error: Err,
         is_error: Result::is_err,
         errors: Errors::new(),
         is_exhaustive: false,
@@ -242,7 +242,7 @@ pub const fn returns_mapped<T: Keepable, E>(map_err: fn(Error) -> E) -> Returns<
 impl<R, E> Returns<R, E> {
     /// Converts idem's error to the operation's reply.
     pub(crate) fn refuse(&self, error: Error) -> R {
-        (self.of_error)((self.map_err)(error))
+        (self.from_error)((self.map_err)(error))
     }
 
     /// Returns a marker for the type `R`, for use in type inference.
@@ -269,7 +269,7 @@ impl<R, E> Returns<R, E> {
     pub(crate) fn read(&self, ending: Ending, codec: Codec, payload: &[u8]) -> Result<R, DecodeError> {
         match (ending, &self.errors.keep) {
             (Ending::Completed, _) => (self.decode)(codec, payload),
-            (Ending::Failed, Some(keep)) => (keep.decode)(codec, payload).map(self.of_error),
+            (Ending::Failed, Some(keep)) => (keep.decode)(codec, payload).map(self.from_error),
             (Ending::Failed, None) => Err(DecodeError::error_kept::<E>()),
         }
     }

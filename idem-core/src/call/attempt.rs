@@ -27,7 +27,7 @@ pub(crate) fn enclosing() -> Nesting {
     let inherited = CURRENT.try_with(|context| match (&context.nesting, &context.attempt) {
         (Some(nesting), _) => Nesting::clone(nesting),
         (None, Some(Attempt(claim))) => {
-            claim.instruments.has_steps.store(true, Ordering::Relaxed);
+            claim.instruments.has_follow_ups.store(true, Ordering::Relaxed);
             claim.nesting.inherit()
         }
         (None, None) => Nesting::default(),

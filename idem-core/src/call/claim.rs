@@ -112,7 +112,7 @@ impl Claiming {
         let Prepared { policy, claim, locations, former, has_key } = prepared;
         let identity = has_key.then(|| claim.identity.clone());
         let span = CallSpan::begin(&engine, claim.identity.shared_name(), identity, &nesting);
-        let Some(running) = engine.enter(nesting.is_step) else { return Err(span.refuse(Failure::ShutDown)) };
+        let Some(running) = engine.enter(nesting.is_nested) else { return Err(span.refuse(Failure::ShutDown)) };
         let has_seen_record = AtomicBool::new(false);
         let background = renewer::background();
         Ok(Box::new(Self {
@@ -239,7 +239,7 @@ impl Claiming {
                 pause
             };
             tokio::time::sleep(pause).await;
-            if !self.engine.admits(self.nesting.is_step) {
+            if !self.engine.admits(self.nesting.is_nested) {
                 break (0, Err(Failure::ShutDown));
             }
         };
@@ -367,11 +367,11 @@ impl Claiming {
     }
 
     /// Converts the error of a request that went through admission control, and counts it unless a shutdown caused it.
-    fn failure(&self, verb: &'static str, error: StoreError) -> Failure {
+    fn failure(&self, op: &'static str, error: StoreError) -> Failure {
         if matches!(error.overload(), Some(Overloaded::ShutDown)) {
             return Failure::ShutDown;
         }
-        self.span.instruments().store_error(verb, error.kind().as_str());
+        self.span.instruments().store_error(op, error.kind().as_str());
         Failure::Store(error)
     }
 

@@ -82,7 +82,7 @@ impl Call {
             return Err(ConfigError::NoRecover);
         }
         if self.operation.policy.is_some() && policy.weakens(&base).next().is_some() {
-            engine.instrumentation().of(self.operation.name.clone()).weak_policy.call_once(|| {
+            engine.instrumentation().for_operation(self.operation.name.clone()).weak_policy.call_once(|| {
                 tracing::warn!(
                     operation = &*self.operation.name,
                     settings = policy.weakens(&base).collect::<Vec<_>>().join(", "),

@@ -107,7 +107,7 @@ impl Run {
             // `OnUnrecorded::Fail` applies only to successes, because the body's own error is more useful than
             // `Unrecorded`.
             let is_required = ending == Ending::Completed && self.claim.policy.on_unrecorded == OnUnrecorded::Fail;
-            if is_required && !matches!(reply, Reply::Durable | Reply::Excused) {
+            if is_required && !matches!(reply, Reply::Durable | Reply::Exempt) {
                 return Err(self.span.refuse(Failure::Unrecorded(kept)));
             }
             Ok(match reply {

@@ -53,7 +53,7 @@ impl CallSpan {
         );
         Self {
             identity,
-            instruments: engine.instrumentation().of(operation),
+            instruments: engine.instrumentation().for_operation(operation),
             span,
             began: Instant::now(),
             has_ended: AtomicBool::new(false),

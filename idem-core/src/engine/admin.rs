@@ -17,13 +17,13 @@ impl Engine {
     /// store recognizes a change that the first request has already made.
     pub(super) async fn admin_request<'a, R>(
         &'a self,
-        verb: &'static str,
+        op: &'static str,
         identity: &Identity,
         limit: Duration,
         request: impl Fn(&'a dyn AnyStore) -> BoxReply<'a, R>,
     ) -> Result<R, Error> {
-        let instruments = self.instrumentation().of(identity.shared_name());
-        let reply = self.store().request(verb, 2, limit, &instruments, request).await;
+        let instruments = self.instrumentation().for_operation(identity.shared_name());
+        let reply = self.store().request(op, 2, limit, &instruments, request).await;
         reply.map_err(|error| failed(identity, Failure::NoAnswer(error)))
     }
 
@@ -42,7 +42,7 @@ impl Engine {
         write: (&Identity, Fence, Written),
         level: Durability,
     ) -> Result<(), Failure> {
-        let instruments = self.instrumentation().of(write.0.shared_name());
+        let instruments = self.instrumentation().for_operation(write.0.shared_name());
         self.confirm("resolve", write, level, &instruments).await.map(drop)
     }
 }

@@ -133,7 +133,7 @@ impl Admission {
         let now = Instant::now();
         let mut decided = Vec::new();
         for queue in shard.queues.order() {
-            while let Some(verdict) = self.judge(shard, queue, now, is_stalled) {
+            while let Some(verdict) = self.decide(shard, queue, now, is_stalled) {
                 let (arrived, waiter) = shard.queues.pop(queue, verdict.is_ok()).expect("only a waiter has a verdict");
                 let verdict = verdict.map(|()| {
                     let flight = shard.window.take(queue.priority);
@@ -152,7 +152,7 @@ impl Admission {
     }
 
     /// Decides about the first request of a queue. Returns `None` if there is none, or if it has to wait.
-    fn judge(&self, shard: &mut Shard, queue: QueueId, now: Instant, is_stalled: bool) -> Option<Verdict> {
+    fn decide(&self, shard: &mut Shard, queue: QueueId, now: Instant, is_stalled: bool) -> Option<Verdict> {
         let (arrived, first) = shard.queues.first(queue)?;
         let waited = now - *arrived;
         let is_cancelled = first.verdict.is_closed();
@@ -172,7 +172,7 @@ impl Admission {
             return Some(Err(Overloaded::Queue.into()));
         }
         let has_room = shard.window.has_room(queue.priority) || shard.queues.has_reserved_slot(queue);
-        let is_held_back = shard.queues.is_held_back(queue, instruments.has_steps.load(Relaxed));
+        let is_held_back = shard.queues.is_held_back(queue, instruments.has_follow_ups.load(Relaxed));
         (has_room && !is_held_back).then_some(Ok(()))
     }
 
@@ -209,10 +209,10 @@ impl Slot {
     pub(super) fn on_failure(&self, sent: Instant, error: StoreError) -> StoreError {
         let now = Instant::now();
         let symptom = self.symptom(&error, now - sent);
-        let is_doubtful = error.kind() == StoreErrorKind::Ambiguous && is_runtime_backlogged();
+        let may_be_local = error.kind() == StoreErrorKind::Ambiguous && is_runtime_backlogged();
         let mut shards = self.admission.lock();
         let shard = self.admission.shard(&mut shards, self.shard_id);
-        match shard.health.on_failure(Failure { sent, symptom, is_doubtful }, now) {
+        match shard.health.on_failure(Failure { sent, symptom, may_be_local }, now) {
             Diagnosis::Overload => {
                 shard.window.on_overload();
                 if self.flight.priority.precedes_claim() {
@@ -229,8 +229,8 @@ impl Slot {
         error
     }
 
-    fn symptom(&self, error: &StoreError, took: Duration) -> Symptom {
-        let has_waited = took >= self.admission.timeout / CONNECT_TIMEOUT_DIVISOR;
+    fn symptom(&self, error: &StoreError, elapsed: Duration) -> Symptom {
+        let has_waited = elapsed >= self.admission.timeout / CONNECT_TIMEOUT_DIVISOR;
         let is_connect_timeout = error.kind() == StoreErrorKind::Unavailable && has_waited;
         // The Redis store fails its queued large results when it replaces a slow connection.
         let may_be_paced = self.flight.priority == Priority::Large;
@@ -253,7 +253,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let mut shards = self.admission.lock();
         let shard = self.admission.shard(&mut shards, self.shard_id);
-        shard.window.give_back(self.flight);
+        shard.window.release(self.flight);
         if let Some(queue) = self.queue {
             shard.queues.on_end(queue);
         }

@@ -63,14 +63,17 @@ impl Engine {
         let name = request.identity.shared_name();
         let mut others = self.records_of(&request.identity);
         if others.len() < self.holders(&name).len() {
-            return Err(rejected(&request.identity, "a hashed key cannot be looked up under a fallback's other names"));
+            return Err(config_error(
+                &request.identity,
+                "a hashed key cannot be looked up under a fallback's other names",
+            ));
         }
         let home = self.places(&name, name.clone(), false).into_iter().find(|place| place.is_home);
-        let at = others.iter().position(|(engine, identity)| {
+        let index = others.iter().position(|(engine, identity)| {
             home.as_ref()
                 .is_some_and(|home| home.engine.map(Self::id) == Some(engine.id()) && home.name == identity.name())
         });
-        let (holder, stored) = others.remove(at.unwrap_or(0));
+        let (holder, stored) = others.remove(index.unwrap_or(0));
         request.identity = stored;
         if has_record(&others).await? {
             return Ok((AmendReply::Changed, holder));
@@ -92,15 +95,15 @@ impl Engine {
 
 async fn has_record(locations: &[(&Engine, Identity)]) -> Result<bool, Error> {
     for (engine, identity) in locations {
-        if Finding::of(&engine.inspect_here(identity).await?) != Finding::Absent {
+        if Finding::of(&engine.inspect_own_store(identity).await?) != Finding::Absent {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-fn rejected(identity: &Identity, why: &'static str) -> Error {
-    failed(identity, Failure::Setup(StoreError::Config(why.into())))
+fn config_error(identity: &Identity, reason: &'static str) -> Error {
+    failed(identity, Failure::Setup(StoreError::Config(reason.into())))
 }
 
 /// A pending amendment, created by [`Engine::amend`].
@@ -176,7 +179,7 @@ impl Amending<'_> {
     /// Also fails with [`Config`](crate::ErrorKind::Config) if a retention or durability level was set.
     pub async fn forget(self) -> Result<AmendReply, Error> {
         if self.options != Options::default() {
-            return Err(rejected(self.identity, "`forget` takes neither a retention nor a durability level"));
+            return Err(config_error(self.identity, "`forget` takes neither a retention nor a durability level"));
         }
         self.engine.forget_expected(self.identity, self.expected).await
     }

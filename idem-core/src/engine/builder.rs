@@ -140,7 +140,7 @@ impl EngineBuilder {
         // in those stores.
         let running = TaskTracker::new();
         let build = |store, required, fallbacks| {
-            Engine::built(
+            Engine::from_parts(
                 self.settings.clone(),
                 Client::new(store, self.store_timeout),
                 required,
@@ -150,7 +150,7 @@ impl EngineBuilder {
         };
         let source = |Fallback { rule, store, durability }| Source {
             rule,
-            engine: store.map(|store| build(store, Required::of_old_store(durability, &*self.store), Vec::new())),
+            engine: store.map(|store| build(store, Required::for_fallback_store(durability, &*self.store), Vec::new())),
         };
         let sources = self.fallbacks.into_iter().map(source).collect();
         build(self.store, Required::Policy, sources)

@@ -39,7 +39,7 @@ pub(super) enum Required {
 }
 
 impl Required {
-    pub(super) fn of_old_store(level: Option<Durability>, current: &dyn AnyStore) -> Self {
+    pub(super) fn for_fallback_store(level: Option<Durability>, current: &dyn AnyStore) -> Self {
         match level {
             None => Self::OnceProven { proven: Mutex::default(), warning: Once::new() },
             Some(level) if level == Durability::Acknowledged || current.supports(level) => Self::Level(level),
@@ -65,7 +65,7 @@ impl Engine {
 
     /// Returns whether a write to this store may miss the durability `level`. Logs a warning the first time it returns
     /// `true`.
-    fn excuses(&self, level: Durability) -> bool {
+    fn is_exempt_from(&self, level: Durability) -> bool {
         let Required::OnceProven { proven, warning } = &self.0.required else { return false };
         if proven.lock().unwrap_or_else(PoisonError::into_inner).contains(&level) {
             return false;
@@ -134,7 +134,7 @@ impl Engine {
         // A fallback lookup can lead to a store other than the one that the policy was checked against.
         if !client.store().supports(request.level) {
             return self
-                .excuses(request.level)
+                .is_exempt_from(request.level)
                 .then_some(false)
                 .ok_or(Failure::Policy(ConfigError::UnsupportedDurability));
         }
@@ -157,7 +157,7 @@ impl Engine {
                 }
                 return Ok(true);
             }
-            Ok(ConfirmReply::NotYet) | Err(StoreError::Config(_)) if self.excuses(request.level) => {
+            Ok(ConfirmReply::NotYet) | Err(StoreError::Config(_)) if self.is_exempt_from(request.level) => {
                 return Ok(false);
             }
             Ok(ConfirmReply::NotYet) => Unconfirmed::NotYet(request.level).into(),

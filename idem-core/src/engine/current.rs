@@ -11,10 +11,10 @@ static INSTALLED: OnceLock<Engine> = OnceLock::new();
 
 /// The engines that [`test_engine!`](crate::test_engine) created, by runtime. Only tests initialize this, so other
 /// calls take no lock.
-static OF_TESTS: OnceLock<Mutex<Vec<(Id, Engine)>>> = OnceLock::new();
+static TEST_ENGINES: OnceLock<Mutex<Vec<(Id, Engine)>>> = OnceLock::new();
 
 tokio::task_local! {
-    static OF_THIS_TASK: Engine;
+    static TASK_ENGINE: Engine;
 }
 
 /// Installs `engine` as the process-wide default for annotated functions.
@@ -45,7 +45,7 @@ pub fn install(engine: Engine) -> Result<(), AlreadyInstalled> {
 /// # }
 /// ```
 pub async fn with_engine<F: Future>(engine: Engine, future: F) -> F::Output {
-    OF_THIS_TASK.scope(engine, future).await
+    TASK_ENGINE.scope(engine, future).await
 }
 
 /// Gives the current test its own in-memory engine for annotated functions.
@@ -80,7 +80,7 @@ macro_rules! test_engine {
 pub fn test_engine() {
     let runtime = Handle::current().id();
     let mut engines = test_engines();
-    if engines.iter().all(|(of, _)| *of != runtime) {
+    if engines.iter().all(|(id, _)| *id != runtime) {
         engines.push((runtime, Engine::in_memory()));
     }
 }
@@ -105,13 +105,13 @@ impl Drop for RuntimeEngine {
 }
 
 fn test_engines() -> MutexGuard<'static, Vec<(Id, Engine)>> {
-    OF_TESTS.get_or_init(Mutex::default).lock().unwrap_or_else(PoisonError::into_inner)
+    TEST_ENGINES.get_or_init(Mutex::default).lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn of_this_test() -> Option<Engine> {
-    let engines = OF_TESTS.get()?.lock().unwrap_or_else(PoisonError::into_inner);
+fn current_test_engine() -> Option<Engine> {
+    let engines = TEST_ENGINES.get()?.lock().unwrap_or_else(PoisonError::into_inner);
     let runtime = Handle::try_current().ok()?.id();
-    engines.iter().find(|(of, _)| *of == runtime).map(|(_, engine)| engine.clone())
+    engines.iter().find(|(id, _)| *id == runtime).map(|(_, engine)| engine.clone())
 }
 
 /// The error returned by [`install`] if an engine is already installed.
@@ -121,10 +121,10 @@ pub struct AlreadyInstalled;
 
 /// Wraps `future` so that it keeps the current task's engine when it is spawned as another task.
 pub fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {
-    let engine = OF_THIS_TASK.try_with(Clone::clone).ok();
+    let engine = TASK_ENGINE.try_with(Clone::clone).ok();
     async move {
         match engine {
-            Some(engine) => OF_THIS_TASK.scope(engine, future).await,
+            Some(engine) => TASK_ENGINE.scope(engine, future).await,
             None => future.await,
         }
     }
@@ -132,7 +132,7 @@ pub fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {
 
 /// Like [`with_engine`], but for a synchronous closure, such as a `poll` method.
 pub fn enter_engine<T>(engine: &Engine, poll: impl FnOnce() -> T) -> T {
-    OF_THIS_TASK.sync_scope(engine.clone(), poll)
+    TASK_ENGINE.sync_scope(engine.clone(), poll)
 }
 
 /// # Finding the current engine
@@ -152,6 +152,6 @@ impl Engine {
     /// Returns the [current](Self::current) engine, or `None` if there is none.
     #[must_use]
     pub fn try_current() -> Option<Self> {
-        OF_THIS_TASK.try_with(Clone::clone).ok().or_else(of_this_test).or_else(|| INSTALLED.get().cloned())
+        TASK_ENGINE.try_with(Clone::clone).ok().or_else(current_test_engine).or_else(|| INSTALLED.get().cloned())
     }
 }

@@ -185,7 +185,8 @@ pub(super) fn check(fallbacks: &[Fallback], policy: Policy) -> Result<(), Config
     }
     let overlapping = || fallbacks.iter().filter(|fallback| fallback.rule.overlaps);
     let renames: Vec<_> = overlapping().flat_map(|fallback| &fallback.rule.renames).collect();
-    let moves: Vec<_> = overlapping().filter(|fallback| fallback.store.is_some()).map(|it| &it.rule).collect();
+    let moves: Vec<_> =
+        overlapping().filter(|fallback| fallback.store.is_some()).map(|fallback| &fallback.rule).collect();
     let is_ambiguous = any_pair(&renames, |a, b| (a.1 == b.1 && a.0 != b.0) || a.1 == b.0)
         || any_pair(&moves, |a, b| a.operations.is_empty() || a.operations.iter().any(|name| b.covers(name)));
     if is_ambiguous || overlapping().any(|fallback| fallback.rule.before_tx || fallback.rule.first_release.is_some()) {
@@ -195,5 +196,5 @@ pub(super) fn check(fallbacks: &[Fallback], policy: Policy) -> Result<(), Config
 }
 
 fn any_pair<T>(items: &[T], conflict: impl Fn(&T, &T) -> bool) -> bool {
-    items.iter().enumerate().any(|(at, a)| items[..at].iter().any(|b| conflict(a, b) || conflict(b, a)))
+    items.iter().enumerate().any(|(index, a)| items[..index].iter().any(|b| conflict(a, b) || conflict(b, a)))
 }

@@ -22,11 +22,11 @@ impl<'a> Records<'a> {
         cutoff: Option<Fence>,
     ) -> Result<Result<(), Corrupt>, Error> {
         let rank = |known: &Inspection| Finding::of(&InspectReply::Known(*known));
-        match engine.inspect_here(&identity).await? {
+        match engine.inspect_own_store(&identity).await? {
             InspectReply::Corrupt(corrupt) => return Ok(Err(corrupt)),
             InspectReply::Known(known) if cutoff.is_none_or(|cutoff| known.fence < cutoff) => {
-                let at = self.0.partition_point(|(.., other)| rank(other) < rank(&known));
-                self.0.insert(at, (engine, identity, known));
+                let index = self.0.partition_point(|(.., other)| rank(other) < rank(&known));
+                self.0.insert(index, (engine, identity, known));
             }
             _ => {}
         }

@@ -16,7 +16,7 @@ impl Engine {
     pub async fn inspect(&self, identity: &Identity) -> Result<InspectReply, Error> {
         let mut deciding = InspectReply::Absent;
         for (engine, identity) in &self.records_of(identity) {
-            let reply = engine.inspect_here(identity).await?;
+            let reply = engine.inspect_own_store(identity).await?;
             if outranks(&reply, &deciding) {
                 deciding = reply;
             }
@@ -25,7 +25,7 @@ impl Engine {
     }
 
     /// Inspects a record in this engine's own store, without its fallbacks.
-    pub(crate) async fn inspect_here(&self, identity: &Identity) -> Result<InspectReply, Error> {
+    pub(crate) async fn inspect_own_store(&self, identity: &Identity) -> Result<InspectReply, Error> {
         self.admin_request("inspect", identity, self.store().timeout(), |store| store.inspect(identity)).await
     }
 

@@ -45,8 +45,9 @@ impl Engine {
     pub async fn is_replica(&self) -> Result<bool, Error> {
         for engine in self.stores() {
             let store = engine.store();
-            let times = engine.instrumentation().store();
-            let reply = Client::send("inspect", Instant::now(), store.timeout(), &times, store.store().is_replica());
+            let latencies = engine.instrumentation().store();
+            let reply =
+                Client::send("inspect", Instant::now(), store.timeout(), &latencies, store.store().is_replica());
             if reply.await.map_err(|error| Error::new(ALL.into(), None, Failure::NoAnswer(error)))? {
                 return Ok(true);
             }
@@ -57,12 +58,13 @@ impl Engine {
     async fn page(&self, request: &List) -> Result<Page, StoreError> {
         let store = self.store();
         let Some(name) = &request.name else {
-            let times = self.instrumentation().store();
-            return Client::send("list", Instant::now(), store.timeout(), &times, store.store().list(request)).await;
+            let latencies = self.instrumentation().store();
+            return Client::send("list", Instant::now(), store.timeout(), &latencies, store.store().list(request))
+                .await;
         };
         // A restart may invalidate a store's cursor, so only the first page is retried.
         let tries = if request.from.is_none() { 2 } else { 1 };
-        let instruments = self.instrumentation().of(name.clone());
+        let instruments = self.instrumentation().for_operation(name.clone());
         store.request("list", tries, store.timeout(), &instruments, |store| store.list(request)).await
     }
 }

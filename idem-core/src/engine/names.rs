@@ -58,14 +58,14 @@ mod tests {
     fn a_name_is_met_per_engine() {
         static FIRST: Site = Site::new("charge");
         static SECOND: Site = Site::new("charge");
-        let here = Names::new();
-        let there = Names::new();
-        here.check(&FIRST).unwrap();
-        here.check(&FIRST).unwrap();
-        let error = here.check(&SECOND).unwrap_err().to_string();
+        let names = Names::new();
+        let other_engine = Names::new();
+        names.check(&FIRST).unwrap();
+        names.check(&FIRST).unwrap();
+        let error = names.check(&SECOND).unwrap_err().to_string();
         assert_eq!(error.matches("idem-core/src/engine/names.rs:").count(), 2, "{error}");
-        there.check(&SECOND).unwrap();
-        assert!(there.check(&FIRST).is_err() && here.check(&SECOND).is_err());
-        here.check(&FIRST).unwrap();
+        other_engine.check(&SECOND).unwrap();
+        assert!(other_engine.check(&FIRST).is_err() && names.check(&SECOND).is_err());
+        names.check(&FIRST).unwrap();
     }
 }

@@ -10,7 +10,7 @@ use crate::outcome::Answered;
 
 /// How many of the calls inside a call, at any depth, go ahead of new calls. A request should finish within this limit.
 /// Without it, a job that runs a batch of nested calls would starve every other operation until it ends.
-const STEPS: usize = 256;
+const MAX_PRIORITIZED_CALLS: usize = 256;
 
 /// A callback that is notified when a call ends.
 pub(crate) type Listener = Arc<dyn Fn(Option<Answered>) + Send + Sync>;
@@ -22,12 +22,12 @@ pub(crate) struct Nesting {
     /// The other engines of enclosing calls. With a single engine this never allocates.
     others: Vec<u64>,
     /// Whether a call on the same engine encloses this one.
-    pub(crate) is_step: bool,
+    pub(crate) is_nested: bool,
     /// Whether an enclosing call holds a claim, on any engine.
     pub(crate) is_under_claim: bool,
     /// Counts the calls inside the outermost call. It is allocated for the first of them.
     nested_calls: OnceLock<Arc<AtomicUsize>>,
-    /// Whether this call comes after the first [`STEPS`] of those.
+    /// Whether this call comes after the first [`MAX_PRIORITIZED_CALLS`] of those.
     is_in_batch: bool,
     pub(crate) listener: Option<Listener>,
 }
@@ -36,13 +36,13 @@ impl Nesting {
     /// Counts a nested call, and returns what it inherits.
     pub(crate) fn inherit(&self) -> Self {
         let earlier = self.nested_calls.get_or_init(Arc::default).fetch_add(1, Ordering::Relaxed);
-        Self { is_in_batch: earlier >= STEPS, ..self.clone() }
+        Self { is_in_batch: earlier >= MAX_PRIORITIZED_CALLS, ..self.clone() }
     }
 
     /// Returns the nesting of a call on `engine` inside this one.
     pub(crate) fn enter(mut self, engine: &Engine) -> Self {
         let engine = engine.id();
-        self.is_step = self.engine == Some(engine) || self.others.contains(&engine);
+        self.is_nested = self.engine == Some(engine) || self.others.contains(&engine);
         if let Some(outer) = self.engine.replace(engine)
             && outer != engine
             && !self.others.contains(&outer)
@@ -54,10 +54,10 @@ impl Nesting {
 
     /// Returns the priority of the call's first requests.
     pub(crate) fn priority(&self) -> Priority {
-        match (self.is_under_claim, self.is_step) {
+        match (self.is_under_claim, self.is_nested) {
             (true, _) if self.is_in_batch => Priority::Batch,
             (true, _) => Priority::Begun,
-            (false, true) => Priority::Step,
+            (false, true) => Priority::Nested,
             (false, false) => Priority::New,
         }
     }

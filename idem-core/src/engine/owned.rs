@@ -59,7 +59,7 @@ impl OwnedClaim {
         limit: Duration,
         restore: bool,
     ) -> Option<RenewReply> {
-        let extends = self.is_renewed(sent.at);
+        let extends = self.may_extend(sent.at);
         let restore = restore && extends && !self.lease.remaining().is_zero();
         let mut request = Renew::of(self.claim.clone(), self.grant, restore);
         if extends {
@@ -68,9 +68,9 @@ impl OwnedClaim {
             request.ttl = 0;
         }
         let limit = limit.min(store.timeout());
-        let answer =
+        let result =
             Client::send("renew", sent.at, limit, self.instruments.store(), store.store().renew(&request)).await;
-        let reply = answer.inspect_err(|error| self.instruments.store_error("renew", error.kind().as_str())).ok()?;
+        let reply = result.inspect_err(|error| self.instruments.store_error("renew", error.kind().as_str())).ok()?;
         match reply {
             RenewReply::Renewed if extends => self.lease.extend(sent),
             RenewReply::Restored => {
@@ -85,7 +85,7 @@ impl OwnedClaim {
         Some(reply)
     }
 
-    fn is_renewed(&self, now: Instant) -> bool {
+    fn may_extend(&self, now: Instant) -> bool {
         self.policy.max_run.is_none_or(|max_run| now < self.lease.began().at + max_run)
     }
 
@@ -119,7 +119,7 @@ impl OwnedClaim {
 
     /// Logs a warning that the lease has expired while the body is running.
     pub(crate) fn warn_of_expiry(&self) {
-        self.warn(if self.is_renewed(Instant::now()) {
+        self.warn(if self.may_extend(Instant::now()) {
             "the lease of a running body could not be renewed in time: another call may take over"
         } else {
             "a running body has exceeded `max_run`, and its lease has expired: another call may take over"

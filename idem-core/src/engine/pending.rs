@@ -30,7 +30,7 @@ use crate::store::{StoreError, StoreErrorKind};
 use crate::telemetry::instruments::Instruments;
 
 /// However long its lease is, a caller waits at most this long for its result to be stored.
-const MAX_PATIENCE: Duration = Duration::from_secs(30);
+const MAX_RESULT_WAIT: Duration = Duration::from_secs(30);
 /// A caller waits for this many tries even if its lease has expired, because the first ones may use a stale connection.
 const MIN_TRIES: u8 = 3;
 /// The estimated memory use of a deferred write in bytes, including its tasks and claim but not its result.
@@ -42,7 +42,7 @@ pub(crate) struct Pending {
     /// The runtime for renewals and deferred writes. A guard may be dropped outside of any runtime.
     background: Handle,
     /// How far the claim has got, until its caller has the reply.
-    unanswered: Progress<(Moment, ClaimReply)>,
+    progress: Progress<(Moment, ClaimReply)>,
     write: Write,
     /// Whether `write` has to be sent.
     is_due: bool,
@@ -67,7 +67,7 @@ impl Pending {
             engine: engine.clone(),
             instruments: Arc::clone(instruments),
             background: background.clone(),
-            unanswered: Progress::Unsent,
+            progress: Progress::Unsent,
             write: Write::withdrawal(claim, engine.adapt(*policy).claim_durability),
             is_due: false,
             state: None,
@@ -86,10 +86,10 @@ impl Pending {
     ) -> Result<(Moment, ClaimReply), StoreError> {
         let reply = {
             let terms = (&claim.identity, priority, self.engine.store().timeout_for(max_result));
-            self.engine.request(claim, terms, &self.instruments, &mut self.unanswered)
+            self.engine.request(claim, terms, &self.instruments, &mut self.progress)
         };
         let reply = reply.await;
-        let is_sent = !matches!(mem::take(&mut self.unanswered), Progress::Unsent);
+        let is_sent = !matches!(mem::take(&mut self.progress), Progress::Unsent);
         self.is_due = match &reply {
             Ok((_, ClaimReply::Acquired(_))) => true,
             // An earlier try of this claim may have been granted, although its reply was lost. If a duplicate then took
@@ -126,7 +126,7 @@ impl Pending {
         }
         self.is_due = true;
         self.renewal = None;
-        let sent = self.drive(once).await;
+        let sent = self.drive(try_once).await;
         self.defer();
         sent.map(drop)
     }
@@ -144,10 +144,10 @@ impl Pending {
     pub(crate) fn send(&mut self) -> impl Future<Output = Result<Reply, StoreError>> {
         let is_result = matches!(self.write, Write::Complete { .. });
         let state = self.state.insert(self.write.first_state());
-        let until = state.lease_ends.min(state.began + MAX_PATIENCE);
-        let is_patient = move |state: &State| state.tries < MIN_TRIES || Instant::now() + state.pause < until;
+        let until = state.lease_deadline.min(state.began + MAX_RESULT_WAIT);
+        let may_retry = move |state: &State| state.tries < MIN_TRIES || Instant::now() + state.pause < until;
         self.drive(
-            move |state, reply| if is_result { !state.has_reply && is_patient(state) } else { once(state, reply) },
+            move |state, reply| if is_result { !state.has_reply && may_retry(state) } else { try_once(state, reply) },
         )
     }
 
@@ -163,8 +163,8 @@ impl Pending {
         }
     }
 
-    /// Sends and confirms the write until it is finished or `goes_on` returns `false`, and returns the last reply.
-    async fn drive(&mut self, goes_on: impl Fn(&State, Reply) -> bool) -> Result<Reply, StoreError> {
+    /// Sends and confirms the write until it is finished or `should_continue` returns `false`, and returns the last reply.
+    async fn drive(&mut self, should_continue: impl Fn(&State, Reply) -> bool) -> Result<Reply, StoreError> {
         loop {
             let State { pause, step, tries, timeouts, .. } = *self.state();
             if !pause.is_zero() {
@@ -177,11 +177,11 @@ impl Pending {
                 let terms = (self.write.identity(), self.write.priority(tries), limit);
                 self.engine.request(&self.write, terms, &self.instruments, &mut Progress::Unsent).await
             };
-            let reply = result.as_ref().map_or_else(Reply::of_error, |reply| *reply);
+            let reply = result.as_ref().map_or_else(Reply::from_error, |reply| *reply);
             let state = self.advance(reply);
-            if state.step == Step::Done || !goes_on(&state, reply) {
+            if state.step == Step::Done || !should_continue(&state, reply) {
                 return result
-                    .inspect_err(|error| self.instruments.store_error(self.write.verb(), error.kind().as_str()));
+                    .inspect_err(|error| self.instruments.store_error(self.write.op(), error.kind().as_str()));
             }
         }
     }
@@ -204,8 +204,8 @@ impl Pending {
 
     /// Hands an unfinished write to a background task.
     fn defer(&mut self) {
-        let unanswered = mem::take(&mut self.unanswered);
-        if !mem::take(&mut self.is_due) && matches!(unanswered, Progress::Unsent) {
+        let progress = mem::take(&mut self.progress);
+        if !mem::take(&mut self.is_due) && matches!(progress, Progress::Unsent) {
             return;
         }
         // The caller may have been dropped with a request in flight, so treat the next request as a retry.
@@ -214,7 +214,7 @@ impl Pending {
             engine: self.engine.clone(),
             instruments: Arc::clone(&self.instruments),
             background: self.background.clone(),
-            unanswered: Progress::Unsent,
+            progress: Progress::Unsent,
             write: self.write.clone(),
             renewal: self.renewal.take().filter(|_| self.write.owner().is_some()),
             is_due: true,
@@ -225,7 +225,7 @@ impl Pending {
         let running = self.engine.0.running.token();
         self.background.spawn(async move {
             // A withdrawal that overtook its claim would find nothing to withdraw.
-            if let Progress::SentBy(task) = unanswered {
+            if let Progress::SentBy(task) = progress {
                 let _ = task.await;
             }
             let mut running = Some(running);
@@ -237,9 +237,9 @@ impl Pending {
     }
 }
 
-/// The `goes_on` condition that stops `drive` after one try. It allows a second try after a disconnect, because the
+/// The `should_continue` condition that stops `drive` after one try. It allows a second try after a disconnect, because the
 /// first may have used a connection that closed while idle, which fails immediately.
-fn once(state: &State, reply: Reply) -> bool {
+fn try_once(state: &State, reply: Reply) -> bool {
     state.tries == 1 && reply == Reply::Disconnected
 }
 
@@ -261,7 +261,7 @@ impl Drop for Deferred {
 
         let state = pending.state.unwrap_or_else(|| pending.write.first_state());
         let operation = &**pending.instruments.operation();
-        let Some(claim) = pending.write.owner().filter(|_| pending.write.prevents_a_repeat()) else {
+        let Some(claim) = pending.write.owner().filter(|_| pending.write.prevents_rerun()) else {
             if !state.has_reply {
                 pending.instruments.store_error("release", StoreErrorKind::Unavailable.as_str());
                 tracing::warn!(operation, "a claim could not be released, so it will look like a crash");
@@ -278,7 +278,7 @@ impl Drop for Deferred {
                 fence,
                 "an outcome could not be recorded: a duplicate may run the operation again"
             );
-        } else if state.needs_confirmation && !matches!(reply, Some(Reply::Durable | Reply::Excused | Reply::Refused)) {
+        } else if state.needs_confirmation && !matches!(reply, Some(Reply::Durable | Reply::Exempt | Reply::Refused)) {
             tracing::error!(operation, fence, "the outcome is not durable; if it is lost, a duplicate may run");
         }
     }

@@ -55,7 +55,7 @@ impl Engine {
         let mut report = self.grade_policy(policy).await?;
         for Source { rule, engine } in self.fallbacks() {
             let Some(engine) = engine else { continue };
-            let old = engine.grade_old_store(policy).await.unwrap_or_else(|cause| {
+            let old = engine.grade_fallback_store(policy).await.unwrap_or_else(|cause| {
                 let mut unknown = Preflight::new();
                 unknown.warn(format!("the checks failed: {cause}"));
                 unknown
@@ -100,7 +100,7 @@ impl Engine {
 
     /// Grades a fallback store. If it cannot provide the policy's durability level, it is graded at `Acknowledged` with
     /// a warning.
-    async fn grade_old_store(&self, policy: Policy) -> Result<Preflight, Cause> {
+    async fn grade_fallback_store(&self, policy: Policy) -> Result<Preflight, Cause> {
         match self.grade_policy(policy).await {
             Err(cause) if rules_out_level(&cause) => {
                 let mut report = self.grade(Durability::Acknowledged).await?;

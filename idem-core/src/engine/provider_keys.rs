@@ -56,7 +56,7 @@ impl Engine {
     pub async fn provider_key(&self, identity: &Identity, label: &str) -> Result<String, Error> {
         let base_key = identity.downstream_key(label);
         let counter = counter(&base_key);
-        let instruments = self.instrumentation().of(identity.shared_name());
+        let instruments = self.instrumentation().for_operation(identity.shared_name());
         let mut number = 0;
         for store in self.stores() {
             let reading = store.read_generation(&counter, &instruments).await;

@@ -27,19 +27,19 @@ impl Engine {
 
         let blocked = match self.amend(identity, Expected::of(&record)).unknown().await? {
             AmendReply::Amended(blocked) => blocked,
-            other => return Ok(reply(other)),
+            other => return Ok(to_resolve_reply(other)),
         };
         let ttl = UNKNOWN_TTL + record.expires_in.map_or(0, millis);
         let stored = self.store_finding(identity, blocked, ttl).await;
         if !stored.map_err(|failure| Error::new(identity.shared_name(), Some(identity.clone()), failure))? {
             return Ok(ResolveReply::Changed);
         }
-        Ok(reply(self.amend(identity, Expected::Unknown(blocked)).forget().await?))
+        Ok(to_resolve_reply(self.amend(identity, Expected::Unknown(blocked)).forget().await?))
     }
 
     /// Stores the finding wherever the next call may claim. Returns `false` if another resolution got in between.
     async fn store_finding(&self, identity: &Identity, fence: Fence, ttl: u64) -> Result<bool, Failure> {
-        let instruments = self.instrumentation().of(identity.shared_name());
+        let instruments = self.instrumentation().for_operation(identity.shared_name());
         let generation = Generation { number: 0, fence: fence.get() };
         for (holder, stored) in self.records_of(identity) {
             let finding = finding(&stored);
@@ -58,7 +58,7 @@ fn is_rejected(record: &Inspection, fence: Fence) -> bool {
     is_free && fence.get().checked_add(2) == Some(record.fence.get())
 }
 
-fn reply(amended: AmendReply) -> ResolveReply {
+fn to_resolve_reply(amended: AmendReply) -> ResolveReply {
     match amended {
         AmendReply::Amended(_) => ResolveReply::Resolved,
         AmendReply::Running => ResolveReply::Running,

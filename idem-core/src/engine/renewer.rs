@@ -33,7 +33,7 @@ struct Shared {
 struct Claims {
     slab: Slab<Entry>,
     /// The time of the next scan, or `None` if there is nothing to do.
-    looks_at: Option<Instant>,
+    next_scan: Option<Instant>,
 }
 
 struct Entry {
@@ -48,7 +48,7 @@ struct Entry {
 /// Keeps a claim renewed until it is dropped.
 pub(crate) struct Renewal {
     renewer: Weak<Shared>,
-    at: usize,
+    key: usize,
 }
 
 /// Returns the runtime that runs the renewals and deferred writes of the current runtime's calls.
@@ -59,24 +59,24 @@ pub(crate) struct Renewal {
 /// paused clock or a thread-local metrics recorder applies to both the calls and the renewer.
 pub(crate) fn background() -> Handle {
     static THREAD: OnceLock<Option<Handle>> = OnceLock::new();
-    let here = Handle::current();
-    match here.runtime_flavor() {
-        RuntimeFlavor::CurrentThread => here,
+    let current = Handle::current();
+    match current.runtime_flavor() {
+        RuntimeFlavor::CurrentThread => current,
         // If the thread cannot be spawned, renewing on the caller's runtime is better than not renewing.
-        _ => THREAD.get_or_init(start_thread).clone().unwrap_or(here),
+        _ => THREAD.get_or_init(start_thread).clone().unwrap_or(current),
     }
 }
 
 fn start_thread() -> Option<Handle> {
-    let (made, receive) = std::sync::mpsc::sync_channel(1);
+    let (sender, receiver) = std::sync::mpsc::sync_channel(1);
     let thread = std::thread::Builder::new().name("idem-renewer".to_owned());
     let run = move || {
         let runtime = runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        made.send(runtime.handle().clone()).ok()?;
+        sender.send(runtime.handle().clone()).ok()?;
         runtime.block_on(std::future::pending::<Option<()>>())
     };
     thread.spawn(run).ok()?;
-    receive.recv().ok()
+    receiver.recv().ok()
 }
 
 impl Renewer {
@@ -86,7 +86,7 @@ impl Renewer {
 
     /// Spawns the renewer's task, which runs until the engine is dropped or the runtime shuts down.
     pub(crate) fn start(&self, engine: WeakEngine) {
-        self.runtime().spawn(renew_all(Arc::clone(&self.0), Ended { engine, runtime: self.runtime().id() }));
+        self.runtime().spawn(renew_all(Arc::clone(&self.0), TaskGuard { engine, runtime: self.runtime().id() }));
     }
 
     pub(crate) fn runtime(&self) -> &Handle {
@@ -101,23 +101,23 @@ impl Renewer {
     /// Renews `claim` until the renewal is dropped.
     pub(crate) fn renew(&self, claim: Arc<OwnedClaim>) -> Renewal {
         // Jitter spreads out the renewals of claims that were made at the same time.
-        let spread = rand::random_range(0.5..1.0);
-        let renew_at = claim.lease.began().at + period(&claim).mul_f64(spread);
+        let jitter = rand::random_range(0.5..1.0);
+        let renew_at = claim.lease.began().at + period(&claim).mul_f64(jitter);
         let mut claims = self.0.lock();
-        let at = claims.slab.insert(Entry { claim, renew_at: Some(renew_at), long_run: None });
-        let is_sooner = claims.look_by(renew_at);
+        let key = claims.slab.insert(Entry { claim, renew_at: Some(renew_at), long_run: None });
+        let is_sooner = claims.schedule_scan(renew_at);
         drop(claims);
         if is_sooner {
             self.wake();
         }
-        Renewal { renewer: Arc::downgrade(&self.0), at }
+        Renewal { renewer: Arc::downgrade(&self.0), key }
     }
 }
 
 impl Drop for Renewal {
     fn drop(&mut self) {
         if let Some(renewer) = self.renewer.upgrade() {
-            renewer.lock().slab.remove(self.at);
+            renewer.lock().slab.remove(self.key);
         }
     }
 }
@@ -130,12 +130,12 @@ impl Shared {
 }
 
 /// A guard that removes the renewer from its engine when the task ends, including when its runtime shuts down.
-struct Ended {
+struct TaskGuard {
     engine: WeakEngine,
     runtime: runtime::Id,
 }
 
-impl Drop for Ended {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         if let Some(engine) = self.engine.upgrade() {
             engine.remove_renewer(self.runtime);
@@ -143,39 +143,39 @@ impl Drop for Ended {
     }
 }
 
-async fn renew_all(shared: Arc<Shared>, of: Ended) {
+async fn renew_all(shared: Arc<Shared>, guard: TaskGuard) {
     loop {
-        let looks_at = {
+        let next_scan = {
             // Hold the engine only inside this block, so that it can be dropped while this task sleeps. Dropping the
             // engine wakes the task, which then returns here.
-            let Some(engine) = of.engine.upgrade() else { return };
+            let Some(engine) = guard.engine.upgrade() else { return };
             let mut claims = shared.lock();
-            for (at, claim) in claims.due(Instant::now()) {
+            for (key, claim) in claims.due(Instant::now()) {
                 // Each renewal gets its own task, so that a panic in the store does not stop the renewals of other
                 // claims.
-                tokio::spawn(renew(engine.clone(), Arc::clone(&shared), at, claim));
+                tokio::spawn(renew(engine.clone(), Arc::clone(&shared), key, claim));
             }
-            claims.looks_at
+            claims.next_scan
         };
-        let look = async {
-            match looks_at {
-                Some(looks_at) => tokio::time::sleep_until(looks_at).await,
+        let scan_due = async {
+            match next_scan {
+                Some(next_scan) => tokio::time::sleep_until(next_scan).await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
             () = shared.wake.notified() => {}
-            () = look => {}
+            () = scan_due => {}
         }
     }
 }
 
 impl Claims {
     /// Schedules a scan for no later than `moment`. Returns whether that moved the next scan earlier.
-    fn look_by(&mut self, moment: Instant) -> bool {
-        let is_sooner = self.looks_at.is_none_or(|looks_at| moment < looks_at);
+    fn schedule_scan(&mut self, moment: Instant) -> bool {
+        let is_sooner = self.next_scan.is_none_or(|next_scan| moment < next_scan);
         if is_sooner {
-            self.looks_at = Some(moment);
+            self.next_scan = Some(moment);
         }
         is_sooner
     }
@@ -183,15 +183,15 @@ impl Claims {
     /// Returns the claims that are due for renewal, marks expired leases, and schedules the next scan.
     fn due(&mut self, now: Instant) -> Vec<(usize, Arc<OwnedClaim>)> {
         let mut due = Vec::new();
-        if self.looks_at.is_none_or(|looks_at| now < looks_at) {
+        if self.next_scan.is_none_or(|next_scan| now < next_scan) {
             return due;
         }
         clock::suspended();
         let mut next = None;
-        let mut shortest = Duration::MAX;
+        let mut shortest_lease = Duration::MAX;
         let mut lag = None;
-        for (at, Entry { claim, renew_at, long_run }) in &mut self.slab {
-            shortest = shortest.min(claim.lease.length());
+        for (key, Entry { claim, renew_at, long_run }) in &mut self.slab {
+            shortest_lease = shortest_lease.min(claim.lease.length());
             // Once the body has ended, an expiry no longer needs to be reported.
             let is_ending = claim.is_ending();
             if !is_ending && claim.lease.expire(now) {
@@ -202,7 +202,7 @@ impl Claims {
             }
             if let Some(late) = renew_at.and_then(|renew_at| now.checked_duration_since(renew_at)) {
                 lag = lag.max(Some(late));
-                due.push((at, Arc::clone(claim)));
+                due.push((key, Arc::clone(claim)));
                 if is_ending {
                     *long_run = None;
                 } else {
@@ -222,13 +222,13 @@ impl Claims {
             histogram(RENEWER_LAG_SECONDS, &[]).record(lag.as_secs_f64());
         }
         // Scans are at least 1/64 of the shortest lease apart, so that nearby deadlines are handled in one batch.
-        self.looks_at = next.map(|next| next.max(now + shortest / 64));
+        self.next_scan = next.map(|next| next.max(now + shortest_lease / 64));
         due
     }
 }
 
 /// Sends one renewal for a claim, and schedules the next one.
-async fn renew(engine: Engine, shared: Arc<Shared>, at: usize, claim: Arc<OwnedClaim>) {
+async fn renew(engine: Engine, shared: Arc<Shared>, key: usize, claim: Arc<OwnedClaim>) {
     let sent = Moment::now();
     let period = period(&claim);
     let next = match claim.renew(engine.store(), sent, period, !claim.is_ending()).await {
@@ -243,9 +243,9 @@ async fn renew(engine: Engine, shared: Arc<Shared>, at: usize, claim: Arc<OwnedC
     };
     let mut claims = shared.lock();
     // The slab entry may have been removed, or reused for another claim.
-    let Some(entry) = claims.slab.get_mut(at).filter(|entry| Arc::ptr_eq(&entry.claim, &claim)) else { return };
+    let Some(entry) = claims.slab.get_mut(key).filter(|entry| Arc::ptr_eq(&entry.claim, &claim)) else { return };
     entry.renew_at = next;
-    if next.is_some_and(|next| claims.look_by(next)) {
+    if next.is_some_and(|next| claims.schedule_scan(next)) {
         drop(claims);
         shared.wake.notify_one();
     }

@@ -45,12 +45,12 @@ impl Admitted<'_> {
     /// Waits up to `limit` for the reply to one try, which is `sent` now.
     pub(super) fn reply<R>(
         &self,
-        verb: &'static str,
+        op: &'static str,
         sent: Instant,
         limit: Duration,
         reply: BoxReply<'_, R>,
     ) -> impl Future<Output = Result<R, StoreError>> {
-        Client::send(verb, sent, limit, self.instruments.store(), reply).map(move |reply| self.report(sent, reply))
+        Client::send(op, sent, limit, self.instruments.store(), reply).map(move |reply| self.report(sent, reply))
     }
 
     /// Reports the end of a try to admission control, which may find that its error is due to overload.
@@ -111,9 +111,9 @@ impl Engine {
         let engine = self.clone();
         let send = async move {
             let slot = verdict.await.expect("the engine keeps each waiter until it has a verdict")?;
-            let is_shut_out = priority == Priority::New && engine.is_closed();
+            let is_shut_down = priority == Priority::New && engine.is_closed();
             // The request may also have been cancelled, in which case nobody sees the error.
-            if is_shut_out || has_left.swap(true, AcqRel) {
+            if is_shut_down || has_left.swap(true, AcqRel) {
                 return Err(Overloaded::ShutDown.into());
             }
             let via = Admitted { client: engine.store(), instruments: &instruments, slot: Some(slot) };
@@ -169,7 +169,7 @@ impl Request for Claim {
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Self::Reply, StoreError> {
         let mut sent = Instant::now();
-        let gives_up = sent + via.client.timeout() * MAX_WAIT;
+        let give_up_at = sent + via.client.timeout() * MAX_WAIT;
         // Noted before the request, because the host may be suspended until the reply arrives.
         let mut began = Moment::cached(sent);
         let mut until = sent + limit;
@@ -182,7 +182,7 @@ impl Request for Claim {
             let error = match via.reply("claim", sent, wait, via.client.store().claim(self)).await {
                 Ok(reply) => return Ok((began, reply)),
                 // Nothing was sent, and the store is making progress, so the claim waits for its turn there.
-                Err(error) if missing.is_none() && error.is_busy() && !error.is_outage() && sent < gives_up => {
+                Err(error) if missing.is_none() && error.is_busy() && !error.is_outage() && sent < give_up_at => {
                     sent = Instant::now();
                     began = Moment::cached(sent);
                     until = sent + 2 * wait;
@@ -191,7 +191,7 @@ impl Request for Claim {
                 Err(error) if missing.is_none() && error.kind() == StoreErrorKind::Unavailable => return Err(error),
                 Err(error) => error,
             };
-            if sent.elapsed() >= wait && is_runtime_backlogged() && sent < gives_up {
+            if sent.elapsed() >= wait && is_runtime_backlogged() && sent < give_up_at {
                 has_timed_out = false;
                 until = Instant::now() + limit;
             } else if sent.elapsed() >= wait && !has_timed_out {

@@ -199,12 +199,12 @@ impl Resolving<'_> {
     async fn request(&self, resolution: Resolution) -> Result<(ResolveReply, Engine, Identity), Error> {
         let Self { engine, identity, fence, options } = *self;
         let policy = engine.settings().policy;
-        let (bytes, least) = match &resolution {
+        let (bytes, default_ttl) = match &resolution {
             Resolution::Finished(_, kept) => (kept.payload.len(), millis(policy.retention)),
             // Keep the record at least as long as an unresolved one.
             _ => (0, policy.unfinished_ttl(true)),
         };
-        let ttl = options.ttl.unwrap_or(least);
+        let ttl = options.ttl.unwrap_or(default_ttl);
         let is_ttl_exact = options.ttl.is_some();
         let mut request = Resolve { identity: identity.clone(), fence, resolution, ttl, is_ttl_exact };
         let limit = engine.store().timeout_for(bytes);

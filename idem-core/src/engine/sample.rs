@@ -56,36 +56,36 @@ impl Drop for Sampler {
 }
 
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
-const SHORTEST_REST: Duration = Duration::from_millis(10);
+const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 /// The delay before retrying a page that failed. A restarting server is usually back by the third retry.
-const REST_AFTER_FAILURE: Duration = Duration::from_secs(1);
-const TRIES_MORE: u32 = 3;
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
+const MAX_RETRIES: u32 = 3;
 
 /// Marks the record gauges as stale when sampling stops.
-struct Up(Gauge);
+struct UpGuard(Gauge);
 
-impl Drop for Up {
+impl Drop for UpGuard {
     fn drop(&mut self) {
         self.0.set(0.0);
     }
 }
 
 async fn sample(stores: Vec<WeakEngine>, interval: Duration) {
-    let mut counted = HashMap::new();
+    let mut stats = HashMap::new();
     let mut failing = vec![false; stores.len()];
-    let up = Up(gauge(SAMPLER_UP, &[]));
+    let up = UpGuard(gauge(SAMPLER_UP, &[]));
     loop {
         for (store, is_failing) in stores.iter().zip(&mut failing) {
-            let Some(()) = scan(store, &mut counted, is_failing).await else { return };
+            let Some(()) = scan(store, &mut stats, is_failing).await else { return };
         }
         // Only the first store, which is the current one, can make a sample fail. A fallback store that has been shut
         // down must not stop the gauges from updating.
         if failing[0] {
-            for counted in counted.values_mut() {
-                *counted = Counted::default();
+            for stats in stats.values_mut() {
+                *stats = Stats::default();
             }
         } else {
-            report(&mut counted);
+            report(&mut stats);
         }
         up.0.set((!failing[0]).into());
         tokio::time::sleep(interval).await;
@@ -93,44 +93,44 @@ async fn sample(stores: Vec<WeakEngine>, interval: Duration) {
 }
 
 /// Counts the records of one store, or sets `is_failing`. Returns `None` once the engine is gone.
-async fn scan(engine: &WeakEngine, counted: &mut HashMap<String, Counted>, is_failing: &mut bool) -> Option<()> {
-    let mut from = None;
+async fn scan(engine: &WeakEngine, stats: &mut HashMap<String, Stats>, is_failing: &mut bool) -> Option<()> {
+    let mut cursor = None;
     let mut failures = 0;
     loop {
-        let asked = Instant::now();
-        let rest = match page(engine, from, asked).await? {
+        let sent = Instant::now();
+        let pause = match page(engine, cursor, sent).await? {
             Ok(page) => {
                 for found in &page.found {
-                    add(counted, found);
+                    add(stats, found);
                 }
-                from = page.next;
+                cursor = page.next;
                 failures = 0;
-                if from.is_none() {
+                if cursor.is_none() {
                     *is_failing = false;
                     return Some(());
                 }
-                asked.elapsed().max(SHORTEST_REST)
+                sent.elapsed().max(SHORTEST_PAUSE)
             }
             Err(error) => {
-                tell(&error, std::mem::replace(is_failing, true));
+                log_failure(&error, std::mem::replace(is_failing, true));
                 failures += 1;
-                if failures > TRIES_MORE {
+                if failures > MAX_RETRIES {
                     return Some(());
                 }
-                REST_AFTER_FAILURE
+                PAUSE_AFTER_FAILURE
             }
         };
-        tokio::time::sleep(rest).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
-/// Logs a failed scan as a warning, or at debug level if the store `is_known` to be failing.
+/// Logs a failed scan as a warning, or at debug level if the store `was_failing` to be failing.
 ///
 /// Missing permissions make every scan fail, so a warning each time would flood the log. The first failure needs one,
 /// because unresolved records go unreported until the store recovers.
-fn tell(error: &StoreError, is_known: bool) {
+fn log_failure(error: &StoreError, was_failing: bool) {
     let cause = error as &dyn StdError;
-    if is_known {
+    if was_failing {
         tracing::debug!(cause, "the store could not be sampled");
     } else {
         tracing::warn!(cause, "the store could not be sampled; record gauges are stale until it recovers");
@@ -139,17 +139,17 @@ fn tell(error: &StoreError, is_known: bool) {
 
 /// Fetches one page of records. Returns `None` if the engine has been dropped, because the sampler does not keep it
 /// alive.
-async fn page(engine: &WeakEngine, from: Option<Cursor>, asked: Instant) -> Option<Result<Page, StoreError>> {
+async fn page(engine: &WeakEngine, cursor: Option<Cursor>, sent: Instant) -> Option<Result<Page, StoreError>> {
     let engine = engine.upgrade()?;
-    let times = engine.instrumentation().store();
+    let latencies = engine.instrumentation().store();
     let store = engine.store();
-    let request = List { name: None, from };
-    Some(Client::send("list", asked, store.timeout(), &times, store.store().list(&request)).await)
+    let request = List { name: None, from: cursor };
+    Some(Client::send("list", sent, store.timeout(), &latencies, store.store().list(&request)).await)
 }
 
 /// The statistics of one operation's records.
 #[derive(Default)]
-struct Counted {
+struct Stats {
     by_status: [u32; STATUSES.len()],
     oldest_unresolved: Duration,
     oldest_in_flight: Duration,
@@ -159,24 +159,24 @@ struct Counted {
 /// Every status that a record can have.
 const STATUSES: [&str; 7] = ["in_flight", "crashed", "released", "unknown", "completed", "failed", "corrupt"];
 
-fn add(counted: &mut HashMap<String, Counted>, found: &Found) {
+fn add(stats: &mut HashMap<String, Stats>, found: &Found) {
     let (status, known) = match &found.reply {
         InspectReply::Known(known) => (known.status.as_str(), Some(known)),
         InspectReply::Corrupt(_) => ("corrupt", None),
         InspectReply::Absent => return,
     };
-    let counted = counted.entry(found.identity.name().to_owned()).or_default();
-    if let Some(at) = STATUSES.iter().position(|known| *known == status) {
-        counted.by_status[at] += 1;
+    let stats = stats.entry(found.identity.name().to_owned()).or_default();
+    if let Some(index) = STATUSES.iter().position(|name| *name == status) {
+        stats.by_status[index] += 1;
     }
     if let Some(known) = known {
-        counted.compare(known);
+        stats.observe(known);
     }
 }
 
-impl Counted {
+impl Stats {
     /// Updates the oldest ages and the highest attempt count with an unfinished record.
-    fn compare(&mut self, known: &Inspection) {
+    fn observe(&mut self, known: &Inspection) {
         let oldest = match known.status {
             Status::Completed | Status::Failed => return,
             Status::Crashed | Status::Unknown => Some(&mut self.oldest_unresolved),
@@ -191,9 +191,9 @@ impl Counted {
 }
 
 /// Sets the gauges and resets the counts. An operation that has no records left is reported as zero.
-fn report(counted: &mut HashMap<String, Counted>) {
-    for (operation, counted) in counted {
-        let Counted { by_status, oldest_unresolved, oldest_in_flight, most_attempts } = std::mem::take(counted);
+fn report(stats: &mut HashMap<String, Stats>) {
+    for (operation, stats) in stats {
+        let Stats { by_status, oldest_unresolved, oldest_in_flight, most_attempts } = std::mem::take(stats);
         for (status, count) in STATUSES.into_iter().zip(by_status) {
             gauge(RECORDS, &[("operation", operation.clone().into()), ("status", status.into())]).set(count.into());
         }

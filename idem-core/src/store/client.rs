@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 
 use crate::clock::Instant;
-use crate::telemetry::instruments::{Instruments, StoreTimes};
+use crate::telemetry::instruments::{Instruments, StoreLatencies};
 
 use super::{AnyStore, BoxReply, StoreError};
 
@@ -40,17 +40,17 @@ impl Client {
     /// Sends a request without admission control, and tries up to `tries` times if the reply is lost.
     pub(crate) async fn request<'a, R>(
         &'a self,
-        verb: &'static str,
+        op: &'static str,
         mut tries: u32,
         limit: Duration,
         instruments: &Instruments,
         request: impl Fn(&'a dyn AnyStore) -> BoxReply<'a, R>,
     ) -> Result<R, StoreError> {
         loop {
-            let reply = Self::send(verb, Instant::now(), limit, instruments.store(), request(self.store())).await;
+            let reply = Self::send(op, Instant::now(), limit, instruments.store(), request(self.store())).await;
             tries -= 1;
             if tries == 0 || !matches!(reply, Err(StoreError::Ambiguous(_))) {
-                return reply.inspect_err(|error| instruments.store_error(verb, error.kind().as_str()));
+                return reply.inspect_err(|error| instruments.store_error(op, error.kind().as_str()));
             }
         }
     }
@@ -58,14 +58,14 @@ impl Client {
     /// Waits up to `limit` for a reply, and records its latency. The caller passes the current time as `sent`, because
     /// reading the clock again would be a significant part of the cost of an in-memory call.
     pub(crate) fn send<R>(
-        verb: &'static str,
+        op: &'static str,
         sent: Instant,
         limit: Duration,
-        times: &StoreTimes,
+        latencies: &StoreLatencies,
         reply: impl Future<Output = Result<R, StoreError>>,
     ) -> impl Future<Output = Result<R, StoreError>> {
         tokio::time::timeout_at(sent + limit, reply).map(move |reply| {
-            times.took(verb, sent.elapsed());
+            latencies.record(op, sent.elapsed());
             reply.unwrap_or_else(|elapsed| Err(StoreError::Ambiguous(elapsed.into())))
         })
     }

@@ -24,7 +24,7 @@ pub(crate) struct Instrumentation(RwLock<Registered>);
 #[derive(Default)]
 struct Registered {
     recorder: Option<Recorders>,
-    store: Arc<StoreTimes>,
+    store: Arc<StoreLatencies>,
     by_operation: BTreeMap<Cow<'static, str>, Arc<Instruments>>,
 }
 
@@ -41,29 +41,29 @@ pub(crate) struct Instruments {
     not_durable: Table<Counter>,
     in_flight: Gauge,
     pub(crate) oldest: Arc<Oldest>,
-    store: Arc<StoreTimes>,
+    store: Arc<StoreLatencies>,
     pub(crate) store_warning: Throttle,
     pub(crate) drop_warning: Throttle,
     pub(crate) shutdown_warning: Throttle,
     pub(crate) impatience: Impatience,
     /// Whether calls of this operation go on to claim ahead of new calls, in a nested call or after their lookups.
-    pub(crate) has_steps: AtomicBool,
+    pub(crate) has_follow_ups: AtomicBool,
     /// Ensures that idem warns only once if the operation's policy protects less than the engine's policy does.
     pub(crate) weak_policy: Once,
 }
 
 /// The latency histogram of each kind of store request.
 #[derive(Default)]
-pub(crate) struct StoreTimes(Table<Histogram>);
+pub(crate) struct StoreLatencies(Table<Histogram>);
 
 /// A small map from names to values. At this size, a linear search is fastest.
 struct Table<T>(Box<[(&'static str, T)]>);
 
 /// The kinds of store request whose error counters are registered in advance. The others are mostly administrative.
-const VERBS_OF_CALLS: [&str; 4] = ["claim", "renew", "complete", "release"];
-const VERBS: [&str; 8] = ["claim", "renew", "complete", "release", "resolve", "inspect", "list", "confirm"];
+const CALL_OPS: [&str; 4] = ["claim", "renew", "complete", "release"];
+const OPS: [&str; 8] = ["claim", "renew", "complete", "release", "resolve", "inspect", "list", "confirm"];
 /// The `op` labels of the writes that wait for a durability level.
-const CONFIRMED: [&str; 5] = ["claim", "complete", "replay", "release", "resolve"];
+const CONFIRMED_OPS: [&str; 5] = ["claim", "complete", "replay", "release", "resolve"];
 /// Every `outcome` label, most common first, because `Table` searches linearly. All their counters are registered at 0.
 /// Prometheus's `rate` counts only increases between samples, so it would miss the first call of a counter that
 /// appeared at 1.
@@ -76,7 +76,7 @@ const OUTCOMES: [&str; 24] = [
 
 impl Instrumentation {
     /// Returns the metric handles of the operation `name`. The first call registers them, so that counters start at 0.
-    pub(crate) fn of(&self, name: Cow<'static, str>) -> Arc<Instruments> {
+    pub(crate) fn for_operation(&self, name: Cow<'static, str>) -> Arc<Instruments> {
         let recorder = Recorders::current();
         if let Some(instruments) = self.find(recorder, &name) {
             return instruments;
@@ -84,10 +84,10 @@ impl Instrumentation {
         let mut registered = self.registered(recorder);
         let store = Arc::clone(&registered.store);
         match registered.by_operation.entry(name) {
-            Entry::Occupied(known) => Arc::clone(known.get()),
-            Entry::Vacant(place) => {
-                let instruments = Instruments::register(place.key().clone(), store);
-                Arc::clone(place.insert(Arc::new(instruments)))
+            Entry::Occupied(entry) => Arc::clone(entry.get()),
+            Entry::Vacant(entry) => {
+                let instruments = Instruments::register(entry.key().clone(), store);
+                Arc::clone(entry.insert(Arc::new(instruments)))
             }
         }
     }
@@ -97,7 +97,7 @@ impl Instrumentation {
         self.find(Recorders::current(), name)
     }
 
-    pub(crate) fn store(&self) -> Arc<StoreTimes> {
+    pub(crate) fn store(&self) -> Arc<StoreLatencies> {
         Arc::clone(&self.registered(Recorders::current()).store)
     }
 
@@ -111,7 +111,7 @@ impl Instrumentation {
         let mut registered = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if registered.recorder != Some(recorder) {
             describe_metrics();
-            let store = Arc::new(StoreTimes::register());
+            let store = Arc::new(StoreLatencies::register());
             *registered = Registered { recorder: Some(recorder), store, by_operation: BTreeMap::new() };
         }
         registered
@@ -119,26 +119,26 @@ impl Instrumentation {
 }
 
 impl Instruments {
-    fn register(operation: Cow<'static, str>, store: Arc<StoreTimes>) -> Self {
+    fn register(operation: Cow<'static, str>, store: Arc<StoreLatencies>) -> Self {
         let labels = [("operation", operation.clone())];
         gauge(COUNTED_SINCE_SECONDS, &labels).set_per_recorder(Recorders::current(), |recorder| {
             counted_since(recorder, operation.clone()).as_secs_f64()
         });
-        let of_operation = |kind| {
+        let names_of_kind = |kind| {
             let all = ALL.iter().filter(move |metric| metric.kind == kind && metric.labels == ["operation"]);
             all.map(|metric| metric.name)
         };
-        let counters = of_operation(MetricKind::Counter);
-        let histograms = of_operation(MetricKind::Histogram);
-        for verb in VERBS_OF_CALLS {
+        let counters = names_of_kind(MetricKind::Counter);
+        let histograms = names_of_kind(MetricKind::Histogram);
+        for op in CALL_OPS {
             // Register the error counters now, so that they start at 0.
-            drop(["unavailable", "ambiguous"].map(|kind| store_errors(operation.clone(), verb, kind)));
+            drop(["unavailable", "ambiguous"].map(|kind| store_errors(operation.clone(), op, kind)));
         }
         Self {
-            counters: Table::of(counters, |name| counter(name, &labels)),
-            histograms: Table::of(histograms, |name| histogram(name, &labels)),
-            outcomes: Table::of(OUTCOMES, |outcome| calls(operation.clone(), outcome)),
-            not_durable: Table::of(CONFIRMED, |op| {
+            counters: Table::new(counters, |name| counter(name, &labels)),
+            histograms: Table::new(histograms, |name| histogram(name, &labels)),
+            outcomes: Table::new(OUTCOMES, |outcome| calls(operation.clone(), outcome)),
+            not_durable: Table::new(CONFIRMED_OPS, |op| {
                 counter(NOT_DURABLE, &[("operation", operation.clone()), ("op", op.into())])
             }),
             in_flight: gauge(IN_FLIGHT, &labels),
@@ -148,7 +148,7 @@ impl Instruments {
             drop_warning: Throttle::default(),
             shutdown_warning: Throttle::default(),
             impatience: Impatience::default(),
-            has_steps: AtomicBool::new(false),
+            has_follow_ups: AtomicBool::new(false),
             weak_policy: Once::new(),
             operation,
         }
@@ -158,7 +158,7 @@ impl Instruments {
         &self.operation
     }
 
-    pub(crate) fn store(&self) -> &StoreTimes {
+    pub(crate) fn store(&self) -> &StoreLatencies {
         &self.store
     }
 
@@ -185,8 +185,8 @@ impl Instruments {
     }
 
     /// Counts a store request that failed or whose reply was lost.
-    pub(crate) fn store_error(&self, verb: &'static str, kind: &'static str) {
-        store_errors(self.operation.clone(), verb, kind).increment(1);
+    pub(crate) fn store_error(&self, op: &'static str, kind: &'static str) {
+        store_errors(self.operation.clone(), op, kind).increment(1);
     }
 
     /// Counts a write that did not reach its durability level.
@@ -217,29 +217,29 @@ fn calls(operation: Cow<'static, str>, outcome: &'static str) -> Counter {
     counter(CALLS, &[("operation", operation), ("outcome", outcome.into())])
 }
 
-fn store_errors(operation: Cow<'static, str>, verb: &'static str, kind: &'static str) -> Counter {
-    counter(STORE_ERRORS, &[("operation", operation), ("op", verb.into()), ("kind", kind.into())])
+fn store_errors(operation: Cow<'static, str>, op: &'static str, kind: &'static str) -> Counter {
+    counter(STORE_ERRORS, &[("operation", operation), ("op", op.into()), ("kind", kind.into())])
 }
 
-impl StoreTimes {
+impl StoreLatencies {
     fn register() -> Self {
-        Self(Table::of(VERBS, |verb| histogram(STORE_SECONDS, &[("op", verb.into())])))
+        Self(Table::new(OPS, |op| histogram(STORE_SECONDS, &[("op", op.into())])))
     }
 
-    pub(crate) fn took(&self, verb: &'static str, time: Duration) {
-        if let Some(histogram) = self.0.get(verb) {
+    pub(crate) fn record(&self, op: &'static str, time: Duration) {
+        if let Some(histogram) = self.0.get(op) {
             histogram.record(time.as_secs_f64());
         }
     }
 }
 
 impl<T> Table<T> {
-    fn of(names: impl IntoIterator<Item = &'static str>, make: impl Fn(&'static str) -> T) -> Self {
+    fn new(names: impl IntoIterator<Item = &'static str>, make: impl Fn(&'static str) -> T) -> Self {
         Self(names.into_iter().map(|name| (name, make(name))).collect())
     }
 
     fn get(&self, name: &str) -> Option<&T> {
-        self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| value)
+        self.0.iter().find(|(key, _)| *key == name).map(|(_, value)| value)
     }
 }
 

@@ -23,8 +23,8 @@ pub(crate) struct ShownKey<'a>(pub(crate) ShownKeys, pub(crate) &'a Identity);
 impl fmt::Display for ShownKey<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         static SECRET: LazyLock<[u8; 32]> = LazyLock::new(rand::random);
-        let Self(how, identity) = self;
-        let secret = match how {
+        let Self(mode, identity) = self;
+        let secret = match mode {
             ShownKeys::Readable => return f.write_str(identity.text()),
             ShownKeys::Digested => &*SECRET,
             ShownKeys::Keyed(secret) => secret,
@@ -41,8 +41,9 @@ mod tests {
 
     #[test]
     fn a_digest_tells_keys_apart_and_nothing_else() {
-        let shown =
-            |how, key: &str| ShownKey(how, &Identity::new("payments.charge", None, &Key::of(key).unwrap())).to_string();
+        let shown = |mode, key: &str| {
+            ShownKey(mode, &Identity::new("payments.charge", None, &Key::of(key).unwrap())).to_string()
+        };
         let digest = |key| shown(ShownKeys::Digested, key);
         assert_eq!(digest("order-1"), digest("order-1"));
         assert_ne!(digest("order-1"), digest("order-2"));

@@ -15,12 +15,12 @@ use {
 #[cfg(feature = "opentelemetry")]
 pub(crate) fn context_of(span: &Span) -> Option<TraceContext> {
     let context = span.context();
-    let traced = context.span();
-    let at = traced.span_context();
-    at.is_valid().then(|| TraceContext {
-        trace_id: at.trace_id().to_bytes(),
-        span_id: at.span_id().to_bytes(),
-        flags: at.trace_flags().to_u8(),
+    let otel_span = context.span();
+    let span_context = otel_span.span_context();
+    span_context.is_valid().then(|| TraceContext {
+        trace_id: span_context.trace_id().to_bytes(),
+        span_id: span_context.span_id().to_bytes(),
+        flags: span_context.trace_flags().to_u8(),
     })
 }
 

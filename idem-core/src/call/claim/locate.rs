@@ -53,7 +53,7 @@ impl Claiming {
     pub(super) async fn locate_and_claim(&self, locations: &Locations) -> (usize, Result<Decision, Failure>) {
         let mut lookups = locations.all.iter().map(|_| Lookup::ABSENT).collect::<Vec<_>>();
         let home = locations.home;
-        self.span.instruments().has_steps.store(true, Ordering::Relaxed);
+        self.span.instruments().has_follow_ups.store(true, Ordering::Relaxed);
         let mut withdrawals = 0;
         while withdrawals < MAX_WITHDRAWALS {
             let began = Instant::now();

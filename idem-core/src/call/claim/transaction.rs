@@ -58,7 +58,7 @@ impl Claiming {
                 pause
             };
             tokio::time::sleep(pause).await;
-            if !self.engine.admits(self.nesting.is_step) {
+            if !self.engine.admits(self.nesting.is_nested) {
                 break (0, Err(Failure::ShutDown));
             }
         };

@@ -2,7 +2,7 @@
 
 /// The order in which requests get slots. Renewals need none.
 ///
-/// `Batch`, `Step` and `New` take turns with each other, and differ only in what may refuse them.
+/// `Batch`, `Nested` and `New` take turns with each other, and differ only in what may refuse them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Priority {
     /// The call holds a claim.
@@ -16,14 +16,14 @@ pub(crate) enum Priority {
     /// An enclosing call holds a claim, but has made so many nested calls that they no longer go first.
     Batch,
     /// The enclosing calls hold no claim, so overload may refuse this one.
-    Step,
+    Nested,
     /// A shutdown refuses this one too.
     New,
 }
 
 impl Priority {
     pub(super) const ALL: [Self; 7] =
-        [Self::Owner, Self::Large, Self::Retry, Self::Begun, Self::Batch, Self::Step, Self::New];
+        [Self::Owner, Self::Large, Self::Retry, Self::Begun, Self::Batch, Self::Nested, Self::New];
     pub(super) const COUNT: usize = Self::ALL.len();
 
     /// Returns whether the request's call has yet to get its claim.
@@ -38,7 +38,7 @@ impl Priority {
 
     /// Returns whether overload may refuse the request, because that wastes no work.
     pub(super) fn is_refusable(self) -> bool {
-        self >= Self::Step
+        self >= Self::Nested
     }
 
     /// Returns the request's place in the order of service. Requests that wait their turn share the last place.

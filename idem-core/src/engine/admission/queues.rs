@@ -57,22 +57,22 @@ impl<T> Queues<T> {
     }
 
     pub(super) fn push(&mut self, id: QueueId, arrived: Instant, waiter: T) {
-        if self.of(id.runtime).is_none() {
+        if self.runtime(id.runtime).is_none() {
             self.0.push(RuntimeQueues { runtime: id.runtime, queues: BTreeMap::new(), in_use: [0; Priority::COUNT] });
         }
-        let runtime = self.of_mut(id.runtime).expect("it was just added");
+        let runtime = self.runtime_mut(id.runtime).expect("it was just added");
         let queue = runtime.queues.entry(id.key()).or_insert_with(|| Queue { waiters: VecDeque::new(), in_use: 0 });
         queue.waiters.push_back((arrived, waiter));
     }
 
     /// Returns the first waiter of a queue, and when it arrived.
     pub(super) fn first(&self, id: QueueId) -> Option<&(Instant, T)> {
-        self.of(id.runtime)?.queues.get(&id.key())?.waiters.front()
+        self.runtime(id.runtime)?.queues.get(&id.key())?.waiters.front()
     }
 
     /// Removes the first waiter of a queue. If it `gets_slot`, that slot counts until [`on_end`](Self::on_end).
     pub(super) fn pop(&mut self, id: QueueId, gets_slot: bool) -> Option<(Instant, T)> {
-        let runtime = self.of_mut(id.runtime)?;
+        let runtime = self.runtime_mut(id.runtime)?;
         let queue = runtime.queues.get_mut(&id.key())?;
         queue.in_use += u16::from(gets_slot);
         runtime.in_use[id.priority as usize] += u16::from(gets_slot);
@@ -81,7 +81,7 @@ impl<T> Queues<T> {
 
     /// Notes that a request from the queue `id` has returned its slot.
     pub(super) fn on_end(&mut self, id: QueueId) {
-        let Some(runtime) = self.of_mut(id.runtime) else { return };
+        let Some(runtime) = self.runtime_mut(id.runtime) else { return };
         let Some(queue) = runtime.queues.get_mut(&id.key()) else { return };
         queue.in_use -= 1;
         runtime.in_use[id.priority as usize] -= 1;
@@ -111,7 +111,7 @@ impl<T> Queues<T> {
 
     /// Returns when the oldest waiter on `runtime` arrived.
     pub(super) fn oldest_on(&self, runtime: Id) -> Option<Instant> {
-        self.of(runtime)?.oldest()
+        self.runtime(runtime)?.oldest()
     }
 
     /// Returns the queues that have waiters, in the order of service. Within a rank, the runtime that holds the fewest
@@ -133,23 +133,23 @@ impl<T> Queues<T> {
 
     /// Returns whether a queue may take a slot although the window is full.
     pub(super) fn has_reserved_slot(&self, id: QueueId) -> bool {
-        self.of(id.runtime).is_none_or(|runtime| runtime.in_use[id.priority as usize] < RESERVED_SLOTS)
+        self.runtime(id.runtime).is_none_or(|runtime| runtime.in_use[id.priority as usize] < RESERVED_SLOTS)
     }
 
     /// Returns whether a queue must wait for work that has begun on its runtime, even if it has a reserved slot.
-    /// Waiting steps hold back only an operation that `has_steps` itself, because any other adds nothing to them.
-    pub(super) fn is_held_back(&self, id: QueueId, has_steps: bool) -> bool {
-        let Some(runtime) = self.of(id.runtime).filter(|_| id.priority.waits_its_turn()) else { return false };
+    /// Waiting steps hold back only an operation that `has_follow_ups` itself, because any other adds nothing to them.
+    pub(super) fn is_held_back(&self, id: QueueId, has_follow_ups: bool) -> bool {
+        let Some(runtime) = self.runtime(id.runtime).filter(|_| id.priority.waits_its_turn()) else { return false };
         runtime.backlog(Priority::Owner) > 0
             || runtime.backlog(Priority::Large) > MAX_LARGE_BACKLOG
-            || (has_steps && runtime.backlog(Priority::Begun) > 0)
+            || (has_follow_ups && runtime.backlog(Priority::Begun) > 0)
     }
 
-    fn of(&self, id: Id) -> Option<&RuntimeQueues<T>> {
+    fn runtime(&self, id: Id) -> Option<&RuntimeQueues<T>> {
         self.0.iter().find(|runtime| runtime.runtime == id)
     }
 
-    fn of_mut(&mut self, id: Id) -> Option<&mut RuntimeQueues<T>> {
+    fn runtime_mut(&mut self, id: Id) -> Option<&mut RuntimeQueues<T>> {
         self.0.iter_mut().find(|runtime| runtime.runtime == id)
     }
 }

@@ -73,7 +73,7 @@ impl Window {
         Flight { priority, measures_baseline: self.in_flight() <= BASE_SIZE }
     }
 
-    pub(super) fn give_back(&mut self, flight: Flight) {
+    pub(super) fn release(&mut self, flight: Flight) {
         self.in_use[flight.priority as usize] -= 1;
     }
 

@@ -42,7 +42,7 @@ pub(crate) enum Reply {
     /// The write has reached the required durability level.
     Durable,
     /// The write is in a fallback store that is exempt from the required durability level.
-    Excused,
+    Exempt,
     /// The store cannot provide the required durability level.
     Unsupported,
     /// The write has not reached the required durability level yet.
@@ -64,7 +64,7 @@ pub(super) struct State {
     pub(super) needs_confirmation: bool,
     pub(super) began: Instant,
     /// When the lease expires. Until then, a write that is not durable is resent in case a failover loses it.
-    pub(super) lease_ends: Instant,
+    pub(super) lease_deadline: Instant,
     /// How long after `began` the record expires. From then on, no store can accept the write.
     ttl: Duration,
     pub(super) step: Step,
@@ -84,7 +84,7 @@ pub(super) struct State {
 }
 
 impl Reply {
-    pub(super) fn of_error(error: &StoreError) -> Self {
+    pub(super) fn from_error(error: &StoreError) -> Self {
         match error {
             _ if error.is_timeout() => Self::TimedOut,
             StoreError::Ambiguous(_) => Self::Disconnected,
@@ -94,12 +94,18 @@ impl Reply {
 }
 
 impl State {
-    pub(super) fn new(kind: Kind, needs_confirmation: bool, now: Instant, lease_ends: Instant, ttl: Duration) -> Self {
+    pub(super) fn new(
+        kind: Kind,
+        needs_confirmation: bool,
+        now: Instant,
+        lease_deadline: Instant,
+        ttl: Duration,
+    ) -> Self {
         Self {
             kind,
             needs_confirmation,
             began: now,
-            lease_ends,
+            lease_deadline,
             ttl,
             step: Step::Send,
             pause: Duration::ZERO,
@@ -167,7 +173,7 @@ fn step_after(state: &State, reply: Reply, now: Instant) -> Step {
 
 /// Returns the pause before the next step, or `None` if another step would be pointless.
 fn pause_after(before: &State, reply: Reply, state: &State, now: Instant) -> Option<Duration> {
-    let lease_left = state.lease_ends.saturating_duration_since(now);
+    let lease_left = state.lease_deadline.saturating_duration_since(now);
     let backoff = |first: Duration| first.saturating_mul(1 << state.tries.min(16));
     if state.step == Step::Done {
         None

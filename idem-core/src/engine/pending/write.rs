@@ -75,12 +75,12 @@ impl Write {
         }
     }
 
-    pub(super) fn prevents_a_repeat(&self) -> bool {
+    pub(super) fn prevents_rerun(&self) -> bool {
         matches!(self.kind(), Kind::Result | Kind::Unknown)
     }
 
     /// Returns the `op` label for this write's metrics.
-    pub(super) fn verb(&self) -> &'static str {
+    pub(super) fn op(&self) -> &'static str {
         if self.kind() == Kind::Result { "complete" } else { "release" }
     }
 
@@ -96,8 +96,8 @@ impl Write {
                 State::new(self.kind(), *is_claim_confirmed, now, now + millis(*lease), millis(request.ttl.max(*lease)))
             }
             Self::Release { claim, .. } | Self::Complete { claim, .. } => {
-                let has_level = claim.policy.result_durability != Durability::Acknowledged;
-                State::new(self.kind(), has_level, now, claim.lease.deadline(), millis(claim.claim.ttl))
+                let needs_confirmation = claim.policy.result_durability != Durability::Acknowledged;
+                State::new(self.kind(), needs_confirmation, now, claim.lease.deadline(), millis(claim.claim.ttl))
             }
         }
     }
@@ -106,7 +106,7 @@ impl Write {
     pub(super) fn refresh(&self, mut state: State) -> State {
         if let (Some(claim), false) = (self.owner(), state.has_reply) {
             // The deadline is capped, because a result must not be resent after its retention has elapsed.
-            state.lease_ends = claim.lease.deadline().min(state.began + claim.policy.retention);
+            state.lease_deadline = claim.lease.deadline().min(state.began + claim.policy.retention);
         }
         state
     }
@@ -145,13 +145,13 @@ impl Write {
         let write = (&claim.claim.identity, claim.grant.fence, written);
         let level = claim.policy.result_durability;
         let confirmed = if reports {
-            engine.confirm(self.verb(), write, level, &claim.instruments).await
+            engine.confirm(self.op(), write, level, &claim.instruments).await
         } else {
             engine.confirm_quietly(write, level, &claim.instruments).await
         };
         match confirmed {
             Ok(true) => Reply::Durable,
-            Ok(false) => Reply::Excused,
+            Ok(false) => Reply::Exempt,
             Err(Failure::NotDurable(cause)) => match cause.downcast_ref() {
                 Some(Unconfirmed::NotYet(_)) => Reply::NotYet,
                 Some(Unconfirmed::Changed) => Reply::Changed,
@@ -168,7 +168,7 @@ impl Request for Write {
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Reply, StoreError> {
         match self {
             Self::Withdraw { request, .. } => release(&via, request, limit).await,
-            Self::Release { claim, given_up } => Box::pin(give_up(via, claim, *given_up, limit)).await,
+            Self::Release { claim, given_up } => Box::pin(release_or_restore(via, claim, *given_up, limit)).await,
             Self::Complete { claim, ending, kept, is_retry } => {
                 let sent = Instant::now();
                 let left = claim.lease.deadline().saturating_duration_since(sent);
@@ -198,7 +198,7 @@ async fn release(via: &Admitted<'_>, request: &Release, limit: Duration) -> Resu
 }
 
 /// Releases `claim`. If the store has lost the record of an unknown outcome, a renewal restores it first.
-async fn give_up(
+async fn release_or_restore(
     via: Admitted<'_>,
     claim: &OwnedClaim,
     given_up: GivenUp,

@@ -11,11 +11,11 @@ fn saturate(window: &mut Window, priority: Priority, latency: impl Fn(f32) -> f3
     for _ in 0..20_000 {
         let oldest = flights.remove(0);
         window.on_reply(oldest, latency(window.in_flight()));
-        window.give_back(oldest);
+        window.release(oldest);
         flights.extend(fill(window, priority));
     }
     for flight in flights {
-        window.give_back(flight);
+        window.release(flight);
     }
 }
 
@@ -68,7 +68,7 @@ fn an_idle_window_does_not_grow() {
     for _ in 0..1000 {
         let flight = window.take(Priority::New);
         window.on_reply(flight, 0.001);
-        window.give_back(flight);
+        window.release(flight);
     }
     assert_size(&window, BASE_SIZE);
 }

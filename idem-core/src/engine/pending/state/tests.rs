@@ -91,7 +91,7 @@ proptest! {
     fn an_unconfirmed_outcome_is_repeated_during_its_lease(state in first_state(), events in events()) {
         play(state, &events, |before, reply, after, now| {
             let is_unconfirmed = before.needs_confirmation && matches!(reply, Reply::Accepted | Reply::NotYet);
-            if is_unconfirmed && now + LONGEST_PAUSE < before.lease_ends {
+            if is_unconfirmed && now + LONGEST_PAUSE < before.lease_deadline {
                 assert_ne!(after.step, Step::Done, "{before:?} {reply:?}");
             }
         });
@@ -122,7 +122,7 @@ proptest! {
     ) {
         let played = play(state, &events, |_, _, _, _| {});
         let (ended, _) = finish(played, |step| if step == Step::Send { sent } else { confirmed });
-        prop_assert!(ended <= played.1.max(state.lease_ends) + played.0.pause + 2 * LONGEST_PAUSE);
+        prop_assert!(ended <= played.1.max(state.lease_deadline) + played.0.pause + 2 * LONGEST_PAUSE);
     }
 
     #[test]
