@@ -154,7 +154,7 @@ impl Codec {
         let payload = self.encode(value, max)?;
         match self.decode_checked::<T>(&payload) {
             Ok(_) => Ok(payload),
-            Err(why) => Err(EncodeError::Unreadable(why)),
+            Err(error) => Err(EncodeError::Unreadable(error)),
         }
     }
 

@@ -128,7 +128,7 @@ pub struct FingerprintBuilder {
     canon: Canon,
     /// The end offset of the last argument that is not `None`, or 0 if there is none.
     end: usize,
-    /// The number of [groups](Self::apart) so far, including empty ones.
+    /// The number of [groups](Self::group) so far, including empty ones.
     groups: u64,
     /// Whether to compute release 0.1.0's digest, which has no groups and includes trailing `None`s.
     first_release: bool,
@@ -184,7 +184,7 @@ impl FingerprintBuilder {
     /// Appends the output of `write` as a group. The group is tagged with its index, so that the same values in a
     /// different group produce a different fingerprint. An empty group is omitted, so a nested key that has no non-key
     /// fields leaves the fingerprint unchanged.
-    pub(crate) fn apart(mut self, write: impl FnOnce(Self) -> Self) -> Self {
+    pub(crate) fn group(mut self, write: impl FnOnce(Self) -> Self) -> Self {
         if self.first_release {
             return write(self);
         }

@@ -158,12 +158,12 @@ fn bounded(name: &str, rest: &[&str]) -> Arc<str> {
     let mut buffer = [0; Identity::MAX_TEXT];
     let mut length = 0;
     for part in parts() {
-        let Some(room) = buffer.get_mut(length..length + part.len()) else {
+        let Some(slot) = buffer.get_mut(length..length + part.len()) else {
             let mut text = format!("{name}{SEPARATOR}");
             push_digest(&mut text, &blake3::hash(parts().collect::<String>().as_bytes()));
             return text.into();
         };
-        room.copy_from_slice(part.as_bytes());
+        slot.copy_from_slice(part.as_bytes());
         length += part.len();
     }
     str::from_utf8(&buffer[..length]).expect("every part is text").into()
@@ -171,9 +171,9 @@ fn bounded(name: &str, rest: &[&str]) -> Arc<str> {
 
 fn push_digest(text: &mut String, digest: &blake3::Hash) {
     text.push_str(DIGEST_MARK);
-    for three in digest.as_bytes()[..24].chunks_exact(3) {
-        let bits = u32::from_be_bytes([0, three[0], three[1], three[2]]);
-        text.extend([18, 12, 6, 0].map(|at| char::from(ALPHABET[(bits >> at & 0x3f) as usize])));
+    for chunk in digest.as_bytes()[..24].chunks_exact(3) {
+        let bits = u32::from_be_bytes([0, chunk[0], chunk[1], chunk[2]]);
+        text.extend([18, 12, 6, 0].map(|shift| char::from(ALPHABET[(bits >> shift & 0x3f) as usize])));
     }
 }
 
@@ -248,7 +248,7 @@ mod tests {
     fn equal_identities_mean_equal_parts() {
         const LETTERS: [char; 9] = ['a', ':', ',', '{', '}', '%', '\\', '\0', 'é'];
         let part = || (0..draw(0, 3)).map(|_| LETTERS[draw(0, 8)]).collect();
-        let parts = |least, most| -> Vec<String> { (0..draw(least, most)).map(|_| part()).collect() };
+        let parts = |min, max| -> Vec<String> { (0..draw(min, max)).map(|_| part()).collect() };
         let mut seen = HashMap::new();
         let mut repeats = 0;
         for _ in 0..100_000 {
@@ -263,14 +263,14 @@ mod tests {
                     repeats += 1;
                     assert_eq!(*first.get(), drawn, "{}", first.key());
                 }
-                Entry::Vacant(place) => drop(place.insert(drawn)),
+                Entry::Vacant(entry) => drop(entry.insert(drawn)),
             }
         }
         assert!(repeats > 100, "only {repeats} equal ones were drawn");
     }
 
-    fn draw(least: usize, most: usize) -> usize {
-        rand::rng().random_range(least..=most)
+    fn draw(min: usize, max: usize) -> usize {
+        rand::rng().random_range(min..=max)
     }
 
     fn key_of(parts: &[String]) -> Option<Key> {

@@ -279,14 +279,14 @@ impl fmt::Write for Escape<'_> {
             return Ok(());
         }
         *self.blank &= part.chars().all(|c| c.is_whitespace() || c.is_control());
-        let awkward = |c: char| matches!(c, ':' | '{' | '}' | '%') || c.is_whitespace() || c.is_control();
+        let needs_escape = |c: char| matches!(c, ':' | '{' | '}' | '%') || c.is_whitespace() || c.is_control();
         let mut plain = 0;
-        for (at, awkward) in part.match_indices(awkward) {
-            self.text.push_str(&part[plain..at]);
-            for byte in awkward.bytes() {
+        for (index, special) in part.match_indices(needs_escape) {
+            self.text.push_str(&part[plain..index]);
+            for byte in special.bytes() {
                 write!(self.text, "%{byte:02X}")?;
             }
-            plain = at + awkward.len();
+            plain = index + special.len();
         }
         self.text.push_str(&part[plain..]);
         Ok(())
@@ -386,8 +386,8 @@ keys_by_their_elements!(A B C D E F G);
 keys_by_their_elements!(A B C D E F G H);
 
 macro_rules! keys_by_their_items {
-    ($([$($of:tt)*] $type:ty),*) => {$(
-        impl<K: IdempotencyKey, $($of)*> IdempotencyKey for $type {
+    ($([$($generics:tt)*] $type:ty),*) => {$(
+        impl<K: IdempotencyKey, $($generics)*> IdempotencyKey for $type {
             fn write_key(&self, key: &mut KeyWriter) {
                 for item in self {
                     key.nested(item);
@@ -406,7 +406,7 @@ keys_by_their_items!([] [K], [] Vec<K>, [const N: usize] [K; N]);
 impl FingerprintBuilder {
     /// Appends the [non-key fields](IdempotencyKey::fingerprint) of a nested key as a separate group.
     pub fn nested<K: IdempotencyKey + ?Sized>(self, inner: &K) -> Self {
-        self.apart(|rest| inner.fingerprint(rest))
+        self.group(|rest| inner.fingerprint(rest))
     }
 }
 

@@ -139,23 +139,23 @@ metrics! {
 }
 
 /// Buckets for in-process durations and store latencies, in seconds.
-const TIMES: &[f64] = &[
+const DURATION_BUCKETS: &[f64] = &[
     0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 1_800.0,
 ];
 /// Buckets for the age of duplicates in seconds, from an immediate retry to a retention of a month. There is also a
 /// boundary at 18 hours, three quarters of the default retention, after which duplicates count as late.
-const AGES: &[f64] = &[
+const AGE_BUCKETS: &[f64] = &[
     0.01, 0.1, 0.5, 1.0, 5.0, 30.0, 60.0, 600.0, 3_600.0, 21_600.0, 43_200.0, 64_800.0, 86_400.0, 172_800.0, 604_800.0,
     1.209_6e6, 2.592e6,
 ];
 /// Buckets for the remaining lease in seconds. Most calls finish with almost all of their lease left, so there are
 /// extra boundaries just below common lease lengths, such as 29 for a lease of 30 seconds.
-const LEASES: &[f64] = &[
+const LEASE_BUCKETS: &[f64] = &[
     0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 4.5, 5.0, 9.0, 10.0, 15.0, 20.0, 25.0,
     29.0, 30.0, 45.0, 58.0, 60.0, 115.0, 120.0, 290.0, 300.0, 1_800.0,
 ];
 /// Buckets for result sizes in bytes, up to the default `max_result`.
-const SIZES: &[f64] = &[64.0, 256.0, 1_024.0, 4_096.0, 16_384.0, 65_536.0, 262_144.0, 524_288.0, 1_048_576.0];
+const SIZE_BUCKETS: &[f64] = &[64.0, 256.0, 1_024.0, 4_096.0, 16_384.0, 65_536.0, 262_144.0, 524_288.0, 1_048_576.0];
 
 #[doc(hidden)]
 #[deprecated(since = "0.1.2", note = "use `LOST_RECORDS`")]
@@ -185,10 +185,10 @@ impl Metric {
     pub fn buckets(&self) -> &'static [f64] {
         match (self.kind, self.name) {
             (MetricKind::Counter | MetricKind::Gauge, _) => &[],
-            (MetricKind::Histogram, DUPLICATE_AGE_SECONDS) => AGES,
-            (MetricKind::Histogram, LEASE_LEFT_SECONDS) => LEASES,
-            (MetricKind::Histogram, RESULT_BYTES) => SIZES,
-            (MetricKind::Histogram, _) => TIMES,
+            (MetricKind::Histogram, DUPLICATE_AGE_SECONDS) => AGE_BUCKETS,
+            (MetricKind::Histogram, LEASE_LEFT_SECONDS) => LEASE_BUCKETS,
+            (MetricKind::Histogram, RESULT_BYTES) => SIZE_BUCKETS,
+            (MetricKind::Histogram, _) => DURATION_BUCKETS,
         }
     }
 }

@@ -143,7 +143,7 @@ impl Policy {
     #[must_use]
     pub const fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
-        self.naming(Setting::Lease)
+        self.mark_set(Setting::Lease)
     }
 
     /// Sets how long a result is stored. A duplicate that arrives later runs again.
@@ -152,7 +152,7 @@ impl Policy {
     #[must_use]
     pub const fn retention(mut self, retention: Duration) -> Self {
         self.retention = retention;
-        self.naming(Setting::Retention)
+        self.mark_set(Setting::Retention)
     }
 }
 
@@ -199,17 +199,17 @@ impl Policy {
         self.is_at_most_once = true;
         // Do not overwrite an explicit `OnCrash::Rerun`, so that validation can report that it contradicts
         // `at_most_once`.
-        if !self.asks_to_rerun() {
+        if !self.explicitly_reruns() {
             self = self.on_crash(OnCrash::Refuse);
         }
-        self.naming(Setting::OnOutage).naming(Setting::RunWithoutKey)
+        self.mark_set(Setting::OnOutage).mark_set(Setting::RunWithoutKey)
     }
 
     /// Sets what a call does when its key is in flight. Default: [`Refuse`](OnConflict::Refuse).
     #[must_use]
     pub const fn on_conflict(mut self, then: OnConflict) -> Self {
         self.on_conflict = then;
-        self.naming(Setting::OnConflict)
+        self.mark_set(Setting::OnConflict)
     }
 
     /// Sets what a call does when it finds a crashed attempt. Default: [`Rerun`](OnCrash::Rerun). The policy of the
@@ -222,14 +222,14 @@ impl Policy {
     #[must_use]
     pub const fn on_crash(mut self, then: OnCrash) -> Self {
         self.on_crash = then;
-        self.naming(Setting::OnCrash)
+        self.mark_set(Setting::OnCrash)
     }
 
     /// Sets what a call does when the store is unavailable. Default: [`Refuse`](OnOutage::Refuse).
     #[must_use]
     pub const fn on_outage(mut self, then: OnOutage) -> Self {
         self.on_outage = then;
-        self.naming(Setting::OnOutage)
+        self.mark_set(Setting::OnOutage)
     }
 
     /// Limits how often the body runs for one key. Further calls fail with [`Exhausted`](crate::ErrorKind::Exhausted).
@@ -240,7 +240,7 @@ impl Policy {
     #[must_use]
     pub const fn max_attempts(mut self, attempts: NonZeroU32) -> Self {
         self.max_attempts = Some(attempts);
-        self.naming(Setting::MaxAttempts)
+        self.mark_set(Setting::MaxAttempts)
     }
 }
 
@@ -253,7 +253,7 @@ impl Policy {
     #[must_use]
     pub const fn max_result(mut self, bytes: usize) -> Self {
         self.max_result = bytes;
-        self.naming(Setting::MaxResult)
+        self.mark_set(Setting::MaxResult)
     }
 
     /// Records that a call has finished, but stores no result. Use it for tokens and other secrets.
@@ -281,7 +281,7 @@ impl Policy {
     #[must_use]
     pub const fn compress_above(mut self, bytes: usize) -> Self {
         self.compress_above = bytes;
-        self.naming(Setting::CompressAbove)
+        self.mark_set(Setting::CompressAbove)
     }
 }
 
@@ -302,7 +302,7 @@ impl Policy {
     #[must_use]
     pub const fn claim_durability(mut self, level: Durability) -> Self {
         self.claim_durability = level;
-        self.naming(Setting::ClaimDurability)
+        self.mark_set(Setting::ClaimDurability)
     }
 
     /// Waits for results, replayed results and unknown outcomes to reach `level`. If a result does not,
@@ -311,7 +311,7 @@ impl Policy {
     #[must_use]
     pub const fn result_durability(mut self, level: Durability) -> Self {
         self.result_durability = level;
-        self.naming(Setting::ResultDurability)
+        self.mark_set(Setting::ResultDurability)
     }
 
     /// Sets what a call does when its result cannot be written to the store. Default: [`Return`](OnUnrecorded::Return).
@@ -319,7 +319,7 @@ impl Policy {
     #[must_use]
     pub const fn on_unrecorded(mut self, then: OnUnrecorded) -> Self {
         self.on_unrecorded = then;
-        self.naming(Setting::OnUnrecorded)
+        self.mark_set(Setting::OnUnrecorded)
     }
 }
 
@@ -334,7 +334,7 @@ impl Policy {
     #[must_use]
     pub const fn max_run(mut self, max_run: Duration) -> Self {
         self.max_run = Some(max_run);
-        self.naming(Setting::MaxRun)
+        self.mark_set(Setting::MaxRun)
     }
 
     /// Sets when a running body is cancelled. Default: [`Loss::Lost`], after another call has taken over.
@@ -348,7 +348,7 @@ impl Policy {
     #[must_use]
     pub const fn cancel_on(mut self, loss: Loss) -> Self {
         self.cancel_on = Some(loss);
-        self.naming(Setting::CancelOn)
+        self.mark_set(Setting::CancelOn)
     }
 
     /// Lets a body continue after losing its lease, which it can detect with [`Attempt::lost`](crate::Attempt::lost).
@@ -356,7 +356,7 @@ impl Policy {
     #[must_use]
     pub const fn never_cancel(mut self) -> Self {
         self.cancel_on = None;
-        self.naming(Setting::CancelOn)
+        self.mark_set(Setting::CancelOn)
     }
 }
 
@@ -372,7 +372,7 @@ impl Policy {
     #[must_use]
     pub const fn run_without_key(mut self) -> Self {
         self.runs_without_key = true;
-        self.naming(Setting::RunWithoutKey)
+        self.mark_set(Setting::RunWithoutKey)
     }
 }
 

@@ -320,7 +320,7 @@ impl Claiming {
         let reply = pending.claim(claim, priority, self.policy.max_result).await;
         let (sent, reply) = reply.map_err(|error| self.failure("claim", error))?;
         if reply != ClaimReply::Stale {
-            self.note_finding(Finding::of_claim(&reply));
+            self.note_finding(Finding::of_claim_reply(&reply));
         }
         match reply {
             ClaimReply::Acquired(grant) => Ok(Decision::Acquired(guarded, grant, Lease::since(sent, self.claim.lease))),

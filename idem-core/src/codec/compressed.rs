@@ -59,12 +59,12 @@ mod tests {
     fn a_corrupt_frame_never_yields_different_bytes() {
         let text = br#"{"amount":4200,"currency":"eur"}"#.repeat(20);
         let packed = pack(b'j', &text).unwrap();
-        for at in 1..packed.len() {
-            assert_eq!(unpack(&packed[..at]), None, "truncated at {at}");
+        for index in 1..packed.len() {
+            assert_eq!(unpack(&packed[..index]), None, "truncated at {index}");
             for bit in 0..8 {
                 let mut corrupt = packed.clone();
-                corrupt[at] ^= 1 << bit;
-                assert!(unpack(&corrupt).is_none_or(|(_, read)| read == text), "byte {at}, bit {bit}");
+                corrupt[index] ^= 1 << bit;
+                assert!(unpack(&corrupt).is_none_or(|(_, read)| read == text), "byte {index}, bit {bit}");
             }
         }
         assert_eq!(unpack(&packed), Some((b'j', text)));

@@ -22,10 +22,10 @@ pub(super) trait Format {
     const FLOATS_ARE_BITS: bool;
 
     /// Returns the length to pass to the inner serializer for a list or map whose `Serialize` declared `len`.
-    fn opened_with(len: Option<usize>) -> Option<usize>;
+    fn len_to_declare(len: Option<usize>) -> Option<usize>;
 
     /// Returns the header that encodes the length of a list or map. It is empty if the format does not encode lengths.
-    fn head(kind: Kind, len: usize) -> Vec<u8>;
+    fn header(kind: Kind, len: usize) -> Vec<u8>;
 }
 
 /// The kind of a compound value.
@@ -41,31 +41,31 @@ pub(super) enum Kind {
 pub(super) struct Sink<F> {
     bytes: RefCell<Vec<u8>>,
     max: usize,
-    refused: Cell<Option<EncodeError>>,
+    rejection: Cell<Option<EncodeError>>,
     format: PhantomData<F>,
 }
 
 impl<F: Format> Sink<F> {
     pub(super) fn new(max: usize) -> Self {
         let bytes = RefCell::new(Vec::with_capacity(max.min(128)));
-        Self { bytes, max, refused: Cell::new(None), format: PhantomData }
+        Self { bytes, max, rejection: Cell::new(None), format: PhantomData }
     }
 
     /// Returns the payload. A rejection is reported even if the value's `Serialize` ignored the error.
     pub(super) fn finish(self, written: Result<(), EncodeError>) -> Result<Vec<u8>, EncodeError> {
-        match self.refused.into_inner() {
-            Some(refused) => Err(refused),
+        match self.rejection.into_inner() {
+            Some(rejection) => Err(rejection),
             None => written.map(|()| self.bytes.into_inner()),
         }
     }
 
-    fn refuse<E: Error>(&self, why: EncodeError) -> E {
-        self.refused.set(Some(why));
+    fn reject<E: Error>(&self, reason: EncodeError) -> E {
+        self.rejection.set(Some(reason));
         E::custom("refused")
     }
 
     fn finite<E: Error>(&self, finite: bool) -> Result<(), E> {
-        if finite || F::FLOATS_ARE_BITS { Ok(()) } else { Err(self.refuse(EncodeError::NonFiniteFloat)) }
+        if finite || F::FLOATS_ARE_BITS { Ok(()) } else { Err(self.reject(EncodeError::NonFiniteFloat)) }
     }
 
     fn watch<'a, T: ?Sized>(&'a self, value: &'a T) -> Watched<'a, T, F> {
@@ -78,7 +78,7 @@ impl<F: Format> Sink<F> {
 
     #[cold]
     fn full(&self) -> io::Result<()> {
-        self.refused.set(Some(self.too_large()));
+        self.rejection.set(Some(self.too_large()));
         Err(io::ErrorKind::StorageFull.into())
     }
 
@@ -95,19 +95,19 @@ impl<F: Format> Sink<F> {
         if parts == opened.len {
             return Ok(());
         }
-        let [said, due] = [opened.len, parts].map(|len| F::head(opened.kind, len));
-        if said == due {
+        let [declared, actual] = [opened.len, parts].map(|len| F::header(opened.kind, len));
+        if declared == actual {
             return Ok(());
         }
         let mut bytes = self.bytes.borrow_mut();
-        let head = opened.until.saturating_sub(said.len())..opened.until;
-        if bytes.get(head.clone()) != Some(&said[..]) {
-            return Err(self.refuse(EncodeError::Serialize));
+        let header = opened.end.saturating_sub(declared.len())..opened.end;
+        if bytes.get(header.clone()) != Some(&declared[..]) {
+            return Err(self.reject(EncodeError::Serialize));
         }
-        if bytes.len() - said.len() + due.len() > self.max {
-            return Err(self.refuse(self.too_large()));
+        if bytes.len() - declared.len() + actual.len() > self.max {
+            return Err(self.reject(self.too_large()));
         }
-        bytes.splice(head, due);
+        bytes.splice(header, actual);
         Ok(())
     }
 }
@@ -118,7 +118,7 @@ struct Opened {
     kind: Kind,
     len: usize,
     /// The offset at which the header ends.
-    until: usize,
+    end: usize,
 }
 
 impl<F: Format> io::Write for &Sink<F> {
@@ -223,7 +223,7 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
         // A `Some` whose content was written as null would be replayed as `None`. Only the content's `Serialize` knows
         // what it writes, so check the bytes afterward.
         if sink.wrote_null(start) {
-            return Err(sink.refuse(EncodeError::SomeOfNull));
+            return Err(sink.reject(EncodeError::SomeOfNull));
         }
         Ok(written)
     }
@@ -270,13 +270,13 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
     }
 
     fn serialize_seq(self, len: Option<usize>) -> Result<Self::SerializeSeq, S::Error> {
-        let len = F::opened_with(len);
+        let len = F::len_to_declare(len);
         let inner = self.inner.serialize_seq(len)?;
         Ok(Parts::opened(inner, self.sink, Kind::List, len.unwrap_or(0)))
     }
 
     fn serialize_map(self, len: Option<usize>) -> Result<Self::SerializeMap, S::Error> {
-        let len = F::opened_with(len);
+        let len = F::len_to_declare(len);
         let inner = self.inner.serialize_map(len)?;
         Ok(Parts::opened(inner, self.sink, Kind::Map, len.unwrap_or(0)))
     }
@@ -301,8 +301,8 @@ fn widened(value: f32) -> f64 {
     let exact = f64::from(value);
     let short = value.to_string().parse().unwrap_or(exact);
     #[expect(clippy::cast_possible_truncation, reason = "that is the question")]
-    let comes_back = (short as f32).to_bits() == value.to_bits();
-    if comes_back { short } else { exact }
+    let round_trips = (short as f32).to_bits() == value.to_bits();
+    if round_trips { short } else { exact }
 }
 
 /// A compound serializer that checks and counts its elements.
@@ -315,7 +315,7 @@ pub(super) struct Parts<'s, C, F> {
 
 impl<'s, C, F: Format> Parts<'s, C, F> {
     fn opened(inner: C, sink: &'s Sink<F>, kind: Kind, len: usize) -> Self {
-        Self { inner, sink, opened: Opened { kind, len, until: sink.len() }, count: 0 }
+        Self { inner, sink, opened: Opened { kind, len, end: sink.len() }, count: 0 }
     }
 }
 

@@ -18,12 +18,12 @@ impl Format for Json {
 
     // Never pass on the declared length. Given a length of zero, `serde_json` writes the closing bracket at once, which
     // produces invalid JSON if the value's `Serialize` then writes elements anyway.
-    fn opened_with(_: Option<usize>) -> Option<usize> {
+    fn len_to_declare(_: Option<usize>) -> Option<usize> {
         None
     }
 
     // JSON uses closing delimiters instead of lengths.
-    fn head(_: Kind, _: usize) -> Vec<u8> {
+    fn header(_: Kind, _: usize) -> Vec<u8> {
         Vec::new()
     }
 }
@@ -32,7 +32,7 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T, max: usize) -> Result<Vec
     let sink = Sink::<Json>::new(max);
     let mut writer = serde_json::Serializer::new(&sink);
     let written = value.serialize(Faithful::new(&mut writer, &sink));
-    sink.finish(written.map_err(|why| match why.classify() {
+    sink.finish(written.map_err(|error| match error.classify() {
         // When serializing, `serde_json` itself fails only on a map key that is not text, which it classifies as
         // `Syntax`. The other categories come from the value's `Serialize` or from the sink.
         Category::Syntax => EncodeError::KeyNotText,
@@ -43,7 +43,9 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T, max: usize) -> Result<Vec
 pub(super) fn decode<T: DeserializeOwned>(payload: &[u8], is_exact: fn(&T, &[u8]) -> bool) -> Result<T, DecodeError> {
     let read = serde_json::from_slice(payload);
     let read = if *FLOATS_ARE_MAPS { reread(read, payload, is_exact) } else { read };
-    read.map_err(|why| DecodeError::new::<T>(reason(&why, payload), Some((why.line(), why.column()))).caused_by(&why))
+    read.map_err(|error| {
+        DecodeError::new::<T>(reason(&error, payload), Some((error.line(), error.column()))).caused_by(&error)
+    })
 }
 
 /// Whether any crate in this build enables `serde_json/arbitrary_precision`. If so, a float becomes a map wherever
@@ -83,8 +85,8 @@ pub(super) fn has_no_floats<T>(_: &T, payload: &[u8]) -> bool {
     !serde_json::from_slice(payload).is_ok_and(|value| has_float(&value))
 }
 
-fn reason(why: &serde_json::Error, payload: &[u8]) -> DecodeReason {
-    match why.classify() {
+fn reason(error: &serde_json::Error, payload: &[u8]) -> DecodeReason {
+    match error.classify() {
         Category::Eof => DecodeReason::Truncated,
         Category::Data => DecodeReason::OtherType,
         // `serde_json` reports some type mismatches, such as a list where an enum is expected, as syntax errors. The

@@ -21,21 +21,21 @@ impl Format for MessagePack {
 
     // Without a length, `rmp_serde` would collect the elements in its own buffer, which bypasses the size limit.
     // Declare an unknown length as 0 instead. `Sink::close` corrects the header once the elements have been counted.
-    fn opened_with(len: Option<usize>) -> Option<usize> {
+    fn len_to_declare(len: Option<usize>) -> Option<usize> {
         Some(len.unwrap_or(0))
     }
 
-    fn head(kind: Kind, len: usize) -> Vec<u8> {
+    fn header(kind: Kind, len: usize) -> Vec<u8> {
         // Each element takes at least one byte, so a payload within the size limit never has more than `u32::MAX`
         // elements.
         let len = u32::try_from(len).unwrap_or(u32::MAX);
-        let mut head = Vec::new();
+        let mut header = Vec::new();
         let written = match kind {
-            Kind::List => encode::write_array_len(&mut head, len),
-            Kind::Map => encode::write_map_len(&mut head, len),
+            Kind::List => encode::write_array_len(&mut header, len),
+            Kind::Map => encode::write_map_len(&mut header, len),
         };
         // Writing to a `Vec` cannot fail.
-        written.map_or_else(|_| Vec::new(), |_| head)
+        written.map_or_else(|_| Vec::new(), |_| header)
     }
 }
 
@@ -50,11 +50,11 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T, max: usize) -> Result<Vec
 pub(super) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, DecodeError> {
     check(payload).map_err(|reason| DecodeError::new::<T>(reason, None))?;
     let mut reader = Deserializer::from_read_ref(payload).with_human_readable();
-    T::deserialize(&mut reader).map_err(|why| DecodeError::new::<T>(reason(&why), None).caused_by(&why))
+    T::deserialize(&mut reader).map_err(|error| DecodeError::new::<T>(reason(&error), None).caused_by(&error))
 }
 
-fn reason(why: &Error) -> DecodeReason {
-    match why {
+fn reason(error: &Error) -> DecodeReason {
+    match error {
         Error::Utf8Error(_) => DecodeReason::Malformed,
         _ => DecodeReason::OtherType,
     }
@@ -69,25 +69,25 @@ const DEPTH: usize = 128;
 /// to any depth, and ignores trailing bytes.
 fn check(payload: &[u8]) -> Result<(), DecodeReason> {
     let mut rest = payload;
-    // The number of values that remain in the current container (`due`) and in each enclosing one (`around`).
-    let mut due = 1;
-    let mut around = Vec::new();
+    // The number of values that remain in the current container (`remaining`) and in each enclosing one (`enclosing`).
+    let mut remaining = 1;
+    let mut enclosing = Vec::new();
     loop {
-        while due == 0 {
-            let Some(outer) = around.pop() else {
+        while remaining == 0 {
+            let Some(outer) = enclosing.pop() else {
                 return if rest.is_empty() { Ok(()) } else { Err(DecodeReason::Malformed) };
             };
-            due = outer;
+            remaining = outer;
         }
-        due -= 1;
+        remaining -= 1;
         let [marker] = take(&mut rest)?;
         match content(Marker::from_u8(marker), &mut rest)? {
             Content::Bytes(len) => {
                 rest = rest.split_at_checked(len).ok_or(DecodeReason::Truncated)?.1;
             }
             Content::Values(len) if len > rest.len() => return Err(DecodeReason::Truncated),
-            Content::Values(_) if around.len() == DEPTH => return Err(DecodeReason::Malformed),
-            Content::Values(len) => around.push(std::mem::replace(&mut due, len)),
+            Content::Values(_) if enclosing.len() == DEPTH => return Err(DecodeReason::Malformed),
+            Content::Values(len) => enclosing.push(std::mem::replace(&mut remaining, len)),
         }
     }
 }
@@ -133,7 +133,7 @@ fn length<const WIDTH: usize>(rest: &mut &[u8]) -> Result<usize, DecodeReason> {
 }
 
 fn take<const WIDTH: usize>(rest: &mut &[u8]) -> Result<[u8; WIDTH], DecodeReason> {
-    let (taken, behind) = rest.split_first_chunk().ok_or(DecodeReason::Truncated)?;
-    *rest = behind;
+    let (taken, remainder) = rest.split_first_chunk().ok_or(DecodeReason::Truncated)?;
+    *rest = remainder;
     Ok(*taken)
 }

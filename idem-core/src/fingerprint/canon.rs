@@ -135,13 +135,13 @@ impl Canon {
     /// Writes the `Display` output of `value` as text, without an intermediate `String`.
     pub(super) fn display(&mut self, value: &(impl fmt::Display + ?Sized)) -> fmt::Result {
         self.tag(TEXT);
-        let at = self.bytes.len();
+        let length_index = self.bytes.len();
         self.tag(LONG);
         let start = self.bytes.len();
         write!(Formatted(&mut self.bytes), "{value}")?;
         let length = self.bytes.len() - start;
         match u8::try_from(length) {
-            Ok(length) if length < LONG => self.bytes[at] = length,
+            Ok(length) if length < LONG => self.bytes[length_index] = length,
             _ => drop(self.bytes.splice(start..start, long_length(length))),
         }
         Ok(())
@@ -170,9 +170,9 @@ impl Canon {
     }
 
     /// Starts a group. No `Serialize` can produce this tag, so a group never collides with a value.
-    pub(super) fn open_group(&mut self, place: u64) {
+    pub(super) fn open_group(&mut self, index: u64) {
         self.tag(GROUP);
-        self.unsigned(place.into());
+        self.unsigned(index.into());
     }
 
     pub(super) fn close(&mut self) {

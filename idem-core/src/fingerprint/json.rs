@@ -14,7 +14,7 @@ pub(super) enum Private {
 }
 
 impl Private {
-    pub(super) fn of_struct(name: &str) -> Option<Self> {
+    pub(super) fn from_struct_name(name: &str) -> Option<Self> {
         match name {
             "$serde_json::private::Number" => Some(Self::Number),
             "$serde_json::private::RawValue" => Some(Self::Raw),

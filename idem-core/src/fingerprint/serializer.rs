@@ -133,7 +133,7 @@ impl<'a> Serializer for &'a mut Canon {
     }
 
     fn serialize_struct(self, name: Name, _: usize) -> Result<Fields<'a>, Refused> {
-        Ok(match Private::of_struct(name) {
+        Ok(match Private::from_struct_name(name) {
             None => Fields::Entries(Entries::open(self)),
             Some(private) => Fields::Private(self, private),
         })

@@ -13,9 +13,9 @@ use super::canon::{
 
 /// A value in the data model of the canonical form.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Seen {
+enum Decoded {
     None,
-    Some(Box<Seen>),
+    Some(Box<Decoded>),
     Unit,
     Bool(bool),
     Natural(u128),
@@ -25,12 +25,12 @@ enum Seen {
     Text(String),
     Bytes(Vec<u8>),
     Json(String),
-    Variant(String, Box<Seen>),
-    Sequence(Vec<Seen>),
-    Map(BTreeMap<Seen, Seen>),
+    Variant(String, Box<Decoded>),
+    Sequence(Vec<Decoded>),
+    Map(BTreeMap<Decoded, Decoded>),
 }
 
-impl Seen {
+impl Decoded {
     /// Normalizes the value as the encoding does: one zero, one NaN, no `None` entries, and `Some` only where it is
     /// needed to avoid ambiguity.
     fn canonical(self) -> Self {
@@ -55,7 +55,7 @@ impl Seen {
     }
 }
 
-impl Serialize for Seen {
+impl Serialize for Decoded {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::None => serializer.serialize_none(),
@@ -95,38 +95,38 @@ fn variant(name: &str) -> &'static str {
 }
 
 /// Decodes one value, and returns it with the remaining bytes.
-fn decode(bytes: &[u8]) -> Option<(Seen, &[u8])> {
+fn decode(bytes: &[u8]) -> Option<(Decoded, &[u8])> {
     let (&tag, rest) = bytes.split_first()?;
     Some(match tag {
-        NONE => (Seen::None, rest),
-        UNIT => (Seen::Unit, rest),
-        FALSE | TRUE => (Seen::Bool(tag == TRUE), rest),
+        NONE => (Decoded::None, rest),
+        UNIT => (Decoded::Unit, rest),
+        FALSE | TRUE => (Decoded::Bool(tag == TRUE), rest),
         SOME => {
             let (inner, rest) = decode(rest)?;
-            (Seen::Some(Box::new(inner)), rest)
+            (Decoded::Some(Box::new(inner)), rest)
         }
         FLOAT => {
             let (bits, rest) = rest.split_first_chunk()?;
-            (Seen::Float(u64::from_be_bytes(*bits)), rest)
+            (Decoded::Float(u64::from_be_bytes(*bits)), rest)
         }
         INTEGER | NEGATIVE | TEXT | BYTES | JSON | VARIANT => {
             let (content, rest) = sized(rest)?;
             let text = || String::from_utf8(content.to_vec()).ok();
             match tag {
-                INTEGER => (Seen::Natural(number(content)?), rest),
-                NEGATIVE => (Seen::Negative(number(content)?), rest),
-                TEXT => (Seen::Text(text()?), rest),
-                JSON => (Seen::Json(text()?), rest),
-                BYTES => (Seen::Bytes(content.to_vec()), rest),
+                INTEGER => (Decoded::Natural(number(content)?), rest),
+                NEGATIVE => (Decoded::Negative(number(content)?), rest),
+                TEXT => (Decoded::Text(text()?), rest),
+                JSON => (Decoded::Json(text()?), rest),
+                BYTES => (Decoded::Bytes(content.to_vec()), rest),
                 _ => {
                     let (inner, rest) = decode(rest)?;
-                    (Seen::Variant(text()?, Box::new(inner)), rest)
+                    (Decoded::Variant(text()?, Box::new(inner)), rest)
                 }
             }
         }
         SEQUENCE => {
             let (items, rest) = until_end(rest)?;
-            (Seen::Sequence(items), rest)
+            (Decoded::Sequence(items), rest)
         }
         MAP => {
             let (items, rest) = until_end(rest)?;
@@ -134,13 +134,13 @@ fn decode(bytes: &[u8]) -> Option<(Seen, &[u8])> {
                 return None;
             };
             let entries = pairs.iter().cloned().map(|[key, value]| (key, value));
-            (Seen::Map(entries.collect()), rest)
+            (Decoded::Map(entries.collect()), rest)
         }
         _ => return None,
     })
 }
 
-fn until_end(mut bytes: &[u8]) -> Option<(Vec<Seen>, &[u8])> {
+fn until_end(mut bytes: &[u8]) -> Option<(Vec<Decoded>, &[u8])> {
     let mut items = Vec::new();
     while *bytes.first()? != END {
         let (item, rest) = decode(bytes)?;
@@ -180,37 +180,37 @@ fn form(value: &(impl Serialize + ?Sized)) -> Vec<u8> {
     canon.bytes
 }
 
-fn seen(value: &(impl Serialize + ?Sized)) -> Seen {
+fn decoded(value: &(impl Serialize + ?Sized)) -> Decoded {
     let bytes = form(value);
-    let (seen, rest) = decode(&bytes).expect("a form that can be read");
+    let (decoded, rest) = decode(&bytes).expect("a form that can be read");
     assert!(rest.is_empty());
-    seen
+    decoded
 }
 
-fn any_value() -> impl Strategy<Value = Seen> {
+fn any_value() -> impl Strategy<Value = Decoded> {
     let leaf = prop_oneof![
-        Just(Seen::None),
-        Just(Seen::Unit),
-        any::<bool>().prop_map(Seen::Bool),
-        any::<u128>().prop_map(Seen::Natural),
-        any::<u8>().prop_map(|small| Seen::Natural(small.into())),
-        (0..=i128::MAX.unsigned_abs()).prop_map(Seen::Negative),
-        any::<u64>().prop_map(Seen::Float),
-        prop::num::f64::ANY.prop_map(|float| Seen::Float(float.to_bits())),
-        ".{0,3}".prop_map(Seen::Text),
-        "[a\\]\\[-]{250,260}".prop_map(Seen::Text),
-        prop::collection::vec(any::<u8>(), 0..4).prop_map(Seen::Bytes),
+        Just(Decoded::None),
+        Just(Decoded::Unit),
+        any::<bool>().prop_map(Decoded::Bool),
+        any::<u128>().prop_map(Decoded::Natural),
+        any::<u8>().prop_map(|small| Decoded::Natural(small.into())),
+        (0..=i128::MAX.unsigned_abs()).prop_map(Decoded::Negative),
+        any::<u64>().prop_map(Decoded::Float),
+        prop::num::f64::ANY.prop_map(|float| Decoded::Float(float.to_bits())),
+        ".{0,3}".prop_map(Decoded::Text),
+        "[a\\]\\[-]{250,260}".prop_map(Decoded::Text),
+        prop::collection::vec(any::<u8>(), 0..4).prop_map(Decoded::Bytes),
     ];
     leaf.prop_recursive(4, 24, 4, |inner| {
         prop_oneof![
-            inner.clone().prop_map(|value| Seen::Some(Box::new(value))),
+            inner.clone().prop_map(|value| Decoded::Some(Box::new(value))),
             (prop::sample::select(&VARIANTS[..]), inner.clone())
-                .prop_map(|(name, value)| Seen::Variant(name.to_owned(), Box::new(value))),
-            prop::collection::vec(inner.clone(), 0..4).prop_map(Seen::Sequence),
+                .prop_map(|(name, value)| Decoded::Variant(name.to_owned(), Box::new(value))),
+            prop::collection::vec(inner.clone(), 0..4).prop_map(Decoded::Sequence),
             prop::collection::vec((inner.clone(), inner), 0..4).prop_map(|entries| {
                 // Keys with the same encoding would merge in the decoded map.
                 let keyed = entries.into_iter().map(|(k, v)| (k.canonical(), v));
-                Seen::Map(keyed.collect())
+                Decoded::Map(keyed.collect())
             }),
         ]
     })
@@ -222,7 +222,7 @@ proptest! {
     /// Implies that two values have the same encoding only if they are equivalent.
     #[test]
     fn the_form_gives_the_value_back(value in any_value()) {
-        prop_assert_eq!(seen(&value), value.canonical());
+        prop_assert_eq!(decoded(&value), value.canonical());
     }
 
     #[test]
@@ -258,11 +258,11 @@ impl Serialize for Formatted<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         // Writes the text in two pieces, as a `Display` implementation may.
         let mut halves = self.0.to_owned();
-        let mut at = halves.len() / 2;
-        while !halves.is_char_boundary(at) {
-            at -= 1;
+        let mut index = halves.len() / 2;
+        while !halves.is_char_boundary(index) {
+            index -= 1;
         }
-        let second = halves.split_off(at);
+        let second = halves.split_off(index);
         serializer.collect_str(&format_args!("{halves}{second}"))
     }
 }
@@ -281,37 +281,37 @@ impl Serialize for Private {
 
 #[test]
 fn a_number_kept_as_text_is_the_number() {
-    let number = |text| seen(&Private("$serde_json::private::Number", text));
-    assert_eq!(number("0"), seen(&0));
-    assert_eq!(number("18446744073709551615"), seen(&u64::MAX));
-    assert_eq!(number("-9223372036854775808"), seen(&i64::MIN));
-    assert_eq!(number("-1"), seen(&-1));
+    let number = |text| decoded(&Private("$serde_json::private::Number", text));
+    assert_eq!(number("0"), decoded(&0));
+    assert_eq!(number("18446744073709551615"), decoded(&u64::MAX));
+    assert_eq!(number("-9223372036854775808"), decoded(&i64::MIN));
+    assert_eq!(number("-1"), decoded(&-1));
     // Without `arbitrary_precision`, `serde_json` parses these as floats.
-    assert_eq!(number("18446744073709551616"), seen(&18_446_744_073_709_551_616.0_f64));
-    assert_eq!(number("100000000000000000000"), seen(&1e20));
-    assert_eq!(number("123456789012345680000"), seen(&123_456_789_012_345_680_000.0_f64));
+    assert_eq!(number("18446744073709551616"), decoded(&18_446_744_073_709_551_616.0_f64));
+    assert_eq!(number("100000000000000000000"), decoded(&1e20));
+    assert_eq!(number("123456789012345680000"), decoded(&123_456_789_012_345_680_000.0_f64));
     // These would lose digits as floats.
-    assert_eq!(number("18446744073709551617"), seen(&18_446_744_073_709_551_617_u128));
-    assert_eq!(number("-9223372036854775809"), seen(&-9_223_372_036_854_775_809_i128));
+    assert_eq!(number("18446744073709551617"), decoded(&18_446_744_073_709_551_617_u128));
+    assert_eq!(number("-9223372036854775809"), decoded(&-9_223_372_036_854_775_809_i128));
     let digits = "1234567890".repeat(8);
-    assert_eq!(number(digits.clone().leak()), Seen::Json(digits));
-    assert_eq!(number("-0"), seen(&0.0));
-    assert_eq!(number("1.0"), seen(&1.0));
-    assert_eq!(number("1e2"), seen(&100.0));
-    assert_eq!(number("1E-7"), seen(&1e-7));
-    assert_eq!(number("0.1000000000000000055511151231257827"), seen(&0.1));
-    assert_eq!(number("1e400"), Seen::Json("1e400".to_owned()));
+    assert_eq!(number(digits.clone().leak()), Decoded::Json(digits));
+    assert_eq!(number("-0"), decoded(&0.0));
+    assert_eq!(number("1.0"), decoded(&1.0));
+    assert_eq!(number("1e2"), decoded(&100.0));
+    assert_eq!(number("1E-7"), decoded(&1e-7));
+    assert_eq!(number("0.1000000000000000055511151231257827"), decoded(&0.1));
+    assert_eq!(number("1e400"), Decoded::Json("1e400".to_owned()));
     assert_ne!(number("1e400"), number("1e401"));
 }
 
 #[test]
 fn raw_json_is_the_value_it_reads_as() {
-    let raw = |text| seen(&Private("$serde_json::private::RawValue", text));
+    let raw = |text| decoded(&Private("$serde_json::private::RawValue", text));
     let value = serde_json::json!({ "a": [1, null, "x"], "b": 0.5 });
-    assert_eq!(raw(r#"{ "b": 0.5, "a": [1, null, "x"] }"#), seen(&value));
-    assert_eq!(raw("null"), Seen::Unit);
+    assert_eq!(raw(r#"{ "b": 0.5, "a": [1, null, "x"] }"#), decoded(&value));
+    assert_eq!(raw("null"), Decoded::Unit);
     let deep: &'static str = ("[".repeat(500) + &"]".repeat(500)).leak();
-    assert_eq!(raw(deep), Seen::Json(deep.to_owned()));
+    assert_eq!(raw(deep), Decoded::Json(deep.to_owned()));
 }
 
 #[test]
@@ -363,8 +363,8 @@ impl Serialize for Failing {
 fn an_error_names_the_type_and_no_data() {
     let failed = super::Fingerprint::of(&Failing).unwrap_err();
     assert!(failed.type_name().ends_with("Failing"));
-    let built = super::FingerprintBuilder::new().arg("x").arg(&Failing).arg(&1);
-    assert_eq!(built.finish(), Err(failed.clone()));
+    let builder = super::FingerprintBuilder::new().arg("x").arg(&Failing).arg(&1);
+    assert_eq!(builder.finish(), Err(failed.clone()));
     for shown in [failed.to_string(), format!("{failed:?}")] {
         assert!(!shown.contains("4111") && !shown.contains('\n'), "{shown}");
     }

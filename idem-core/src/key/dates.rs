@@ -40,18 +40,18 @@ macro_rules! keys {
 }
 
 #[cfg(feature = "chrono")]
-mod of_chrono {
+mod chrono_impls {
     use chrono::{DateTime, NaiveDate, NaiveDateTime, TimeZone, Timelike};
 
     use super::{IdempotencyKey, KeyWriter, dated, write};
 
-    fn date_time(at: NaiveDateTime, key: &mut KeyWriter, zone: &str) {
-        write(key, at.date(), [at.hour(), at.minute(), at.second()], at.nanosecond(), zone);
+    fn date_time(value: NaiveDateTime, key: &mut KeyWriter, zone: &str) {
+        write(key, value.date(), [value.hour(), value.minute(), value.second()], value.nanosecond(), zone);
     }
 
     keys! {
         NaiveDate: |date, key| dated(key, date);
-        NaiveDateTime: |at, key| date_time(*at, key, "");
+        NaiveDateTime: |value, key| date_time(*value, key, "");
     }
 
     impl<Z: TimeZone> IdempotencyKey for DateTime<Z> {
@@ -62,7 +62,7 @@ mod of_chrono {
 }
 
 #[cfg(feature = "time")]
-mod of_time {
+mod time_impls {
     use time::{Date, OffsetDateTime, PrimitiveDateTime, UtcDateTime, UtcOffset};
 
     use super::{IdempotencyKey, KeyWriter, dated, write};
@@ -73,9 +73,9 @@ mod of_time {
 
     keys! {
         Date: |date, key| dated(key, date);
-        PrimitiveDateTime: |at, key| date_time(at.date(), at.as_hms_nano(), key, "");
-        UtcDateTime: |at, key| date_time(at.date(), at.as_hms_nano(), key, "Z");
-        OffsetDateTime: |at, key| match at.checked_to_offset(UtcOffset::UTC) {
+        PrimitiveDateTime: |value, key| date_time(value.date(), value.as_hms_nano(), key, "");
+        UtcDateTime: |value, key| date_time(value.date(), value.as_hms_nano(), key, "Z");
+        OffsetDateTime: |value, key| match value.checked_to_offset(UtcOffset::UTC) {
             Some(utc) => date_time(utc.date(), utc.to_hms_nano(), key, "Z"),
             // The instant is out of range after conversion to UTC.
             None => key.missing(),
@@ -84,22 +84,22 @@ mod of_time {
 }
 
 #[cfg(feature = "jiff")]
-mod of_jiff {
+mod jiff_impls {
     use jiff::tz::Offset;
     use jiff::{Timestamp, ZonedDateTime, civil};
 
     use super::{IdempotencyKey, KeyWriter, dated, write};
 
-    fn date_time(at: civil::DateTime, key: &mut KeyWriter, zone: &str) {
-        let time = [at.hour(), at.minute(), at.second()].map(|part| part.unsigned_abs().into());
-        write(key, at.date(), time, at.subsec_nanosecond().unsigned_abs(), zone);
+    fn date_time(value: civil::DateTime, key: &mut KeyWriter, zone: &str) {
+        let time = [value.hour(), value.minute(), value.second()].map(|part| part.unsigned_abs().into());
+        write(key, value.date(), time, value.subsec_nanosecond().unsigned_abs(), zone);
     }
 
     keys! {
         civil::Date: |date, key| dated(key, date);
-        civil::DateTime: |at, key| date_time(*at, key, "");
-        Timestamp: |at, key| date_time(Offset::UTC.to_datetime(*at), key, "Z");
-        ZonedDateTime: |at, key| at.timestamp().write_key(key);
+        civil::DateTime: |value, key| date_time(*value, key, "");
+        Timestamp: |value, key| date_time(Offset::UTC.to_datetime(*value), key, "Z");
+        ZonedDateTime: |value, key| value.timestamp().write_key(key);
     }
 }
 

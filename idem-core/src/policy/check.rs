@@ -40,7 +40,7 @@ impl Policy {
             Err(ConfigError::Wait)
         } else if !self.claim_durability.is_valid_for(lease) || !self.result_durability.is_valid_for(lease) {
             Err(ConfigError::Durability)
-        } else if self.is_at_most_once && (self.asks_to_rerun() || !matches!(self.on_outage, OnOutage::Refuse)) {
+        } else if self.is_at_most_once && (self.explicitly_reruns() || !matches!(self.on_outage, OnOutage::Refuse)) {
             Err(ConfigError::AtMostOnce)
         } else {
             Ok(())

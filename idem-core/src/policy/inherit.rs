@@ -69,7 +69,7 @@ impl Policy {
         if !self.named.inherits_others {
             return self;
         }
-        self.is_at_most_once |= base.is_at_most_once && !self.asks_to_rerun();
+        self.is_at_most_once |= base.is_at_most_once && !self.explicitly_reruns();
         inherit!(Lease: lease, Retention: retention, MaxResult: max_result, MaxRun: max_run, MaxAttempts: max_attempts);
         inherit!(OnCrash: on_crash, OnConflict: on_conflict, OnOutage: on_outage, OnUnrecorded: on_unrecorded);
         inherit!(CancelOn: cancel_on, CancelOn: runs_on_lost, RunWithoutKey: runs_without_key);
@@ -90,13 +90,13 @@ impl Policy {
         if self.named.has(Setting::Retention) { self } else { self.retention(retention) }
     }
 
-    pub(super) const fn naming(mut self, setting: Setting) -> Self {
+    pub(super) const fn mark_set(mut self, setting: Setting) -> Self {
         self.named.settings |= 1 << setting as u16;
         self
     }
 
     /// Returns whether a setter has allowed the body to run again after a crash.
-    pub(super) const fn asks_to_rerun(&self) -> bool {
+    pub(super) const fn explicitly_reruns(&self) -> bool {
         self.named.has(Setting::OnCrash) && matches!(self.on_crash, OnCrash::Rerun)
     }
 
@@ -116,8 +116,8 @@ impl Policy {
             (Setting::ClaimDurability, "claim_durability", waits(base.claim_durability)),
             (Setting::ResultDurability, "result_durability", waits(base.result_durability)),
         ];
-        let may_repeat = base.is_at_most_once && !self.is_at_most_once && !self.asks_to_rerun();
+        let may_repeat = base.is_at_most_once && !self.is_at_most_once && !self.explicitly_reruns();
         let weaker = settings.into_iter().filter(|(setting, _, is_weaker)| *is_weaker && !self.named.has(*setting));
-        weaker.map(|it| it.1).chain(may_repeat.then_some("at_most_once"))
+        weaker.map(|(_, name, _)| name).chain(may_repeat.then_some("at_most_once"))
     }
 }

@@ -149,7 +149,7 @@ pub fn claim(stored: Option<Stored<'_>>, request: &Claim) -> Step<ClaimReply> {
     if let Some(reply) = recognise(stored.record, request) {
         return Step::unchanged(reply);
     }
-    follow(stored, request).unwrap_or_else(|corrupt| Step::unchanged(ClaimReply::Corrupt(corrupt)))
+    claim_unfinished(stored, request).unwrap_or_else(|corrupt| Step::unchanged(ClaimReply::Corrupt(corrupt)))
 }
 
 /// Decides a claim from the record alone, or returns `None` if [`claim`] is needed to check the TTL or to write.
@@ -176,7 +176,7 @@ pub fn recognise(record: &Record, request: &Claim) -> Option<ClaimReply> {
 
 /// Decides a claim on an existing unfinished record. It can be granted only if the previous attempt has ended or
 /// crashed.
-fn follow(stored: Stored<'_>, request: &Claim) -> Result<Step<ClaimReply>, Corrupt> {
+fn claim_unfinished(stored: Stored<'_>, request: &Claim) -> Result<Step<ClaimReply>, Corrupt> {
     let record = stored.record;
     let origin = match &record.state {
         State::InFlight(owner) => {
@@ -197,7 +197,7 @@ fn follow(stored: Stored<'_>, request: &Claim) -> Result<Step<ClaimReply>, Corru
         State::Completed(_) | State::Failed(_) => return Err(Corrupt::Unreadable),
     };
     // The attempt count saturates at `MAX_ATTEMPT`, so a higher limit would never be reached.
-    if request.max_attempts.is_some_and(|most| record.attempt >= most.min(MAX_ATTEMPT)) {
+    if request.max_attempts.is_some_and(|limit| record.attempt >= limit.min(MAX_ATTEMPT)) {
         return Ok(Step::unchanged(ClaimReply::Exhausted));
     }
     let fence = record.fence.followed_by(request.proposed)?;

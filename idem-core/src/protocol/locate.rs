@@ -63,7 +63,7 @@ impl Finding {
     }
 
     /// Classifies the reply to a claim. A transaction that cannot look up a record reads it by claiming instead.
-    pub(crate) fn of_claim(reply: &ClaimReply) -> Self {
+    pub(crate) fn of_claim_reply(reply: &ClaimReply) -> Self {
         match reply {
             ClaimReply::Acquired(grant) => Self::Absent.before(*grant),
             ClaimReply::Replay(_) => Self::Finished,
@@ -86,8 +86,8 @@ pub fn locate(findings: &[Finding], home: usize, fails_open: bool) -> Option<usi
     if highest < Finding::Running && !fails_open && findings.contains(&Finding::Unreachable) {
         None
     } else if highest > Finding::Absent {
-        [home].into_iter().chain(0..findings.len()).find(|at| findings.get(*at) == Some(&highest))
+        [home].into_iter().chain(0..findings.len()).find(|index| findings.get(*index) == Some(&highest))
     } else {
-        [home, 0].into_iter().find(|at| findings.get(*at) == Some(&Finding::Absent))
+        [home, 0].into_iter().find(|index| findings.get(*index) == Some(&Finding::Absent))
     }
 }

@@ -59,16 +59,16 @@ pub fn renew(stored: Option<Stored<'_>>, request: &Renew) -> Step<RenewReply> {
         return if request.restore { restore(record.clone()) } else { Step::unchanged(RenewReply::Absent) };
     };
     match &stored.record.state {
-        State::InFlight(_) if stored.record.is_of_claim(record) => {
+        State::InFlight(_) if stored.record.is_same_claim(record) => {
             let write = if request.ttl == 0 { Write::Nothing } else { Write::Extend { life: request.ttl } };
             Step { reply: RenewReply::Renewed, write }
         }
-        State::Unknown(_) if stored.record.is_of_claim(record) => Step::unchanged(RenewReply::Unknown),
-        state if stored.is_behind(record) => {
+        State::Unknown(_) if stored.record.is_same_claim(record) => Step::unchanged(RenewReply::Unknown),
+        state if stored.predates(record) => {
             // Only a recovering claim may follow an unknown outcome.
             let is_recovering = record.state.owner().is_some_and(|owner| owner.origin == Origin::Recovering);
             if request.restore && (is_recovering || !matches!(state, State::Unknown(_))) {
-                restore(over(stored.record, record))
+                restore(restored_over(stored.record, record))
             } else {
                 Step::unchanged(RenewReply::Absent)
             }
@@ -81,10 +81,10 @@ pub fn renew(stored: Option<Stored<'_>>, request: &Renew) -> Step<RenewReply> {
 ///
 /// If the outcome of `earlier` is unknown, the claim is marked as following a takeover. `earlier` may belong to a call
 /// that claimed after the failover and then crashed, so its side effect may have happened.
-fn over(earlier: &Record, record: &Record) -> Record {
-    let is_answered = matches!(&earlier.state, State::Released(earlier) if !earlier.origin.follows_takeover());
+fn restored_over(earlier: &Record, record: &Record) -> Record {
+    let is_outcome_known = matches!(&earlier.state, State::Released(earlier) if !earlier.origin.follows_takeover());
     match &record.state {
-        State::InFlight(owner) if !is_answered && !owner.origin.follows_takeover() => {
+        State::InFlight(owner) if !is_outcome_known && !owner.origin.follows_takeover() => {
             let state = State::InFlight(Owner { origin: Origin::AfterTakeover, ..*owner });
             Record { state, ..record.clone() }
         }

@@ -21,7 +21,7 @@ const VALUES: [u8; 256] = {
 
 /// Encodes `value` as exactly `N` digits, most significant first.
 pub(crate) fn write<const N: usize>(value: u128) -> [u8; N] {
-    std::array::from_fn(|at| ALPHABET[(value >> (BITS * (N - 1 - at)) & 0x3f) as usize])
+    std::array::from_fn(|index| ALPHABET[(value >> (BITS * (N - 1 - index)) & 0x3f) as usize])
 }
 
 /// Decodes a number. Returns `None` if `text` contains an invalid digit or the number exceeds 128 bits.

@@ -20,7 +20,7 @@ impl Field {
         self.1 - self.0
     }
 
-    fn of(self, record: &[u8]) -> &[u8] {
+    fn get(self, record: &[u8]) -> &[u8] {
         &record[self.0..self.1]
     }
 
@@ -103,14 +103,14 @@ impl Record {
             b'F' if is_codec => State::Failed(kept()),
             _ => return Err(Corrupt::Unreadable),
         };
-        let number = |field: Field| digits::read(field.of(bytes)).ok_or(Corrupt::Unreadable);
+        let number = |field: Field| digits::read(field.get(bytes)).ok_or(Corrupt::Unreadable);
         let fingerprint = match (scheme, &state) {
             (SCHEME, _) => Some(Fingerprint::from_bytes(number(FINGERPRINT)?.to_be_bytes())),
             // An unbound key is valid only after a rejection. If an attempt may have had a side effect, the key stays
             // bound.
             (OPEN, State::Released(owner))
                 if owner.origin == Origin::AfterRejection
-                    && FINGERPRINT.of(bytes).iter().all(|&digit| digit == OPEN) =>
+                    && FINGERPRINT.get(bytes).iter().all(|&digit| digit == OPEN) =>
             {
                 None
             }
@@ -141,10 +141,10 @@ fn translate_origin(bytes: &[u8]) -> Option<Bytes> {
         (b'I' | b'R' | b'U', b's') => record[ORIGIN] = b'a',
         (b'I' | b'U', b'd') => record[ORIGIN] = b'r',
         (b'R', b'r') => record[ORIGIN] = if record[3] == OPEN { b'n' } else { b'f' },
-        (b'I', b'r') if FLOOR.of(bytes) < MIN_RECOVERING_FLOOR => record[ORIGIN] = b'f',
+        (b'I', b'r') if FLOOR.get(bytes) < MIN_RECOVERING_FLOOR => record[ORIGIN] = b'f',
         // A takeover that was released before its body started. The crash that it took over from is still unresolved,
         // so make the record in flight with the highest possible floor, which reads as an expired lease.
-        (b'R', b't') if FLOOR.of(bytes).iter().all(u8::is_ascii_digit) => {
+        (b'R', b't') if FLOOR.get(bytes).iter().all(u8::is_ascii_digit) => {
             record[1] = b'I';
             record[FLOOR.0..FLOOR.1].fill(b'9');
         }
@@ -218,8 +218,8 @@ impl Owner {
         if bytes.len() != UNFINISHED {
             return Err(Corrupt::Unreadable);
         }
-        let floor = FLOOR.of(bytes);
-        let token = digits::read(TOKEN.of(bytes)).ok_or(Corrupt::Unreadable)?;
+        let floor = FLOOR.get(bytes);
+        let token = digits::read(TOKEN.get(bytes)).ok_or(Corrupt::Unreadable)?;
         let floor = std::str::from_utf8(floor)
             .ok()
             .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))
@@ -328,11 +328,11 @@ mod tests {
     #[test]
     fn damaged_headers_are_corrupt() {
         let bytes = record(State::InFlight(owner())).to_bytes();
-        for at in 0..bytes.len() {
-            let mut damaged = bytes.to_vec();
-            damaged[at] = b'!';
-            assert!(Record::from_bytes(&damaged.into()).is_err(), "byte {at}");
-            assert!(Record::from_bytes(&bytes.slice(..at)).is_err(), "cut at {at}");
+        for index in 0..bytes.len() {
+            let mut corrupt = bytes.to_vec();
+            corrupt[index] = b'!';
+            assert!(Record::from_bytes(&corrupt.into()).is_err(), "byte {index}");
+            assert!(Record::from_bytes(&bytes.slice(..index)).is_err(), "cut at {index}");
         }
         let newer = Bytes::from([b"2", &bytes[1..]].concat());
         assert_eq!(Record::from_bytes(&newer), Err(Corrupt::UnknownVersion));
@@ -350,8 +350,8 @@ mod tests {
             let kept = Kept { codec, payload: Bytes::from_static(b"{}"), trace: None };
             assert_eq!(read(letter), Ok(State::Completed(kept)));
         }
-        for damaged in [b'J', b'0', b'{', 0xe9] {
-            assert_eq!(read(damaged), Err(Corrupt::Unreadable));
+        for corrupt in [b'J', b'0', b'{', 0xe9] {
+            assert_eq!(read(corrupt), Err(Corrupt::Unreadable));
         }
     }
 

@@ -231,18 +231,18 @@ impl<S: RecordStore> Store for S {
 }
 
 /// Converts a corrupt record into the protocol step's own reply, because it is not a failure of the store.
-fn or_corrupt<R>(answer: Result<R, StoreError>, reply: fn(Corrupt) -> R) -> Result<R, StoreError> {
-    match answer {
+fn or_corrupt<R>(result: Result<R, StoreError>, reply: fn(Corrupt) -> R) -> Result<R, StoreError> {
+    match result {
         Err(StoreError::Corrupt(corrupt)) => Ok(reply(corrupt)),
-        answer => answer,
+        result => result,
     }
 }
 
 /// Like `or_corrupt`, but replies with `newer` if the record has an unknown format version. This process cannot have
 /// written such a record, so a process with a newer release must have replaced the caller's claim.
-fn or_newer<R>(answer: Result<R, StoreError>, newer: R, reply: fn(Corrupt) -> R) -> Result<R, StoreError> {
-    match answer {
+fn or_newer<R>(result: Result<R, StoreError>, newer: R, reply: fn(Corrupt) -> R) -> Result<R, StoreError> {
+    match result {
         Err(StoreError::Corrupt(Corrupt::UnknownVersion)) => Ok(newer),
-        answer => or_corrupt(answer, reply),
+        result => or_corrupt(result, reply),
     }
 }

@@ -40,7 +40,7 @@ use crate::record::{Record, State};
 /// ```
 pub struct CachedStore<S> {
     store: S,
-    records: Cache<Identity, Cached, Weight>,
+    records: Cache<Identity, Cached, EntryWeighter>,
     max_age: Duration,
     in_flight: Mutex<ClaimsInFlight>,
     /// Counts the calls to `resolve` and `amend`, with which an operator changes a record. If the count changes while a
@@ -57,16 +57,16 @@ struct Cached {
     record: Record,
     since: Instant,
     /// The record's TTL at `since` in milliseconds, or `None` if the store did not report it.
-    life: Option<u64>,
+    ttl: Option<u64>,
 }
 
 #[derive(Clone)]
-struct Weight;
+struct EntryWeighter;
 
 /// The approximate size of an entry, excluding its key and result.
 const ENTRY_BYTES: usize = 300;
 
-impl Weighter<Identity, Cached> for Weight {
+impl Weighter<Identity, Cached> for EntryWeighter {
     fn weight(&self, identity: &Identity, Cached { record, .. }: &Cached) -> u64 {
         let result = record.state.kept().map_or(0, |(_, kept)| kept.payload.len());
         (ENTRY_BYTES + identity.text().len() + result) as u64
@@ -77,10 +77,10 @@ impl<S: Store> CachedStore<S> {
     /// Caches up to `max_bytes` of results in front of `store`, each for up to `max_age`.
     #[must_use]
     pub fn new(store: S, max_bytes: u64, max_age: Duration) -> Self {
-        let many = usize::try_from(max_bytes).unwrap_or(usize::MAX) / ENTRY_BYTES;
+        let estimated_entries = usize::try_from(max_bytes).unwrap_or(usize::MAX) / ENTRY_BYTES;
         Self {
             store,
-            records: Cache::with_weighter(many, max_bytes, Weight),
+            records: Cache::with_weighter(estimated_entries, max_bytes, EntryWeighter),
             max_age,
             in_flight: Mutex::default(),
             epoch: RwLock::default(),
@@ -92,20 +92,20 @@ impl<S: Store> CachedStore<S> {
     }
 
     /// Caches the reply to a request that was sent in `epoch`.
-    fn insert(&self, identity: &Identity, known: Cached, epoch: u64) {
+    fn insert(&self, identity: &Identity, cached: Cached, epoch: u64) {
         let current = self.epoch.read().unwrap_or_else(PoisonError::into_inner);
         if *current == epoch {
-            self.records.insert(identity.clone(), known);
+            self.records.insert(identity.clone(), cached);
         } else {
             self.records.remove(identity);
         }
     }
 
     /// Returns the reply to `request` if a fresh cache entry determines it.
-    fn known(&self, request: &Claim) -> Option<ClaimReply> {
-        let known = self.records.get(&request.identity)?;
-        let age = known.since.elapsed();
-        if age < self.max_age { known.reply(request, age) } else { None }
+    fn cached_reply(&self, request: &Claim) -> Option<ClaimReply> {
+        let cached = self.records.get(&request.identity)?;
+        let age = cached.since.elapsed();
+        if age < self.max_age { cached.reply(request, age) } else { None }
     }
 
     /// Registers a claim for `identity` as in flight. If another one already is, waits for it to end and returns
@@ -113,10 +113,10 @@ impl<S: Store> CachedStore<S> {
     async fn register_or_wait<'a>(&'a self, identity: &'a Identity) -> Option<ClaimGuard<'a>> {
         let mut other = match lock(&self.in_flight).entry(identity.clone()) {
             Entry::Occupied(other) => other.get().clone(),
-            Entry::Vacant(place) => {
-                let (end, ends) = watch::channel(());
-                place.insert(ends);
-                return Some(ClaimGuard { in_flight: &self.in_flight, identity, _end: end });
+            Entry::Vacant(entry) => {
+                let (sender, receiver) = watch::channel(());
+                entry.insert(receiver);
+                return Some(ClaimGuard { in_flight: &self.in_flight, identity, _sender: sender });
             }
         };
         // No value is ever sent. This returns when the sender is dropped.
@@ -129,7 +129,7 @@ impl<S: Store> CachedStore<S> {
 struct ClaimGuard<'a> {
     in_flight: &'a Mutex<ClaimsInFlight>,
     identity: &'a Identity,
-    _end: watch::Sender<()>,
+    _sender: watch::Sender<()>,
 }
 
 impl Drop for ClaimGuard<'_> {
@@ -155,16 +155,14 @@ fn lock(in_flight: &Mutex<ClaimsInFlight>) -> MutexGuard<'_, ClaimsInFlight> {
 
 impl Cached {
     /// Derives the stored record from the reply to a claim. Returns `None` unless the claim was acquired or replayed.
-    fn after(told: &ClaimReply, request: &Claim, since: Instant) -> Option<Self> {
-        match told {
-            ClaimReply::Acquired(grant) => {
-                Some(Self { record: request.record(*grant), since, life: Some(request.ttl) })
-            }
+    fn from_reply(reply: &ClaimReply, request: &Claim, since: Instant) -> Option<Self> {
+        match reply {
+            ClaimReply::Acquired(grant) => Some(Self { record: request.record(*grant), since, ttl: Some(request.ttl) }),
             ClaimReply::Replay(replay) => {
                 let state = State::finished(replay.ending, replay.kept.clone());
                 let fingerprint = Some(request.fingerprint);
                 let record = Record { fingerprint, fence: replay.fence, attempt: replay.attempt, state };
-                Some(Self { record, since, life: None })
+                Some(Self { record, since, ttl: None })
             }
             _ => None,
         }
@@ -172,7 +170,7 @@ impl Cached {
 
     /// Returns the reply if the cached record determines it and no write is needed.
     fn reply(&self, request: &Claim, age: Duration) -> Option<ClaimReply> {
-        let left = self.life.map(|life| life.saturating_sub(millis(age)));
+        let left = self.ttl.map(|ttl| ttl.saturating_sub(millis(age)));
         if left == Some(0) {
             return None;
         }
@@ -191,29 +189,29 @@ impl<S: Store> Store for CachedStore<S> {
     }
 
     fn has_cached_result(&self, request: &Claim) -> bool {
-        matches!(self.known(request), Some(ClaimReply::Replay(_)))
+        matches!(self.cached_reply(request), Some(ClaimReply::Replay(_)))
     }
 
     async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
-        if let Some(reply) = self.known(request) {
+        if let Some(reply) = self.cached_reply(request) {
             return Ok(reply);
         }
         let _guard = self.register_or_wait(&request.identity).await;
-        if let Some(reply) = self.known(request) {
+        if let Some(reply) = self.cached_reply(request) {
             return Ok(reply);
         }
         let sent = Instant::now();
         let epoch = self.epoch();
         let reply = self.store.claim(request).await?;
-        if let Some(known) = Cached::after(&reply, request, sent) {
-            match self.records.get(&request.identity).filter(|before| before.record == known.record) {
-                None => self.insert(&request.identity, known, epoch),
+        if let Some(cached) = Cached::from_reply(&reply, request, sent) {
+            match self.records.get(&request.identity).filter(|before| before.record == cached.record) {
+                None => self.insert(&request.identity, cached, epoch),
                 // The store has confirmed the cached result, so the entry is fresh for another `max_age`. A replay does
                 // not extend the record's retention, so carry over what remains of the known TTL.
                 Some(before) if matches!(reply, ClaimReply::Replay(_)) => {
                     let age = millis(before.since.elapsed());
-                    let life = before.life.map(|life| life.saturating_sub(age)).filter(|left| *left > 0);
-                    self.insert(&request.identity, Cached { life, ..known }, epoch);
+                    let ttl = before.ttl.map(|ttl| ttl.saturating_sub(age)).filter(|left| *left > 0);
+                    self.insert(&request.identity, Cached { ttl, ..cached }, epoch);
                 }
                 // A retried claim that found its own record did not get a new lease, so the entry is unchanged.
                 Some(_) => {}
@@ -233,8 +231,8 @@ impl<S: Store> Store for CachedStore<S> {
         let epoch = self.epoch();
         let reply = self.store.complete(request).await;
         if matches!(reply, Ok(CompleteReply::Completed | CompleteReply::Already | CompleteReply::Restored)) {
-            let known = Cached { record: request.finished(), since: sent, life: Some(request.retention) };
-            self.insert(&request.identity, known, epoch);
+            let cached = Cached { record: request.finished(), since: sent, ttl: Some(request.retention) };
+            self.insert(&request.identity, cached, epoch);
         }
         reply
     }

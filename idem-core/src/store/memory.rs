@@ -77,7 +77,7 @@ impl RecordStore for MemoryStore {
         let text = identity.text();
         let mut entries = self.lock();
         let Step { reply, write } = decide(entries.get(text, now));
-        let after = |life| now + Duration::from_millis(life);
+        let expires_at = |ttl| now + Duration::from_millis(ttl);
         let mut evicted = 0;
         let mut fits = true;
         match write {
@@ -90,10 +90,10 @@ impl RecordStore for MemoryStore {
                     fits = !entries.is_full() || !matches!(record.state, State::InFlight(_));
                 }
                 if fits {
-                    entries.put(text, record, after(life));
+                    entries.put(text, record, expires_at(life));
                 }
             }
-            Write::Extend { life } => entries.extend(text, after(life)),
+            Write::Extend { life } => entries.extend(text, expires_at(life)),
             Write::Delete => entries.delete(text),
         }
         drop(entries);
@@ -108,8 +108,8 @@ impl RecordStore for MemoryStore {
         let now = Instant::now();
         let prefix = request.name.as_deref().map(Identity::prefix_of).unwrap_or_default();
         let entries = self.lock();
-        let asked_for = entries.live(now).filter(|(text, _)| text.starts_with(&prefix));
-        let found = asked_for.filter_map(|(text, stored)| {
+        let matching = entries.live(now).filter(|(text, _)| text.starts_with(&prefix));
+        let found = matching.filter_map(|(text, stored)| {
             let reply = protocol::inspect(Some(stored));
             Some(Found { identity: Identity::from_text(text)?, reply })
         });

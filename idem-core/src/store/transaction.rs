@@ -43,7 +43,7 @@ pub trait Transaction<Via>: Send {
     /// Looks up the record of a claim, if possible without locking it. Not public API.
     #[doc(hidden)]
     fn find_call(&mut self, request: &Claim) -> impl Future<Output = Result<Finding, StoreError>> + Send {
-        async { self.claim(request).await.map(|reply| Finding::of_claim(&reply)) }
+        async { self.claim(request).await.map(|reply| Finding::of_claim_reply(&reply)) }
     }
 
     /// Locks a key and replies as `claim` does, but leaves its record unchanged. A migration uses this when the result

@@ -23,14 +23,14 @@ pub(super) struct Entries {
 
 struct Entry {
     record: Record,
-    ends: Instant,
+    expires_at: Instant,
     /// The sequence number of the write that stored this record.
     write: u64,
 }
 
 impl Entry {
     fn stored(&self, now: Instant) -> Option<Stored<'_>> {
-        let left = self.ends.checked_duration_since(now).filter(|left| !left.is_zero())?.as_millis();
+        let left = self.expires_at.checked_duration_since(now).filter(|left| !left.is_zero())?.as_millis();
         Some(Stored { record: &self.record, left: Some(u64::try_from(left).unwrap_or(u64::MAX)) })
     }
 }
@@ -62,15 +62,15 @@ impl Entries {
         self.by_text.iter().filter_map(move |(text, entry)| Some((&**text, entry.stored(now)?)))
     }
 
-    pub(super) fn put(&mut self, text: &str, record: Record, ends: Instant) {
+    pub(super) fn put(&mut self, text: &str, record: Record, expires_at: Instant) {
         let text = self.take(text).map_or_else(|| text.into(), |(text, _)| text);
         self.writes += 1;
-        self.insert(text, Entry { record, ends, write: self.writes });
+        self.insert(text, Entry { record, expires_at, write: self.writes });
     }
 
-    pub(super) fn extend(&mut self, text: &str, ends: Instant) {
+    pub(super) fn extend(&mut self, text: &str, expires_at: Instant) {
         if let Some((text, entry)) = self.take(text) {
-            self.insert(text, Entry { ends, ..entry });
+            self.insert(text, Entry { expires_at, ..entry });
         }
     }
 
@@ -83,7 +83,7 @@ impl Entries {
         let mut swept = 0;
         let mut evicted = 0;
         while (swept < SWEEP || self.is_full())
-            && let Some((_, text)) = self.by_expiry.first_key_value().filter(|((ends, _), _)| *ends <= now)
+            && let Some((_, text)) = self.by_expiry.first_key_value().filter(|((expires_at, _), _)| *expires_at <= now)
         {
             self.delete(&Arc::clone(text));
             swept += 1;
@@ -98,17 +98,17 @@ impl Entries {
     }
 
     fn insert(&mut self, text: Arc<str>, entry: Entry) {
-        let is_settled = matches!(entry.record.state, State::Completed(_) | State::Failed(_) | State::Released(_));
-        if is_settled && self.capacity.is_some() {
+        let is_evictable = matches!(entry.record.state, State::Completed(_) | State::Failed(_) | State::Released(_));
+        if is_evictable && self.capacity.is_some() {
             self.evictable.insert(entry.write, Arc::clone(&text));
         }
-        self.by_expiry.insert((entry.ends, entry.write), Arc::clone(&text));
+        self.by_expiry.insert((entry.expires_at, entry.write), Arc::clone(&text));
         self.by_text.insert(text, entry);
     }
 
     fn take(&mut self, text: &str) -> Option<(Arc<str>, Entry)> {
         let (text, entry) = self.by_text.remove_entry(text)?;
-        self.by_expiry.remove(&(entry.ends, entry.write));
+        self.by_expiry.remove(&(entry.expires_at, entry.write));
         self.evictable.remove(&entry.write);
         Some((text, entry))
     }
