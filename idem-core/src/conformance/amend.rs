@@ -8,7 +8,7 @@ use crate::protocol::{
 use crate::record::{Ending, Fence, Kept, State};
 use crate::store::Store;
 
-use super::intent::{Intent, answered, granted, replayed};
+use super::intent::{Intent, expect_ok, granted, replayed};
 
 /// Runs all scenarios in this module. They are optional, because a store need not implement these steps.
 ///
@@ -17,8 +17,8 @@ use super::intent::{Intent, answered, granted, replayed};
 /// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
     a_result_is_corrected_and_erased(store).await;
-    a_key_without_arguments_is_marked_as_done(store).await;
-    a_late_message_does_not_unblock_a_key(store).await;
+    an_unbound_key_is_completed_for_any_arguments(store).await;
+    a_delayed_request_does_not_unblock_a_key(store).await;
     only_the_expected_status_is_forgotten(store).await;
     a_ttl_shrinks_only_on_request(store).await;
 }
@@ -32,7 +32,7 @@ fn completed(payload: &'static str) -> Amendment {
 }
 
 async fn amend(store: &impl Store, intent: &Intent, expected: Expected, amendment: Amendment) -> AmendReply {
-    answered(store.amend(&intent.amend(expected, amendment)).await)
+    expect_ok(store.amend(&intent.amend(expected, amendment)).await)
 }
 
 /// Sends an amendment twice, as a retry after a lost reply would, and returns the new fencing token.
@@ -45,7 +45,7 @@ async fn amended(store: &impl Store, intent: &Intent, expected: Expected, amendm
 }
 
 async fn known(store: &impl Store, intent: &Intent) -> Inspection {
-    match answered(store.read(&intent.identity).await).reply {
+    match expect_ok(store.read(&intent.identity).await).reply {
         InspectReply::Known(known) => known,
         other => panic!("the record must exist, not {other:?}"),
     }
@@ -59,30 +59,30 @@ fn long_claim(intent: &Intent) -> Claim {
 async fn a_result_is_corrected_and_erased(store: &impl Store) {
     const LONG: &str = "\"a result that is longer than the rest of an unfinished header\"";
     let intent = Intent::new();
-    let (claim, grant) = intent.won(store).await;
+    let (claim, grant) = intent.acquire(store).await;
     let complete = intent.complete(&claim, grant, "1", true);
-    answered(store.complete(&complete).await);
+    expect_ok(store.complete(&complete).await);
     assert_eq!(amend(store, &intent, Expected::Failed(grant.fence), completed("2")).await, AmendReply::Changed);
 
     let fence = amended(store, &intent, Expected::Completed(grant.fence), completed(LONG)).await;
     assert_eq!(amend(store, &intent, Expected::Completed(grant.fence), completed("3")).await, AmendReply::Changed);
-    assert_eq!(answered(store.complete(&complete).await), CompleteReply::Lost);
+    assert_eq!(expect_ok(store.complete(&complete).await), CompleteReply::Lost);
     assert_eq!(replayed(store.claim(&intent.claim()).await).kept, kept(LONG));
-    let record = answered(store.read(&intent.identity).await).record;
+    let record = expect_ok(store.read(&intent.identity).await).record;
     assert_eq!(record.map(|record| record.state), Some(State::Completed(kept(LONG))));
 
     amended(store, &intent, Expected::Completed(fence), Amendment::Finished(Ending::Completed, Kept::nothing())).await;
     assert_eq!(replayed(store.claim(&intent.claim()).await).kept, Kept::nothing());
-    assert_eq!(answered(store.claim(&intent.with_other_arguments().claim()).await), ClaimReply::Mismatch);
+    assert_eq!(expect_ok(store.claim(&intent.with_other_arguments().claim()).await), ClaimReply::Mismatch);
 }
 
-async fn a_key_without_arguments_is_marked_as_done(store: &impl Store) {
+async fn an_unbound_key_is_completed_for_any_arguments(store: &impl Store) {
     let absent = Intent::new();
     let rejected = Intent::new();
-    assert_eq!(answered(store.read(&absent.identity).await).reply, InspectReply::Absent);
+    assert_eq!(expect_ok(store.read(&absent.identity).await).reply, InspectReply::Absent);
     assert_eq!(amend(store, &absent, Expected::Released(Fence::new(1)), completed("1")).await, AmendReply::Absent);
-    let (claim, grant) = rejected.won(store).await;
-    answered(store.release(&Release { given_up: GivenUp::Rejected, ..rejected.release(&claim, Some(grant)) }).await);
+    let (claim, grant) = rejected.acquire(store).await;
+    expect_ok(store.release(&Release { given_up: GivenUp::Rejected, ..rejected.release(&claim, Some(grant)) }).await);
     assert_eq!(amend(store, &rejected, Expected::Absent, completed("1")).await, AmendReply::Changed);
     for (intent, expected) in [(absent, Expected::Absent), (rejected, Expected::Released(grant.fence))] {
         amended(store, &intent, expected, completed("1")).await;
@@ -93,20 +93,20 @@ async fn a_key_without_arguments_is_marked_as_done(store: &impl Store) {
     }
 }
 
-async fn a_late_message_does_not_unblock_a_key(store: &impl Store) {
+async fn a_delayed_request_does_not_unblock_a_key(store: &impl Store) {
     let intent = Intent::new();
-    let (claim, grant) = intent.unknown(store).await;
+    let (claim, grant) = intent.release_as_unknown(store).await;
     let run_again = intent.resolve(grant.fence, Resolution::RunAgain);
-    assert_eq!(answered(store.resolve(&run_again).await), ResolveReply::Resolved);
+    assert_eq!(expect_ok(store.resolve(&run_again).await), ResolveReply::Resolved);
     let fence = amended(store, &intent, Expected::Released(grant.fence), Amendment::Unknown).await;
 
-    assert_eq!(answered(store.resolve(&run_again).await), ResolveReply::Changed);
+    assert_eq!(expect_ok(store.resolve(&run_again).await), ResolveReply::Changed);
     for grant in [Some(grant), None] {
-        assert_eq!(answered(store.release(&intent.release(&claim, grant)).await), ReleaseReply::Unchanged);
+        assert_eq!(expect_ok(store.release(&intent.release(&claim, grant)).await), ReleaseReply::Unchanged);
     }
-    assert_eq!(answered(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
-    assert_eq!(answered(store.complete(&intent.complete(&claim, grant, "1", true)).await), CompleteReply::Lost);
-    assert_eq!(answered(store.claim(&intent.claim()).await), ClaimReply::Unknown { fence });
+    assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
+    assert_eq!(expect_ok(store.complete(&intent.complete(&claim, grant, "1", true)).await), CompleteReply::Lost);
+    assert_eq!(expect_ok(store.claim(&intent.claim()).await), ClaimReply::Unknown { fence });
 }
 
 async fn only_the_expected_status_is_forgotten(store: &impl Store) {
@@ -119,13 +119,13 @@ async fn only_the_expected_status_is_forgotten(store: &impl Store) {
     let claim = long_claim(&intent);
     let grant = granted(store.claim(&claim).await);
     assert!(grant.attempt == 1 && grant.origin.follows_takeover(), "{grant:?} must follow a freed attempt");
-    answered(store.complete(&intent.complete(&claim, grant, "1", false)).await);
+    expect_ok(store.complete(&intent.complete(&claim, grant, "1", false)).await);
     for outdated in [Expected::InFlight(grant.fence), Expected::Unknown(grant.fence)] {
         assert_eq!(amend(store, &intent, outdated, Amendment::Forget).await, AmendReply::Changed);
     }
     assert_eq!(known(store, &intent).await.status, Status::Completed);
     amend(store, &intent, Expected::Completed(grant.fence), Amendment::Forget).await;
-    assert_eq!(answered(store.read(&intent.identity).await).record, None);
+    assert_eq!(expect_ok(store.read(&intent.identity).await).record, None);
 }
 
 async fn a_ttl_shrinks_only_on_request(store: &impl Store) {
@@ -133,19 +133,19 @@ async fn a_ttl_shrinks_only_on_request(store: &impl Store) {
     let days = async |intent: &Intent| known(store, intent).await.expires_in.map(|ttl| (ttl.as_secs() + 3600) / 86_400);
     for resolution in [Resolution::Finished(Ending::Failed, kept("1")), Resolution::RunAgain, Resolution::Forget] {
         let intent = Intent::new();
-        let (_, grant) = intent.unknown(store).await;
+        let (_, grant) = intent.release_as_unknown(store).await;
         let request = intent.resolve(grant.fence, resolution);
-        answered(store.resolve(&request).await);
+        expect_ok(store.resolve(&request).await);
         assert_eq!(days(&intent).await, Some(UNKNOWN_TTL / DAY), "{request:?} must keep the TTL");
         for exact in [30, 2] {
-            answered(store.resolve(&Resolve { ttl: exact * DAY, is_ttl_exact: true, ..request.clone() }).await);
+            expect_ok(store.resolve(&Resolve { ttl: exact * DAY, is_ttl_exact: true, ..request.clone() }).await);
             assert_eq!(days(&intent).await, Some(exact), "repeating {request:?} must set the TTL");
         }
 
         let request = intent.amend(Expected::of(&known(store, &intent).await), completed("2"));
-        answered(store.amend(&request).await);
+        expect_ok(store.amend(&request).await);
         assert_eq!(days(&intent).await, Some(2), "an amendment must keep the TTL");
-        answered(store.amend(&Amend { ttl: DAY, is_ttl_exact: true, ..request }).await);
+        expect_ok(store.amend(&Amend { ttl: DAY, is_ttl_exact: true, ..request }).await);
         assert_eq!(days(&intent).await, Some(1), "repeating an amendment must set the TTL");
     }
 }

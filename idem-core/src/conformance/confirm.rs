@@ -9,7 +9,7 @@ use crate::protocol::{Claim, ClaimReply, Complete, Confirm, ConfirmReply, Writte
 use crate::record::{Ending, Fence, Token};
 use crate::store::Store;
 
-use super::intent::{Intent, answered, granted, replayed};
+use super::intent::{Intent, expect_ok, granted, replayed};
 
 /// Runs the scenarios at each level above `Acknowledged` that the store supports.
 ///
@@ -45,8 +45,9 @@ struct Suite<'a, S> {
 
 impl<S: Store> Suite<'_, S> {
     async fn run(self) {
-        let results = [Ending::Completed, Ending::Failed].map(|ending| self.a_claim_and_then_its_result(ending));
-        join(join_all(results), self.records_without_a_result()).await;
+        let results =
+            [Ending::Completed, Ending::Failed].map(|ending| self.confirms_a_claim_and_then_its_result(ending));
+        join(join_all(results), self.confirms_records_without_a_result()).await;
     }
 
     /// Asks the store to confirm each kind of write. Asserts that it confirms only `held`, the write that the record
@@ -57,27 +58,27 @@ impl<S: Store> Suite<'_, S> {
         let writes = writes.into_iter().chain(self.must_reach.then_some(Written::Released));
         let others = [fence.get() - 1, fence.get() + 1].map(|other| Some((Fence::new(other), held?)));
         let cases = writes.map(|written| (fence, written)).chain(others.into_iter().flatten());
-        join_all(cases.map(|(asked, written)| async move {
-            let is_held = asked == fence && held == Some(written);
+        join_all(cases.map(|(queried, written)| async move {
+            let is_held = queried == fence && held == Some(written);
             let expected = if is_held { ConfirmReply::Durable } else { ConfirmReply::Changed };
-            match self.store.confirm(&Confirm::new(claim.identity.clone(), asked, written, self.level)).await {
+            match self.store.confirm(&Confirm::new(claim.identity.clone(), queried, written, self.level)).await {
                 Ok(ConfirmReply::NotYet) | Err(_) if !self.must_reach => {}
                 reply => assert_eq!(
-                    answered(reply),
+                    expect_ok(reply),
                     expected,
-                    "confirming {written:?} of {asked:?}, with {held:?} of {fence:?} stored"
+                    "confirming {written:?} of {queried:?}, with {held:?} of {fence:?} stored"
                 ),
             }
         }))
         .await;
     }
 
-    async fn a_claim_and_then_its_result(&self, ending: Ending) {
+    async fn confirms_a_claim_and_then_its_result(&self, ending: Ending) {
         let store = self.store;
         let intent = Intent::new();
         let long_claim = || Claim { lease: 60_000, ttl: 120_000, ..intent.claim() };
         let lease_left = || async {
-            match answered(store.claim(&long_claim()).await) {
+            match expect_ok(store.claim(&long_claim()).await) {
                 ClaimReply::InFlight { left } => left,
                 other => panic!("the claim must still be in flight, not {other:?}"),
             }
@@ -90,23 +91,23 @@ impl<S: Store> Suite<'_, S> {
         // The margin allows for rounding.
         assert!(lease_left().await < before + Intent::LEASE / 2, "confirming must not extend the lease");
 
-        answered(store.complete(&Complete { ending, ..intent.complete(&claim, grant, "1", false) }).await);
+        expect_ok(store.complete(&Complete { ending, ..intent.complete(&claim, grant, "1", false) }).await);
         let before = replayed(store.claim(&intent.claim()).await);
         self.confirms_only(&claim, grant.fence, Some(Written::Result)).await;
         assert_eq!(replayed(store.claim(&intent.claim()).await), before, "confirming must not change the result");
     }
 
-    async fn records_without_a_result(&self) {
+    async fn confirms_records_without_a_result(&self) {
         let store = self.store;
         let intent = Intent::new();
         let unsent = intent.claim();
         self.confirms_only(&unsent, unsent.proposed, None).await;
 
-        let (claim, grant) = intent.won(store).await;
-        answered(store.release(&intent.release(&claim, Some(grant))).await);
+        let (claim, grant) = intent.acquire(store).await;
+        expect_ok(store.release(&intent.release(&claim, Some(grant))).await);
         self.confirms_only(&claim, grant.fence, self.must_reach.then_some(Written::Released)).await;
 
-        let (claim, grant) = intent.unknown(store).await;
+        let (claim, grant) = intent.release_as_unknown(store).await;
         self.confirms_only(&claim, grant.fence, Some(Written::Unknown)).await;
     }
 }

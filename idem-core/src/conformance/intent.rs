@@ -131,7 +131,7 @@ impl Intent {
     }
 
     /// Claims the key, and panics unless the claim is granted.
-    pub(super) async fn won(&self, store: &impl Store) -> (Claim, Grant) {
+    pub(super) async fn acquire(&self, store: &impl Store) -> (Claim, Grant) {
         let claim = self.claim();
         let grant = granted(store.claim(&claim).await);
         (claim, grant)
@@ -139,24 +139,24 @@ impl Intent {
 
     /// Simulates a crash: claims the key, lets the lease expire, and sends a duplicate that records the outcome as
     /// unknown.
-    pub(super) async fn recorded_as_unknown(&self, store: &impl Store) -> (Claim, Grant) {
-        let (claim, grant) = self.won(store).await;
-        self.lease_ends().await;
-        let refused = answered(store.claim(&self.claim_on_crash(OnCrash::Refuse)).await);
+    pub(super) async fn crash_as_unknown(&self, store: &impl Store) -> (Claim, Grant) {
+        let (claim, grant) = self.acquire(store).await;
+        self.wait_for_expiry().await;
+        let refused = expect_ok(store.claim(&self.claim_on_crash(OnCrash::Refuse)).await);
         assert_eq!(refused, ClaimReply::Unknown { fence: grant.fence });
         (claim, grant)
     }
 
     /// Claims the key, and then releases it with an unknown outcome.
-    pub(super) async fn unknown(&self, store: &impl Store) -> (Claim, Grant) {
-        let (claim, grant) = self.won(store).await;
+    pub(super) async fn release_as_unknown(&self, store: &impl Store) -> (Claim, Grant) {
+        let (claim, grant) = self.acquire(store).await;
         let release = Release { given_up: GivenUp::Unknown, ..self.release(&claim, Some(grant)) };
-        assert_eq!(answered(store.release(&release).await), ReleaseReply::Unknown);
+        assert_eq!(expect_ok(store.release(&release).await), ReleaseReply::Unknown);
         (claim, grant)
     }
 
     /// Sleeps until a lease that starts now has expired.
-    pub(super) async fn lease_ends(&self) {
+    pub(super) async fn wait_for_expiry(&self) {
         tokio::time::sleep(Self::LEASE + Duration::from_millis(20)).await;
     }
 }
@@ -166,11 +166,11 @@ const TTL: u64 = 60_000;
 
 /// Returns the claim and grant of a second attempt on a new identity. Scenarios send them to another identity, whose
 /// record is still at its first attempt, to simulate a failover to a replica that never received the second claim.
-pub(super) async fn won_twice(store: &impl Store) -> (Claim, Grant) {
+pub(super) async fn second_attempt(store: &impl Store) -> (Claim, Grant) {
     let intent = Intent::new();
-    let (claim, grant) = intent.won(store).await;
-    answered(store.release(&intent.release(&claim, Some(grant))).await);
-    intent.won(store).await
+    let (claim, grant) = intent.acquire(store).await;
+    expect_ok(store.release(&intent.release(&claim, Some(grant))).await);
+    intent.acquire(store).await
 }
 
 /// Returns the grant, and panics unless the claim was acquired.
@@ -193,6 +193,6 @@ pub(super) fn replayed<E: std::fmt::Debug>(reply: Result<ClaimReply, E>) -> Repl
 
 /// Returns the reply, and panics if the request failed.
 #[track_caller]
-pub(super) fn answered<R, E: std::fmt::Debug>(reply: Result<R, E>) -> R {
+pub(super) fn expect_ok<R, E: std::fmt::Debug>(reply: Result<R, E>) -> R {
     reply.unwrap_or_else(|error| panic!("the step must be answered, not {error:?}"))
 }

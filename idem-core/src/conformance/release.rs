@@ -4,7 +4,7 @@ use crate::protocol::{ClaimReply, GivenUp, OnCrash, Release, ReleaseReply};
 use crate::record::Origin;
 use crate::store::Store;
 
-use super::intent::{Intent, answered, granted, replayed};
+use super::intent::{Intent, expect_ok, granted, replayed};
 
 /// Runs all scenarios in this module.
 ///
@@ -12,111 +12,111 @@ use super::intent::{Intent, answered, granted, replayed};
 ///
 /// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
-    a_claim_that_was_never_answered_is_released_by_its_token(store).await;
-    anothers_claim_is_not_released(store).await;
-    a_released_finished_or_absent_record_stays_as_it_is(store).await;
-    attempts_go_on_across_releases(store).await;
+    a_claim_whose_reply_was_lost_is_released_by_its_token(store).await;
+    another_owners_claim_is_not_released(store).await;
+    a_released_finished_or_absent_record_is_unchanged(store).await;
+    attempts_are_counted_across_releases(store).await;
     an_unknown_outcome_is_recorded(store).await;
-    nothing_is_held_under_which_nothing_ran(store).await;
-    a_late_owner_gives_up_what_was_recorded_as_unknown(store).await;
-    after_a_rejection_other_arguments_may_follow(store).await;
-    a_rejection_after_a_takeover_opens_nothing(store).await;
+    a_withdrawal_never_records_an_unknown_outcome(store).await;
+    a_late_owner_releases_an_unknown_outcome(store).await;
+    a_rejection_allows_different_arguments(store).await;
+    a_rejection_after_a_takeover_keeps_the_key_bound(store).await;
     only_rejections_leave_a_key_unbound(store).await;
 }
 
-async fn a_claim_that_was_never_answered_is_released_by_its_token(store: &impl Store) {
+async fn a_claim_whose_reply_was_lost_is_released_by_its_token(store: &impl Store) {
     let intent = Intent::new();
-    let (claim, _) = intent.won(store).await;
-    assert_eq!(answered(store.release(&intent.release(&claim, None)).await), ReleaseReply::Released);
+    let (claim, _) = intent.acquire(store).await;
+    assert_eq!(expect_ok(store.release(&intent.release(&claim, None)).await), ReleaseReply::Released);
     granted(store.claim(&intent.claim()).await);
 }
 
-async fn anothers_claim_is_not_released(store: &impl Store) {
+async fn another_owners_claim_is_not_released(store: &impl Store) {
     let intent = Intent::new();
-    let (_, grant) = intent.won(store).await;
+    let (_, grant) = intent.acquire(store).await;
     for fence in [Some(grant), None] {
         let foreign = intent.release(&intent.claim(), fence);
-        assert_eq!(answered(store.release(&foreign).await), ReleaseReply::Unchanged);
+        assert_eq!(expect_ok(store.release(&foreign).await), ReleaseReply::Unchanged);
     }
-    let reply = answered(store.claim(&intent.claim()).await);
+    let reply = expect_ok(store.claim(&intent.claim()).await);
     assert!(matches!(reply, ClaimReply::InFlight { .. }), "{reply:?}");
 }
 
-async fn a_released_finished_or_absent_record_stays_as_it_is(store: &impl Store) {
+async fn a_released_finished_or_absent_record_is_unchanged(store: &impl Store) {
     let intent = Intent::new();
     let absent = intent.release(&intent.claim(), None);
-    assert_eq!(answered(store.release(&absent).await), ReleaseReply::Unchanged);
-    let (claim, grant) = intent.won(store).await;
+    assert_eq!(expect_ok(store.release(&absent).await), ReleaseReply::Unchanged);
+    let (claim, grant) = intent.acquire(store).await;
     let release = intent.release(&claim, Some(grant));
-    assert_eq!(answered(store.release(&release).await), ReleaseReply::Released);
-    assert_eq!(answered(store.release(&release).await), ReleaseReply::Unchanged);
-    let (claim, grant) = intent.won(store).await;
-    answered(store.complete(&intent.complete(&claim, grant, "1", false)).await);
-    assert_eq!(answered(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Unchanged);
+    assert_eq!(expect_ok(store.release(&release).await), ReleaseReply::Released);
+    assert_eq!(expect_ok(store.release(&release).await), ReleaseReply::Unchanged);
+    let (claim, grant) = intent.acquire(store).await;
+    expect_ok(store.complete(&intent.complete(&claim, grant, "1", false)).await);
+    assert_eq!(expect_ok(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Unchanged);
     replayed(store.claim(&intent.claim()).await);
 }
 
-async fn attempts_go_on_across_releases(store: &impl Store) {
+async fn attempts_are_counted_across_releases(store: &impl Store) {
     let intent = Intent::new();
     for attempt in 1..=70 {
-        let (claim, grant) = intent.won(store).await;
+        let (claim, grant) = intent.acquire(store).await;
         assert_eq!(grant.attempt, attempt);
-        answered(store.release(&intent.release(&claim, Some(grant))).await);
+        expect_ok(store.release(&intent.release(&claim, Some(grant))).await);
     }
 }
 
 async fn an_unknown_outcome_is_recorded(store: &impl Store) {
     let intent = Intent::new();
-    let (claim, grant) = intent.unknown(store).await;
+    let (claim, grant) = intent.release_as_unknown(store).await;
     let again = Release { given_up: GivenUp::Unknown, ..intent.release(&claim, Some(grant)) };
-    assert_eq!(answered(store.release(&again).await), ReleaseReply::Unknown, "an answer that was lost");
+    assert_eq!(expect_ok(store.release(&again).await), ReleaseReply::Unknown, "an answer that was lost");
     for on_crash in [OnCrash::Rerun, OnCrash::Refuse] {
-        let reply = answered(store.claim(&intent.claim_on_crash(on_crash)).await);
+        let reply = expect_ok(store.claim(&intent.claim_on_crash(on_crash)).await);
         assert_eq!(reply, ClaimReply::Unknown { fence: grant.fence }, "{on_crash:?}");
     }
 }
 
-async fn nothing_is_held_under_which_nothing_ran(store: &impl Store) {
+async fn a_withdrawal_never_records_an_unknown_outcome(store: &impl Store) {
     let intent = Intent::new();
-    let (claim, _) = intent.won(store).await;
+    let (claim, _) = intent.acquire(store).await;
     let release = Release { given_up: GivenUp::Unknown, ..intent.release(&claim, None) };
-    assert_eq!(answered(store.release(&release).await), ReleaseReply::Released);
+    assert_eq!(expect_ok(store.release(&release).await), ReleaseReply::Released);
     assert!(!granted(store.claim(&intent.claim()).await).origin.follows_takeover());
 }
 
-async fn a_late_owner_gives_up_what_was_recorded_as_unknown(store: &impl Store) {
+async fn a_late_owner_releases_an_unknown_outcome(store: &impl Store) {
     let intent = Intent::new();
-    let (claim, grant) = intent.recorded_as_unknown(store).await;
+    let (claim, grant) = intent.crash_as_unknown(store).await;
     let foreign = intent.release(&intent.claim(), Some(grant));
-    assert_eq!(answered(store.release(&foreign).await), ReleaseReply::Unchanged);
-    assert_eq!(answered(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Released);
+    assert_eq!(expect_ok(store.release(&foreign).await), ReleaseReply::Unchanged);
+    assert_eq!(expect_ok(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Released);
     let next = granted(store.claim(&intent.claim()).await);
     assert_eq!((next.attempt, next.origin), (2, Origin::Fresh), "its owner has told what came of it");
 }
 
-async fn after_a_rejection_other_arguments_may_follow(store: &impl Store) {
+async fn a_rejection_allows_different_arguments(store: &impl Store) {
     let intent = Intent::new();
-    let (claim, grant) = intent.won(store).await;
+    let (claim, grant) = intent.acquire(store).await;
     let release = Release { given_up: GivenUp::Rejected, ..intent.release(&claim, Some(grant)) };
-    assert_eq!(answered(store.release(&release).await), ReleaseReply::Released);
-    assert_eq!(answered(store.claim(&claim).await), ClaimReply::Stale, "a late message undoes no rejection");
+    assert_eq!(expect_ok(store.release(&release).await), ReleaseReply::Released);
+    assert_eq!(expect_ok(store.claim(&claim).await), ClaimReply::Stale, "a late message undoes no rejection");
     let corrected = intent.with_other_arguments();
-    let (claim, grant) = corrected.won(store).await;
+    let (claim, grant) = corrected.acquire(store).await;
     assert_eq!((grant.attempt, grant.origin), (2, Origin::AfterRejection));
-    assert_eq!(answered(store.claim(&intent.claim()).await), ClaimReply::Mismatch, "it is bound again");
-    answered(store.release(&corrected.release(&claim, Some(grant))).await);
-    assert_eq!(answered(store.claim(&intent.claim()).await), ClaimReply::Mismatch, "by a mere release as well");
+    assert_eq!(expect_ok(store.claim(&intent.claim()).await), ClaimReply::Mismatch, "it is bound again");
+    expect_ok(store.release(&corrected.release(&claim, Some(grant))).await);
+    assert_eq!(expect_ok(store.claim(&intent.claim()).await), ClaimReply::Mismatch, "by a mere release as well");
 }
 
 /// The crashed attempt may have had its side effect, so the key must stay bound to its arguments.
-async fn a_rejection_after_a_takeover_opens_nothing(store: &impl Store) {
+async fn a_rejection_after_a_takeover_keeps_the_key_bound(store: &impl Store) {
     let intent = Intent::new();
-    intent.won(store).await;
-    intent.lease_ends().await;
-    let (claim, grant) = intent.won(store).await;
+    intent.acquire(store).await;
+    intent.wait_for_expiry().await;
+    let (claim, grant) = intent.acquire(store).await;
     let release = Release { given_up: GivenUp::Rejected, ..intent.release(&claim, Some(grant)) };
-    assert_eq!(answered(store.release(&release).await), ReleaseReply::Released);
-    let reply = answered(store.claim(&intent.with_other_arguments().claim()).await);
+    assert_eq!(expect_ok(store.release(&release).await), ReleaseReply::Released);
+    let reply = expect_ok(store.claim(&intent.with_other_arguments().claim()).await);
     assert_eq!(reply, ClaimReply::Mismatch);
     assert_eq!(granted(store.claim(&intent.claim()).await).origin, Origin::AfterTakeover);
 }
@@ -127,10 +127,10 @@ async fn only_rejections_leave_a_key_unbound(store: &impl Store) {
     for history in [[Released, Rejected, Rejected], [Rejected, Released, Rejected], [Rejected; 3]] {
         let intent = Intent::new();
         for given_up in history {
-            let (claim, grant) = intent.won(store).await;
-            answered(store.release(&Release { given_up, ..intent.release(&claim, Some(grant)) }).await);
+            let (claim, grant) = intent.acquire(store).await;
+            expect_ok(store.release(&Release { given_up, ..intent.release(&claim, Some(grant)) }).await);
         }
-        let reply = answered(store.claim(&intent.with_other_arguments().claim()).await);
+        let reply = expect_ok(store.claim(&intent.with_other_arguments().claim()).await);
         assert_eq!(reply == ClaimReply::Mismatch, history.contains(&Released), "{history:?}: {reply:?}");
     }
 }

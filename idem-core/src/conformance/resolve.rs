@@ -7,7 +7,7 @@ use crate::protocol::{Claim, ClaimReply, CompleteReply, ReleaseReply, RenewReply
 use crate::record::{Ending, Fence, Kept, Origin};
 use crate::store::Store;
 
-use super::intent::{Intent, answered, granted, replayed};
+use super::intent::{Intent, expect_ok, granted, replayed};
 
 /// Runs all scenarios in this module.
 ///
@@ -15,15 +15,15 @@ use super::intent::{Intent, answered, granted, replayed};
 ///
 /// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
-    an_unknown_outcome_gets_its_result(store).await;
-    after_an_unknown_outcome_the_next_call_runs(store).await;
-    a_crash_that_nobody_met_is_resolved_likewise(store).await;
-    a_resolution_recognises_itself_and_no_other(store).await;
-    a_running_attempt_is_freed_only_if_that_is_asked_for(store).await;
-    only_the_attempt_that_was_looked_at_is_resolved(store).await;
+    an_unknown_outcome_is_resolved_with_a_result(store).await;
+    freeing_an_unknown_outcome_lets_the_next_call_run(store).await;
+    a_crashed_attempt_is_resolved_like_an_unknown_outcome(store).await;
+    only_an_identical_resolution_can_be_repeated(store).await;
+    only_forget_running_frees_a_running_attempt(store).await;
+    a_resolution_requires_the_current_fencing_token(store).await;
     a_finished_record_changes_only_if_it_is_forgotten(store).await;
-    after_exhausted_attempts_the_next_one_is_the_first(store).await;
-    a_late_owner_changes_no_resolution(store).await;
+    freeing_an_exhausted_key_resets_its_attempt_count(store).await;
+    a_late_owner_cannot_change_a_resolution(store).await;
 }
 
 fn finished(ending: Ending, payload: &'static str) -> Resolution {
@@ -32,49 +32,53 @@ fn finished(ending: Ending, payload: &'static str) -> Resolution {
 }
 
 async fn resolve(store: &impl Store, intent: &Intent, fence: Fence, resolution: &Resolution) -> ResolveReply {
-    answered(store.resolve(&intent.resolve(fence, resolution.clone())).await)
+    expect_ok(store.resolve(&intent.resolve(fence, resolution.clone())).await)
 }
 
-async fn an_unknown_outcome_gets_its_result(store: &impl Store) {
+async fn an_unknown_outcome_is_resolved_with_a_result(store: &impl Store) {
     for ending in [Ending::Completed, Ending::Failed] {
         let intent = Intent::new();
-        let (_, grant) = intent.unknown(store).await;
+        let (_, grant) = intent.release_as_unknown(store).await;
         assert_eq!(resolve(store, &intent, grant.fence, &finished(ending, "found")).await, ResolveReply::Resolved);
-        let told = replayed(store.claim(&intent.claim()).await);
-        assert_eq!((told.ending, &told.kept.payload[..]), (ending, &b"found"[..]));
-        assert_eq!((told.fence, told.attempt), (grant.fence, grant.attempt));
-        let reply = answered(store.claim(&intent.with_other_arguments().claim()).await);
+        let replay = replayed(store.claim(&intent.claim()).await);
+        assert_eq!((replay.ending, &replay.kept.payload[..]), (ending, &b"found"[..]));
+        assert_eq!((replay.fence, replay.attempt), (grant.fence, grant.attempt));
+        let reply = expect_ok(store.claim(&intent.with_other_arguments().claim()).await);
         assert_eq!(reply, ClaimReply::Mismatch, "the arguments stay bound");
     }
 }
 
-async fn after_an_unknown_outcome_the_next_call_runs(store: &impl Store) {
+async fn freeing_an_unknown_outcome_lets_the_next_call_run(store: &impl Store) {
     for resolution in [Resolution::RunAgain, Resolution::Forget, Resolution::ForgetRunning] {
         let intent = Intent::new();
-        let (claim, grant) = intent.unknown(store).await;
+        let (claim, grant) = intent.release_as_unknown(store).await;
         assert_eq!(resolve(store, &intent, grant.fence, &resolution).await, ResolveReply::Resolved);
         let late = intent.complete(&claim, grant, "late", true);
-        assert_eq!(answered(store.complete(&late).await), CompleteReply::Lost, "what its owner still sends is refused");
-        let reply = answered(store.claim(&intent.with_other_arguments().claim()).await);
+        assert_eq!(
+            expect_ok(store.complete(&late).await),
+            CompleteReply::Lost,
+            "what its owner still sends is refused"
+        );
+        let reply = expect_ok(store.claim(&intent.with_other_arguments().claim()).await);
         assert_eq!(reply, ClaimReply::Mismatch, "the arguments stay bound");
-        follows(&intent, store, grant.fence).await;
+        assert_next_claim_is_first(&intent, store, grant.fence).await;
     }
 }
 
-async fn a_crash_that_nobody_met_is_resolved_likewise(store: &impl Store) {
+async fn a_crashed_attempt_is_resolved_like_an_unknown_outcome(store: &impl Store) {
     let found = Intent::new();
     let freed = Intent::new();
-    let (_, grant) = found.won(store).await;
-    let (_, other) = freed.won(store).await;
-    found.lease_ends().await;
+    let (_, grant) = found.acquire(store).await;
+    let (_, other) = freed.acquire(store).await;
+    found.wait_for_expiry().await;
     let result = finished(Ending::Completed, "found");
     assert_eq!(resolve(store, &found, grant.fence, &result).await, ResolveReply::Resolved);
     assert_eq!(replayed(store.claim(&found.claim()).await).kept.payload, "found");
     assert_eq!(resolve(store, &freed, other.fence, &Resolution::Forget).await, ResolveReply::Resolved);
-    follows(&freed, store, other.fence).await;
+    assert_next_claim_is_first(&freed, store, other.fence).await;
 }
 
-async fn a_resolution_recognises_itself_and_no_other(store: &impl Store) {
+async fn only_an_identical_resolution_can_be_repeated(store: &impl Store) {
     let resolutions = [
         finished(Ending::Completed, "1"),
         finished(Ending::Completed, "2"),
@@ -83,60 +87,60 @@ async fn a_resolution_recognises_itself_and_no_other(store: &impl Store) {
     ];
     for first in &resolutions {
         let intent = Intent::new();
-        let (_, grant) = intent.unknown(store).await;
+        let (_, grant) = intent.release_as_unknown(store).await;
         resolve(store, &intent, grant.fence, first).await;
         for second in &resolutions {
-            let right = if first == second { ResolveReply::Resolved } else { ResolveReply::Changed };
-            assert_eq!(resolve(store, &intent, grant.fence, second).await, right, "{second:?} after {first:?}");
+            let expected = if first == second { ResolveReply::Resolved } else { ResolveReply::Changed };
+            assert_eq!(resolve(store, &intent, grant.fence, second).await, expected, "{second:?} after {first:?}");
         }
     }
 }
 
-async fn a_running_attempt_is_freed_only_if_that_is_asked_for(store: &impl Store) {
+async fn only_forget_running_frees_a_running_attempt(store: &impl Store) {
     let intent = Intent::new();
-    let (claim, grant) = intent.won(store).await;
+    let (claim, grant) = intent.acquire(store).await;
     for resolution in [finished(Ending::Completed, "found"), Resolution::RunAgain, Resolution::Forget] {
         assert_eq!(resolve(store, &intent, grant.fence, &resolution).await, ResolveReply::Running);
     }
-    assert_eq!(answered(store.renew(&intent.renew(&claim, grant, false)).await), RenewReply::Renewed);
+    assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, false)).await), RenewReply::Renewed);
     let reply = resolve(store, &intent, grant.fence, &Resolution::ForgetRunning).await;
     assert_eq!(reply, ResolveReply::Resolved);
-    assert_eq!(answered(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
-    assert_eq!(answered(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Unchanged);
-    follows(&intent, store, grant.fence).await;
+    assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
+    assert_eq!(expect_ok(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Unchanged);
+    assert_next_claim_is_first(&intent, store, grant.fence).await;
 }
 
 /// Asserts that the next claim is attempt 1, has a fencing token above `fence`, and reports a possible earlier side
 /// effect.
-async fn follows(intent: &Intent, store: &impl Store, fence: Fence) {
+async fn assert_next_claim_is_first(intent: &Intent, store: &impl Store, fence: Fence) {
     let next = granted(store.claim(&intent.claim_from(Fence::new(0))).await);
     assert_eq!((next.attempt, next.origin), (1, Origin::AfterTakeover), "attempts are counted anew");
     assert!(next.fence > fence, "{} follows {fence}", next.fence);
 }
 
-async fn only_the_attempt_that_was_looked_at_is_resolved(store: &impl Store) {
+async fn a_resolution_requires_the_current_fencing_token(store: &impl Store) {
     let intent = Intent::new();
     let resolutions = [finished(Ending::Completed, "1"), Resolution::RunAgain, Resolution::ForgetRunning];
     for resolution in &resolutions {
         assert_eq!(resolve(store, &intent, Fence::new(1), resolution).await, ResolveReply::Absent);
     }
-    let (_, grant) = intent.unknown(store).await;
+    let (_, grant) = intent.release_as_unknown(store).await;
     for resolution in &resolutions {
         let another = Fence::new(grant.fence.get() - 1);
         assert_eq!(resolve(store, &intent, another, resolution).await, ResolveReply::Changed);
     }
-    let reply = answered(store.claim(&intent.claim()).await);
+    let reply = expect_ok(store.claim(&intent.claim()).await);
     assert_eq!(reply, ClaimReply::Unknown { fence: grant.fence });
 }
 
 async fn a_finished_record_changes_only_if_it_is_forgotten(store: &impl Store) {
     let intent = Intent::new();
-    let (claim, grant) = intent.won(store).await;
-    answered(store.release(&intent.release(&claim, Some(grant))).await);
+    let (claim, grant) = intent.acquire(store).await;
+    expect_ok(store.release(&intent.release(&claim, Some(grant))).await);
     let found = finished(Ending::Completed, "found");
     assert_eq!(resolve(store, &intent, grant.fence, &found).await, ResolveReply::Changed, "its owner gave up");
-    let (claim, grant) = intent.won(store).await;
-    answered(store.complete(&intent.complete(&claim, grant, "its own", false)).await);
+    let (claim, grant) = intent.acquire(store).await;
+    expect_ok(store.complete(&intent.complete(&claim, grant, "its own", false)).await);
     for resolution in [found, Resolution::RunAgain] {
         assert_eq!(resolve(store, &intent, grant.fence, &resolution).await, ResolveReply::Changed);
     }
@@ -148,35 +152,35 @@ async fn a_finished_record_changes_only_if_it_is_forgotten(store: &impl Store) {
 }
 
 /// Simulates an operator who frees an exhausted key, for example to retry a dead letter after fixing its cause.
-async fn after_exhausted_attempts_the_next_one_is_the_first(store: &impl Store) {
+async fn freeing_an_exhausted_key_resets_its_attempt_count(store: &impl Store) {
     for resolution in [Resolution::RunAgain, Resolution::Forget] {
         let intent = Intent::new();
         let limited = || Claim { max_attempts: Some(1), ..intent.claim_from(Fence::new(0)) };
         let claim = limited();
         let grant = granted(store.claim(&claim).await);
-        answered(store.release(&intent.release(&claim, Some(grant))).await);
-        assert_eq!(answered(store.claim(&limited()).await), ClaimReply::Exhausted);
+        expect_ok(store.release(&intent.release(&claim, Some(grant))).await);
+        assert_eq!(expect_ok(store.claim(&limited()).await), ClaimReply::Exhausted);
         for _ in 0..2 {
             assert_eq!(resolve(store, &intent, grant.fence, &resolution).await, ResolveReply::Resolved);
         }
-        assert_eq!(answered(store.claim(&claim).await), ClaimReply::Stale, "a late message wins nothing");
-        assert_eq!(answered(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
+        assert_eq!(expect_ok(store.claim(&claim).await), ClaimReply::Stale, "a late message wins nothing");
+        assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
         let next = granted(store.claim(&limited()).await);
         assert_eq!((next.attempt, next.origin), (1, Origin::Fresh));
         assert!(next.fence > grant.fence, "{} follows {}", next.fence, grant.fence);
-        assert_eq!(answered(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
+        assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
     }
 }
 
-async fn a_late_owner_changes_no_resolution(store: &impl Store) {
+async fn a_late_owner_cannot_change_a_resolution(store: &impl Store) {
     for resolution in [finished(Ending::Completed, "found"), Resolution::RunAgain] {
         let intent = Intent::new();
-        let (claim, grant) = intent.unknown(store).await;
+        let (claim, grant) = intent.release_as_unknown(store).await;
         resolve(store, &intent, grant.fence, &resolution).await;
         let late = intent.complete(&claim, grant, "late", true);
-        assert_eq!(answered(store.complete(&late).await), CompleteReply::Lost);
-        assert_eq!(answered(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
-        assert_eq!(answered(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Unchanged);
+        assert_eq!(expect_ok(store.complete(&late).await), CompleteReply::Lost);
+        assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
+        assert_eq!(expect_ok(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Unchanged);
         assert_eq!(resolve(store, &intent, grant.fence, &resolution).await, ResolveReply::Resolved, "it is as it was");
     }
 }

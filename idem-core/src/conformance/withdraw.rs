@@ -7,7 +7,7 @@ use crate::protocol::{Claim, ClaimReply, CompleteReply, GivenUp, InspectReply, O
 use crate::record::{Fence, Origin};
 use crate::store::Store;
 
-use super::intent::{Intent, answered, granted};
+use super::intent::{Intent, expect_ok, granted};
 
 /// Runs all scenarios in this module.
 ///
@@ -19,18 +19,18 @@ pub async fn all(store: &impl Store) {
     earlier_attempts_keep_their_count_and_binding(store).await;
     a_crash_stays_visible(store).await;
     an_unknown_outcome_stays_visible(store).await;
-    a_late_withdrawal_is_not_counted_either(store).await;
+    a_late_withdrawal_does_not_count_as_an_attempt(store).await;
     a_lost_claim_is_restored_over_a_withdrawn_one(store).await;
 }
 
 /// Withdraws `claim`, delivers delayed copies of both requests, and returns the record's status and attempt count.
 async fn withdraw(store: &impl Store, claim: &Claim) -> (Status, u32) {
     for ttl in [claim.ttl / 2, claim.ttl, claim.ttl] {
-        answered(store.release(&Release { ttl, ..Release::unused(claim) }).await);
-        let reply = answered(store.claim(claim).await);
+        expect_ok(store.release(&Release { ttl, ..Release::unused(claim) }).await);
+        let reply = expect_ok(store.claim(claim).await);
         assert!(matches!(reply, ClaimReply::Stale | ClaimReply::Unknown { .. }), "a delayed claim got {reply:?}");
     }
-    match answered(store.inspect(&claim.identity).await) {
+    match expect_ok(store.inspect(&claim.identity).await) {
         InspectReply::Known(known) => (known.status, known.attempt),
         other => panic!("the record must remain, but is {other:?}"),
     }
@@ -38,7 +38,7 @@ async fn withdraw(store: &impl Store, claim: &Claim) -> (Status, u32) {
 
 async fn a_first_claim_leaves_only_its_fencing_token(store: &impl Store) {
     let intent = Intent::new();
-    let (claim, grant) = intent.won(store).await;
+    let (claim, grant) = intent.acquire(store).await;
     assert_eq!(withdraw(store, &claim).await, (Status::Released, 0));
     let next = granted(store.claim(&intent.with_other_arguments().claim_from(Fence::new(1))).await);
     assert!(next.attempt == 1 && next.fence > grant.fence && !next.origin.follows_takeover(), "{next:?}");
@@ -50,57 +50,57 @@ async fn earlier_attempts_keep_their_count_and_binding(store: &impl Store) {
         // The stored attempt count is in base 64. Count up to 64, so that a withdrawal has to undo a carry into the
         // second digit.
         for attempt in 1..=64 {
-            let (claim, grant) = intent.won(store).await;
-            answered(store.release(&Release { given_up, ..intent.release(&claim, Some(grant)) }).await);
+            let (claim, grant) = intent.acquire(store).await;
+            expect_ok(store.release(&Release { given_up, ..intent.release(&claim, Some(grant)) }).await);
             if matches!(attempt, 1 | 63 | 64) {
-                let (claim, _) = intent.won(store).await;
+                let (claim, _) = intent.acquire(store).await;
                 assert_eq!(withdraw(store, &claim).await, (Status::Released, attempt));
             }
         }
-        let reply = answered(store.claim(&intent.with_other_arguments().claim()).await);
+        let reply = expect_ok(store.claim(&intent.with_other_arguments().claim()).await);
         assert_eq!(reply == ClaimReply::Mismatch, given_up == GivenUp::Released, "{given_up:?}: {reply:?}");
     }
 }
 
 async fn a_crash_stays_visible(store: &impl Store) {
     let intent = Intent::new();
-    intent.won(store).await;
-    intent.lease_ends().await;
-    let (claim, _) = intent.won(store).await;
+    intent.acquire(store).await;
+    intent.wait_for_expiry().await;
+    let (claim, _) = intent.acquire(store).await;
     assert_eq!(withdraw(store, &claim).await, (Status::Crashed, 1));
-    assert_eq!(answered(store.claim(&intent.with_other_arguments().claim()).await), ClaimReply::Mismatch);
-    let (claim, grant) = intent.won(store).await;
+    assert_eq!(expect_ok(store.claim(&intent.with_other_arguments().claim()).await), ClaimReply::Mismatch);
+    let (claim, grant) = intent.acquire(store).await;
     assert_eq!((grant.attempt, grant.origin), (2, Origin::Takeover));
-    answered(store.release(&intent.release(&claim, Some(grant))).await);
-    let (claim, _) = intent.won(store).await;
+    expect_ok(store.release(&intent.release(&claim, Some(grant))).await);
+    let (claim, _) = intent.acquire(store).await;
     assert_eq!(withdraw(store, &claim).await, (Status::Released, 2));
-    assert_eq!(intent.won(store).await.1.origin, Origin::AfterTakeover);
+    assert_eq!(intent.acquire(store).await.1.origin, Origin::AfterTakeover);
 }
 
 async fn an_unknown_outcome_stays_visible(store: &impl Store) {
     let intent = Intent::new();
-    intent.unknown(store).await;
+    intent.release_as_unknown(store).await;
     let claim = intent.claim_on_crash(OnCrash::Recover);
     let grant = granted(store.claim(&claim).await);
     assert_eq!(withdraw(store, &claim).await, (Status::Crashed, 1));
-    assert_eq!(answered(store.claim(&intent.claim()).await), ClaimReply::Unknown { fence: grant.fence });
+    assert_eq!(expect_ok(store.claim(&intent.claim()).await), ClaimReply::Unknown { fence: grant.fence });
     assert_eq!(withdraw(store, &claim).await, (Status::Unknown, 1));
 }
 
-async fn a_late_withdrawal_is_not_counted_either(store: &impl Store) {
+async fn a_late_withdrawal_does_not_count_as_an_attempt(store: &impl Store) {
     let first = Intent::new();
     let second = Intent::new();
-    second.won(store).await;
-    let (claim, _) = first.recorded_as_unknown(store).await;
+    second.acquire(store).await;
+    let (claim, _) = first.crash_as_unknown(store).await;
     assert_eq!(withdraw(store, &claim).await, (Status::Released, 0));
-    let (takeover, _) = second.recorded_as_unknown(store).await;
+    let (takeover, _) = second.crash_as_unknown(store).await;
     assert_eq!(withdraw(store, &takeover).await, (Status::Unknown, 1));
 }
 
 /// Simulates a failover after which the store has a withdrawn claim, but has lost the claim that followed it. The owner
 /// of the lost claim must be able to restore it by renewing or completing.
 async fn a_lost_claim_is_restored_over_a_withdrawn_one(store: &impl Store) {
-    let (lost, grant) = Intent::new().won(store).await;
+    let (lost, grant) = Intent::new().acquire(store).await;
     let renewing = Intent::new();
     let completing = Intent::new();
     for intent in [&renewing, &completing] {
@@ -109,6 +109,6 @@ async fn a_lost_claim_is_restored_over_a_withdrawn_one(store: &impl Store) {
         withdraw(store, &claim).await;
     }
     let lost = Claim { identity: renewing.identity.clone(), ..lost };
-    assert_eq!(answered(store.renew(&renewing.renew(&lost, grant, true)).await), RenewReply::Restored);
-    assert_eq!(answered(store.complete(&completing.complete(&lost, grant, "1", true)).await), CompleteReply::Restored);
+    assert_eq!(expect_ok(store.renew(&renewing.renew(&lost, grant, true)).await), RenewReply::Restored);
+    assert_eq!(expect_ok(store.complete(&completing.complete(&lost, grant, "1", true)).await), CompleteReply::Restored);
 }
