@@ -189,17 +189,17 @@ impl FingerprintBuilder {
             return write(self);
         }
         let start = self.canon.bytes.len();
-        let end = self.end;
-        let groups = self.groups;
-        self.canon.open_group(groups);
+        let outer_end = self.end;
+        let index = self.groups;
+        self.canon.open_group(index);
         let mut inner = write(Self { end: 0, groups: 0, ..self });
         if inner.end == 0 {
             inner.canon.bytes.truncate(start);
-            return Self { end, groups: groups + 1, ..inner };
+            return Self { end: outer_end, groups: index + 1, ..inner };
         }
         inner.canon.bytes.truncate(inner.end);
         inner.canon.close();
-        Self { end: inner.canon.bytes.len(), groups: groups + 1, ..inner }
+        Self { end: inner.canon.bytes.len(), groups: index + 1, ..inner }
     }
 
     /// Computes the fingerprint of the appended arguments.

@@ -198,16 +198,16 @@ mod tests {
 
     #[test]
     fn long_identities_keep_the_name_and_end_in_a_digest() {
-        let a = text("n", "", &"x".repeat(198));
-        let b = text("n", "", &"x".repeat(199));
-        let c = text("n", "", &"x".repeat(197));
-        let whole = text("n", "", &"x".repeat(1 << 20));
-        assert_eq!(c.len(), Identity::MAX_TEXT);
-        for long in [&a, &b, &whole] {
+        let one_over = text("n", "", &"x".repeat(198));
+        let two_over = text("n", "", &"x".repeat(199));
+        let at_limit = text("n", "", &"x".repeat(197));
+        let huge = text("n", "", &"x".repeat(1 << 20));
+        assert_eq!(at_limit.len(), Identity::MAX_TEXT);
+        for long in [&one_over, &two_over, &huge] {
             assert!(long.starts_with("n:%~"), "{long}");
             assert_eq!(long.len(), "n:%~".len() + 32);
         }
-        assert!(a != b && b != whole);
+        assert!(one_over != two_over && two_over != huge);
         assert_ne!(text("n", &"x".repeat(199), "y"), text("n", "", &format!("{}:y", "x".repeat(199))));
     }
 

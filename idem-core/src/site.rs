@@ -28,9 +28,15 @@ impl Site {
     #[must_use]
     #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        let location = Location::caller();
-        let known_to = AtomicU64::new(0);
-        Self { name, path: None, retention: None, lease: None, wait: None, location, known_to }
+        Self {
+            name,
+            path: None,
+            retention: None,
+            lease: None,
+            wait: None,
+            location: Location::caller(),
+            known_to: AtomicU64::new(0),
+        }
     }
 
     /// Marks the name as the default one, which is the module path and the function's name. The argument is a closure

@@ -113,7 +113,7 @@ impl Claiming {
         let identity = has_key.then(|| claim.identity.clone());
         let span = CallSpan::begin(&engine, claim.identity.shared_name(), identity, &nesting);
         let Some(running) = engine.enter(nesting.is_nested) else { return Err(span.refuse(Failure::ShutDown)) };
-        let has_seen_record = AtomicBool::new(false);
+
         let background = renewer::background();
         Ok(Box::new(Self {
             engine,
@@ -123,7 +123,7 @@ impl Claiming {
             former,
             nesting,
             span,
-            has_seen_record,
+            has_seen_record: AtomicBool::new(false),
             background,
             running,
         }))

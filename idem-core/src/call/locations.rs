@@ -55,9 +55,13 @@ impl Locations {
                 } else {
                     Identity::new(place.name, scope, call.key)
                 };
-                let engine = place.engine.cloned();
-                let cutoff = place.cutoff;
-                let index = insert(&mut all, Location { engine, identity, cutoff, is_shared: alias.is_shared });
+                let location = Location {
+                    engine: place.engine.cloned(),
+                    identity,
+                    cutoff: place.cutoff,
+                    is_shared: alias.is_shared,
+                };
+                let index = insert(&mut all, location);
                 if alias.overlaps && place.is_home {
                     home = index;
                 }

@@ -48,9 +48,8 @@ impl Call {
             max_attempts: policy.max_attempts.map(u32::from),
         };
         let locations = (has_key && (self.earlier.is_some() || !engine.fallbacks().is_empty())).then(|| {
-            let scope = scope.as_ref();
             let first_scope = self.operation.first_scope.as_deref();
-            let parts = Parts { identity: &claim.identity, scope, first_scope, key: &key, in_tx };
+            let parts = Parts { identity: &claim.identity, scope: scope.as_ref(), first_scope, key: &key, in_tx };
             Box::new(Locations::new(engine, &parts, *self.earlier.unwrap_or_default()))
         });
         Ok(Prepared { policy, claim, locations, former: self.former, has_key })

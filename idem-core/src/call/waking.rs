@@ -146,14 +146,14 @@ mod tests {
             identity: &Identity,
             decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
         ) -> Result<R, StoreError> {
-            let early = self.store.update(identity, decide).await;
+            let reply = self.store.update(identity, decide).await;
             if !self.has_suspended.swap(true, Ordering::Relaxed) {
                 clock::suspend(SUSPENSION);
                 if self.is_detected {
                     clock::suspended();
                 }
             }
-            early
+            reply
         }
 
         async fn page(&self, request: &List) -> Result<Page, StoreError> {

@@ -84,10 +84,10 @@ async fn different_arguments_mismatch_in_every_state(store: &impl Store) {
     let (claim, grant) = intent.acquire(store).await;
     expect_ok(store.complete(&intent.complete(&claim, grant, "1", false)).await);
     mismatch(&intent, "finished").await;
-    let intent = Intent::new();
+    let unknown = Intent::new();
     let failed = Intent::new();
-    intent.release_as_unknown(store).await;
-    mismatch(&intent, "unknown").await;
+    unknown.release_as_unknown(store).await;
+    mismatch(&unknown, "unknown").await;
     let (claim, grant) = failed.acquire(store).await;
     let complete = Complete { ending: Ending::Failed, ..failed.complete(&claim, grant, "1", false) };
     expect_ok(store.complete(&complete).await);

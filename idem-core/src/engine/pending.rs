@@ -221,7 +221,7 @@ impl Pending {
             ..*self
         };
         self.engine.0.admission.deferred.fetch_add(OVERHEAD + self.write.bytes(), Ordering::Relaxed);
-        let mut deferred = Deferred(pending, None);
+        let mut deferred = Deferred { pending, last_reply: None };
         let running = self.engine.0.running.token();
         self.background.spawn(async move {
             // A withdrawal that overtook its claim would find nothing to withdraw.
@@ -229,9 +229,9 @@ impl Pending {
                 let _ = task.await;
             }
             let mut running = Some(running);
-            while deferred.0.is_due {
-                running = running.filter(|_| deferred.0.state.as_ref().is_none_or(State::delays_shutdown));
-                deferred.1 = deferred.0.drive(|state, _| state.delays_shutdown()).await.ok();
+            while deferred.pending.is_due {
+                running = running.filter(|_| deferred.pending.state.as_ref().is_none_or(State::delays_shutdown));
+                deferred.last_reply = deferred.pending.drive(|state, _| state.delays_shutdown()).await.ok();
             }
         });
     }
@@ -251,11 +251,14 @@ impl Drop for Pending {
 
 /// A background write and its last reply. An unrecorded outcome is reported on drop, so that it is reported even if the
 /// task is cancelled.
-struct Deferred(Pending, Option<Reply>);
+struct Deferred {
+    pending: Pending,
+    last_reply: Option<Reply>,
+}
 
 impl Drop for Deferred {
     fn drop(&mut self) {
-        let Self(pending, reply) = self;
+        let Self { pending, last_reply } = self;
         pending.is_due = false;
         pending.engine.0.admission.deferred.fetch_sub(OVERHEAD + pending.write.bytes(), Ordering::Relaxed);
 
@@ -278,7 +281,9 @@ impl Drop for Deferred {
                 fence,
                 "an outcome could not be recorded: a duplicate may run the operation again"
             );
-        } else if state.needs_confirmation && !matches!(reply, Some(Reply::Durable | Reply::Exempt | Reply::Refused)) {
+        } else if state.needs_confirmation
+            && !matches!(last_reply, Some(Reply::Durable | Reply::Exempt | Reply::Refused))
+        {
             tracing::error!(operation, fence, "the outcome is not durable; if it is lost, a duplicate may run");
         }
     }

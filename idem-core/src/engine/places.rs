@@ -95,8 +95,8 @@ impl Engine {
     /// included.
     fn names(&self, name: Name, anywhere: bool) -> Vec<Name> {
         let mut names = vec![name];
-        let mut next = 0;
-        while let Some(name) = names.get(next).cloned() {
+        let mut index = 0;
+        while let Some(name) = names.get(index).cloned() {
             for Source { rule, engine } in self.fallbacks() {
                 let is_here = |old: &&Name| engine.is_none() || (anywhere && !rule.reuses(old));
                 for old in rule.renamed_to(&name).filter(is_here) {
@@ -105,7 +105,7 @@ impl Engine {
                     }
                 }
             }
-            next += 1;
+            index += 1;
         }
         names
     }

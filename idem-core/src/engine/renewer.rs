@@ -187,7 +187,7 @@ impl Claims {
             return due;
         }
         clock::suspended();
-        let mut next = None;
+        let mut next_event = None;
         let mut shortest_lease = Duration::MAX;
         let mut lag = None;
         for (key, Entry { claim, renew_at, long_run }) in &mut self.slab {
@@ -216,13 +216,13 @@ impl Claims {
                 *renew_at = Some(now + period(claim) * 9 / 8);
             }
             let expires_at = (!is_ending && claim.lease.loss().is_none()).then(|| claim.lease.deadline());
-            next = next.into_iter().chain(*renew_at).chain(expires_at).min();
+            next_event = next_event.into_iter().chain(*renew_at).chain(expires_at).min();
         }
         if let Some(lag) = lag {
             histogram(RENEWER_LAG_SECONDS, &[]).record(lag.as_secs_f64());
         }
         // Scans are at least 1/64 of the shortest lease apart, so that nearby deadlines are handled in one batch.
-        self.next_scan = next.map(|next| next.max(now + shortest_lease / 64));
+        self.next_scan = next_event.map(|next_event| next_event.max(now + shortest_lease / 64));
         due
     }
 }

@@ -124,7 +124,7 @@ async fn scan(engine: &WeakEngine, stats: &mut HashMap<String, Stats>, is_failin
     }
 }
 
-/// Logs a failed scan as a warning, or at debug level if the store `was_failing` to be failing.
+/// Logs a failed scan as a warning, or at debug level if the store `was_failing` already.
 ///
 /// Missing permissions make every scan fail, so a warning each time would flood the log. The first failure needs one,
 /// because unresolved records go unreported until the store recovers.

@@ -76,11 +76,11 @@ impl Canon {
     /// Writes a nested value. If its `Serialize` fails, the partial output is removed, because the enclosing value's
     /// `Serialize` may ignore the error and continue writing.
     pub(super) fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Refused> {
-        let bytes = self.bytes.len();
-        let entries = self.entries.len();
+        let bytes_len = self.bytes.len();
+        let entries_len = self.entries.len();
         value.serialize(&mut *self).inspect_err(|Refused| {
-            self.bytes.truncate(bytes);
-            self.entries.truncate(entries);
+            self.bytes.truncate(bytes_len);
+            self.entries.truncate(entries_len);
         })
     }
 

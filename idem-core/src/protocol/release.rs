@@ -54,10 +54,13 @@ impl Release {
     /// arguments again. An earlier crash or unknown outcome stays visible to the next call.
     #[must_use]
     pub fn unused(claim: &Claim) -> Self {
-        let identity = claim.identity.clone();
-        let token = claim.token;
-        let ttl = claim.ttl;
-        Self { identity, token, fence: None, given_up: GivenUp::Released, ttl }
+        Self {
+            identity: claim.identity.clone(),
+            token: claim.token,
+            fence: None,
+            given_up: GivenUp::Released,
+            ttl: claim.ttl,
+        }
     }
 }
 

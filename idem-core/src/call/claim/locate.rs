@@ -75,10 +75,10 @@ impl Claiming {
                 return (home, Err(self.blocking_failure(lookups)));
             };
             let target = self.target(&locations.all[index], &lookups[index]);
-            let found = lookups[index].finding();
+            let finding = lookups[index].finding();
             match self.claim_at(target).await {
                 Ok(Decision::Acquired(mut guarded, grant, lease)) => {
-                    lookups[index] = Lookup::Found(found.before(grant), None);
+                    lookups[index] = Lookup::Found(finding.before(grant), None);
                     let held = Some((&guarded.claim, grant));
                     self.refresh(locations, &mut lookups, |other| other != index, held).await;
                     let is_target = self.choose(&lookups, home, self.policy.on_outage) == Some(index);
@@ -97,7 +97,7 @@ impl Claiming {
                 Err(Failure::Mismatch) if locations.all[index].is_shared => lookups[index] = Lookup::Unrelated,
                 // The store is unavailable, and the policy tolerates that. Its lookup found nothing that prevents a
                 // run, so the call can claim in another location instead.
-                Err(failure) if self.tolerates(&failure) && found <= Finding::Released => {
+                Err(failure) if self.tolerates(&failure) && finding <= Finding::Released => {
                     lookups[index] = Lookup::Failed(failure);
                 }
                 result => return (index, result),

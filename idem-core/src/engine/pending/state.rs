@@ -133,7 +133,10 @@ impl State {
 pub(super) fn next(before: State, reply: Reply, now: Instant) -> State {
     let mut state = State { step: step_after(&before, reply, now), ..before };
     match reply {
-        Reply::Accepted => (state.has_reply, state.is_recorded) = (true, true),
+        Reply::Accepted => {
+            state.has_reply = true;
+            state.is_recorded = true;
+        }
         // If the store accepted an unknown outcome and refuses it when it is resent, the outcome has been resolved, so
         // it still counts as recorded. If the store refuses a resent result, the result has been lost.
         Reply::Refused | Reply::Superseded => {

@@ -90,14 +90,15 @@ impl Write {
 
     pub(super) fn first_state(&self) -> State {
         let now = Instant::now();
-        let millis = Duration::from_millis;
         match self {
             Self::Withdraw { request, lease, is_claim_confirmed } => {
-                State::new(self.kind(), *is_claim_confirmed, now, now + millis(*lease), millis(request.ttl.max(*lease)))
+                let ttl = Duration::from_millis(request.ttl.max(*lease));
+                State::new(self.kind(), *is_claim_confirmed, now, now + Duration::from_millis(*lease), ttl)
             }
             Self::Release { claim, .. } | Self::Complete { claim, .. } => {
                 let needs_confirmation = claim.policy.result_durability != Durability::Acknowledged;
-                State::new(self.kind(), needs_confirmation, now, claim.lease.deadline(), millis(claim.claim.ttl))
+                let ttl = Duration::from_millis(claim.claim.ttl);
+                State::new(self.kind(), needs_confirmation, now, claim.lease.deadline(), ttl)
             }
         }
     }
@@ -129,9 +130,9 @@ impl Write {
         // A longer try uses at most half of the remaining lease, so that there is time to retry if its connection is
         // dead.
         let doublings = timeouts.min(if kept.payload.len() < SMALL_RESULT { 1 } else { MAX_DOUBLINGS });
-        let left = claim.lease.remaining();
+        let lease_left = claim.lease.remaining();
         let longest = first * (1 << doublings);
-        if left.is_zero() { longest } else { (left / 2).clamp(first, longest) }
+        if lease_left.is_zero() { longest } else { (lease_left / 2).clamp(first, longest) }
     }
 
     /// Waits for the outcome to reach its durability level. With `reports`, a failure is counted and logged.
@@ -171,10 +172,11 @@ impl Request for Write {
             Self::Release { claim, given_up } => Box::pin(release_or_restore(via, claim, *given_up, limit)).await,
             Self::Complete { claim, ending, kept, is_retry } => {
                 let sent = Instant::now();
-                let left = claim.lease.deadline().saturating_duration_since(sent);
+                let lease_left = claim.lease.deadline().saturating_duration_since(sent);
                 // A lost record may be restored only during the lease, so a request with `restore` must not arrive
                 // after the lease expires.
-                let (restore, limit) = if left.is_zero() { (false, limit) } else { (true, limit.min(left)) };
+                let (restore, limit) =
+                    if lease_left.is_zero() { (false, limit) } else { (true, limit.min(lease_left)) };
                 let request = Complete { restore, is_retry: *is_retry, ..claim.complete(*ending, kept.clone()) };
                 Ok(match via.reply("complete", sent, limit, via.client.store().complete(&request)).await? {
                     CompleteReply::Completed | CompleteReply::Already => Reply::Accepted,
