@@ -361,8 +361,9 @@ impl Claiming {
     }
 
     async fn inspect(&self, engine: &Engine, identity: &Identity, priority: Priority) -> Result<InspectReply, Failure> {
-        let terms = (identity, priority, engine.store().timeout());
-        let reply = engine.request(identity, terms, self.span.instruments(), &mut Progress::Unsent).await;
+        let limit = engine.store().timeout();
+        let reply =
+            engine.request(identity, identity, priority, limit, self.span.instruments(), &mut Progress::Unsent).await;
         reply.map_err(|error| self.failure("inspect", error))
     }
 

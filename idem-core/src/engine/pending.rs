@@ -85,8 +85,8 @@ impl Pending {
         max_result: usize,
     ) -> Result<(Moment, ClaimReply), StoreError> {
         let reply = {
-            let terms = (&claim.identity, priority, self.engine.store().timeout_for(max_result));
-            self.engine.request(claim, terms, &self.instruments, &mut self.progress)
+            let limit = self.engine.store().timeout_for(max_result);
+            self.engine.request(claim, &claim.identity, priority, limit, &self.instruments, &mut self.progress)
         };
         let reply = reply.await;
         let is_sent = !matches!(mem::take(&mut self.progress), Progress::Unsent);
@@ -174,8 +174,11 @@ impl Pending {
                 Ok(Box::pin(self.write.confirm(&self.engine, false)).await)
             } else {
                 let limit = self.write.limit(self.engine.store(), timeouts);
-                let terms = (self.write.identity(), self.write.priority(tries), limit);
-                self.engine.request(&self.write, terms, &self.instruments, &mut Progress::Unsent).await
+                let identity = self.write.identity();
+                let priority = self.write.priority(tries);
+                self.engine
+                    .request(&self.write, identity, priority, limit, &self.instruments, &mut Progress::Unsent)
+                    .await
             };
             let reply = result.as_ref().map_or_else(Reply::from_error, |reply| *reply);
             let state = self.advance(reply);

@@ -81,7 +81,9 @@ impl Engine {
     pub(crate) fn request<'a, R: Request>(
         &'a self,
         request: &'a R,
-        (identity, priority, limit): (&Identity, Priority, Duration),
+        identity: &Identity,
+        priority: Priority,
+        limit: Duration,
         instruments: &'a Arc<Instruments>,
         progress: &'a mut Progress<R::Reply>,
     ) -> impl Future<Output = Result<R::Reply, StoreError>> + use<'a, R> {
@@ -93,8 +95,7 @@ impl Engine {
             return Either::Left(request.send(Admitted { client, instruments, slot }, limit));
         }
         let has_left = Arc::new(AtomicBool::new(false));
-        let task =
-            self.queue(request.clone(), (shard, priority, limit), Arc::clone(instruments), Arc::clone(&has_left));
+        let task = self.queue(request.clone(), shard, priority, limit, Arc::clone(instruments), Arc::clone(&has_left));
         Either::Right(Queued { task: Some(task), has_left, progress }.reply())
     }
 
@@ -103,7 +104,9 @@ impl Engine {
     fn queue<R: Request>(
         &self,
         request: R,
-        (shard, priority, limit): (u64, Priority, Duration),
+        shard: u64,
+        priority: Priority,
+        limit: Duration,
         instruments: Arc<Instruments>,
         has_left: Arc<AtomicBool>,
     ) -> Task<R::Reply> {

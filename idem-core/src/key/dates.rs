@@ -27,7 +27,6 @@ fn dated(key: &mut KeyWriter, part: impl fmt::Display) {
 }
 
 /// Implements `IdempotencyKey` for each type, with the given expression as `write_key`.
-#[cfg(any(feature = "chrono", feature = "jiff", feature = "time"))]
 macro_rules! keys {
     ($($type:ty: |$value:ident, $key:ident| $write:expr;)*) => {$(
         impl IdempotencyKey for $type {

@@ -151,8 +151,10 @@ impl Claiming {
     async fn peek(&self, home: &Location) -> Option<Result<Replay, Failure>> {
         let Target { engine, identity, .. } = self.target(home, &Lookup::ABSENT);
         let request = Peek(Claim { identity: identity.clone(), ..self.claim });
-        let terms = (identity, self.nesting.priority(), engine.store().timeout_for(self.policy.max_result));
-        match engine.request(&request, terms, self.span.instruments(), &mut Progress::Unsent).await {
+        let priority = self.nesting.priority();
+        let limit = engine.store().timeout_for(self.policy.max_result);
+        match engine.request(&request, identity, priority, limit, self.span.instruments(), &mut Progress::Unsent).await
+        {
             Err(error) if error.overload().is_some_and(|cause| !matches!(cause, Overloaded::Slow(_))) => {
                 Some(Err(self.failure("inspect", error)))
             }
