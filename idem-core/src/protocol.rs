@@ -122,7 +122,7 @@ impl Stored<'_> {
     /// A record with an attempt count of zero usually does not qualify, because an operator who frees a key resets the
     /// count, so the record may be newer than `later`. It does qualify if no attempt had a side effect, as after a
     /// withdrawn first claim.
-    fn predates(&self, later: &Record) -> bool {
+    fn is_behind(&self, later: &Record) -> bool {
         let idle = match &self.record.state {
             State::InFlight(owner) => self.lease_left(owner) == Ok(0),
             State::Released(_) | State::Unknown(_) => true,

@@ -146,7 +146,7 @@ pub type Claimed = Owner;
 impl Record {
     /// Returns whether both are unfinished records of the same claim. The fencing tokens are also compared, because a
     /// delayed request can win a second claim with the same owner token.
-    pub(crate) fn is_same_claim(&self, other: &Self) -> bool {
+    pub(crate) fn is_of_claim(&self, other: &Self) -> bool {
         let token = |record: &Self| record.state.owner().map(|owner| owner.token);
         self.fence == other.fence && token(self).is_some() && token(self) == token(other)
     }

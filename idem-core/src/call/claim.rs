@@ -95,7 +95,7 @@ impl Decision {
     /// Converts a reply that grants no claim.
     fn without_claim(reply: ClaimReply, lease: u64) -> Result<Self, Failure> {
         Err(match reply {
-            ClaimReply::Replay(replay) => return Ok(Self::Replay { replay, is_confirmed: true }),
+            ClaimReply::Replay(stored) => return Ok(Self::Replay { replay: stored, is_confirmed: true }),
             ClaimReply::InFlight { left } => in_flight(left, lease),
             ClaimReply::Mismatch => Failure::Mismatch,
             ClaimReply::Unknown { fence } => Failure::UnknownOutcome { fence },
@@ -152,8 +152,8 @@ impl Claiming {
         self.locations.as_deref().filter(|locations| locations.all.len() > 1)
     }
 
-    /// Converts the claim's result into a `Run`, or into a replay or an error. `index` is the index of the location that
-    /// produced it.
+    /// Converts the claim's result into a `Run`, or into a replay or an error. `index` is the index of the location
+    /// that produced it.
     #[expect(clippy::result_large_err, reason = "it is moved once, and the large variant is the usual one")]
     fn into_run(
         mut self: Box<Self>,

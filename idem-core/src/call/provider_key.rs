@@ -120,8 +120,8 @@ impl Attempt {
         Ok(claim.engine.read_generation(&finding, &claim.instruments).await?.1.fence)
     }
 
-    /// Returns the number of the current key. First advances it if it is older than the finding `finding_fence`, or if it is
-    /// the `declined` one.
+    /// Returns the number of the current key. First advances it if it is older than the finding `finding_fence`, or if
+    /// it is the `declined` one.
     async fn advance(&self, base_key: &str, finding_fence: u64, declined: Option<u32>) -> Result<u32, Failure> {
         let claim = &self.0;
         let counter = counter(base_key);

@@ -66,14 +66,14 @@ async fn freeing_an_unknown_outcome_lets_the_next_call_run(store: &impl Store) {
 }
 
 async fn a_crashed_attempt_is_resolved_like_an_unknown_outcome(store: &impl Store) {
-    let found = Intent::new();
+    let completed = Intent::new();
     let freed = Intent::new();
-    let (_, found_grant) = found.acquire(store).await;
+    let (_, completed_grant) = completed.acquire(store).await;
     let (_, freed_grant) = freed.acquire(store).await;
-    found.wait_for_expiry().await;
+    completed.wait_for_expiry().await;
     let result = finished(Ending::Completed, "found");
-    assert_eq!(resolve(store, &found, found_grant.fence, &result).await, ResolveReply::Resolved);
-    assert_eq!(replayed(store.claim(&found.claim()).await).kept.payload, "found");
+    assert_eq!(resolve(store, &completed, completed_grant.fence, &result).await, ResolveReply::Resolved);
+    assert_eq!(replayed(store.claim(&completed.claim()).await).kept.payload, "found");
     assert_eq!(resolve(store, &freed, freed_grant.fence, &Resolution::Forget).await, ResolveReply::Resolved);
     assert_next_claim_is_first(&freed, store, freed_grant.fence).await;
 }

@@ -163,7 +163,8 @@ impl Pending {
         }
     }
 
-    /// Sends and confirms the write until it is finished or `should_continue` returns `false`, and returns the last reply.
+    /// Sends and confirms the write until it is finished or `should_continue` returns `false`, and returns the last
+    /// reply.
     async fn drive(&mut self, should_continue: impl Fn(&State, Reply) -> bool) -> Result<Reply, StoreError> {
         loop {
             let State { pause, step, tries, timeouts, .. } = *self.state();
@@ -240,8 +241,8 @@ impl Pending {
     }
 }
 
-/// The `should_continue` condition that stops `drive` after one try. It allows a second try after a disconnect, because the
-/// first may have used a connection that closed while idle, which fails immediately.
+/// The `should_continue` condition that stops `drive` after one try. It allows a second try after a disconnect, because
+/// the first may have used a connection that closed while idle, which fails immediately.
 fn try_once(state: &State, reply: Reply) -> bool {
     state.tries == 1 && reply == Reply::Disconnected
 }

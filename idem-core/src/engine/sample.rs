@@ -71,21 +71,21 @@ impl Drop for UpGuard {
 }
 
 async fn sample(stores: Vec<WeakEngine>, interval: Duration) {
-    let mut stats = HashMap::new();
+    let mut counts = HashMap::new();
     let mut failing = vec![false; stores.len()];
     let up = UpGuard(gauge(SAMPLER_UP, &[]));
     loop {
         for (store, is_failing) in stores.iter().zip(&mut failing) {
-            let Some(()) = scan(store, &mut stats, is_failing).await else { return };
+            let Some(()) = scan(store, &mut counts, is_failing).await else { return };
         }
         // Only the first store, which is the current one, can make a sample fail. A fallback store that has been shut
         // down must not stop the gauges from updating.
         if failing[0] {
-            for stats in stats.values_mut() {
-                *stats = Stats::default();
+            for counts in counts.values_mut() {
+                *counts = Counts::default();
             }
         } else {
-            report(&mut stats);
+            report(&mut counts);
         }
         up.0.set((!failing[0]).into());
         tokio::time::sleep(interval).await;
@@ -93,7 +93,7 @@ async fn sample(stores: Vec<WeakEngine>, interval: Duration) {
 }
 
 /// Counts the records of one store, or sets `is_failing`. Returns `None` once the engine is gone.
-async fn scan(engine: &WeakEngine, stats: &mut HashMap<String, Stats>, is_failing: &mut bool) -> Option<()> {
+async fn scan(engine: &WeakEngine, counts: &mut HashMap<String, Counts>, is_failing: &mut bool) -> Option<()> {
     let mut cursor = None;
     let mut failures = 0;
     loop {
@@ -101,7 +101,7 @@ async fn scan(engine: &WeakEngine, stats: &mut HashMap<String, Stats>, is_failin
         let pause = match page(engine, cursor, sent).await? {
             Ok(page) => {
                 for found in &page.found {
-                    add(stats, found);
+                    add(counts, found);
                 }
                 cursor = page.next;
                 failures = 0;
@@ -149,7 +149,7 @@ async fn page(engine: &WeakEngine, cursor: Option<Cursor>, sent: Instant) -> Opt
 
 /// The statistics of one operation's records.
 #[derive(Default)]
-struct Stats {
+struct Counts {
     by_status: [u32; STATUSES.len()],
     oldest_unresolved: Duration,
     oldest_in_flight: Duration,
@@ -159,22 +159,22 @@ struct Stats {
 /// Every status that a record can have.
 const STATUSES: [&str; 7] = ["in_flight", "crashed", "released", "unknown", "completed", "failed", "corrupt"];
 
-fn add(stats: &mut HashMap<String, Stats>, found: &Found) {
+fn add(counts: &mut HashMap<String, Counts>, found: &Found) {
     let (status, known) = match &found.reply {
         InspectReply::Known(known) => (known.status.as_str(), Some(known)),
         InspectReply::Corrupt(_) => ("corrupt", None),
         InspectReply::Absent => return,
     };
-    let stats = stats.entry(found.identity.name().to_owned()).or_default();
+    let counts = counts.entry(found.identity.name().to_owned()).or_default();
     if let Some(index) = STATUSES.iter().position(|name| *name == status) {
-        stats.by_status[index] += 1;
+        counts.by_status[index] += 1;
     }
     if let Some(known) = known {
-        stats.observe(known);
+        counts.observe(known);
     }
 }
 
-impl Stats {
+impl Counts {
     /// Updates the oldest ages and the highest attempt count with an unfinished record.
     fn observe(&mut self, known: &Inspection) {
         let oldest = match known.status {
@@ -191,9 +191,9 @@ impl Stats {
 }
 
 /// Sets the gauges and resets the counts. An operation that has no records left is reported as zero.
-fn report(stats: &mut HashMap<String, Stats>) {
-    for (operation, stats) in stats {
-        let Stats { by_status, oldest_unresolved, oldest_in_flight, most_attempts } = std::mem::take(stats);
+fn report(counts: &mut HashMap<String, Counts>) {
+    for (operation, counts) in counts {
+        let Counts { by_status, oldest_unresolved, oldest_in_flight, most_attempts } = std::mem::take(counts);
         for (status, count) in STATUSES.into_iter().zip(by_status) {
             gauge(RECORDS, &[("operation", operation.clone().into()), ("status", status.into())]).set(count.into());
         }

@@ -59,11 +59,11 @@ impl Complete {
 #[must_use]
 pub fn complete(stored: Option<Stored<'_>>, request: &Complete) -> Step<CompleteReply> {
     let finish = |reply| Step::put(reply, request.finished(), request.retention);
-    let Some(stored) = stored.filter(|stored| !stored.predates(&request.record)) else {
+    let Some(stored) = stored.filter(|stored| !stored.is_behind(&request.record)) else {
         return if request.restore { finish(CompleteReply::Restored) } else { Step::unchanged(CompleteReply::Absent) };
     };
     match &stored.record.state {
-        State::InFlight(_) | State::Unknown(_) if stored.record.is_same_claim(&request.record) => {
+        State::InFlight(_) | State::Unknown(_) if stored.record.is_of_claim(&request.record) => {
             finish(CompleteReply::Completed)
         }
         // The whole record is compared, because a fencing token is unique only while its record exists, and this record

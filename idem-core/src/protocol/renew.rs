@@ -59,12 +59,12 @@ pub fn renew(stored: Option<Stored<'_>>, request: &Renew) -> Step<RenewReply> {
         return if request.restore { restore(record.clone()) } else { Step::unchanged(RenewReply::Absent) };
     };
     match &stored.record.state {
-        State::InFlight(_) if stored.record.is_same_claim(record) => {
+        State::InFlight(_) if stored.record.is_of_claim(record) => {
             let write = if request.ttl == 0 { Write::Nothing } else { Write::Extend { life: request.ttl } };
             Step { reply: RenewReply::Renewed, write }
         }
-        State::Unknown(_) if stored.record.is_same_claim(record) => Step::unchanged(RenewReply::Unknown),
-        state if stored.predates(record) => {
+        State::Unknown(_) if stored.record.is_of_claim(record) => Step::unchanged(RenewReply::Unknown),
+        state if stored.is_behind(record) => {
             // Only a recovering claim may follow an unknown outcome.
             let is_recovering = record.state.owner().is_some_and(|owner| owner.origin == Origin::Recovering);
             if request.restore && (is_recovering || !matches!(state, State::Unknown(_))) {

@@ -155,8 +155,8 @@ fn lock(in_flight: &Mutex<ClaimsInFlight>) -> MutexGuard<'_, ClaimsInFlight> {
 
 impl Cached {
     /// Derives the stored record from the reply to a claim. Returns `None` unless the claim was acquired or replayed.
-    fn from_reply(reply: &ClaimReply, request: &Claim, since: Instant) -> Option<Self> {
-        match reply {
+    fn from_reply(claim_reply: &ClaimReply, request: &Claim, since: Instant) -> Option<Self> {
+        match claim_reply {
             ClaimReply::Acquired(grant) => Some(Self { record: request.record(*grant), since, ttl: Some(request.ttl) }),
             ClaimReply::Replay(replay) => {
                 let state = State::finished(replay.ending, replay.kept.clone());

@@ -137,7 +137,8 @@ impl<T> Queues<T> {
     }
 
     /// Returns whether a queue must wait for work that has begun on its runtime, even if it has a reserved slot.
-    /// Waiting nested calls hold back only an operation that `has_follow_ups` itself, because any other adds nothing to them.
+    /// Waiting nested calls hold back only an operation that `has_follow_ups` itself, because any other adds nothing to
+    /// them.
     pub(super) fn is_held_back(&self, id: QueueId, has_follow_ups: bool) -> bool {
         let Some(runtime) = self.runtime(id.runtime).filter(|_| id.priority.waits_its_turn()) else { return false };
         runtime.backlog(Priority::Owner) > 0
