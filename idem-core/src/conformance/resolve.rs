@@ -40,9 +40,9 @@ async fn an_unknown_outcome_is_resolved_with_a_result(store: &impl Store) {
         let intent = Intent::new();
         let (_, grant) = intent.release_as_unknown(store).await;
         assert_eq!(resolve(store, &intent, grant.fence, &finished(ending, "found")).await, ResolveReply::Resolved);
-        let replay = replayed(store.claim(&intent.claim()).await);
-        assert_eq!((replay.ending, &replay.kept.payload[..]), (ending, &b"found"[..]));
-        assert_eq!((replay.fence, replay.attempt), (grant.fence, grant.attempt));
+        let stored = replayed(store.claim(&intent.claim()).await);
+        assert_eq!((stored.ending, &stored.kept.payload[..]), (ending, &b"found"[..]));
+        assert_eq!((stored.fence, stored.attempt), (grant.fence, grant.attempt));
         let reply = expect_ok(store.claim(&intent.with_other_arguments().claim()).await);
         assert_eq!(reply, ClaimReply::Mismatch, "the arguments stay bound");
     }
