@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_conflict_says_when_to_try_again() {
+    fn a_conflict_is_a_retryable_409_with_retry_after() {
         let conflict = error(Failure::InFlight { retry_after: Duration::from_secs(3) });
         assert_eq!(conflict.retry_after(), Some(Duration::from_secs(3)));
         assert!(conflict.is_retryable() && !conflict.may_have_run());
@@ -439,7 +439,7 @@ mod tests {
 
     /// Any other status would encourage a client to retry with a new key, which would repeat the side effect.
     #[test]
-    fn what_may_have_run_is_a_conflict_or_a_fault_of_the_server() {
+    fn an_error_whose_body_may_have_run_has_status_409_or_5xx() {
         let kinds = [
             ErrorKind::UnknownOutcome,
             ErrorKind::Exhausted,

@@ -285,7 +285,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_breaks_a_hash_tag_or_a_line(key: String) {
+        fn identity_text_contains_no_braces_spaces_or_line_breaks(key: String) {
             prop_assume!(Key::of(&key).is_ok());
             let awkward = text("n", "", &key).contains(['{', '}', ' ', '\n', '\r', '\0']);
             prop_assert!(!awkward);

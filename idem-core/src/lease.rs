@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_owner_counts_on_less_than_the_server_grants() {
+    async fn the_local_lease_is_shorter_than_the_one_that_the_server_grants() {
         let lease = Lease::since(Moment::now(), 1000);
         assert_eq!(lease.remaining(), Duration::from_millis(988));
         assert!(lease.has_time_to_start());

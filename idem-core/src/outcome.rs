@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_type_that_writes_itself_is_replayed_whatever_the_codec_is() {
+    async fn a_type_with_its_own_encoding_is_replayed() {
         let engine = Engine::in_memory();
         for (printed, is_replayed) in [("one", false), ("two", true)] {
             let page = print(&engine, "k", printed).await.expect("a page");
@@ -224,14 +224,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_operation_that_keeps_nothing_does_not_run_again() {
+    async fn a_result_that_declines_to_be_stored_does_not_let_the_body_run_again() {
         let engine = Engine::in_memory();
         assert!(!print(&engine, "k", "").await.expect("it ran").is_recorded());
         assert_eq!(print(&engine, "k", "one").await.expect_err("it ran before").kind(), ErrorKind::ResultNotKept);
     }
 
     #[tokio::test]
-    async fn a_person_can_give_a_value_that_writes_itself() {
+    async fn an_operator_can_resolve_with_a_value_that_has_its_own_encoding() {
         let engine = Engine::in_memory();
         let unknown = engine.operation("print").key("k").errors(Errors::new().unknown(|_: &Option<Error>| true));
         unknown.run(async |_| Err::<Page, _>(None)).await.expect_err("nobody knows");

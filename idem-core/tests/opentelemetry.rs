@@ -23,7 +23,7 @@ fn ids(span: &SpanContext) -> (String, String) {
 }
 
 #[tokio::test]
-async fn all_repeats_of_a_call_link_to_the_span_that_made_their_result() {
+async fn replays_link_to_the_span_that_produced_their_result() {
     let _alone = ALONE.lock().await;
     let exporter = InMemorySpanExporter::default();
     let provider = SdkTracerProvider::builder().with_simple_exporter(exporter.clone()).build();

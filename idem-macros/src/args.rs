@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_duration_is_shown_as_written() {
+    fn an_invalid_duration_is_quoted_in_the_error() {
         assert_eq!(error("lease = 30"), invalid_duration("30"));
         assert_eq!(error("retention = \"soon\""), invalid_duration("soon"));
     }

@@ -101,7 +101,7 @@ fn tuple_literals_borrow_each_element_and_the_rest_is_borrowed_whole() {
 }
 
 #[test]
-fn an_argument_that_is_the_key_is_compared_by_what_it_says_beyond_it() {
+fn an_argument_used_as_the_key_adds_its_own_fingerprint_unless_skipped() {
     let call = |args: TokenStream| {
         let item = quote! { async fn f(&self, a: A, b: B, c: C) -> R { todo!() } };
         steps(&expand_to_line(quote!(name = "n", #args), item))

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_mentioned_wherever_they_stand() {
+    fn variables_are_found_in_nested_expressions_and_format_strings() {
         let id = Ident::new("id", Span::call_site());
         for expr in [
             "id",

@@ -357,7 +357,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_word_is_found_wherever_it_stands() {
+    fn the_error_code_is_found_anywhere_in_the_message() {
         for text in [
             "OOM command not allowed when used memory > 'maxmemory'.",
             "@user_script: 1: -OOM command not allowed when used memory > 'maxmemory'.",

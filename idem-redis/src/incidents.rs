@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_cost_records_is_told_from_what_did_not() {
+    fn evictions_failovers_and_restarts_are_distinguished_from_harmless_changes() {
         let previous = observation("a", ("x", "000"), 7);
         let since = |current: Observation| current.reason_since(&previous);
         assert_eq!(since(observation("a", ("x", "000"), 7)), None);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_and_what_is_no_server_are_told_apart() {
+    fn parsing_info_distinguishes_a_replica_from_an_unrecognized_reply() {
         assert!(matches!(parse_role("slave", "a", ("x", "y"), 0), Some(Role::Other)));
         for text in ["", "role:master\r\n", "# Proxy\r\nversion:1\r\n"] {
             assert!(Role::parse(text).is_none(), "{text:?}");

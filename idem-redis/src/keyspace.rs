@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_means_the_name_and_no_wildcard_in_it() {
+    fn a_scan_pattern_escapes_wildcards_in_the_prefix_and_the_name() {
         let pattern = |prefix, name| Keyspace::new(prefix).unwrap().pattern(name);
         assert_eq!(pattern("idem", None), "idem:{*");
         assert_eq!(pattern("idem", Some("orders.ship")), "idem:{orders.ship:*");
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_tells_its_identity() {
+    fn an_identity_is_parsed_from_its_redis_key_and_foreign_keys_are_ignored() {
         let keyspace = Keyspace::new("idem").unwrap();
         for key in ["42", &"x".repeat(300)] {
             let identity = Identity::new("orders.ship", None, &Key::of(key).unwrap());
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_that_would_be_a_hash_tag_is_refused() {
+    fn an_empty_prefix_or_one_with_braces_or_spaces_is_invalid() {
         for prefix in ["{app}", "a{", "}", "", "a b"] {
             assert!(matches!(Keyspace::new(prefix), Err(BuildError::Prefix)), "{prefix:?}");
         }

@@ -317,7 +317,7 @@ mod tests {
 
     /// glibc's allocator caches freed blocks of up to 1,032 bytes. With a larger future, replays are about 10% slower.
     #[test]
-    fn a_claim_fits_a_block_that_the_allocator_has_at_hand() {
+    fn the_claim_future_fits_in_an_allocator_cached_block() {
         let size = size(<RedisStore as Store>::claim);
         assert!(size <= 1032, "{size}");
     }

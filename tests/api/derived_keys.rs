@@ -62,7 +62,7 @@ async fn a_message_is_the_key_and_the_rest_of_it_is_compared() {
 }
 
 #[tokio::test]
-async fn a_skipped_key_is_compared_by_nothing_but_its_text() {
+async fn a_skipped_key_argument_adds_nothing_to_the_fingerprint() {
     with_engine(Engine::in_memory(), async {
         assert_eq!(send_whatever("a", &welcome(1, "hi")).await.unwrap(), "a hi");
         assert_eq!(send_whatever("a", &welcome(1, "ho")).await.unwrap(), "a hi");
@@ -81,7 +81,7 @@ async fn without_the_attribute_the_rest_of_a_key_is_compared_too() {
 }
 
 #[test]
-fn key_fields_are_a_tuple_in_order_and_the_others_a_struct() {
+fn key_fields_form_a_tuple_key_and_other_fields_a_struct_fingerprint() {
     #[derive(serde::Serialize)]
     struct Rest {
         text: &'static str,
@@ -104,7 +104,7 @@ struct Only {
 }
 
 #[test]
-fn a_newtype_is_what_it_holds() {
+fn a_newtype_has_the_key_and_fingerprint_of_its_inner_value() {
     assert_eq!(key(&OrderId(7)), "7");
     assert_eq!(key(&Wrapped(("a", OrderId(7)))), "a:7");
     assert_eq!(rest(&Wrapped(OrderId(7))), of(&()));
@@ -172,7 +172,7 @@ fn variants_begin_with_their_names() {
 }
 
 #[test]
-fn a_key_within_a_key_is_refused_where_it_is_missing() {
+fn a_newtype_around_a_missing_or_blank_key_is_invalid() {
     assert!(Key::of(&Wrapped(None::<u8>)).is_err());
     assert!(Key::of(&Wrapped("")).is_err());
     assert!(Key::of(&Target::User("")).is_ok(), "the variant's name is there");
@@ -195,7 +195,7 @@ where
 }
 
 #[test]
-fn only_what_counts_needs_to_be_a_key_or_to_be_written() {
+fn skipped_generic_fields_need_no_trait_bounds() {
     let generic = Generic { id: "a", values: vec![1], bytes: Some('x'), source: ["y".chars()] };
     assert_eq!(key(&generic), "a:x");
 }

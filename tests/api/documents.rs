@@ -41,7 +41,7 @@ fn tests(root: &Path) -> HashSet<String> {
 }
 
 #[test]
-fn each_test_that_a_guarantee_names_is_there() {
+fn each_test_cited_in_the_verification_page_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let tests = tests(root);
     let text = fs::read_to_string(root.join("docs/decisions/verification.md")).expect("the test index");

@@ -47,7 +47,7 @@ fn check(example: &str, fresh: &[&str], known: &[&str]) {
 
 #[cfg(feature = "axum")]
 #[test]
-fn the_axum_service_answers_repeats_conflicts_and_mismatches_by_status() {
+fn the_axum_example_returns_a_status_for_replays_conflicts_and_mismatches() {
     let unknown = "409 The outcome of the original request is unknown";
     let answers = |is_known: bool, one: &str, other: &str| {
         let mut lines = Vec::new();
@@ -83,7 +83,7 @@ fn the_axum_service_answers_repeats_conflicts_and_mismatches_by_status() {
 }
 
 #[test]
-fn the_repository_tells_errors_of_its_driver_from_those_of_idem() {
+fn the_repository_example_distinguishes_driver_errors_from_idem_errors() {
     check(
         "repository",
         &[
@@ -111,7 +111,7 @@ fn the_repository_tells_errors_of_its_driver_from_those_of_idem() {
 
 #[cfg(feature = "queue")]
 #[test]
-fn the_queue_consumer_acknowledges_repeats_and_sets_mismatches_aside() {
+fn the_queue_consumer_acknowledges_duplicates_and_dead_letters_mismatches() {
     let mismatch = "with more parcels: dead letter (mismatch)";
     let unreadable = "without a day: dead letter (unparsable)";
     check(
@@ -146,7 +146,7 @@ fn the_queue_consumer_acknowledges_repeats_and_sets_mismatches_aside() {
 }
 
 #[test]
-fn the_webhook_marks_an_invoice_once_however_often_it_is_told() {
+fn the_webhook_marks_an_invoice_once_however_often_it_is_delivered() {
     check(
         "webhook",
         &[
@@ -170,7 +170,7 @@ fn the_webhook_marks_an_invoice_once_however_often_it_is_told() {
 
 #[cfg(feature = "chrono")]
 #[test]
-fn the_nightly_job_runs_once_a_day_and_asks_after_a_crash() {
+fn the_nightly_job_runs_once_a_day_and_recovers_after_a_crash() {
     check(
         "nightly_job",
         &[

@@ -38,7 +38,7 @@ async fn count(order: &Mutex<Vec<u64>>) -> Result<usize, Error> {
 }
 
 #[test]
-fn what_an_expression_locks_is_free_before_the_next_one_runs() {
+fn a_lock_guard_in_one_attribute_expression_is_dropped_before_the_next() {
     let (done, ends) = mpsc::channel();
     // A deadlock stops its thread for good.
     thread::spawn(move || {

@@ -46,7 +46,7 @@ mod second {
 }
 
 #[tokio::test]
-async fn two_functions_of_one_name_are_told_with_both_places() {
+async fn two_functions_with_one_name_fail_with_both_source_locations() {
     with_engine(Engine::in_memory(), async {
         first::charge(1).await.unwrap();
         for _ in 0..2 {
@@ -67,7 +67,7 @@ async fn two_functions_of_one_name_are_told_with_both_places() {
 }
 
 #[tokio::test]
-async fn functions_without_a_name_are_told_apart_by_their_paths() {
+async fn unnamed_functions_are_distinguished_by_their_module_paths() {
     with_engine(Engine::in_memory(), async {
         for _ in 0..2 {
             assert_eq!(first::ship(1).await.unwrap(), "first");
@@ -90,7 +90,7 @@ macro_rules! operations {
 operations!(alone "alone", twin "twin", other_twin "twin");
 
 #[tokio::test]
-async fn functions_of_one_macro_call_are_told_apart() {
+async fn a_name_collision_within_one_macro_invocation_is_detected() {
     with_engine(Engine::in_memory(), async {
         alone(1).await.unwrap();
         twin(1).await.unwrap();
@@ -130,7 +130,7 @@ impl Weigh for u8 {
 }
 
 #[tokio::test]
-async fn associated_functions_of_one_module_and_name_are_told() {
+async fn associated_functions_with_the_same_module_and_name_are_a_configuration_error() {
     with_engine(Engine::in_memory(), async {
         assert_eq!(Orders::weigh(1).await.unwrap(), 1);
         let error = u8::weigh(1).await.unwrap_err();
@@ -188,7 +188,7 @@ fn set_up() {
 }
 
 #[test]
-fn each_test_has_an_engine_of_its_own_by_one_line() {
+fn test_engine_gives_each_test_runtime_its_own_engine() {
     static RUNS: AtomicU32 = AtomicU32::new(0);
 
     #[idempotent(name = "orders.pack", key = id)]

@@ -33,7 +33,7 @@ fn commands_and_scripts_agree_with_the_protocol_at_every_step() {
 }
 
 #[test]
-fn three_masters_agree_with_the_protocol_at_every_step() {
+fn a_cluster_agrees_with_the_protocol_at_every_step() {
     let cluster = Cluster::start(3, 0).expect("a private cluster");
     redis_in_lockstep(builder(&cluster.masters[0]), |key| &cluster.masters[cluster.master_of(key).expect("its slot")]);
 }

@@ -22,7 +22,7 @@ async fn the_key_of_a_killed_client_is_free_at_once() {
 
 /// The server's time-out is what a lease is elsewhere.
 #[tokio::test]
-async fn the_key_of_a_frozen_client_is_free_after_the_servers_time_out() {
+async fn the_key_of_a_frozen_client_is_free_after_the_servers_idle_timeout() {
     let Some(db) = Db::start(&["idle_in_transaction_session_timeout=300ms"]).await else { return };
     let mut tx = db.pool.begin().await.unwrap();
     capture(&mut tx, "order", 1).await.unwrap();
@@ -32,7 +32,7 @@ async fn the_key_of_a_frozen_client_is_free_after_the_servers_time_out() {
 }
 
 #[tokio::test]
-async fn after_a_lost_answer_to_commit_a_repeat_finds_out() {
+async fn after_a_disconnect_during_commit_a_retry_replays_only_if_it_committed() {
     let Some(db) = Db::start(&[]).await else { return };
     for (lost, has_committed) in [(Direction::ToClient, true), (Direction::ToServer, false)] {
         let order = format!("{lost:?}");
@@ -52,7 +52,7 @@ async fn after_a_lost_answer_to_commit_a_repeat_finds_out() {
 
 /// Postgres answers `COMMIT` with success then, and so does sqlx.
 #[tokio::test]
-async fn a_transaction_that_a_swallowed_error_has_aborted_is_told() {
+async fn a_swallowed_error_that_aborts_the_transaction_fails_the_call() {
     let Some(db) = Db::start(&[]).await else { return };
     let mut tx = db.pool.begin().await.unwrap();
     let call = Engine::in_memory().operation("payments.refund").key("order").fingerprint(&());
@@ -67,7 +67,7 @@ async fn a_transaction_that_a_swallowed_error_has_aborted_is_told() {
 }
 
 #[tokio::test]
-async fn what_is_rolled_back_to_a_savepoint_did_not_happen() {
+async fn a_rollback_to_a_savepoint_frees_the_key() {
     let Some(db) = Db::start(&[]).await else { return };
     let mut tx = db.pool.begin().await.unwrap();
     let mut inner = tx.begin().await.unwrap();

@@ -23,7 +23,7 @@ async fn start() -> Option<(Postgres, PgPool, PostgresStore)> {
 }
 
 #[tokio::test]
-async fn it_keeps_every_promise_of_a_store() {
+async fn the_store_passes_the_conformance_suite() {
     let Some((_server, _, store)) = start().await else { return };
     conformance::all(&store).await;
     conformance::withdraw::all(&store).await;
@@ -31,7 +31,7 @@ async fn it_keeps_every_promise_of_a_store() {
 }
 
 #[tokio::test]
-async fn a_record_that_cannot_be_read_is_told_as_such() {
+async fn an_unreadable_record_fails_with_corrupt() {
     let Some((_server, pool, store)) = start().await else { return };
     let engine = Engine::new(store);
     let call = async || engine.operation("n").key("k").fingerprint(&()).run(async |_| Ok::<_, Error>(())).await;
@@ -41,7 +41,7 @@ async fn a_record_that_cannot_be_read_is_told_as_such() {
 }
 
 #[tokio::test]
-async fn a_long_list_has_pages() {
+async fn a_long_listing_is_paginated() {
     let Some((_server, pool, store)) = start().await else { return };
     let insert =
         "INSERT INTO idem_records SELECT 'n::' || g, 'x', now() + interval '1 day' FROM generate_series(1, 20000) g";

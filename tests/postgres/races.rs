@@ -9,7 +9,7 @@ const ORDERS: i64 = 300;
 
 /// The first transaction stays open, so a duplicate that waited for any of its locks would wait for ever.
 #[tokio::test]
-async fn a_duplicate_of_a_running_call_is_answered_at_once() {
+async fn a_duplicate_of_a_running_call_gets_a_conflict_without_blocking() {
     let Some(db) = Db::start(&[]).await else { return };
     let mut first = db.pool.begin().await.unwrap();
     capture(&mut first, "order", 1).await.unwrap();

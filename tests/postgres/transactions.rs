@@ -6,7 +6,7 @@ use sqlx::{Connection, PgConnection};
 use crate::support::{Db, PayError, capture};
 
 #[tokio::test]
-async fn the_result_is_known_once_the_effect_has_committed() {
+async fn the_result_is_replayed_only_after_the_side_effect_commits() {
     let Some(db) = Db::start(&[]).await else { return };
     let mut tx = db.pool.begin().await.unwrap();
     assert!(!capture(&mut tx, "order", 5).await.unwrap().is_replayed());
@@ -27,7 +27,7 @@ async fn the_result_is_known_once_the_effect_has_committed() {
 }
 
 #[tokio::test]
-async fn a_repeat_in_the_same_transaction_gets_the_result() {
+async fn a_duplicate_in_the_same_transaction_replays_the_result() {
     let Some(db) = Db::start(&[]).await else { return };
     let mut tx = db.pool.begin().await.unwrap();
     assert!(!capture(&mut tx, "order", 5).await.unwrap().is_replayed());
@@ -35,7 +35,7 @@ async fn a_repeat_in_the_same_transaction_gets_the_result() {
 }
 
 #[tokio::test]
-async fn an_expired_result_is_forgotten_and_swept_away() {
+async fn an_expired_result_is_not_replayed_and_the_sweep_deletes_it() {
     let Some(db) = Db::start(&[]).await else { return };
     db.pay("order").await;
     db.pay("other").await;
@@ -51,7 +51,7 @@ async fn an_expired_result_is_forgotten_and_swept_away() {
 }
 
 #[tokio::test]
-async fn a_connection_without_a_transaction_is_refused() {
+async fn a_connection_without_a_transaction_is_a_configuration_error() {
     let Some(db) = Db::start(&[]).await else { return };
     let mut connection = PgConnection::connect(&db.server.url()).await.unwrap();
     let Err(PayError::Idem(error)) = capture(&mut connection, "order", 5).await else { panic!("it has none") };
@@ -62,7 +62,7 @@ async fn a_connection_without_a_transaction_is_refused() {
 }
 
 #[tokio::test]
-async fn versions_only_rise() {
+async fn idem_advance_accepts_only_higher_versions() {
     let Some(db) = Db::start(&[]).await else { return };
     let advance = async |version: i64| -> bool {
         let query = sqlx::query_scalar("SELECT idem_advance('order-1', $1)").bind(version);

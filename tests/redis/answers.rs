@@ -33,12 +33,12 @@ async fn connected(remote: &Remote) {
 }
 
 #[tokio::test]
-async fn a_claim_that_is_answered_late_is_given_up_and_made_anew() {
+async fn a_claim_with_a_late_reply_is_released_and_retried() {
     is_given_up_and_made_anew().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_claim_that_is_answered_late_on_several_threads_is_given_up_and_made_anew() {
+async fn a_claim_with_a_late_reply_is_released_and_retried_on_a_multi_thread_runtime() {
     is_given_up_and_made_anew().await;
 }
 
@@ -107,7 +107,7 @@ async fn no_body_begins_with_less_than_a_third_of_its_lease() {
 }
 
 #[tokio::test]
-async fn no_conflict_tells_to_wait_longer_than_a_lease_of_the_callers_own() {
+async fn retry_after_never_exceeds_the_callers_own_lease() {
     let server = server();
     let a = engine_with(&server, Policy::new().lease(Duration::from_secs(60)));
     let b = engine(&server);
@@ -128,7 +128,7 @@ async fn no_conflict_tells_to_wait_longer_than_a_lease_of_the_callers_own() {
 /// The claim looks at a crashed attempt's record. Before it can ask what is left of that lease, another call takes over
 /// and completes: the result is there, and nothing is in flight.
 #[tokio::test]
-async fn a_record_that_changed_between_two_looks_is_no_conflict() {
+async fn a_record_that_completes_between_two_reads_is_replayed() {
     let server = server();
     let a = Remote::bounded(&server, short(), Duration::from_secs(10));
     let b = engine(&server);
@@ -150,7 +150,7 @@ async fn a_record_that_changed_between_two_looks_is_no_conflict() {
 
 /// A claim without an answer is repeated as it was, so that it recognises itself.
 #[tokio::test]
-async fn a_claim_keeps_its_token_until_it_is_answered() {
+async fn a_claim_is_retried_with_the_same_token_until_it_gets_a_reply() {
     let server = server();
     let policy = short().lease(Duration::from_secs(30));
     let a = Remote::bounded(&server, policy, Duration::from_secs(20));

@@ -91,7 +91,7 @@ mod after_a_deploy {
 }
 
 #[tokio::test]
-async fn optional_arguments_that_a_deploy_adds_refuse_no_repeat() {
+async fn optional_arguments_that_a_deploy_adds_cause_no_mismatch_while_none() {
     let server = server();
     let first = with_engine(engine(&server), before_a_deploy::pay("a", 5)).await.expect("it runs");
     let after = engine(&server);
@@ -125,7 +125,7 @@ async fn patch_user(request: &str, patch: &Patch) -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn set_to_null_and_leave_alone_are_two_intents_where_their_json_is_compared() {
+async fn a_null_field_and_an_absent_one_mismatch_when_compared_as_json() {
     let call = async |nickname| patch_user("request-1", &Patch { nickname }).await;
     with_engine(Engine::in_memory(), async {
         call(None).await.expect("it runs");

@@ -157,7 +157,7 @@ async fn however_a_process_ends_its_key_is_free_after_one_lease() {
 
 /// The same without a server that answers: nothing blocks at the end.
 #[tokio::test]
-async fn without_a_server_a_process_ends_as_well() {
+async fn a_process_exits_cleanly_even_if_the_server_never_replies() {
     for (variant, _) in VARIANTS.iter().filter(|(variant, _)| !variant.starts_with("a shutdown")) {
         let server = server();
         let proxy = Proxy::start(server.port()).expect("a proxy");

@@ -29,7 +29,7 @@ fn only_key(server: &RedisServer) -> String {
 
 /// Every command of a call names one key, whose hash tag is the whole identity. One node is enough to show it.
 #[tokio::test]
-async fn all_of_a_call_lies_in_one_slot() {
+async fn all_commands_of_a_call_use_one_hash_slot() {
     let server = cluster_without_slots();
     give_all_slots(&server);
     let slot = |key: &str| server.command(&["CLUSTER", "KEYSLOT", key]).expect("KEYSLOT").int().expect("a slot");

@@ -14,7 +14,7 @@ fn names(monitor: &Monitor) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_call_sends_what_it_needs_and_no_more() {
+async fn each_kind_of_call_sends_exactly_the_expected_commands() {
     let server = server();
     let complete = server.completion_command();
     let engine = engine(&server);

@@ -53,7 +53,7 @@ async fn killed_connections_are_replaced_and_no_call_fails() {
 
 /// A nightly job comes back to connections that were closed while they rested.
 #[tokio::test]
-async fn what_people_and_jobs_ask_survives_killed_connections() {
+async fn the_administrative_api_survives_killed_connections() {
     let server = server();
     let engine = engine_at(&server.url(), LONG_LEASE);
     warm(&engine).await;
@@ -67,7 +67,7 @@ async fn what_people_and_jobs_ask_survives_killed_connections() {
 
 /// Connecting takes several round trips, and so does a connection's first look at its server.
 #[tokio::test]
-async fn a_server_far_away_costs_the_first_call_time_and_none_fails() {
+async fn calls_succeed_on_a_high_latency_link() {
     let server = server();
     let proxy = Proxy::start(server.port()).expect("a proxy");
     for direction in [Direction::ToServer, Direction::ToClient] {
@@ -88,7 +88,7 @@ fn connections_made(server: &RedisServer) -> u64 {
 
 /// A server that was demoted refuses each call, and each new connection may lead there again.
 #[tokio::test]
-async fn a_server_that_refuses_is_not_met_by_a_connection_a_call() {
+async fn a_demoted_server_does_not_cause_a_reconnect_per_call() {
     let server = server();
     let _primary = demote(&server);
     let engine = engine_at(&server.url(), LONG_LEASE);
@@ -105,7 +105,7 @@ async fn a_server_that_refuses_is_not_met_by_a_connection_a_call() {
 
 /// A primary that was cut off from its replicas and replaced does not know it: it says that it lacks replicas.
 #[tokio::test]
-async fn a_primary_without_replicas_is_left_for_one_that_took_its_place() {
+async fn the_store_reconnects_to_the_new_primary_after_noreplicas() {
     let old = server();
     let new = server();
     let proxy = Proxy::start(old.port()).expect("a proxy");
@@ -124,7 +124,7 @@ async fn a_primary_without_replicas_is_left_for_one_that_took_its_place() {
 
 /// Callers who give up before an answer could come say nothing against the connection, however many they are.
 #[tokio::test]
-async fn impatient_callers_cost_no_connection() {
+async fn cancelled_calls_do_not_cause_reconnects() {
     let server = server();
     let proxy = Proxy::start(server.port()).expect("a proxy");
     let engine = engine_at(&proxy.url(), LONG_LEASE);
@@ -217,7 +217,7 @@ async fn a_result_waits_for_a_server_that_comes_back_before_the_lease_ends() {
 }
 
 #[tokio::test]
-async fn a_frozen_server_is_given_up_in_time_and_used_again_once_it_thaws() {
+async fn calls_time_out_on_a_frozen_server_and_succeed_once_it_thaws() {
     let server = server();
     let engine = engine_at(&server.url(), LONG_LEASE);
     warm(&engine).await;
@@ -268,7 +268,7 @@ async fn a_completion_during_a_freeze_is_recorded_once() {
 
 /// Callers who hang up while a connection is made leave nothing behind that the next ones stumble over.
 #[tokio::test]
-async fn a_connection_that_nobody_waited_for_is_made_anew() {
+async fn calls_that_are_dropped_while_connecting_do_not_break_later_calls() {
     let server = server();
     let engines = [(); 2].map(|()| engine_at(&server.url(), LONG_LEASE));
     let runs = Runs::default();
@@ -304,7 +304,7 @@ async fn an_exhausted_pool_stops_no_call() {
 }
 
 #[tokio::test]
-async fn what_others_do_with_their_connections_does_not_touch_our_commands() {
+async fn multi_and_blpop_on_a_shared_pool_do_not_affect_calls() {
     let server = Arc::new(server());
     let pool = pool(&server, 2);
     let engine = Engine::new(RedisStore::new(pool.clone()));

@@ -162,7 +162,7 @@ async fn an_error_passes_unchanged_and_the_next_call_runs() {
 
 /// An attempt that was taken over may have had its effect; an attempt that fails in between does not undo that.
 #[tokio::test]
-async fn a_takeover_is_not_forgotten_by_a_failure_after_it() {
+async fn the_takeover_flag_survives_later_failed_attempts() {
     let server = server();
     let engine = engine(&server);
     let operation = || engine.operation("pay").key("k").fingerprint(&());
@@ -188,7 +188,7 @@ async fn a_takeover_is_not_forgotten_by_a_failure_after_it() {
 }
 
 #[tokio::test]
-async fn a_late_failure_does_not_free_the_claim_of_who_followed() {
+async fn a_late_failure_does_not_release_the_claim_of_a_takeover() {
     let server = server();
     // Never renewed, so that another call can follow while the body still runs.
     let a = engine_with(&server, unrenewed());

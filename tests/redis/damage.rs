@@ -138,7 +138,7 @@ async fn a_foreign_value_is_corrupt_and_left_alone() {
 
 /// A newer release wrote it, so another claim came after that of the call that runs.
 #[tokio::test]
-async fn a_record_of_an_unknown_version_is_corrupt_for_a_claim_and_a_loss_for_an_owner() {
+async fn an_unknown_record_version_is_corrupt_for_a_claim_and_lease_lost_for_an_owner() {
     let server = server();
     let newer = |key: &str| {
         overwrite(&server, key, "0", "2");

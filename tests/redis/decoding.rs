@@ -168,7 +168,7 @@ async fn a_migrated_result_is_replayed_and_never_run_again() {
 }
 
 #[tokio::test]
-async fn a_migration_that_does_not_know_or_fails_changes_nothing() {
+async fn a_migration_that_declines_or_returns_invalid_bytes_changes_nothing() {
     let server = server();
     for &codec in CODECS {
         let (runs, record) = kept(codec, &server).await;
@@ -218,7 +218,7 @@ fn both_ways(codec: Codec, server: &RedisServer) -> [Engine; 2] {
 }
 
 #[tokio::test]
-async fn damaged_records_are_told_and_left_alone() {
+async fn corrupt_records_are_reported_and_left_unchanged() {
     const CORRUPT: &[ErrorKind] = &[ErrorKind::Corrupt];
     const UNDECODABLE: &[ErrorKind] = &[ErrorKind::Undecodable];
     let server = server();

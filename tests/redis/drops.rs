@@ -54,7 +54,7 @@ impl InFlight {
 }
 
 #[tokio::test]
-async fn a_body_that_ran_into_a_time_limit_is_renewed_no_more() {
+async fn the_lease_of_a_cancelled_body_is_no_longer_renewed() {
     let recorder = DebuggingRecorder::new();
     let mut in_flight = InFlight::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
@@ -129,7 +129,7 @@ async fn a_call_dropped_at_any_poll_leaves_a_key_that_is_free_or_will_be() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_gauge_of_running_bodies_is_zero_when_all_have_ended_however_they_did() {
+async fn the_in_flight_gauge_returns_to_zero_however_calls_end() {
     const CALLS: u32 = 1000;
     let recorder = DebuggingRecorder::new();
     let mut in_flight = InFlight::of(&recorder);

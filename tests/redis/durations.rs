@@ -59,7 +59,7 @@ async fn a_retention_of_a_millisecond_ends_and_the_next_call_runs() {
 
 /// What cannot be is refused when the engine is built, or before anything is sent.
 #[tokio::test]
-async fn impossible_durations_are_refused_before_anything_runs() {
+async fn out_of_range_durations_are_configuration_errors() {
     let server = server();
     let impossible = [
         Policy::new().lease(Duration::ZERO),
@@ -82,7 +82,7 @@ async fn impossible_durations_are_refused_before_anything_runs() {
 
 /// The longest durations that are accepted work on the server.
 #[tokio::test]
-async fn the_longest_retention_is_kept_and_replayed() {
+async fn the_maximum_retention_sets_the_ttl_and_replays() {
     let server = server();
     let longest = Policy::new().lease(Policy::MAX_DURATION).retention(Policy::MAX_DURATION);
     let engine = engine_with(&server, longest);

@@ -50,7 +50,7 @@ async fn pay(engine: &Engine, runs: &Runs, answer: Result<u32, PayError>) -> Res
 
 /// Errors of one class are kept and replayed as what they were, others are not.
 #[tokio::test]
-async fn a_final_error_is_replayed_and_a_passing_one_runs_again() {
+async fn a_final_error_is_replayed_and_a_transient_one_runs_again() {
     let server = server();
     let engine = engine(&server);
     let runs = Runs::default();

@@ -45,7 +45,7 @@ fn follow(replica: &RedisServer, primary: &RedisServer) {
 }
 
 #[tokio::test]
-async fn a_connection_to_a_demoted_server_is_left_after_its_first_refusal() {
+async fn the_store_reconnects_after_the_first_readonly_error_from_a_demoted_server() {
     let pair = Pair::start();
     let engine = engine_at(&pair.proxy.url(), LONG_LEASE);
     warm(&engine).await;
@@ -73,7 +73,7 @@ async fn a_connection_to_a_demoted_server_is_left_after_its_first_refusal() {
 
 /// The renewals of a call that runs go to the new primary, and its completion as well.
 #[tokio::test]
-async fn an_owner_whose_server_was_demoted_holds_on_and_records() {
+async fn an_owner_keeps_its_lease_and_stores_its_result_across_a_failover() {
     let pair = Pair::start();
     let owner = engine_at(&pair.proxy.url(), SHORT_LEASE);
     let other = engine_at(&pair.replica.url(), SHORT_LEASE);

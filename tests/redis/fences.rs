@@ -31,7 +31,7 @@ async fn fence(engine: &Engine, ends: impl AsyncFn() -> Result<(), Failure>) -> 
 }
 
 #[tokio::test]
-async fn fences_rise_over_every_end_of_a_claim() {
+async fn fencing_tokens_increase_however_the_previous_claim_ended() {
     let server = server();
     let policy = Policy::new().lease(Policy::MIN_LEASE).retention(Duration::from_millis(30));
     let engine = engine_with(&server, policy);

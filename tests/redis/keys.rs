@@ -6,7 +6,7 @@ use test_support::Monitor;
 use crate::support::{Runs, engine, keys, kind, server};
 
 #[tokio::test]
-async fn a_call_without_a_key_is_refused_before_anything_is_sent() {
+async fn a_missing_or_blank_key_fails_before_any_command_is_sent() {
     let server = server();
     let engine = engine(&server);
     let runs = Runs::default();
@@ -34,7 +34,7 @@ async fn a_call_without_a_key_is_refused_before_anything_is_sent() {
 
 /// End to end. `idem-core` tests the text form itself.
 #[tokio::test]
-async fn parts_that_read_the_same_when_joined_are_different_intents() {
+async fn names_and_key_parts_with_the_same_joined_text_do_not_collide() {
     let server = server();
     let engine = engine(&server);
     let runs = Runs::default();

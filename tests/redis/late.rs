@@ -15,7 +15,7 @@ use crate::trouble::{Counts, eventually, works_again};
 const LONG: Duration = Duration::from_millis(900);
 
 #[tokio::test]
-async fn a_late_completion_counts_where_nobody_followed() {
+async fn a_late_completion_is_stored_if_there_was_no_takeover() {
     let recorder = DebuggingRecorder::new();
     let counts = Counts::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
@@ -38,7 +38,7 @@ async fn a_late_completion_counts_where_nobody_followed() {
 }
 
 #[tokio::test]
-async fn a_late_completion_is_refused_where_another_call_followed() {
+async fn a_late_completion_fails_with_lease_lost_after_a_takeover() {
     let recorder = DebuggingRecorder::new();
     let counts = Counts::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
@@ -62,7 +62,7 @@ async fn a_late_completion_is_refused_where_another_call_followed() {
 
 /// The record is another call's by now.
 #[tokio::test]
-async fn a_late_renewal_changes_nothing_of_its_follower_and_is_the_last() {
+async fn a_late_renewal_leaves_a_takeover_unchanged_and_stops_further_renewals() {
     let server = server();
     let a = Remote::new(&server, short().never_cancel());
     let b = engine_with(&server, Policy::new().lease(Duration::from_secs(30)));
@@ -157,7 +157,7 @@ async fn a_record_that_the_server_lost_is_not_written_again_after_its_lease() {
 
 /// An absence that the owner slept through is an expiry, not a loss of the server's.
 #[tokio::test]
-async fn a_completion_after_the_records_life_is_unrecorded_and_not_counted_as_lost() {
+async fn a_completion_after_the_record_expired_is_unrecorded_and_not_counted_as_lost() {
     let recorder = DebuggingRecorder::new();
     let counts = Counts::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
@@ -179,7 +179,7 @@ async fn a_completion_after_the_records_life_is_unrecorded_and_not_counted_as_lo
 
 /// By default a body that was followed is dropped.
 #[tokio::test]
-async fn a_body_is_cancelled_as_soon_as_its_owner_can_know_of_its_follower() {
+async fn a_body_is_cancelled_as_soon_as_a_renewal_finds_a_takeover() {
     struct Dropped(Option<oneshot::Sender<()>>);
     impl Drop for Dropped {
         fn drop(&mut self) {
@@ -215,7 +215,7 @@ async fn a_body_is_cancelled_as_soon_as_its_owner_can_know_of_its_follower() {
 
 /// A body that runs on is told, and what it completes with is refused. Both notice, one is counted.
 #[tokio::test]
-async fn a_body_that_runs_on_is_told_of_its_loss_and_its_write_is_refused() {
+async fn under_never_cancel_a_body_sees_its_lost_lease_and_its_result_is_not_stored() {
     let recorder = DebuggingRecorder::new();
     let counts = Counts::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
@@ -243,7 +243,7 @@ async fn a_body_that_runs_on_is_told_of_its_loss_and_its_write_is_refused() {
 
 /// The store cannot be reached past the lease.
 #[tokio::test]
-async fn a_body_is_told_that_its_lease_expired_until_it_is_renewed() {
+async fn an_attempt_reports_an_expired_lease_until_it_is_renewed() {
     let server = server();
     let a = Remote::new(&server, short().lease(LONG));
     let owner = job(&a.engine).run(async |attempt| {

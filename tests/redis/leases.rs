@@ -65,7 +65,7 @@ async fn a_body_of_ten_leases_runs_once_and_its_lease_never_comes_near_its_end()
 
 /// A lease whose end cannot be told is not over.
 #[tokio::test]
-async fn on_a_lease_without_a_readable_end_nothing_runs() {
+async fn a_claim_with_an_unreadable_lease_expiry_is_corrupt_and_not_taken_over() {
     let server = server();
     // So long that no renewal repairs the damage meanwhile.
     let policy = Policy::new().lease(Duration::from_secs(30));
@@ -90,7 +90,7 @@ async fn on_a_lease_without_a_readable_end_nothing_runs() {
 
 /// The lease is short although the record lives long, and the result lives for the retention.
 #[tokio::test]
-async fn the_lease_ends_by_the_lease_and_the_result_by_the_retention() {
+async fn a_claim_expires_with_the_lease_and_a_result_with_the_retention() {
     let server = server();
     let day = Duration::from_secs(86_400);
     let engine = engine_with(&server, Policy::new().lease(LEASE).retention(day));
@@ -176,7 +176,7 @@ async fn a_body_that_blocks_its_thread_for_leases_is_run_once() {
 
 /// Nothing can renew there while the body blocks.
 #[tokio::test]
-async fn a_body_that_blocks_a_current_thread_runtime_is_told_of_its_loss() {
+async fn a_body_that_blocks_a_current_thread_runtime_fails_with_lease_lost() {
     let server = server();
     let a = engine(&server);
     let b = engine(&server);
@@ -193,7 +193,7 @@ async fn a_body_that_blocks_a_current_thread_runtime_is_told_of_its_loss() {
 }
 
 #[tokio::test]
-async fn a_network_that_breaks_for_a_moment_costs_no_lease() {
+async fn a_lease_survives_brief_network_outages() {
     let server = server();
     let a = Remote::new(&server, short().lease(LONG));
     let b = engine(&server);

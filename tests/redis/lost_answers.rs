@@ -40,7 +40,7 @@ async fn loses_an_answer(proxy: &Proxy) {
 
 /// The claim is sent again under its own token.
 #[tokio::test]
-async fn a_claim_whose_answer_is_lost_recognises_itself() {
+async fn a_claim_whose_reply_is_lost_is_retried_and_runs_once() {
     let (server, proxy) = behind_a_proxy();
     let engine = engine_at(&proxy.url(), LONG_LEASE);
     warm(&engine).await;
@@ -55,7 +55,7 @@ async fn a_claim_whose_answer_is_lost_recognises_itself() {
 }
 
 #[tokio::test]
-async fn a_takeover_whose_answer_is_lost_is_told_all_the_same() {
+async fn a_takeover_whose_reply_is_lost_is_still_reported_as_a_takeover() {
     let (server, proxy) = behind_a_proxy();
     // It takes the script to find that a lease is over; here it comes first.
     let engine = builder_at(&proxy.url(), false).build().expect("a valid policy");
@@ -70,7 +70,7 @@ async fn a_takeover_whose_answer_is_lost_is_told_all_the_same() {
 
 /// Nothing ran, nothing is left, and it is told once. The answers come back too late.
 #[tokio::test]
-async fn a_claim_that_stays_unanswered_is_released() {
+async fn a_claim_that_gets_no_reply_is_released() {
     let (server, proxy) = behind_a_proxy();
     let engine = engine_at(&proxy.url(), LONG_LEASE);
     let other = engine_at(&server.url(), LONG_LEASE);
@@ -116,7 +116,7 @@ async fn a_claim_that_arrives_late_holds_for_one_lease_at_most() {
 
 /// The completion was applied, its answer lost. Met as a reset, and as silence.
 #[tokio::test]
-async fn a_completion_whose_answer_is_lost_recognises_itself() {
+async fn a_completion_whose_reply_is_lost_is_retried_and_stored_once() {
     for reset in [true, false] {
         let (server, proxy) = behind_a_proxy();
         let engine = engine_at(&proxy.url(), LONG_LEASE);
@@ -147,7 +147,7 @@ async fn a_completion_whose_answer_is_lost_recognises_itself() {
 
 /// Results are kept for so short that keys are claimed, completed and replayed all through the storm.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn among_dropped_callers_nobody_is_given_anothers_answer() {
+async fn dropped_calls_never_cause_a_reply_to_reach_the_wrong_call() {
     const CALLS: u64 = 2000;
     const KEYS: u64 = 50;
     let (_server, proxy) = behind_a_proxy();

@@ -44,20 +44,20 @@ async fn answers_what_it_can(server: &RedisServer, word: &str, cannot_write: imp
 }
 
 #[tokio::test]
-async fn without_memory_what_is_known_is_still_told() {
+async fn a_full_redis_still_replays_stored_results() {
     let server = server();
     answers_what_it_can(&server, "OOM", async |full| set_full(&server, full)).await;
 }
 
 #[tokio::test]
-async fn without_replicas_what_is_known_is_still_told() {
+async fn a_redis_with_too_few_replicas_still_replays_stored_results() {
     let server = server();
     let needs = async |replicas| configure(&server, "min-replicas-to-write", if replicas { "1" } else { "0" });
     answers_what_it_can(&server, "NOREPLICAS", needs).await;
 }
 
 #[tokio::test]
-async fn unable_to_save_what_is_known_is_still_told() {
+async fn a_redis_that_cannot_save_still_replays_stored_results() {
     let server = server();
     configure(&server, "save", "3600 1");
     let in_the_way = server.dir().join("dump.rdb");
@@ -76,7 +76,7 @@ async fn unable_to_save_what_is_known_is_still_told() {
 
 /// The caller gets its value and learns that it is not recorded. The write continues in the background.
 #[tokio::test]
-async fn a_result_without_memory_is_returned_as_not_recorded() {
+async fn a_result_that_a_full_redis_cannot_store_is_returned_as_not_recorded() {
     let server = server();
     let engine = engine_at(&server.url(), SHORT_LEASE);
     let recorder = DebuggingRecorder::new();
@@ -122,7 +122,7 @@ async fn a_result_is_recorded_once_there_is_memory_again() {
 
 /// No record says "free" as well as a released one. Only the attempts start again.
 #[tokio::test]
-async fn a_release_without_memory_frees_the_key() {
+async fn a_release_on_a_full_redis_frees_the_key() {
     let server = server();
     let engine = engine_at(&server.url(), LONG_LEASE);
     fails_after(&engine, "k", async || set_full(&server, true)).await;
@@ -137,7 +137,7 @@ async fn a_release_without_memory_frees_the_key() {
 
 /// After a takeover it is not forgotten that an earlier attempt may have had its effect.
 #[tokio::test]
-async fn a_release_without_memory_ends_the_lease_of_a_takeover() {
+async fn a_release_on_a_full_redis_ends_the_lease_of_a_takeover() {
     let server = server();
     let engine = engine_at(&server.url(), LONG_LEASE);
     crash(&engine, "k").await;

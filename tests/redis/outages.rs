@@ -122,7 +122,7 @@ async fn a_busy_server_is_unavailable() {
 }
 
 #[tokio::test]
-async fn a_server_that_only_reads_is_unavailable() {
+async fn a_read_only_server_is_unavailable() {
     let server = server();
     let _primary = demote(&server);
     refused_with(&server.url(), "READONLY", || assert_command(&server, &["REPLICAOF", "NO", "ONE"])).await;
@@ -151,7 +151,7 @@ async fn a_server_without_memory_is_unavailable() {
 
 /// Nothing was sent, so nothing can have happened.
 #[tokio::test]
-async fn a_black_hole_met_while_connecting_is_unavailable() {
+async fn a_timeout_while_connecting_is_unavailable() {
     let server = server();
     let proxy = Proxy::start(server.port()).expect("a proxy");
     proxy.black_hole(Direction::ToClient, true);
@@ -206,7 +206,7 @@ async fn a_panic_while_connecting_is_unavailable_and_says_what_to_do() {
 
 /// What was sent may have arrived.
 #[tokio::test]
-async fn a_black_hole_met_later_is_ambiguous() {
+async fn a_timeout_on_an_open_connection_is_ambiguous() {
     let server = server();
     for direction in [Direction::ToServer, Direction::ToClient] {
         let proxy = Proxy::start(server.port()).expect("a proxy");
@@ -225,7 +225,7 @@ async fn a_black_hole_met_later_is_ambiguous() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_loading_has_not_forgotten() {
+async fn a_loading_server_is_unavailable_and_replays_once_it_has_loaded() {
     let started = RedisServer::builder()
         .args(["--rdbcompression", "no", "--key-load-delay", "100000"])
         .args(["--loading-process-events-interval-bytes", "1024"])

@@ -110,7 +110,7 @@ async fn no_duplicate_is_ever_given_the_lock_as_a_result() {
 }
 
 #[tokio::test]
-async fn a_refused_call_leaves_the_record_as_it_was() {
+async fn a_conflict_or_a_mismatch_leaves_the_record_unchanged() {
     let server = server();
     // A renewal during the test would extend the TTL.
     let [a, b] = [(); 2].map(|()| engine_at(&server.url(), LONG_LEASE));

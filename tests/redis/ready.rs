@@ -34,7 +34,7 @@ async fn a_server_that_can_serve_calls_is_ready() {
 }
 
 #[tokio::test]
-async fn each_wrong_setting_is_told_in_one_line() {
+async fn ready_reports_each_misconfiguration_in_one_line() {
     let server = server();
     let url = server.url();
     let user = "ACL SETUSER app on >password ~idem:* -@all +get +info";
@@ -86,7 +86,7 @@ fn certificate() -> String {
 }
 
 #[tokio::test]
-async fn a_port_with_tls_is_told_from_a_dead_one() {
+async fn ready_suggests_rediss_for_a_tls_port() {
     let (_server, port) = server_with_tls();
     assert!(says_of(&format!("redis://127.0.0.1:{port}")).await.contains("write rediss://"));
 }
@@ -122,7 +122,7 @@ async fn calls_run_over_tls() {
 }
 
 #[tokio::test]
-async fn a_missing_crypto_provider_is_told() {
+async fn ready_reports_a_missing_crypto_provider() {
     let server = server();
     let recorder = Panics("Could not automatically determine the process-level CryptoProvider");
     let _guard = metrics::set_default_local_recorder(&recorder);

@@ -69,7 +69,7 @@ struct Blob(Vec<u8>);
 
 /// The payload of JSON is given where its text matters.
 #[tokio::test]
-async fn results_come_back_to_the_last_digit_and_byte() {
+async fn results_are_replayed_exactly() {
     const ID: u64 = 130_775_545_883_395_173;
     let server = server();
     let texts = ["\0 \u{1f} \u{7f} \" \\ / \\u0000 \\ud800", "\u{2028} ß 🦀 \u{10ffff}"].map(str::to_owned);
@@ -156,7 +156,7 @@ where
 
 /// No codec here can tell `Some(None)` from `None`.
 #[tokio::test]
-async fn a_result_that_would_come_back_changed_is_not_kept_and_not_run_again() {
+async fn a_result_that_does_not_round_trip_is_not_stored_and_not_run_again() {
     #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
     struct Skipping {
         #[serde(rename(serialize = "written", deserialize = "read"))]
@@ -171,7 +171,7 @@ async fn a_result_that_would_come_back_changed_is_not_kept_and_not_run_again() {
 }
 
 #[tokio::test]
-async fn what_json_has_no_word_for_is_not_kept_in_it() {
+async fn values_that_json_cannot_represent_are_not_stored() {
     let server = server();
     is_not_kept(Codec::Json, &server, "infinite", Policy::new(), f64::INFINITY).await;
     is_not_kept(Codec::Json, &server, "pairs", Policy::new(), BTreeMap::from([((1, 2), 3)])).await;
@@ -180,7 +180,7 @@ async fn what_json_has_no_word_for_is_not_kept_in_it() {
 
 #[cfg(feature = "messagepack")]
 #[tokio::test]
-async fn messagepack_keeps_what_json_has_no_word_for() {
+async fn messagepack_stores_values_that_json_cannot_represent() {
     let server = server();
     comes_back(&server, Codec::MessagePack, "infinite", f64::INFINITY).await;
     comes_back(&server, Codec::MessagePack, "pairs", BTreeMap::from([((1, 2), 3)])).await;
@@ -190,7 +190,7 @@ async fn messagepack_keeps_what_json_has_no_word_for() {
 }
 
 #[tokio::test]
-async fn a_result_over_the_limit_reaches_its_caller_and_is_not_kept() {
+async fn a_result_over_the_limit_reaches_its_caller_and_is_not_stored() {
     let server = server();
     for &codec in CODECS {
         is_not_kept(codec, &server, "big", Policy::new().max_result(100), "x".repeat(200)).await;
@@ -201,7 +201,7 @@ async fn a_result_over_the_limit_reaches_its_caller_and_is_not_kept() {
 /// The record names its codec, so an engine reads what another one wrote.
 #[cfg(feature = "messagepack")]
 #[tokio::test]
-async fn an_engine_that_changes_its_codec_still_replays_what_it_kept_before() {
+async fn an_engine_that_changes_its_codec_still_replays_earlier_results() {
     let server = server();
     let before = engine_in(Codec::Json, &server);
     let after = engine_in(Codec::MessagePack, &server);
@@ -219,7 +219,7 @@ async fn an_engine_that_changes_its_codec_still_replays_what_it_kept_before() {
 }
 
 #[tokio::test]
-async fn a_value_that_could_not_be_kept_says_so_with_the_same_fingerprint_only() {
+async fn a_mismatch_takes_precedence_over_result_not_kept() {
     let server = server();
     let engine = engine_in(Codec::Json, &server);
     let call = async |arguments: u8| {

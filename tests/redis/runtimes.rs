@@ -15,7 +15,7 @@ use crate::trouble::{Counts, builder_at, call, eventually, warm};
 
 /// Tokio's paused clock jumps ahead while a test waits for IO alone, and with it every time-out.
 #[tokio::test(start_paused = true)]
-async fn a_test_on_a_paused_clock_resumes_it_for_redis_and_not_for_memory() {
+async fn a_paused_clock_works_in_memory_and_redis_works_once_it_is_resumed() {
     let in_memory = Engine::in_memory();
     call(&in_memory, "k", &Runs::default()).await.expect("executed");
     tokio::time::resume();

@@ -9,7 +9,7 @@ use idem::Error;
 use crate::support::{Runs, engine, server};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flushed_script_cache_is_never_noticed() {
+async fn flushing_the_script_cache_fails_no_call() {
     let server = Arc::new(server());
     let engine = engine(&server);
     let stop = Arc::new(AtomicBool::new(false));

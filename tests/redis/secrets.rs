@@ -62,7 +62,7 @@ fn told(error: &Error) -> String {
 }
 
 #[tokio::test]
-async fn no_error_and_no_log_line_tells_a_password_a_key_or_a_result() {
+async fn errors_logs_and_metrics_never_contain_a_password_a_key_or_a_result() {
     let log = Log::default();
     let subscriber = tracing_subscriber::fmt().with_writer(log.clone()).with_max_level(tracing::Level::INFO).finish();
     let _logging = tracing::subscriber::set_default(subscriber);

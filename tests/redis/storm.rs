@@ -47,7 +47,7 @@ fn swept(server: &RedisServer) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_storm_of_calls_every_key_ends() {
+async fn every_key_expires_after_a_storm_of_calls() {
     let server = Arc::new(server());
     let policy = Policy::new().lease(LEASE).retention(RETENTION);
     let engines = [engine_with(&server, policy), engine_with(&server, policy)];

@@ -80,7 +80,7 @@ async fn is_crashed(engine: &Engine) -> Fence {
 
 /// By default, exactly one call takes over, and knows that it does. Its fence is greater.
 #[tokio::test]
-async fn under_rerun_a_killed_worker_is_followed_once_by_one_who_knows() {
+async fn under_rerun_exactly_one_call_takes_over_from_a_killed_worker() {
     let recorder = DebuggingRecorder::new();
     let counts = Counts::of(&recorder);
     let _recording = metrics::set_default_local_recorder(&recorder);
@@ -105,7 +105,7 @@ async fn under_rerun_a_killed_worker_is_followed_once_by_one_who_knows() {
 
 /// Nothing runs, and what happened is not forgotten when the retention ends.
 #[tokio::test]
-async fn under_refuse_a_killed_worker_is_not_followed_until_it_is_resolved() {
+async fn under_refuse_a_killed_worker_blocks_its_key_until_it_is_resolved() {
     let server = server();
     let engine = engine_with(&server, named("refuse"));
     kill_a_worker(&server, "refuse");
@@ -140,7 +140,7 @@ async fn under_refuse_a_killed_worker_is_not_followed_until_it_is_resolved() {
 }
 
 #[tokio::test]
-async fn the_policy_of_the_call_that_meets_a_crash_decides() {
+async fn the_policy_of_the_call_that_finds_a_crash_decides() {
     for (crashed, met, expected) in [("refuse", "rerun", Ok(2)), ("rerun", "refuse", Err(ErrorKind::UnknownOutcome))] {
         let server = server();
         let engine = engine_with(&server, named(met));
@@ -153,7 +153,7 @@ async fn the_policy_of_the_call_that_meets_a_crash_decides() {
 
 /// F8c: also the one who asked is killed, and whoever comes then must not run over that.
 #[tokio::test]
-async fn under_recover_nothing_runs_before_an_answer_even_after_another_kill() {
+async fn under_recover_no_body_runs_until_recovery_succeeds_even_after_another_kill() {
     let server = server();
     let engine = engine_with(&server, short());
     kill_a_worker(&server, "rerun");
@@ -181,7 +181,7 @@ async fn under_recover_nothing_runs_before_an_answer_even_after_another_kill() {
 }
 
 #[tokio::test]
-async fn what_was_found_is_replayed_and_the_body_never_runs() {
+async fn a_recovered_result_is_replayed_and_the_body_never_runs() {
     let server = server();
     let engine = engine_with(&server, short());
     kill_a_worker(&server, "rerun");
@@ -251,7 +251,7 @@ async fn a_running_call_is_forgotten_only_by_force_and_then_fenced_out() {
 }
 
 #[tokio::test]
-async fn a_released_record_lives_as_long_as_the_policy_says() {
+async fn the_ttl_of_a_released_record_is_the_retention() {
     let server = server();
     for (policy, expected) in [(short(), 60_000), (short().retention(Duration::from_secs(5)), 5_000)] {
         let engine = engine_with(&server, policy);
@@ -262,7 +262,7 @@ async fn a_released_record_lives_as_long_as_the_policy_says() {
 }
 
 #[tokio::test]
-async fn after_a_rejection_other_arguments_may_follow() {
+async fn a_rejection_allows_a_retry_with_different_arguments() {
     let server = server();
     let engine = engine_with(&server, short());
     let call = async |cents: u32, answer: anyhow::Result<u32>| {
@@ -280,7 +280,7 @@ async fn after_a_rejection_other_arguments_may_follow() {
 /// After a failover to a replica that had not got the claim yet, the record is that of the attempt before. Nobody has
 /// come since, so the owner, who is sure of its lease, goes on.
 #[tokio::test]
-async fn a_server_that_went_back_in_time_costs_its_owner_nothing() {
+async fn an_owner_restores_its_record_after_a_failover_to_a_stale_replica() {
     for by_renewal in [false, true] {
         let recorder = DebuggingRecorder::new();
         let counts = Counts::of(&recorder);

@@ -17,7 +17,7 @@ const fn waiting(limit: Duration) -> Policy {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_hundred_waiters_are_answered_from_one_result_without_a_storm() {
+async fn five_hundred_waiters_replay_one_result_without_a_polling_storm() {
     let server = server();
     let engine = engine_with(&server, waiting(Duration::from_secs(30)));
     let runs = Runs::default();

@@ -68,13 +68,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_prelude_hands_on_its_top_level_names() {
+    fn only_top_level_locals_of_the_prelude_are_collected() {
         let prelude = "-- local no\nlocal FIRST = 'x'\nlocal function damage(raw)\n  local inner = 1\nend\n";
         assert_eq!(top_level_names(prelude), ["FIRST", "damage"]);
     }
 
     #[test]
-    fn no_scripts_is_a_complaint() {
+    fn a_directory_without_scripts_yields_the_unmatched_pattern() {
         let nowhere = Path::new("/nowhere");
         assert_eq!(scripts(nowhere), [nowhere.join("*.lua")]);
     }

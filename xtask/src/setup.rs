@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn others_need_sudo_too() {
+    fn a_non_root_user_installs_through_sudo() {
         let installer = installer(false, with(&["apt-get", "sudo"]), || Some(true)).unwrap();
         assert_eq!(installer.get_program(), "sudo");
         assert!(installer.get_args().eq(["sh"]));
@@ -185,13 +185,13 @@ mod tests {
     }
 
     #[test]
-    fn elsewhere_nothing_is_tried() {
+    fn there_is_no_installer_without_apt_get_or_a_required_sudo() {
         assert!(installer(false, with(&["apt-get"]), || None).is_none());
         assert!(installer(true, with(&["sudo"]), || None).is_none());
     }
 
     #[test]
-    fn what_is_there_is_not_installed() {
+    fn an_existing_program_is_not_installed() {
         let found = find_or_install("sh", "no-such-package", || find_program("sh"));
         assert_eq!(found.unwrap(), find_program("sh").unwrap());
     }

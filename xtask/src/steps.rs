@@ -105,7 +105,7 @@ const BROWSER: &str = "browser::in_chromium";
 /// A test that keeps every core busy.
 const PAYMENTS: &str = "four_events_never";
 /// A test that runs a build of its own.
-const UI: &str = "mistakes_are_told_once_and_where_they_are";
+const UI: &str = "mistakes_produce_one_compile_error_at_the_right_span";
 
 const DRIVERS: [&str; 4] = ["--package", "orm-tests", "--features", "drivers"];
 

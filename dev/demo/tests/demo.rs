@@ -112,7 +112,7 @@ fn every_scenario_ends_as_guaranteed() {
 }
 
 #[test]
-fn the_output_for_people_ends_with_a_table_and_its_verdict() {
+fn the_text_output_ends_with_a_table_and_its_verdict() {
     let text = printed(&demo(&[]));
     let row = |name: &str| {
         let line = text.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("no {name}: {text}"));
@@ -138,7 +138,7 @@ fn the_output_for_people_ends_with_a_table_and_its_verdict() {
 }
 
 #[test]
-fn fifty_kills_repeat_nothing_in_silence() {
+fn fifty_kills_never_silently_repeat_a_side_effect() {
     let storm: Storm = parsed(&["storm", "--kills", "50", "--json"]);
     assert!(storm.ok, "{storm:?}");
     assert_eq!((storm.kills, storm.silent), (50, 0), "{storm:?}");

@@ -42,7 +42,7 @@ fn holds(world: World, least: usize) -> String {
 }
 
 #[test]
-fn two_workers_that_repeat_what_was_not_answered() {
+fn two_workers_that_retry_after_lost_replies() {
     println!("{}", holds(REPEATING, 230_000));
 }
 
@@ -72,7 +72,7 @@ fn three_workers_that_renew() {
 }
 
 #[test]
-fn three_workers_of_which_one_has_other_arguments() {
+fn three_workers_of_which_one_has_different_arguments() {
     println!("{}", holds(MISMATCHING, 19_000));
 }
 
@@ -92,7 +92,7 @@ fn three_workers_that_reject_arguments() {
 }
 
 #[test]
-fn two_workers_that_reject_arguments_and_repeat() {
+fn two_workers_that_reject_arguments_and_retry() {
     println!("{}", holds(REJECTING_REPEATING, 30_000));
 }
 
@@ -102,7 +102,7 @@ fn three_workers_that_limit_attempts() {
 }
 
 #[test]
-fn two_workers_that_do_not_know_what_they_did() {
+fn two_workers_whose_outcomes_may_be_unknown() {
     println!("{}", holds(UNKNOWN_ENDS, 28_000));
 }
 
@@ -152,37 +152,37 @@ fn three_workers_of_three_policies_that_reject_arguments() {
 }
 
 #[test]
-fn two_workers_and_a_person_who_resolves() {
+fn two_workers_and_an_operator_who_resolves() {
     println!("{}", holds(RESOLVING, 76_000));
 }
 
 #[test]
-fn three_workers_and_a_person_who_resolves() {
+fn three_workers_and_an_operator_who_resolves() {
     println!("{}", holds(THREE_RESOLVING, 170_000));
 }
 
 #[test]
-fn two_workers_and_a_person_who_forgets() {
+fn two_workers_and_an_operator_who_forgets() {
     println!("{}", holds(FORGETTING, 180_000));
 }
 
 #[test]
-fn three_workers_and_a_person_who_forgets() {
+fn three_workers_and_an_operator_who_forgets() {
     println!("{}", holds(THREE_FORGETTING, 290_000));
 }
 
 #[test]
-fn three_workers_that_limit_attempts_and_a_person_who_forgets() {
+fn three_workers_that_limit_attempts_and_an_operator_who_forgets() {
     println!("{}", holds(FORGETTING_LIMITED, 230_000));
 }
 
 #[test]
-fn two_workers_a_person_who_forces_and_a_server_that_goes_back_in_time() {
+fn two_workers_a_forced_forget_and_a_lossy_failover() {
     println!("{}", holds(FORGETTING_FAILING_OVER, 770_000));
 }
 
 #[test]
-fn two_workers_and_a_person_who_forces() {
+fn two_workers_and_a_forced_forget() {
     println!("{}", holds(FORCING, 310_000));
 }
 
@@ -193,7 +193,7 @@ fn two_workers_and_an_operator_who_amends() {
 }
 
 #[test]
-fn two_workers_and_an_operator_who_takes_a_change_back() {
+fn two_workers_and_an_operator_who_reverts_a_change() {
     println!("{}", holds(TAKING_BACK, 190_000));
 }
 
@@ -203,7 +203,7 @@ fn two_workers_and_a_record_that_is_lost() {
 }
 
 #[test]
-fn three_workers_other_arguments_and_a_record_that_is_lost() {
+fn three_workers_different_arguments_and_a_lost_record() {
     println!("{}", holds(THREE_VANISHING, 92_000));
 }
 
@@ -233,22 +233,22 @@ fn two_workers_of_two_policies_and_a_record_that_expires() {
 }
 
 #[test]
-fn two_workers_and_a_server_that_goes_back_in_time() {
+fn two_workers_and_a_lossy_failover() {
     println!("{}", holds(FAILING_OVER, 240_000));
 }
 
 #[test]
-fn three_workers_and_a_server_that_goes_back_in_time() {
+fn three_workers_and_a_lossy_failover() {
     println!("{}", holds(THREE_FAILING_OVER, 190_000));
 }
 
 #[test]
-fn three_workers_of_three_policies_and_a_server_that_goes_back_in_time() {
+fn three_workers_of_three_policies_and_a_lossy_failover() {
     println!("{}", holds(MIXED_FAILING_OVER, 530_000));
 }
 
 #[test]
-fn three_workers_clocks_that_differ_and_a_server_that_goes_back_in_time() {
+fn three_workers_clock_skew_and_a_lossy_failover() {
     println!("{}", holds(FAILING_OVER_SKEWED, 360_000));
 }
 
@@ -265,12 +265,12 @@ fn three_workers_of_three_policies_and_no_memory_for_a_release() {
 /// A fence is unique only while its record is there: two claims of one microsecond, and a loss between them. Whoever
 /// lost its record must not be told that its result is kept because another's of the same fence is.
 #[test]
-fn after_a_loss_a_claim_of_the_same_fence_is_not_taken_for_ones_own() {
+fn claims_with_equal_fencing_tokens_stay_distinct_after_a_record_is_lost() {
     println!("{}", holds(World { workers: 2, skew: [0, 1, 0], vanishes: true, ..World::LEAN }, 6_000));
 }
 
 #[test]
-fn every_guard_that_is_taken_away_is_missed() {
+fn removing_any_guard_violates_an_invariant() {
     let mut unnoticed = Vec::new();
     for (name, mutation, world) in GUARDS {
         match explore(*world, Some(*mutation)) {

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_means_something_in_a_query_is_escaped() {
+    fn reserved_query_characters_are_percent_encoded() {
         assert_eq!(escaped("a{b=\"c\"} + 1"), "a%7Bb%3D%22c%22%7D%20%2B%201");
     }
 }

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reply_is_an_error() {
+    fn a_malformed_or_truncated_reply_is_an_error() {
         assert!(matches!(parse(b"hello\r\n"), Err(Error::Protocol(_))));
         assert!(matches!(parse(b"\r\n"), Err(Error::Protocol(_))));
         assert!(matches!(parse(b":x\r\n"), Err(Error::Protocol(_))));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_sent_as_they_are() {
+    fn command_encoding_is_binary_safe() {
         let words: [&[u8]; 2] = [b"GET", b"\r\n\xff"];
         assert_eq!(encode(&words), b"*2\r\n$3\r\nGET\r\n$3\r\n\r\n\xff\r\n");
     }

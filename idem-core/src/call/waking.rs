@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_that_was_followed_while_its_host_was_suspended_does_not_go_on() {
+    async fn a_body_that_is_taken_over_during_a_host_suspension_is_cancelled() {
         let engine = Engine::in_memory();
         let identity = Identity::new("job", None, &Key::of("k").expect("a key"));
         let captured = Cell::new(None::<Attempt>);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_that_nobody_followed_goes_on_under_a_new_lease() {
+    async fn a_body_continues_under_a_renewed_lease_after_a_host_suspension() {
         let engine = Engine::in_memory();
         let run = job(&engine).run(async |attempt| {
             clock::suspend(SUSPENSION);

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_met_per_engine() {
+    fn duplicate_names_are_detected_per_engine() {
         static FIRST: Site = Site::new("charge");
         static SECOND: Site = Site::new("charge");
         let names = Names::new();

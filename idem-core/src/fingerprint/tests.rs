@@ -165,7 +165,7 @@ fn number(digits: &[u8]) -> Option<u128> {
 }
 
 #[test]
-fn the_form_is_what_its_docs_say() {
+fn the_canonical_encoding_matches_its_documentation() {
     assert_eq!(form(&("order-7", 1999)), b"[\"\x07order-7+\x02\x07\xcf]");
     let maps = BTreeMap::from([("b", Some(-1)), ("a", None), ("", Some(0))]);
     assert_eq!(form(&maps), b"{\"\x00+\x00\"\x01b~\x00]");
@@ -221,12 +221,12 @@ proptest! {
 
     /// Implies that two values have the same encoding only if they are equivalent.
     #[test]
-    fn the_form_gives_the_value_back(value in any_value()) {
+    fn the_canonical_encoding_round_trips(value in any_value()) {
         prop_assert_eq!(decoded(&value), value.canonical());
     }
 
     #[test]
-    fn no_form_is_a_prefix_of_another(a in any_value(), b in any_value()) {
+    fn the_canonical_encoding_is_prefix_free(a in any_value(), b in any_value()) {
         let form_a = form(&a);
         let form_b = form(&b);
         let same = a.canonical() == b.canonical();
@@ -280,7 +280,7 @@ impl Serialize for Private {
 }
 
 #[test]
-fn a_number_kept_as_text_is_the_number() {
+fn an_arbitrary_precision_number_is_encoded_by_its_value() {
     let number = |text| decoded(&Private("$serde_json::private::Number", text));
     assert_eq!(number("0"), decoded(&0));
     assert_eq!(number("18446744073709551615"), decoded(&u64::MAX));
@@ -305,7 +305,7 @@ fn a_number_kept_as_text_is_the_number() {
 }
 
 #[test]
-fn raw_json_is_the_value_it_reads_as() {
+fn raw_json_is_encoded_as_its_parsed_value() {
     let raw = |text| decoded(&Private("$serde_json::private::RawValue", text));
     let value = serde_json::json!({ "a": [1, null, "x"], "b": 0.5 });
     assert_eq!(raw(r#"{ "b": 0.5, "a": [1, null, "x"] }"#), decoded(&value));
@@ -332,7 +332,7 @@ fn a_part_that_fails_leaves_no_trace() {
 }
 
 #[test]
-fn a_key_without_a_value_is_refused() {
+fn an_unpaired_map_key_or_value_is_an_error() {
     struct Half(bool);
     impl Serialize for Half {
         fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn impossible_durations_are_refused_when_the_policy_is_checked() {
+    fn the_policy_check_rejects_out_of_range_durations() {
         let lease = |lease| Policy::new().lease(lease).check();
         let retention = |retention| Policy::new().retention(retention).check();
         assert_eq!(lease(Duration::ZERO), Err(ConfigError::Lease));

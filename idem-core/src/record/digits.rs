@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn no_digit_and_no_room_are_refused() {
+    fn invalid_digits_and_overflow_fail_to_parse() {
         assert_eq!(read(b"--:"), None);
         assert_eq!(read("é".as_bytes()), None);
         assert_eq!(read(&[b'z'; 22]), None);

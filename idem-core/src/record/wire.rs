@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_released_record_is_bound_to_no_arguments() {
+    fn only_a_record_released_by_a_rejection_may_lack_a_fingerprint() {
         let open = |state| Record { fingerprint: None, ..record(state) }.to_bytes();
         let rejected = || Owner { origin: Origin::AfterRejection, ..owner() };
         let released = open(State::Released(rejected()));
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_codec_that_is_not_built_in_is_no_damage() {
+    fn a_record_with_an_unknown_codec_letter_still_parses() {
         let read = |codec: u8| {
             let bytes = [b"1C", &[codec][..], b"1--5GBwCWhO---1-kBI7nC2JqCnVtNL8YO5Ka{}"].concat();
             Record::from_bytes(&bytes.into()).map(|record| record.state)
@@ -357,7 +357,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn random_bytes_are_read_or_refused(bytes: Vec<u8>) {
+        fn parsing_random_bytes_never_panics(bytes: Vec<u8>) {
             let _ = Record::from_bytes(&bytes.into());
         }
     }

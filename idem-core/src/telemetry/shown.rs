@@ -40,7 +40,7 @@ mod tests {
     use crate::Key;
 
     #[test]
-    fn a_digest_tells_keys_apart_and_nothing_else() {
+    fn a_key_digest_is_stable_and_differs_per_key_and_secret() {
         let shown = |mode, key: &str| {
             ShownKey(mode, &Identity::new("payments.charge", None, &Key::of(key).unwrap())).to_string()
         };

@@ -58,7 +58,7 @@ fn shows_no_data(error: &dyn std::error::Error) {
 }
 
 #[test]
-fn a_flaw_is_named_with_its_type_and_place() {
+fn a_decode_error_reports_its_reason_type_and_position() {
     let why = Codec::Json.decode::<Shade>(b"\"Blue\"").unwrap_err();
     assert_eq!(why.reason(), DecodeReason::OtherType);
     assert!(why.type_name().ends_with("Shade"));

@@ -7,7 +7,7 @@ use serde_json::Value;
 /// With features of `serde_json` that any crate can switch on, a value keeps its numbers as text, and its fields in
 /// their order.
 #[test]
-fn json_has_the_fingerprint_of_what_it_says() {
+fn a_json_value_has_the_fingerprint_of_the_equivalent_struct() {
     #[derive(Serialize)]
     struct Order {
         items: (u64, i64, (), &'static str),

@@ -26,7 +26,7 @@ fn the_text_is_plain_json() {
 }
 
 #[test]
-fn keys_that_are_no_text_are_refused() {
+fn map_keys_without_a_string_form_fail_to_encode() {
     let why = EncodeError::KeyNotText;
     refused(&BTreeMap::from([((1, 2), 1)]), &why);
     refused(&BTreeMap::from([((), 1)]), &why);
@@ -38,7 +38,7 @@ fn keys_that_are_no_text_are_refused() {
 }
 
 #[test]
-fn floats_json_has_no_word_for_are_refused() {
+fn non_finite_floats_fail_to_encode() {
     let why = EncodeError::NonFiniteFloat;
     refused(&f64::NAN, &why);
     refused(&f32::INFINITY, &why);
@@ -47,13 +47,13 @@ fn floats_json_has_no_word_for_are_refused() {
 }
 
 #[test]
-fn what_reads_as_none_includes_unit_structs() {
+fn some_of_a_unit_struct_fails_to_encode() {
     refused(&Some(Unit), &EncodeError::SomeOfNull);
 }
 
 /// `serde` reads keys of flattened maps as they are written, and JSON has texts only.
 #[test]
-fn a_flattened_map_with_numbers_as_keys_is_not_kept() {
+fn a_flattened_map_with_numeric_keys_fails_the_round_trip_check() {
     #[derive(Serialize, Deserialize)]
     struct Flat {
         #[serde(flatten)]
@@ -65,7 +65,7 @@ fn a_flattened_map_with_numbers_as_keys_is_not_kept() {
 
 /// Serde's buffer has no place for them. `replayed` says so in a test, before a repeat does.
 #[test]
-fn a_wide_integer_in_a_tagged_enum_is_not_kept() {
+fn a_u128_in_a_tagged_enum_fails_the_round_trip_check() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(tag = "kind")]
     enum Transfer {
@@ -78,7 +78,7 @@ fn a_wide_integer_in_a_tagged_enum_is_not_kept() {
 /// The text of a number that `serde_json` keeps as text (its feature `arbitrary_precision`) is the value: not a digit
 /// may be lost, wherever it stands.
 #[test]
-fn numbers_that_are_kept_as_text_come_back_as_they_are_written() {
+fn arbitrary_precision_numbers_round_trip_exactly() {
     #[derive(Serialize, Deserialize)]
     #[serde(tag = "kind")]
     enum Charge {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::{codecs, comes_back, refused};
 
 #[test]
-fn a_large_value_is_given_up_early() {
+fn encoding_stops_as_soon_as_a_value_exceeds_the_limit() {
     /// Has no end, but fails to see it.
     struct Endless;
     impl Serialize for Endless {
@@ -47,7 +47,7 @@ impl<T: Serialize> Serialize for Streamed<T> {
 }
 
 #[test]
-fn lists_that_do_not_know_their_length_come_back() {
+fn sequences_without_a_length_hint_round_trip() {
     for len in [0, 1, 15, 16, 1 << 16] {
         comes_back((Streamed(vec![7_u16; len]), 1));
     }
@@ -57,7 +57,7 @@ fn lists_that_do_not_know_their_length_come_back() {
 
 /// A length that a type announces is a hint, as it is in `Iterator`.
 #[test]
-fn lists_that_are_wrong_about_their_length_come_back() {
+fn sequences_with_a_wrong_length_hint_round_trip() {
     #[derive(Deserialize, PartialEq, Debug)]
     #[serde(transparent)]
     struct Wrong(Vec<u8>);

@@ -86,7 +86,7 @@ fn letters_name_codecs() {
 }
 
 #[test]
-fn falsy_values_come_back() {
+fn empty_and_zero_values_round_trip() {
     comes_back(());
     comes_back(None::<u8>);
     comes_back(false);
@@ -105,7 +105,7 @@ fn falsy_values_come_back() {
 }
 
 #[test]
-fn numbers_come_back_digit_for_digit() {
+fn numbers_round_trip_exactly() {
     comes_back((u64::MAX, i64::MIN, 130_775_545_883_395_173_u64));
     comes_back((u128::MAX, i128::MIN, i128::MAX));
     comes_back(json!([u64::MAX, i64::MIN, 130_775_545_883_395_173_u64, 1, 1.0, 1e-7]));
@@ -115,7 +115,7 @@ fn numbers_come_back_digit_for_digit() {
 }
 
 #[test]
-fn lists_and_maps_come_back_as_what_they_were() {
+fn empty_collections_and_enum_variants_round_trip() {
     comes_back((json!([]), json!({}), json!([[]]), json!([{}]), json!({ "": [] })));
     comes_back(vec![
         Answer::Nothing,
@@ -127,7 +127,7 @@ fn lists_and_maps_come_back_as_what_they_were() {
 }
 
 #[test]
-fn bytes_and_texts_come_back() {
+fn bytes_and_strings_round_trip() {
     comes_back((0..=255).collect::<Vec<u8>>());
     comes_back(Bytes((0..=255).collect()));
     comes_back("\0 \u{1f} \u{7f} \" \\ \\u0000 \\ud800 \u{2028} \u{10ffff} ß 🦀".to_owned());
@@ -136,7 +136,7 @@ fn bytes_and_texts_come_back() {
 }
 
 #[test]
-fn keys_come_back() {
+fn map_keys_round_trip() {
     comes_back(BTreeMap::from([(String::new(), 1), ("\"\0".to_owned(), 2)]));
     comes_back(BTreeMap::from([(0_u32, 1), (u32::MAX, 2)]));
     comes_back(BTreeMap::from([(i64::MIN, 1), (-1, 2)]));
@@ -151,7 +151,7 @@ fn keys_come_back() {
 
 /// Serde reads these into a buffer first, and from it as a format for people would be read.
 #[test]
-fn flattened_fields_and_tagged_enums_come_back() {
+fn flattened_fields_and_tagged_enums_round_trip() {
     #[derive(Serialize, Deserialize, PartialEq, Debug)]
     struct Flat {
         id: u64,
@@ -223,7 +223,7 @@ fn a_field_with_a_default_can_be_added_and_any_field_removed() {
 }
 
 #[test]
-fn a_some_that_reads_as_none_is_refused() {
+fn a_some_that_would_decode_as_none_fails_to_encode() {
     #[derive(Serialize)]
     struct Newtype<T>(T);
     #[derive(Serialize)]
@@ -255,7 +255,7 @@ fn a_some_that_reads_as_none_is_refused() {
     clippy::trivially_copy_pass_by_ref,
     reason = "the usual way to say it, in the signature serde wants"
 )]
-fn a_field_that_tells_null_from_absent_comes_back() {
+fn a_field_that_distinguishes_null_from_absent_round_trips() {
     fn unit_for_none<S: Serializer>(value: &Option<Option<u8>>, serializer: S) -> Result<S::Ok, S::Error> {
         match value {
             Some(Some(value)) => value.serialize(serializer),
@@ -277,7 +277,7 @@ fn a_field_that_tells_null_from_absent_comes_back() {
 }
 
 #[test]
-fn what_cannot_be_read_is_not_kept() {
+fn an_undecodable_value_fails_the_round_trip_check() {
     #[derive(Serialize, Deserialize)]
     struct Lost {
         #[serde(skip_serializing, rename = "secret")]
@@ -309,7 +309,7 @@ fn what_cannot_be_read_is_not_kept() {
 
 /// No codec can know what a type's own `Serialize` rounds. A test with `replayed` can.
 #[test]
-fn a_type_that_rounds_comes_back_rounded() {
+fn replayed_reveals_a_lossy_serialize_impl() {
     #[derive(Serialize, Deserialize, PartialEq, Debug)]
     struct Amount(#[serde(serialize_with = "rounded")] f64);
 
@@ -331,7 +331,7 @@ fn unreadable<T: Serialize + DeserializeOwned>(codec: Codec, value: &T) -> Decod
 }
 
 #[test]
-fn a_refusal_stands_whatever_a_type_makes_of_it() {
+fn encoding_fails_even_if_a_serialize_impl_swallows_the_error() {
     struct Tolerant;
     impl Serialize for Tolerant {
         fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -382,7 +382,7 @@ impl<K: Serialize, V: Serialize> Serialize for Map<K, V> {
 
 proptest! {
     #[test]
-    fn values_come_back(
+    fn arbitrary_values_round_trip(
         float in prop::num::f64::NORMAL | prop::num::f64::SUBNORMAL | prop::num::f64::ZERO,
         single in prop::num::f32::NORMAL | prop::num::f32::SUBNORMAL,
         wide: i128,

@@ -18,7 +18,7 @@ fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) {
 }
 
 #[test]
-fn any_float_comes_back_bit_for_bit() {
+fn non_finite_floats_round_trip_bit_for_bit() {
     let not_a_number = f64::from_bits(0x7ff8_0000_dead_beef);
     comes_back([f64::INFINITY, f64::NEG_INFINITY, not_a_number, -f64::NAN].map(Real));
     comes_back((f32::INFINITY, f32::NEG_INFINITY));
@@ -27,7 +27,7 @@ fn any_float_comes_back_bit_for_bit() {
 }
 
 #[test]
-fn any_keys_come_back() {
+fn map_keys_of_any_type_round_trip() {
     comes_back(BTreeMap::from([((1, 2), 1), ((1, 3), 2)]));
     comes_back(BTreeMap::from([((), 1)]));
     comes_back(BTreeMap::from([(vec![1, 2], 1), (vec![], 2)]));
@@ -39,7 +39,7 @@ fn any_keys_come_back() {
 }
 
 #[test]
-fn a_flattened_map_with_numbers_as_keys_comes_back() {
+fn a_flattened_map_with_numeric_keys_round_trips() {
     #[derive(Serialize, Deserialize, PartialEq, Debug)]
     struct Flat {
         name: String,
@@ -51,13 +51,13 @@ fn a_flattened_map_with_numbers_as_keys_comes_back() {
 
 /// They are written as an empty list, so `Some` of one is not `None`.
 #[test]
-fn unit_structs_come_back_inside_an_option() {
+fn unit_structs_round_trip_inside_an_option() {
     comes_back(Some(Unit));
     comes_back((Some(Some(Unit)), None::<Unit>, [Unit, Unit]));
 }
 
 #[test]
-fn fields_have_names_and_bytes_take_a_byte() {
+fn fields_are_encoded_by_name_and_bytes_as_binary() {
     let payload = CODEC.encode(&Answer::Named { text: "x".to_owned(), more: vec![] }, NO_LIMIT).unwrap();
     assert_eq!(payload, b"\x81\xa5Named\x82\xa4text\xa1x\xa4more\x90");
     assert_eq!(CODEC.encode(&Bytes(vec![0xff; 1000]), NO_LIMIT).unwrap().len(), 1003);
@@ -65,7 +65,7 @@ fn fields_have_names_and_bytes_take_a_byte() {
 }
 
 #[test]
-fn payloads_whose_lengths_lie_are_refused_before_anybody_believes_them() {
+fn payloads_with_false_lengths_or_excessive_nesting_fail_to_decode() {
     #[derive(Serialize, Deserialize)]
     struct Nested(Vec<Nested>);
     use DecodeReason::{Malformed, OtherType, Truncated};

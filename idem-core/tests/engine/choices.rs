@@ -28,7 +28,7 @@ async fn takes(call: Call, busy: Duration) -> Result<u32, Error> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiting_call_is_answered_from_the_others_result() {
+async fn a_waiting_call_replays_the_result_of_the_running_call() {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     let _recording = metrics::set_default_local_recorder(&recorder);
@@ -113,7 +113,7 @@ async fn without_a_key_the_body_runs_only_if_the_policy_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_conflict_says_when_it_is_worthwhile_to_ask_again() {
+async fn retry_after_is_one_second_or_the_rest_of_an_abandoned_lease() {
     let engine = Watched::new().engine(POLICY);
     let told = async || takes(job(&engine), Duration::ZERO).await.expect_err("in flight").retry_after();
     let asks = async {
@@ -157,7 +157,7 @@ async fn a_result_that_cannot_be_recorded_is_returned_or_carried_by_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_result_that_cannot_be_kept_is_marked_as_not_recorded() {
+async fn an_unencodable_or_oversized_result_is_marked_as_not_recorded() {
     let engine = Watched::new().engine(POLICY.max_result(100));
     let call = async |key: &str, value: Vec<f64>| {
         let call = engine.operation("job").key(key).fingerprint(&());
@@ -172,7 +172,7 @@ async fn a_result_that_cannot_be_kept_is_marked_as_not_recorded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_result_has_more_time_on_its_way() {
+async fn a_large_result_gets_a_longer_store_timeout() {
     let store = Watched::new();
     let policy = POLICY.lease(Duration::from_secs(30)).max_result(32 << 20);
     let engine = Engine::builder(store.clone()).policy(policy).build().expect("valid");
@@ -209,7 +209,7 @@ async fn a_closed_engine_lets_running_calls_finish_and_begins_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_does_not_finish_in_time_is_counted_and_recorded_as_nothing() {
+async fn shutdown_counts_unfinished_calls_and_leaves_their_claims_to_expire() {
     let store = Watched::new();
     let engine = store.engine(POLICY);
     let began = Instant::now();
@@ -230,7 +230,7 @@ async fn what_does_not_finish_in_time_is_counted_and_recorded_as_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_closing_engine_still_sends_what_ended_calls_left() {
+async fn shutdown_flushes_deferred_writes() {
     let store = Watched::new();
     let engine = store.engine(POLICY);
     trouble(&store.0.releases, &[Trouble::Refused; 3]);

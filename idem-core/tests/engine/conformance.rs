@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::support::confirming::{Confirming, LEVEL, TIMES_OUT, Wait};
 
 #[tokio::test(start_paused = true)]
-async fn the_memory_store_keeps_every_promise_of_a_store() {
+async fn the_memory_store_conforms() {
     conformance::all(&MemoryStore::new()).await;
 }
 
@@ -24,12 +24,12 @@ async fn a_withdrawn_claim_leaves_only_its_tokens() {
 }
 
 #[tokio::test]
-async fn and_on_a_clock_that_nobody_paused() {
+async fn the_memory_store_conforms_on_the_real_clock() {
     conformance::all(&MemoryStore::new()).await;
 }
 
 #[tokio::test]
-async fn a_cache_in_front_of_a_store_keeps_the_same_promises() {
+async fn a_cached_store_conforms() {
     conformance::all(&CachedStore::new(MemoryStore::new(), 1 << 20, Duration::from_secs(60))).await;
 }
 
@@ -55,7 +55,7 @@ impl RecordStore for Far {
 }
 
 #[tokio::test(start_paused = true)]
-async fn duplicates_of_a_call_in_another_process_wait_for_one_of_them_and_not_for_each_other() {
+async fn concurrent_duplicates_behind_a_cache_wait_two_round_trips_in_total() {
     let shared = Arc::new(MemoryStore::new());
     let store = CachedStore::new(Far(Arc::clone(&shared)), 1 << 20, Duration::from_secs(60));
     let intent = Intent::new();

@@ -72,7 +72,7 @@ async fn next(engine: &Engine) -> Result<(u32, bool), ErrorKind> {
 
 /// What stands before a closure's first await is part of the body: an effect there may have happened.
 #[tokio::test(start_paused = true)]
-async fn a_panic_before_the_first_await_counts_as_a_crash_and_not_as_nothing() {
+async fn a_panic_before_the_first_await_counts_as_a_crash() {
     let engine = engine(&Shared::default());
     let panics = |_: Attempt| -> std::future::Ready<Result<(), Error>> { panic!("after the effect") };
     AssertUnwindSafe(job(&engine).run(panics)).catch_unwind().await.expect_err("it passes");
@@ -82,7 +82,7 @@ async fn a_panic_before_the_first_await_counts_as_a_crash_and_not_as_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_leaves_while_its_result_is_recorded_costs_nothing() {
+async fn a_call_that_is_dropped_while_completing_still_stores_its_result() {
     let store = Shared::default();
     let engine = engine(&store);
     store.0.slow.store(true, Ordering::SeqCst);
@@ -93,7 +93,7 @@ async fn a_caller_that_leaves_while_its_result_is_recorded_costs_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_leaves_during_the_release_leaves_the_key_free() {
+async fn a_call_that_is_dropped_while_releasing_still_frees_its_key() {
     let store = Shared::default();
     let engine = engine(&store);
     store.0.slow.store(true, Ordering::SeqCst);
@@ -104,7 +104,7 @@ async fn a_caller_that_leaves_during_the_release_leaves_the_key_free() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_panics_once_ends_no_renewals() {
+async fn renewals_continue_after_the_store_panics_once() {
     let store = Shared::default();
     let engine = engine(&store);
     store.0.panics.store(true, Ordering::SeqCst);

@@ -114,7 +114,7 @@ fn texts_and_bytes() {
 }
 
 #[test]
-fn neither_names_nor_order_of_fields_count() {
+fn struct_names_and_field_order_do_not_affect_the_fingerprint() {
     #[derive(Serialize)]
     struct Renamed {
         lines: Vec<Value>,
@@ -170,7 +170,7 @@ fn permuted_hash_maps_are_one_map() {
 }
 
 #[test]
-fn an_absent_field_is_none_and_null_is_neither() {
+fn a_none_field_equals_an_absent_one_but_not_json_null() {
     #[derive(Serialize)]
     struct Kept {
         id: u8,
@@ -191,7 +191,7 @@ fn an_absent_field_is_none_and_null_is_neither() {
 }
 
 #[test]
-fn none_counts_where_it_is_not_an_entry() {
+fn none_affects_the_fingerprint_except_as_a_field_or_map_value() {
     differ!(None::<u8>, (), Some(None::<u8>), Some(Some(None::<u8>)), [None::<u8>; 0], [None::<u8>], 0);
     differ!([Some(1), None], [None, Some(1)], [Some(1), Some(1)]);
     same!([Some(1), Some(2)], [1, 2]);
@@ -310,7 +310,7 @@ fn named_values_count_as_a_struct_of_them() {
 }
 
 #[test]
-fn a_key_of_parts_says_what_its_parts_say_and_which_of_them_says_it() {
+fn a_composite_key_combines_the_fingerprints_of_its_parts_by_position() {
     struct Payment(&'static str, u64);
     impl IdempotencyKey for Payment {
         fn write_key(&self, key: &mut KeyWriter) {

@@ -44,7 +44,7 @@ async fn comes_again(engine: &Engine) -> Result<u32, ErrorKind> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_that_is_followed_after_max_run_is_cancelled_within_a_third_of_a_lease() {
+async fn a_body_that_is_taken_over_after_max_run_is_cancelled_within_a_third_of_a_lease() {
     let recorder = DebuggingRecorder::new();
     let _recording = metrics::set_default_local_recorder(&recorder);
     let store = Watched::new();
@@ -76,7 +76,7 @@ async fn a_body_that_is_followed_after_max_run_is_cancelled_within_a_third_of_a_
 
 /// Nobody follows: it may take as long as it likes, and its result counts.
 #[tokio::test(start_paused = true)]
-async fn a_body_that_nobody_follows_after_max_run_is_recorded() {
+async fn a_body_that_outlasts_max_run_stores_its_result_if_it_is_not_taken_over() {
     let store = Watched::new();
     let engine = store.engine(POLICY.max_run(LEASE));
     let run = job(&engine).run(async |_| {
@@ -136,7 +136,7 @@ async fn a_lease_is_renewed_while_the_result_is_encoded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_is_renewed_until_the_end_of_a_call_is_recorded() {
+async fn a_lease_is_renewed_until_the_outcome_is_stored() {
     for (ended, told) in
         [(Ok(1), Ok(1)), (Err(JobError::Timeout), Err(ErrorKind::UnknownOutcome)), (Err(JobError::Refused), Ok(102))]
     {
@@ -151,7 +151,7 @@ async fn a_lease_is_renewed_until_the_end_of_a_call_is_recorded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_is_renewed_while_the_outbox_sends_what_a_caller_left() {
+async fn a_lease_is_renewed_while_a_deferred_write_is_pending() {
     let store = Watched::new();
     let engine = store.engine(POLICY);
     trouble(&store.0.completions, &[Trouble::Unheard, Trouble::Unheard, Trouble::DoneLate(PERIOD)]);
@@ -164,7 +164,7 @@ async fn a_lease_is_renewed_while_the_outbox_sends_what_a_caller_left() {
 
 /// The record is there, and its owner does not know yet: renewals find that the claim has ended.
 #[tokio::test(start_paused = true)]
-async fn a_renewal_that_meets_an_end_without_an_answer_is_no_loss() {
+async fn a_renewal_during_a_delayed_completion_reply_is_not_a_lost_lease() {
     let recorder = DebuggingRecorder::new();
     let _recording = metrics::set_default_local_recorder(&recorder);
     let store = Watched::new();
@@ -178,7 +178,7 @@ async fn a_renewal_that_meets_an_end_without_an_answer_is_no_loss() {
 
 #[tokio::test(start_paused = true)]
 #[expect(deprecated, reason = "released methods keep their behavior")]
-async fn what_is_logged_of_a_lost_lease_is_true_of_a_claim_that_a_person_freed() {
+async fn a_lease_lost_to_an_operator_is_not_logged_as_a_takeover() {
     let (traced, _tracing) = Traced::begin();
     let engine = Watched::new().engine(POLICY);
     let identity = Identity::new("job", None, &Key::of("k").expect("a key"));

@@ -83,7 +83,7 @@ fn fingerprint(key: &dyn IdempotencyKey) -> Fingerprint {
 }
 
 #[test]
-fn what_keys_in_a_tuple_say_beyond_their_text_is_kept_apart() {
+fn different_tuples_of_keys_have_different_fingerprints() {
     let says: Vec<Says> = lists(&[0, 1], 3).into_iter().map(Says).collect();
     assert_apart(&pairs(&says, &says), |pair| Some(fingerprint(pair)));
 }
@@ -99,7 +99,7 @@ fn keys_in_lists_are_kept_apart_whatever_their_depth() {
 }
 
 #[test]
-fn a_nested_key_of_one_text_reads_as_that() {
+fn a_nested_key_is_parenthesized_unless_it_has_exactly_one_part() {
     let read = |key: &dyn IdempotencyKey| text(key).expect("a valid key");
     assert_eq!(read(&("shop", Parts(vec!["7"]))), "shop:7");
     assert_eq!(read(&("shop", (("7",),))), "shop:7");
@@ -125,7 +125,7 @@ fn nested_keys_in_scopes_and_keys_are_kept_apart_and_found_by_their_text() {
 }
 
 #[test]
-fn what_keys_in_lists_say_beyond_their_text_is_kept_apart() {
+fn different_lists_of_keys_have_different_fingerprints() {
     let says: Vec<Says> = lists(&[0, 1], 2).into_iter().map(Says).collect();
     let identify = |list: &Vec<_>| Some((list.len(), fingerprint(list)));
     assert_apart(&lists(&says, 3), identify);
@@ -133,7 +133,7 @@ fn what_keys_in_lists_say_beyond_their_text_is_kept_apart() {
 }
 
 #[test]
-fn keys_that_say_nothing_beyond_their_text_add_nothing() {
+fn plain_keys_add_nothing_to_the_fingerprint() {
     let nothing = Fingerprint::of(&()).expect("a fingerprint");
     assert_eq!(fingerprint(&("shop", [7, 8], vec![("a", 'b')], Says(vec![]))), nothing);
     let with_argument = ("shop", [7, 8]).fingerprint(FingerprintBuilder::new()).arg(&1999).finish();
@@ -141,7 +141,7 @@ fn keys_that_say_nothing_beyond_their_text_add_nothing() {
 }
 
 #[tokio::test]
-async fn a_body_and_every_refused_repeat_know_the_identity_of_their_record() {
+async fn attempts_and_errors_expose_the_identity_of_their_record() {
     let engine = Engine::in_memory();
     let call = |cents: u64| engine.operation("pay").key("order-1").scope("acme").fingerprint(&cents);
     let expected = Identity::new("pay", Some(&Key::of("acme").unwrap()), &Key::of("order-1").unwrap());

@@ -27,7 +27,7 @@ async fn takes(engine: &Engine, key: u32, time: Duration) -> Result<u32, Error> 
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_call_has_one_outcome_and_what_belongs_to_it_is_counted() {
+async fn each_call_counts_one_outcome_and_increments_the_matching_counters() {
     for (scenario, outcomes, counters) in outcomes::ALL {
         let recorder = DebuggingRecorder::new();
         let snapshotter = recorder.snapshotter();
@@ -56,7 +56,7 @@ async fn each_call_has_one_outcome_and_what_belongs_to_it_is_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_alerts_look_at_counts_from_zero_from_the_first_call() {
+async fn the_first_call_registers_the_series_that_alerts_use() {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     let _recording = metrics::set_default_local_recorder(&recorder);
@@ -105,7 +105,7 @@ async fn times_and_sizes_are_measured() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_renewer_tells_how_late_it_looks() {
+async fn the_renewer_reports_its_lag() {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     let _recording = metrics::set_default_local_recorder(&recorder);
@@ -123,7 +123,7 @@ async fn the_renewer_tells_how_late_it_looks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repeat_is_late_after_three_quarters_of_its_own_calls_retention() {
+async fn a_duplicate_counts_as_late_after_three_quarters_of_its_retention() {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     let _recording = metrics::set_default_local_recorder(&recorder);
@@ -141,7 +141,7 @@ async fn a_repeat_is_late_after_three_quarters_of_its_own_calls_retention() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_operation_tells_since_when_its_process_counts_it() {
+async fn the_counted_since_gauge_is_set_once_per_process_and_operation() {
     const OPERATION: &str = "counted since";
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
@@ -191,7 +191,7 @@ async fn the_gauge_returns_to_zero_and_outcomes_add_up_however_calls_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_and_tenants_make_no_series() {
+async fn keys_and_tenants_do_not_increase_metric_cardinality() {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     let _recording = metrics::set_default_local_recorder(&recorder);
@@ -225,7 +225,7 @@ async fn a_recorder_that_comes_later_gets_what_happens_from_then_on() {
 
 #[tokio::test(start_paused = true)]
 #[expect(deprecated, reason = "released methods keep their behavior")]
-async fn the_sampler_counts_what_is_in_the_store_and_forgets_what_is_gone() {
+async fn the_sampler_counts_records_by_status_and_resets_when_they_expire() {
     const INTERVAL: Duration = Duration::from_secs(60);
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
@@ -269,7 +269,7 @@ async fn the_sampler_counts_what_is_in_the_store_and_forgets_what_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_sampler_tells_of_bodies_that_hang_and_of_keys_that_are_tried_again_and_again() {
+async fn the_sampler_reports_the_oldest_running_body_and_the_most_attempts() {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     let _recording = metrics::set_default_local_recorder(&recorder);
@@ -297,7 +297,7 @@ async fn the_sampler_tells_of_bodies_that_hang_and_of_keys_that_are_tried_again_
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_sampler_asks_again_for_a_part_before_it_begins_anew() {
+async fn the_sampler_retries_a_failed_page_before_it_restarts_the_listing() {
     const INTERVAL: Duration = Duration::from_secs(3600);
     let store = Watched::new();
     let engine = store.engine(POLICY);

@@ -158,7 +158,7 @@ macro_rules! recording {
 }
 
 #[tokio::test(start_paused = true)]
-async fn that_an_outcome_is_unknown_is_recorded_where_the_store_had_lost_the_claim() {
+async fn an_unknown_outcome_is_stored_even_if_the_store_lost_the_claim() {
     recording!(snapshotter);
     let store = Fickle::default();
     let engine = store.engine(POLICY);
@@ -174,7 +174,7 @@ async fn that_an_outcome_is_unknown_is_recorded_where_the_store_had_lost_the_cla
 
 /// A server that is started again, without its data: it refuses first, and then knows nothing.
 #[tokio::test(start_paused = true)]
-async fn that_an_outcome_is_unknown_is_recorded_by_the_outbox_where_the_store_had_lost_the_claim() {
+async fn a_deferred_write_stores_an_unknown_outcome_even_if_the_store_lost_the_claim() {
     recording!(snapshotter);
     let store = Fickle::default();
     let engine = store.engine(POLICY);
@@ -192,7 +192,7 @@ async fn that_an_outcome_is_unknown_is_recorded_by_the_outbox_where_the_store_ha
 
 /// The renewer's last renewal writes the lost record again, after the release that did not find it.
 #[tokio::test(start_paused = true)]
-async fn that_an_outcome_is_unknown_is_recorded_where_a_renewal_was_on_its_way() {
+async fn an_unknown_outcome_is_stored_if_the_claim_is_lost_with_a_renewal_in_flight() {
     let store = Fickle::default();
     store.change(|inner| inner.renewals_take = Duration::from_millis(100));
     let engine = store.engine(POLICY);
@@ -211,7 +211,7 @@ async fn that_an_outcome_is_unknown_is_recorded_where_a_renewal_was_on_its_way()
 
 /// The second attempt runs, and a replica takes over that has seen the first one only.
 #[tokio::test(start_paused = true)]
-async fn an_owner_whose_server_went_back_in_time_is_not_lost_to_another_call() {
+async fn a_failover_to_a_stale_replica_is_not_counted_as_a_lost_lease() {
     recording!(snapshotter);
     let store = Fickle::default();
     let replica = Fickle::default();
@@ -234,7 +234,7 @@ async fn an_owner_whose_server_went_back_in_time_is_not_lost_to_another_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn that_an_outcome_is_unknown_and_could_not_be_recorded_is_counted() {
+async fn an_unknown_outcome_that_cannot_be_stored_counts_as_unrecorded() {
     recording!(snapshotter);
     let store = Fickle::default();
     let engine = store.engine(POLICY);
@@ -252,7 +252,7 @@ async fn that_an_outcome_is_unknown_and_could_not_be_recorded_is_counted() {
 
 /// Claims that nobody answers leave releases behind by the thousand.
 #[tokio::test(start_paused = true)]
-async fn no_outcome_is_pushed_out_by_claims_that_never_ran() {
+async fn timed_out_claims_do_not_evict_an_outcome_from_the_deferred_writes() {
     let store = Fickle::default();
     let engine = store.engine(POLICY);
     let unknown = pay(&engine).errors(Errors::new().unknown(PayError::is_timeout)).run(async |_| {
@@ -276,7 +276,7 @@ async fn no_outcome_is_pushed_out_by_claims_that_never_ran() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_call_left_is_sent_though_nobody_else_has_its_engine() {
+async fn a_deferred_write_is_sent_after_the_last_engine_handle_is_dropped() {
     let store = Fickle::default();
     let engine = store.engine(POLICY);
     let call = pay(&engine);
@@ -292,7 +292,7 @@ async fn what_a_call_left_is_sent_though_nobody_else_has_its_engine() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_long_recovery_no_body_begins_with_little_of_its_lease() {
+async fn a_body_does_not_start_if_recovery_used_up_most_of_its_lease() {
     recording!(snapshotter);
     let store = Fickle::default();
     let engine = store.engine(POLICY);
@@ -309,7 +309,7 @@ async fn after_a_long_recovery_no_body_begins_with_little_of_its_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_that_is_cancelled_at_the_end_of_its_lease_is_not_lost_to_another_call() {
+async fn cancellation_on_lease_expiry_is_not_counted_as_a_lost_lease() {
     recording!(snapshotter);
     let store = Fickle::default();
     let engine = store.engine(POLICY.cancel_on(Loss::Expired));
@@ -326,7 +326,7 @@ async fn a_body_that_is_cancelled_at_the_end_of_its_lease_is_not_lost_to_another
 
 /// Whoever took the attempt along into a task of its own works on, and must hear that others may.
 #[tokio::test(start_paused = true)]
-async fn an_attempt_is_told_the_end_of_its_lease_after_the_end_of_its_call() {
+async fn an_attempt_that_outlives_its_call_still_reports_lease_expiry() {
     let engine = Fickle::default().engine(POLICY);
     let mut told = None;
     let run = pay(&engine).run(async |attempt| {
@@ -340,7 +340,7 @@ async fn an_attempt_is_told_the_end_of_its_lease_after_the_end_of_its_call() {
 
 /// A is late, B records its outcome as unknown, C recovers and runs. A is cancelled as soon as it can know.
 #[tokio::test(start_paused = true)]
-async fn an_owner_whose_outcome_was_recorded_as_unknown_hears_that_it_was_followed() {
+async fn an_owner_marked_as_unknown_is_cancelled_once_another_call_recovers() {
     let store = Fickle::default();
     let engine = store.engine(POLICY);
     let late = async {
@@ -370,7 +370,7 @@ async fn an_owner_whose_outcome_was_recorded_as_unknown_hears_that_it_was_follow
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_body_does_before_its_future_counts_as_its_own() {
+async fn a_panic_at_the_start_of_a_body_makes_the_next_call_a_takeover() {
     let engine = Fickle::default().engine(POLICY);
     let panics = async |_: Attempt| -> Result<u32, Error> { panic!("after an effect") };
     AssertUnwindSafe(pay(&engine).run(panics)).catch_unwind().await.expect_err("it passes through");
@@ -392,7 +392,7 @@ async fn a_renewer_with_nothing_to_do_is_never_late() {
 
 /// Tokio moves a paused clock to the next timer whenever there is nothing to do, as while another thread works.
 #[tokio::test(start_paused = true)]
-async fn an_idle_engine_does_not_carry_a_paused_clock_away() {
+async fn an_idle_engine_does_not_auto_advance_a_paused_clock() {
     let engine = Engine::in_memory();
     runs_now(&engine).await;
     let began = Instant::now();
@@ -406,7 +406,7 @@ async fn an_idle_engine_does_not_carry_a_paused_clock_away() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_burst_of_unanswered_claims_blocks_no_key() {
+async fn a_burst_of_claims_without_replies_blocks_no_key() {
     const CALLS: usize = 10_000;
     let store = Watched::new();
     trouble(&store.0.claims, &vec![Trouble::AnsweredLate(LEASE); CALLS]);

@@ -58,7 +58,7 @@ async fn the_limit_grows_on_a_link_with_jitter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_replies_leave_slots_beside_calls_that_are_not_polled() {
+async fn unpolled_calls_do_not_hold_every_slot_after_slow_replies() {
     let server = Server::new(100_000, 1);
     let engine = server.engine(Policy::new());
     results(burst(&engine, 0..1000, Duration::ZERO)).await;

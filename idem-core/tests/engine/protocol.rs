@@ -19,7 +19,7 @@ fn written<R>(step: Step<R>) -> (Record, u64) {
 }
 
 #[test]
-fn a_lease_is_over_exactly_at_the_floor() {
+fn a_lease_expires_exactly_when_the_ttl_reaches_the_floor() {
     let intent = Intent::of("edge");
     let claim = intent.claim();
     let (record, life) = written(protocol::claim(None, &claim));
@@ -32,7 +32,7 @@ fn a_lease_is_over_exactly_at_the_floor() {
 }
 
 #[test]
-fn nobody_is_told_to_wait_longer_than_a_lease_of_its_own() {
+fn the_reported_wait_is_capped_at_the_callers_own_lease() {
     let intent = Intent::of("edge");
     let mut holder = intent.claim();
     holder.lease = 10_000;
@@ -61,7 +61,7 @@ fn a_takeover_is_remembered_until_an_attempt_completes() {
 /// A claim that was won by a takeover, and given up before anything ran under it: the crash before is the next
 /// caller's.
 #[test]
-fn a_takeover_under_which_nothing_ran_leaves_its_crash_to_who_comes_next() {
+fn an_unused_takeover_leaves_the_crash_to_the_next_claim() {
     let intent = Intent::of("edge");
     let (second, _, taken_over, life) = takeover(&intent);
     let unused = intent.release(&second, None);
@@ -101,7 +101,7 @@ fn takeover(intent: &Intent) -> (Claim, Grant, Record, u64) {
 
 /// The server went back in time, and somebody claimed since.
 #[test]
-fn a_renewal_over_an_earlier_claim_forgets_no_unknown_outcome() {
+fn a_renewal_restores_its_claim_over_an_earlier_one_but_not_an_unknown_outcome() {
     let intent = Intent::of("edge");
     let earlier = intent.claim();
     let (record, _) = written(protocol::claim(None, &earlier));

@@ -101,7 +101,7 @@ async fn a_store_that_sheds_requests_is_overloaded_in_the_same_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_with_a_fallback_store_waits_its_turn_only_once() {
+async fn a_call_with_a_fallback_store_waits_for_admission_only_once() {
     let builder = Engine::builder(Server::new(1, 2)).policy(FAILS_OPEN);
     let engine = builder.fallback(Fallback::new().store(MemoryStore::new())).build().unwrap();
     assert_callers_with_deadlines_are_served(&engine).await;

@@ -45,7 +45,7 @@ async fn a_claim_is_renewed_each_third_of_its_lease_and_no_more_after_its_end() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claim_that_is_never_answered_fails_at_the_store_timeout() {
+async fn a_claim_without_a_reply_fails_at_the_store_timeout() {
     let store = Watched::new();
     let limit = Duration::from_millis(700);
     let engine = Engine::builder(store.clone()).policy(POLICY).store_timeout(limit).build().unwrap();
@@ -58,7 +58,7 @@ async fn a_claim_that_is_never_answered_fails_at_the_store_timeout() {
 
 /// It is answered too late to begin, and cannot be given up: another claim would meet it in flight.
 #[tokio::test(start_paused = true)]
-async fn a_late_claim_that_cannot_be_released_is_no_conflict_with_itself() {
+async fn a_late_claim_that_cannot_be_released_is_a_store_error_and_not_a_conflict() {
     let store = Watched::new();
     trouble(&store.0.claims, &[Trouble::AnsweredLate(LEASE * 8 / 10)]);
     trouble(&store.0.releases, &[Trouble::Refused]);
@@ -70,7 +70,7 @@ async fn a_late_claim_that_cannot_be_released_is_no_conflict_with_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn claims_made_together_are_renewed_apart() {
+async fn renewals_of_simultaneous_claims_are_spread_out() {
     let store = Watched::new();
     let engine = store.engine(POLICY);
     let calls =
@@ -157,7 +157,7 @@ impl Recorder for LeasesLost {
 
 /// Renewals travel apart from completions, which may overtake them.
 #[tokio::test(start_paused = true)]
-async fn a_renewal_that_meets_its_own_calls_end_is_no_loss() {
+async fn a_renewal_that_arrives_after_its_call_has_ended_is_not_a_lost_lease() {
     let recorder = LeasesLost::default();
     let _guard = metrics::set_default_local_recorder(&recorder);
     let store = Watched::new();
@@ -178,7 +178,7 @@ async fn a_renewal_that_meets_its_own_calls_end_is_no_loss() {
 
 /// The release of a claim that was answered late comes before the next claim, however long it takes.
 #[tokio::test(start_paused = true)]
-async fn a_claim_that_was_answered_late_is_released_before_it_is_made_anew() {
+async fn a_claim_with_a_late_reply_is_released_before_it_is_retried() {
     for late in [LEASE * 8 / 10, LEASE * 12 / 10] {
         let store = Watched::new();
         trouble(&store.0.claims, &[Trouble::AnsweredLate(late)]);
@@ -199,7 +199,7 @@ async fn a_call_dropped_while_it_gives_up_a_late_claim_frees_its_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_dropped_before_its_body_is_released_again_and_again_until_the_store_answers() {
+async fn the_release_of_a_call_dropped_before_its_body_is_retried_until_it_succeeds() {
     let store = Watched::new();
     let engine = store.engine(POLICY);
     trouble(&store.0.claims, &[Trouble::AnsweredLate(LEASE)]);
@@ -211,7 +211,7 @@ async fn a_call_dropped_before_its_body_is_released_again_and_again_until_the_st
 
 /// A body may end with next to nothing left of its lease, where it was not renewed.
 #[tokio::test(start_paused = true)]
-async fn a_completion_at_the_very_end_of_a_lease_is_recorded_by_a_store_that_answers() {
+async fn a_completion_at_the_very_end_of_a_lease_is_stored_by_a_slow_store() {
     for left in [0, 1, 4, 20, 100].map(Duration::from_millis) {
         let store = Watched::new();
         let engine = store.engine(POLICY);

@@ -123,7 +123,7 @@ async fn under_refuse_nothing_runs_after_a_crash_until_it_is_resolved() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_person_lets_it_run_again_and_the_next_attempt_knows() {
+async fn after_an_operator_resolves_with_run_again_the_next_attempt_is_a_takeover() {
     let engine = engine(REFUSING);
     crashes(pay(&engine)).await;
     let (_, fence) = status(&engine).await;
@@ -153,7 +153,7 @@ async fn a_late_owner_resolves_its_own_unknown_outcome() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recover_asks_before_anything_runs() {
+async fn recover_runs_before_the_body_and_its_result_is_stored() {
     let engine = engine(POLICY);
     let asked = AtomicU32::new(0);
     let call = async |answer: Result<Option<u32>, PayError>| {
@@ -175,7 +175,7 @@ async fn recover_asks_before_anything_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_nothing_was_found_the_body_runs_and_is_told() {
+async fn the_body_runs_as_a_takeover_if_recover_finds_nothing() {
     let engine = engine(POLICY);
     crashes(pay(&engine)).await;
     let call = pay(&engine).recover(async || Ok(None));
@@ -184,7 +184,7 @@ async fn after_nothing_was_found_the_body_runs_and_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unknown_outcome_survives_a_crash_of_who_recovers() {
+async fn an_unknown_outcome_survives_a_crash_during_recovery() {
     for begun in [false, true] {
         let engine = engine(POLICY);
         crashes(pay(&engine)).await;
@@ -200,7 +200,7 @@ async fn an_unknown_outcome_survives_a_crash_of_who_recovers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_policy_that_recovers_needs_something_to_ask() {
+async fn on_crash_recover_without_a_recover_function_is_a_configuration_error() {
     let engine = engine(POLICY.on_crash(OnCrash::Recover));
     assert_eq!(attempt(pay(&engine)).await, Err(ErrorKind::Config));
     let asks = pay(&engine).recover(async || Ok(None));
@@ -211,7 +211,7 @@ const ERRORS: Errors<PayError> =
     Errors::new().unknown(PayError::is_timeout).keep(PayError::is_final).reject(PayError::is_malformed);
 
 #[tokio::test(start_paused = true)]
-async fn errors_are_told_apart() {
+async fn errors_are_classified_as_unknown_stored_rejected_or_retryable() {
     let engine = engine(POLICY);
     let call = async |key: &str, payload: u8, outcome: Result<u32, PayError>| {
         let call = engine.operation("pay").key(key).fingerprint(&payload);
@@ -239,7 +239,7 @@ async fn errors_are_told_apart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kept_error_is_undecodable_to_an_operation_that_keeps_none() {
+async fn a_stored_error_is_undecodable_to_an_operation_without_keep() {
     let engine = engine(POLICY);
     let kept = pay(&engine)
         .errors(Errors::new().keep(PayError::is_final))
@@ -250,7 +250,7 @@ async fn a_kept_error_is_undecodable_to_an_operation_that_keeps_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rejection_after_a_crash_opens_nothing() {
+async fn a_rejection_after_a_crash_keeps_the_key_bound_to_its_arguments() {
     let engine = engine(POLICY);
     crashes(engine.operation("pay").key("k").fingerprint(&0)).await;
     let call = |payload: u8| engine.operation("pay").key("k").fingerprint(&payload).errors(ERRORS);
@@ -275,7 +275,7 @@ async fn attempts_are_exhausted_until_the_limit_is_raised() {
 
 /// A dead letter: its cause is repaired, and it is delivered again.
 #[tokio::test(start_paused = true)]
-async fn an_exhausted_operation_runs_again_once_a_person_says_so() {
+async fn an_exhausted_key_runs_again_once_an_operator_frees_it() {
     for (crashed, forget) in [(false, false), (false, true), (true, false), (true, true)] {
         let engine = engine(POLICY.max_attempts(1.try_into().expect("not zero")));
         if crashed {
@@ -291,7 +291,7 @@ async fn an_exhausted_operation_runs_again_once_a_person_says_so() {
 
 #[tokio::test(start_paused = true)]
 #[expect(deprecated, reason = "released methods keep their behavior")]
-async fn what_is_forgotten_runs_again_and_what_runs_is_not_forgotten() {
+async fn forget_frees_a_finished_key_but_a_running_one_needs_forget_running() {
     let engine = engine(POLICY);
     assert_eq!(engine.forget_running(&identity(), Fence::new(1)).await.expect("an answer"), ResolveReply::Absent);
     assert_eq!(attempt(pay(&engine)).await, Ok((1, false)));
@@ -350,7 +350,7 @@ async fn a_takeover_is_remembered_for_longer_than_a_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_for_downstream_is_the_same_in_every_attempt_and_for_nothing_else() {
+async fn a_downstream_key_is_stable_across_attempts_and_unique_per_key_scope_and_name() {
     let engine = engine(POLICY);
     let keys = async |key: &str, scope: &str| {
         let call = engine.operation("pay").key(key).scope(scope).fingerprint(&());
@@ -374,7 +374,7 @@ async fn a_key_for_downstream_is_the_same_in_every_attempt_and_for_nothing_else(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_final_error_that_is_too_large_is_remembered_without_itself() {
+async fn an_oversized_final_error_fails_duplicates_with_result_not_kept() {
     let engine = engine(POLICY.max_result(4));
     let call = async |answer| pay(&engine).errors(Errors::new().keep(PayError::is_final)).run(async |_| answer).await;
     assert_eq!(call(Err(PayError::Declined(3))).await, Err(PayError::Declined(3)));
@@ -383,7 +383,7 @@ async fn a_final_error_that_is_too_large_is_remembered_without_itself() {
 
 /// However short the retention: that there was a crash is remembered as without the person.
 #[tokio::test(start_paused = true)]
-async fn what_a_person_freed_is_remembered_as_long_as_the_crash_would_have_been() {
+async fn a_crash_that_an_operator_freed_is_remembered_beyond_the_retention() {
     let engine = engine(REFUSING.retention(Duration::from_millis(1)));
     for forget in [false, true] {
         crashes(pay(&engine)).await;

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tracing::{Level, Span};
 
 #[tokio::test(start_paused = true)]
-async fn each_call_has_one_span_that_tells_its_outcome() {
+async fn each_call_has_one_span_that_records_its_outcome() {
     // Without an engine there is none to ask how keys may be shown.
     for (scenario, outcomes, _) in outcomes::ALL.iter().filter(|(scenario, ..)| *scenario != "no_engine") {
         let (traced, _tracing) = Traced::begin();
@@ -29,7 +29,7 @@ async fn each_call_has_one_span_that_tells_its_outcome() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_span_tells_attempt_fence_and_age() {
+async fn a_span_records_the_attempt_fencing_token_and_age() {
     let (traced, _tracing) = Traced::begin();
     play("replayed").await;
     let seen = traced.seen();
@@ -71,7 +71,7 @@ async fn keys_are_readable_only_where_the_application_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_what_somebody_has_to_look_at_is_loud() {
+async fn only_outcomes_that_need_attention_are_logged_as_warnings_or_errors() {
     let severest = async |scenario: &str| {
         let (traced, _tracing) = Traced::begin();
         play(scenario).await;
@@ -95,7 +95,7 @@ async fn only_what_somebody_has_to_look_at_is_loud() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_without_an_engine_says_what_to_write() {
+async fn a_call_without_an_engine_logs_how_to_install_one() {
     let (traced, _tracing) = Traced::begin();
     play("no_engine").await;
     let seen = traced.seen();
@@ -105,7 +105,7 @@ async fn a_call_without_an_engine_says_what_to_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sampler_that_sees_nothing_says_so_aloud_once() {
+async fn a_failing_sampler_warns_once_until_it_recovers() {
     const INTERVAL: Duration = Duration::from_secs(60);
     let (traced, _tracing) = Traced::begin();
     let store = Watched::new();
@@ -121,7 +121,7 @@ async fn a_sampler_that_sees_nothing_says_so_aloud_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_is_loud_once_a_minute_and_says_what_the_store_said() {
+async fn an_outage_logs_one_warning_a_minute_with_the_stores_error() {
     let (traced, _tracing) = Traced::begin();
     let store = Watched::new();
     let engine = store.engine(POLICY);
@@ -147,7 +147,7 @@ fn said(error: &Error) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_that_was_handed_to_a_call_shows_in_errors_logs_or_metrics() {
+async fn keys_arguments_and_results_never_appear_in_errors_logs_or_metrics() {
     for (scenario, ..) in outcomes::ALL {
         let (traced, _tracing) = Traced::begin();
         let recorder = DebuggingRecorder::new();

@@ -59,7 +59,7 @@ fn pay(engine: &Engine, cents: u32) -> Call {
 }
 
 #[tokio::test]
-async fn a_result_is_known_once_its_transaction_has_committed() {
+async fn a_result_is_replayed_only_after_its_transaction_commits() {
     let engine = Engine::in_memory();
     let db = Db::default();
     let run = async |tx: &mut Tx<'_>, cents| {
@@ -95,7 +95,7 @@ fn anyhow(text: &str) -> Box<dyn std::error::Error + Send + Sync> {
 }
 
 #[tokio::test]
-async fn a_transaction_that_cannot_commit_is_told_as_one_in_which_nothing_happened() {
+async fn an_aborted_transaction_fails_with_a_retryable_error() {
     let engine = Engine::in_memory();
     let db = Db::default();
     let swallowed = async |tx: &mut Tx<'_>, _| {
@@ -135,7 +135,7 @@ async fn a_body_has_an_attempt_without_a_lease() {
 }
 
 #[tokio::test]
-async fn what_a_transaction_cannot_do_is_refused_before_the_body() {
+async fn a_policy_that_transactions_do_not_support_fails_before_the_body_runs() {
     let engine = Engine::in_memory();
     let db = Db::default();
     for policy in [

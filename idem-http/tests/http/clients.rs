@@ -32,7 +32,7 @@ const CASES: [&[(u16, Option<&str>, &str)]; 11] = [
 ];
 
 #[tokio::test]
-async fn the_client_repeats_what_may_help_and_nothing_else() {
+async fn the_client_retries_only_retryable_responses_and_reuses_its_key() {
     for says in CASES {
         let keys = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&keys);
@@ -55,7 +55,7 @@ async fn the_client_repeats_what_may_help_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn without_a_budget_the_client_does_not_repeat() {
+async fn without_a_budget_the_client_does_not_retry() {
     let service = serve(Router::new().route("/", post(async || StatusCode::SERVICE_UNAVAILABLE))).await;
     let none = TpsBudget::new(Duration::from_secs(60), 0, 0.0);
     let sent = tokio::time::timeout(Duration::from_secs(20), send(service.client.post(&service.url), &none)).await;

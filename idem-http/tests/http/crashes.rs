@@ -19,7 +19,7 @@ use crate::requests::curl;
 use crate::support::{engine, eventually, on_both, protected, redis, send, serve};
 
 #[tokio::test]
-async fn a_handler_outlives_a_client_that_hangs_up() {
+async fn a_handler_outlives_a_client_that_disconnects() {
     on_both(async |engine| {
         let service = protected(&engine).await;
         let url = format!("{}/slow", service.url);
@@ -102,7 +102,7 @@ async fn after_a_kill_the_next_try_takes_over() {
 }
 
 #[tokio::test]
-async fn a_request_that_lost_its_lease_is_told_so() {
+async fn a_request_that_lost_its_lease_gets_409_lease_lost() {
     let server = redis();
     let service = protected(&engine(&server, Policy::new())).await;
     let first = send(service.post("/slow", "k"));

@@ -23,7 +23,7 @@ use tower_http::timeout::TimeoutLayer;
 use crate::support::{LONG, Shop, layer, routes, send, serve};
 
 #[tokio::test]
-async fn a_second_layer_does_not_meet_the_first() {
+async fn a_second_layer_does_not_conflict_with_the_first() {
     let engine = Engine::in_memory();
     let service = serve(routes().route_layer(layer(&engine)).route_layer(layer(&engine))).await;
     assert_eq!((service.charge("k", 5).await.status, service.charge("k", 5).await.is_replay()), (201, true));
@@ -34,7 +34,7 @@ fn limit() -> TimeoutLayer {
 }
 
 #[tokio::test]
-async fn a_time_limit_outside_cuts_off_the_client_and_not_the_handler() {
+async fn an_outer_timeout_ends_the_response_but_not_the_handler() {
     let engine = Engine::in_memory();
     let service = serve(routes().route_layer(layer(&engine)).layer(limit())).await;
     assert_eq!(send(service.post("/slow", "k")).await.status, 408);
@@ -45,7 +45,7 @@ async fn a_time_limit_outside_cuts_off_the_client_and_not_the_handler() {
 }
 
 #[tokio::test]
-async fn after_a_time_limit_inside_the_same_request_runs_again() {
+async fn after_an_inner_timeout_the_same_request_runs_again() {
     let service = serve(routes().route_layer(limit()).route_layer(layer(&Engine::in_memory()))).await;
     assert_eq!(send(service.post("/slow", "k")).await.status, 408);
     assert_eq!(send(service.post("/slow", "k").body("other")).await.status, 422);
@@ -103,7 +103,7 @@ async fn a_browser_may_send_a_key_and_see_a_replay() {
 }
 
 #[tokio::test]
-async fn a_repeat_may_wait_for_the_response() {
+async fn a_duplicate_can_wait_for_the_response() {
     let waiting = layer(&Engine::in_memory()).policy(Policy::new().on_conflict(OnConflict::Wait(LONG)));
     let service = serve(routes().route_layer(waiting)).await;
     let opens = async {
@@ -122,7 +122,7 @@ async fn charge(shop: Shop, key: Option<String>, cents: u64) -> Result<Outcome<u
 
 /// The bank is asked once, although the request runs twice. The function finds the layer's engine.
 #[tokio::test]
-async fn a_step_need_not_be_repeated_with_its_request() {
+async fn a_nested_idempotent_call_runs_once_when_its_request_runs_twice() {
     let steps = async |State(shop): State<Shop>, Extension(attempt): Extension<Attempt>| {
         let charged = charge(shop, Some(attempt.downstream_key("bank")), 40).await?;
         let verdict = if attempt.number() == 1 { Verdict::Release } else { Verdict::Keep };
@@ -136,7 +136,7 @@ async fn a_step_need_not_be_repeated_with_its_request() {
 }
 
 #[tokio::test]
-async fn a_handler_without_the_layer_passes_on_key_problem_and_replay() {
+async fn key_header_problem_and_replayed_work_without_the_layer() {
     static ENGINE: std::sync::LazyLock<Engine> = std::sync::LazyLock::new(Engine::in_memory);
     let handler = async |State(shop): State<Shop>, KeyHeader(key): KeyHeader, cents: String| {
         let charged = idem::with_engine(ENGINE.clone(), charge(shop, key, cents.parse().unwrap_or(0))).await?;

@@ -101,7 +101,7 @@ async fn a_route_may_require_a_key() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_too_large_to_compare_is_refused() {
+async fn a_request_that_is_too_large_to_compare_gets_413() {
     let layer = layer(&Engine::in_memory()).max_request(1000);
     let service = serve(routes().route_layer(layer)).await;
     let ask = |bytes| send(service.post("/echo", "k").body(vec![b'x'; bytes]));
@@ -111,7 +111,7 @@ async fn a_request_that_is_too_large_to_compare_is_refused() {
 
 /// curl sends `Expect: 100-continue` with bodies above a megabyte.
 #[tokio::test]
-async fn curl_repeats_a_large_request_over_http_2() {
+async fn a_large_request_that_curl_retries_over_http_2_is_replayed() {
     let service = protected(&Engine::in_memory()).await;
     let file = std::env::temp_dir().join(format!("idem-http-{}", std::process::id()));
     std::fs::write(&file, vec![b'x'; 1_500_000]).expect("a file");

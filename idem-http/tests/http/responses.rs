@@ -17,7 +17,7 @@ use serde_json::json;
 use crate::support::{Shop, layer, on_both, protected, routes, send, serve};
 
 #[tokio::test]
-async fn a_repeat_gets_the_first_response_without_its_secrets() {
+async fn a_duplicate_gets_the_first_response_without_set_cookie() {
     on_both(async |engine| {
         let service = protected(&engine).await;
         let first = service.charge("k", 5).await;
@@ -33,7 +33,7 @@ async fn a_repeat_gets_the_first_response_without_its_secrets() {
 }
 
 #[tokio::test]
-async fn the_status_says_what_a_repeat_gets() {
+async fn the_status_code_decides_whether_a_duplicate_is_replayed() {
     on_both(async |engine| {
         let service = protected(&engine).await;
         for (status, same, other) in
@@ -52,7 +52,7 @@ async fn the_status_says_what_a_repeat_gets() {
 }
 
 #[tokio::test]
-async fn a_request_that_was_refused_may_be_corrected() {
+async fn a_request_that_got_400_can_be_corrected_under_the_same_key() {
     let service = protected(&Engine::in_memory()).await;
     let broken = service.post("/charges", "k").header("content-type", "application/json").body("{");
     assert_eq!(send(broken).await.status, 400);
@@ -60,7 +60,7 @@ async fn a_request_that_was_refused_may_be_corrected() {
 }
 
 #[tokio::test]
-async fn a_handler_may_say_what_its_response_means() {
+async fn a_verdict_overrides_the_default_for_the_status_code() {
     on_both(async |engine| {
         let service = protected(&engine).await;
         for replay in [false, true] {
@@ -76,7 +76,7 @@ async fn a_handler_may_say_what_its_response_means() {
 }
 
 #[tokio::test]
-async fn a_person_can_give_the_response_to_an_unknown_outcome() {
+async fn an_operator_can_resolve_an_unknown_outcome_with_a_response() {
     on_both(async |engine| {
         let service = protected(&engine).await;
         assert_eq!(send(service.post("/unsure", "k")).await.status, 504);
@@ -98,7 +98,7 @@ async fn a_person_can_give_the_response_to_an_unknown_outcome() {
 
 /// A response that says "conflict" must not open the outer key: the inner operation may have had its effect.
 #[tokio::test]
-async fn an_unknown_outcome_inside_opens_no_key_outside() {
+async fn a_nested_unknown_outcome_keeps_the_outer_key_bound_to_its_request() {
     async fn charge(State(shop): State<Shop>, Extension(attempt): Extension<Attempt>) -> Result<String, Problem> {
         let call = INNER.operation("bank").key(&attempt.downstream_key("bank"));
         let errors = Errors::new().unknown(|_: &Option<Error>| true);
@@ -161,7 +161,7 @@ async fn a_stream_is_passed_on_at_once_and_runs_once() {
 }
 
 #[tokio::test]
-async fn a_response_that_breaks_off_is_no_reason_to_run_again() {
+async fn a_response_body_that_fails_midway_does_not_let_the_handler_run_again() {
     let breaks = async |State(shop): State<Shop>| {
         shop.run();
         Body::from_stream(iter([Ok("a beginning"), Err(io::Error::other("gone"))]))

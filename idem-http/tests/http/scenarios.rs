@@ -65,7 +65,7 @@ fn each_scenario_is_in_the_table() {
 }
 
 #[tokio::test]
-async fn requests_are_answered_as_the_scenarios_say() {
+async fn each_scenario_gets_its_expected_response() {
     for (_, before, method, key, body, status, retryable) in KEPT {
         let server = (before == NoStore).then(redis);
         let engine = server.as_ref().map_or_else(Engine::in_memory, |server| engine(server, Policy::new()));

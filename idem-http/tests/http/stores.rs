@@ -25,7 +25,7 @@ async fn of_many_requests_at_once_one_runs() {
 }
 
 #[tokio::test]
-async fn a_request_costs_two_commands_and_a_repeat_one() {
+async fn a_request_costs_two_commands_and_a_replay_one() {
     assert_commands(|layer| routes().route_layer(layer.name("shop")), 2, 1).await;
 }
 

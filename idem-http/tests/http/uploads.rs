@@ -47,7 +47,7 @@ async fn a_body_above_the_limit_is_not_buffered() {
 }
 
 #[tokio::test]
-async fn it_is_limited_only_on_request() {
+async fn compare_nothing_limits_the_body_only_with_max_request() {
     for body in [|| Body::from(vec![0; 3_000_000]), || chunks(3000)] {
         assert_eq!(call(&measure().layer(shared().compare_nothing()), post("/"), body()).await.text(), "3000000");
         assert_eq!(
@@ -125,7 +125,7 @@ async fn a_small_upload_that_breaks_does_not_reach_the_handler() {
 }
 
 #[tokio::test]
-async fn it_still_matches_a_record_of_70c77ef() {
+async fn compare_nothing_still_matches_a_record_of_70c77ef() {
     let engine = Engine::in_memory();
     let former = json!({"method": "POST", "path": "/", "media_type": JSON, "payload": [1]});
     let call_of = |key| engine.operation("http").key(key).fingerprint(&former);

@@ -5,7 +5,7 @@ use quote::quote;
 use super::{assert_in, expand_to_line};
 
 #[test]
-fn all_of_the_operation_is_inside_of_the_future() {
+fn an_async_trait_method_expands_entirely_inside_its_boxed_future() {
     let expansion = expand_to_line(
         quote!(name = "orders.ship", key = (self.shop, id, a)),
         quote! {
@@ -48,7 +48,7 @@ fn all_of_the_operation_is_inside_of_the_future() {
 }
 
 #[test]
-fn what_no_known_release_hands_on_is_told() {
+fn an_unrecognized_async_trait_expansion_is_an_error() {
     let item = quote! {
         fn f<'async_trait>(id: u8) -> Pin<Box<dyn Future<Output = R> + Send + 'async_trait>> { made_otherwise(id) }
     };

@@ -45,7 +45,7 @@ fn the_implementation_reads_like_code() {
 }
 
 #[test]
-fn a_type_without_a_key_is_asked_for_one() {
+fn a_type_without_a_key_field_is_an_error() {
     let mark = "mark one with `#[idem(key)]`; other fields are compared unless marked `#[idem(skip)]`";
     for item in [
         quote! { struct Order { id: u64 } },
@@ -71,7 +71,7 @@ fn a_type_without_a_key_is_asked_for_one() {
 }
 
 #[test]
-fn marks_that_contradict_or_stand_elsewhere() {
+fn duplicate_or_misplaced_attributes_are_errors() {
     let field = |marks: TokenStream| error(quote! { struct S { #marks a: u8 } });
     assert_eq!(field(quote!(#[idem(key)] #[idem(key)])), "duplicate argument `key`");
     assert_eq!(field(quote!(#[idem(crate = idem)])), "`#[idem(crate = path)]` is only allowed on the type");
@@ -79,7 +79,7 @@ fn marks_that_contradict_or_stand_elsewhere() {
 }
 
 #[test]
-fn names_of_variants_tell_them_apart() {
+fn duplicate_or_blank_variant_names_are_errors() {
     let message = "two variants use the name `paid`, so their keys would collide; rename one of them";
     assert_eq!(error(quote! { enum E { paid, #[idem(rename = "paid")] B } }), message);
     assert_eq!(error(quote! { enum E { #[idem(rename = "paid")] B, r#paid } }), message);

@@ -18,7 +18,7 @@ fn an_error_leaves_the_item_usable() {
 }
 
 #[test]
-fn what_borrows_cannot_be_kept() {
+fn a_borrowed_result_is_an_error() {
     let ok = quote!(name = "n", key = id);
     for (item, message) in [
         (
@@ -35,7 +35,7 @@ fn what_borrows_cannot_be_kept() {
 }
 
 #[test]
-fn a_transaction_of_the_callers_is_not_to_be_skipped() {
+fn the_error_for_a_transaction_argument_suggests_tx_and_not_skip() {
     for ty in [quote!(Transaction<'_>), quote!(sqlx::Transaction<'_, Postgres>), quote!(PgConnection)] {
         let message = error(quote!(key = id), quote! { async fn f(tx: &mut #ty, id: u8) -> R { todo!() } });
         assert!(message.starts_with("write `tx = tx` to commit the result in"), "{message}");
@@ -44,7 +44,7 @@ fn a_transaction_of_the_callers_is_not_to_be_skipped() {
 }
 
 #[test]
-fn beside_a_transaction_other_arguments_have_no_meaning() {
+fn tx_rejects_incompatible_options_and_must_name_a_reference_argument() {
     let with = |args: TokenStream| {
         error(quote!(key = id, #args), quote! { async fn f(tx: &mut PgConnection, id: u8) -> R { todo!() } })
     };
@@ -65,7 +65,7 @@ fn beside_a_transaction_other_arguments_have_no_meaning() {
 }
 
 #[test]
-fn what_a_type_borrows_without_holding_it_is_no_matter() {
+fn phantom_data_lifetime_arguments_and_borrowed_errors_are_accepted() {
     for ty in [quote!(Result<PhantomData<&'static u8>, &'static str>), quote!(R<'a>), quote!(Result<T, E<&'a str>>)] {
         expand(quote!(key = id), quote!(async fn f<'a>(id: &'a str) -> #ty { todo!() }));
     }
@@ -87,7 +87,7 @@ fn methods_need_a_name() {
 }
 
 #[test]
-fn keys_that_tell_no_intents_apart() {
+fn a_key_that_uses_no_argument_is_an_error() {
     let item = quote! { async fn f(&self, db: &Db, id: u8, n: u8) -> R { todo!() } };
     let with = |key: TokenStream| error(quote!(name = "n", skip(db), key = #key), item.clone());
     let unmentioned =
@@ -98,7 +98,7 @@ fn keys_that_tell_no_intents_apart() {
 }
 
 #[test]
-fn a_key_that_reads_the_clock_is_told_to_take_the_date() {
+fn the_error_for_a_key_that_reads_the_clock_suggests_a_date_argument() {
     for key in [quote!(Utc::now().date_naive()), quote!((job, OffsetDateTime::now_utc().date()))] {
         let message = error(quote!(key = #key), quote! { async fn f(job: u8) -> R { todo!() } });
         assert!(message.ends_with("pass the date or time as an argument"), "{message}");
@@ -106,7 +106,7 @@ fn a_key_that_reads_the_clock_is_told_to_take_the_date() {
 }
 
 #[test]
-fn what_detach_cannot_copy_names_the_fix() {
+fn the_error_for_an_argument_that_detach_cannot_copy_suggests_a_fix() {
     for (inputs, body, fix) in [
         (quote!(&mut self), quote!(), "`Arc<Mutex<_>>`"),
         (quote!(log: &mut Log), quote!(), "`Arc<Mutex<_>>`"),
@@ -123,7 +123,7 @@ fn what_detach_cannot_copy_names_the_fix() {
 }
 
 #[test]
-fn keys_without_anything_to_mention() {
+fn the_error_for_a_constant_key_suggests_self_or_a_skipped_argument() {
     assert_eq!(
         error(quote!(key = 1, name = "n"), quote! { async fn f(&self) -> R { todo!() } }),
         "this key uses no argument, so every call would be a duplicate of the first; use a field of `self`"
@@ -135,7 +135,7 @@ fn keys_without_anything_to_mention() {
 }
 
 #[test]
-fn skips_that_skip_nothing() {
+fn skipping_a_nonexistent_argument_is_an_error() {
     let item = quote! { async fn f(id: u8, gw: &Gateway) -> R { todo!() } };
     assert_eq!(
         error(quote!(key = id, skip(self)), item.clone()),
@@ -144,7 +144,7 @@ fn skips_that_skip_nothing() {
 }
 
 #[test]
-fn durations_that_cannot_be() {
+fn durations_over_ten_years_and_leases_as_long_as_the_retention_are_errors() {
     let with = |args: TokenStream| error(quote!(key = id, #args), quote! { async fn f(id: u8) -> R { todo!() } });
     assert_eq!(with(quote!(retention = "3651d")), "`retention` must be at most ten years (\"3650d\")");
     assert_eq!(with(quote!(lease = "3651d")), "`lease` must be at most ten years (\"3650d\")");

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_empty_host_means_the_source_of_the_map() {
+    fn only_an_empty_host_means_the_node_that_sent_the_slot_map() {
         let text = |text: &str| Value::BulkString(text.into());
         let host = |host, metadata| {
             let node = Value::Array(vec![host, Value::Int(7), text("id"), Value::Array(metadata)]);

@@ -4,6 +4,6 @@
 //! it: one error, at the user's own tokens, that says what is wrong and what to write.
 
 #[test]
-fn mistakes_are_told_once_and_where_they_are() {
+fn mistakes_produce_one_compile_error_at_the_right_span() {
     trybuild::TestCases::new().compile_fail("tests/ui/fail/*.rs");
 }

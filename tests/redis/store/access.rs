@@ -10,7 +10,7 @@ use test_support::{RedisServer, Reply};
 const DOCUMENT: &str = include_str!("../../../docs/operating-redis.md");
 
 #[tokio::test]
-async fn the_documented_rights_are_enough() {
+async fn the_documented_acl_permissions_suffice() {
     let (server, url) = restricted();
     let for_listings = "+scan +getrange +exists";
     assert!(DOCUMENT.contains(for_listings));

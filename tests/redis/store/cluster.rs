@@ -45,7 +45,7 @@ async fn open_all_connections(cluster: &Cluster, engine: &Engine) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_first_call_is_two_commands_once_the_map_is_known() {
+async fn a_first_call_is_two_commands_once_the_slot_map_is_known() {
     let cluster = cluster(3, 0);
     let engine = engine_at(&cluster.masters[0].url());
     let complete = cluster.masters[0].completion_command();
@@ -80,7 +80,7 @@ async fn a_first_call_is_two_commands_once_the_map_is_known() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slots_on_the_move_cost_no_call_and_no_second_run() {
+async fn a_slot_migration_fails_no_call_and_runs_no_body_twice() {
     let cluster = cluster(2, 0);
     let engine = engine_at(&cluster.masters[0].url());
     let callers = Callers::start(&engine, 8);
@@ -99,7 +99,7 @@ async fn slots_on_the_move_cost_no_call_and_no_second_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_silent_master_stops_no_other_one_and_is_left_for_its_replica() {
+async fn a_frozen_primary_blocks_no_other_shard_and_its_replica_takes_over() {
     let cluster = cluster(3, 3);
     let engine = engine_at(&cluster.masters[0].url());
     let untimed = without_timeouts(RedisStore::from_url(&cluster.masters[0].url()).expect("a URL"));
@@ -188,7 +188,7 @@ async fn killed_connections_are_replaced_under_64_callers() {
 /// As behind an endpoint that hides all nodes: it leads to another one by now, and the old one names it by that
 /// endpoint.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_redirect_that_leads_back_is_followed_by_a_new_connection() {
+async fn a_redirect_to_the_same_address_opens_a_new_connection() {
     let cluster = cluster(2, 0);
     let [old, new] = &cluster.masters[..] else { panic!("two masters") };
     let proxy = Proxy::start(old.port()).expect("a proxy");
@@ -209,7 +209,7 @@ async fn a_redirect_that_leads_back_is_followed_by_a_new_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_documented_rights_are_enough_and_a_cluster_serves_without_its_own() {
+async fn a_cluster_works_with_and_without_the_cluster_acl_permissions() {
     let cluster = cluster(2, 0);
     let rights = DOCUMENT.lines().find(|line| line.starts_with("ACL SETUSER")).expect("the user that is documented");
     let of_a_person = "+scan +getrange +exists";
@@ -226,7 +226,7 @@ async fn the_documented_rights_are_enough_and_a_cluster_serves_without_its_own()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_list_has_the_records_of_every_master_once() {
+async fn a_listing_returns_the_records_of_every_primary_once() {
     let cluster = cluster(3, 0);
     let store = RedisStore::from_url(&cluster.masters[0].url()).expect("a URL");
     let mut claimed = BTreeSet::new();

@@ -8,13 +8,13 @@ use crate::callers::AMPLE;
 use crate::servers::{run, server};
 
 #[tokio::test]
-async fn a_redis_store_keeps_every_promise_of_a_store() {
+async fn a_store_on_one_server_conforms() {
     let server = RedisServer::start().expect("a private redis-server");
     conformance::all(&RedisStore::from_url(&server.url()).expect("a URL")).await;
 }
 
 #[tokio::test]
-async fn a_store_on_three_masters_keeps_every_promise_of_a_store() {
+async fn a_store_on_a_cluster_conforms() {
     let cluster = Cluster::start(3, 0).expect("a private cluster");
     conformance::all(&RedisStore::from_url(&cluster.masters[0].url()).expect("a URL")).await;
 }

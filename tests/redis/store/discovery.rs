@@ -171,7 +171,7 @@ fn assign_all_slots(node: &RedisServer) {
 }
 
 #[tokio::test]
-async fn the_map_of_another_cluster_at_a_replicas_address_is_ignored() {
+async fn the_slot_map_of_another_cluster_at_a_replicas_address_is_ignored() {
     let cluster = Cluster::start(1, 1).unwrap();
     let engine = patient(RedisStore::from_url(&cluster.masters[0].url()).unwrap());
     engine.ready().await.unwrap();
@@ -202,7 +202,7 @@ async fn a_standalone_server_at_a_cluster_nodes_address_is_never_used() {
 }
 
 #[tokio::test]
-async fn a_replica_provides_the_map_after_the_only_seed_is_gone() {
+async fn a_replica_provides_the_slot_map_after_the_only_seed_is_gone() {
     let cluster = Cluster::start(1, 1).unwrap();
     let engine = engine_at(&cluster.masters[0].url());
     engine.ready().await.unwrap();
@@ -226,7 +226,7 @@ async fn a_primary_that_was_removed_while_idle_fails_no_call() {
 }
 
 #[tokio::test]
-async fn a_primary_that_lost_the_cluster_bus_is_not_trusted_for_the_map() {
+async fn a_primary_that_lost_the_cluster_bus_is_not_trusted_for_the_slot_map() {
     let cluster = Cluster::start(2, 2).unwrap();
     let at = usize::from(cluster.masters[1].port() < cluster.masters[0].port());
     let isolated = &cluster.masters[at];

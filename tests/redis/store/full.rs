@@ -77,7 +77,7 @@ fn is_refused<R: std::fmt::Debug>(reply: &Result<R, StoreError>) {
 }
 
 #[tokio::test]
-async fn where_nothing_is_forgotten_by_it_the_record_goes() {
+async fn releasing_a_first_attempt_deletes_its_record() {
     let full = Full::soon();
     for given_up in [GivenUp::Released, GivenUp::Rejected] {
         let won = full.won(OnCrash::Rerun).await;
@@ -87,7 +87,7 @@ async fn where_nothing_is_forgotten_by_it_the_record_goes() {
 }
 
 #[tokio::test]
-async fn a_takeover_is_not_forgotten_but_its_lease_ends() {
+async fn releasing_a_takeover_ends_its_lease_and_preserves_the_crash() {
     for (ran, given_up) in [(true, GivenUp::Released), (true, GivenUp::Rejected), (false, GivenUp::Released)] {
         let full = Full::soon();
         let won = full.won_after_a_crash(OnCrash::Rerun).await;
@@ -117,7 +117,7 @@ async fn a_withdrawal_preserves_earlier_attempts() {
 }
 
 #[tokio::test]
-async fn what_was_recovered_in_vain_is_as_unknown_as_before() {
+async fn releasing_a_recovery_leaves_the_outcome_unknown() {
     let full = Full::soon();
     let won = full.won_after_a_crash(OnCrash::Recover).await;
     assert_eq!(full.gives_up(&won, true, GivenUp::Released).await.expect("an answer"), ReleaseReply::Released);
@@ -128,7 +128,7 @@ async fn what_was_recovered_in_vain_is_as_unknown_as_before() {
 
 /// Nothing that could still be written says "unknown": the caller is told, and tries again.
 #[tokio::test]
-async fn an_unknown_outcome_is_refused_and_the_claim_stays() {
+async fn storing_an_unknown_outcome_fails_and_leaves_the_claim_in_flight() {
     for won_by in [OnCrash::Rerun, OnCrash::Recover] {
         let full = Full::soon();
         let won = full.won_after_a_crash(won_by).await;
@@ -138,7 +138,7 @@ async fn an_unknown_outcome_is_refused_and_the_claim_stays() {
 }
 
 #[tokio::test]
-async fn what_was_recorded_as_unknown_is_given_up_only_where_nothing_is_forgotten_by_it() {
+async fn a_late_release_deletes_an_unknown_outcome_only_without_an_earlier_crash() {
     let full = Full::soon();
     let recorded = async |won: (Claim, Grant)| {
         full.end_lease();
@@ -155,7 +155,7 @@ async fn what_was_recorded_as_unknown_is_given_up_only_where_nothing_is_forgotte
 }
 
 #[tokio::test]
-async fn a_person_is_told_and_may_forget_what_finished() {
+async fn an_operator_can_forget_a_result_but_cannot_resolve_a_crash() {
     let full = Full::soon();
     let (claim, grant) = full.won(OnCrash::Rerun).await;
     let complete = full.intent.complete(&claim, grant, "1", false);

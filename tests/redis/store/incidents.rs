@@ -81,7 +81,7 @@ fn follow(replica: &RedisServer, primary: &RedisServer) {
 }
 
 #[tokio::test]
-async fn a_restart_is_counted_once_however_many_connections_meet_it() {
+async fn a_restart_is_counted_once_however_many_connections_detect_it() {
     let server = server();
     let watcher = Watcher::of(&server).await;
     server.kill().expect("killed");
@@ -97,7 +97,7 @@ async fn a_restart_is_counted_once_however_many_connections_meet_it() {
 }
 
 #[tokio::test]
-async fn a_primary_that_was_a_replica_meanwhile_is_a_failover() {
+async fn a_demotion_followed_by_a_promotion_counts_as_a_failover() {
     let other = server();
     let server = server();
     let watcher = Watcher::of(&server).await;
@@ -140,7 +140,7 @@ async fn on_a_cluster_a_promoted_replica_is_one_failover_and_a_moved_slot_is_non
 }
 
 #[tokio::test]
-async fn a_first_replica_loses_nothing() {
+async fn adding_a_first_replica_is_not_an_incident() {
     let other = server();
     let server = server();
     let watcher = Watcher::of(&server).await;
@@ -150,7 +150,7 @@ async fn a_first_replica_loses_nothing() {
 }
 
 #[tokio::test]
-async fn evictions_are_counted_when_there_are_more() {
+async fn evictions_are_counted_only_when_the_servers_total_increases() {
     let server = server();
     let watcher = Watcher::of(&server).await;
     for option in [["maxmemory-policy", "allkeys-random"], ["maxmemory", "1"]] {
@@ -192,7 +192,7 @@ async fn evictions_are_counted_without_a_sampler_and_an_idle_store_sends_nothing
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_tell_is_asked_no_more_and_serves_all_the_same() {
+async fn a_server_that_denies_info_is_not_sent_it_again_and_still_serves_requests() {
     let server = server();
     server.command(&["ACL", "SETUSER", "default", "-info"]).expect("ACL");
     let watcher = Watcher::of(&server).await;

@@ -22,7 +22,7 @@ fn start(replicas: usize) -> (Sentinels, Engine) {
 
 /// The old primary lives on and takes writes for seconds. Nothing but the sentinels tells that they will be lost.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_planned_failover_loses_no_result_of_later_than_two_seconds_after_it() {
+async fn a_planned_failover_loses_no_result_stored_over_two_seconds_after_the_promotion() {
     let (sentinels, engine) = start(2);
     let callers = Callers::start(&engine, 8);
     sentinels.sentinels[0].accepts(&["SENTINEL", "FAILOVER", MASTER_NAME]).expect("accepted");

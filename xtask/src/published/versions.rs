@@ -79,7 +79,7 @@ version = "1"
     }
 
     #[test]
-    fn direct_dependencies_are_told_from_transitive_ones() {
+    fn direct_dependencies_are_distinguished_from_transitive_ones() {
         let package = |name, version, dependencies: &[&str]| {
             let lines: Vec<_> = dependencies.iter().map(|entry| format!(" \"{entry}\",\n")).collect();
             format!("[[package]]\nname = \"{name}\"\nversion = \"{version}\"\ndependencies = [\n{}]\n", lines.concat())

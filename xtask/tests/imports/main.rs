@@ -36,7 +36,7 @@ fn read(root: &Path) -> Crate {
 }
 
 #[test]
-fn modules_import_each_other_in_no_circle() {
+fn modules_have_no_import_cycles() {
     let roots = workspace_roots();
     assert!(roots.iter().any(|root| root.ends_with("idem-http/src/lib.rs")), "{roots:?}");
     assert!(roots.iter().any(|root| root.ends_with("dev/bench/src/main.rs")), "{roots:?}");
@@ -54,7 +54,7 @@ fn cycles_in(files: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
-fn a_circle_is_found_however_it_is_written() {
+fn a_cycle_is_found_however_it_is_written() {
     let lib = "mod a; mod b; mod c; pub use c::C;";
     let c = "pub struct C;";
     for (a, b) in [
@@ -74,7 +74,7 @@ fn a_circle_is_found_however_it_is_written() {
 }
 
 #[test]
-fn a_module_and_its_folder_are_one() {
+fn a_module_and_its_submodules_count_as_one_node() {
     let lib = "mod a; mod b;";
     let inside = [("lib.rs", lib), ("a.rs", "mod x; mod y; use x::X;"), ("a/x.rs", "use super::A; use crate::b;")];
     let with = |y, b| cycles_in(&[&inside[..], &[("a/y.rs", y), ("b.rs", b)]].concat());
@@ -87,7 +87,7 @@ fn a_module_and_its_folder_are_one() {
 }
 
 #[test]
-fn tests_may_import_what_they_like() {
+fn imports_in_test_code_are_ignored() {
     let lib = "mod a; mod b;";
     let b = "#[cfg(test)] mod tests { use crate::a; } #[cfg(test)] use crate::a; #[test] fn f() { crate::a::f(); }";
     assert_eq!(cycles_in(&[("lib.rs", lib), ("a.rs", "use crate::b;"), ("b.rs", b)]), [""; 0]);

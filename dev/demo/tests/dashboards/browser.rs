@@ -60,7 +60,7 @@ fn await_text(url: &str, expected: &[&str]) -> String {
 }
 
 #[test]
-fn in_chromium_the_demo_shows_its_answers_and_a_firing_alert() {
+fn in_chromium_the_dashboard_shows_its_summary_and_a_firing_alert() {
     if !has_programs() {
         return;
     }

@@ -35,7 +35,7 @@ fn metric(mention: &Mention) -> Option<(&'static Metric, BTreeSet<&'static str>)
 }
 
 #[test]
-fn every_expression_asks_for_metrics_that_exist_with_labels_that_they_have() {
+fn every_expression_queries_existing_metrics_and_labels() {
     for (place, expr) in expressions() {
         let mentioned = mentions(&expr);
         assert!(!mentioned.is_empty(), "{place} mentions nothing of idem: {expr}");
@@ -89,7 +89,7 @@ fn no_rule_removes_labels_that_it_does_not_name() {
 }
 
 #[test]
-fn an_alert_speaks_of_labels_that_its_expression_leaves() {
+fn alert_annotations_use_only_labels_that_the_expression_returns() {
     for alert in files::alerts() {
         let left = left_by(&alert.expr);
         for (_, text) in &alert.annotations {
@@ -102,7 +102,7 @@ fn an_alert_speaks_of_labels_that_its_expression_leaves() {
 }
 
 #[test]
-fn a_legend_names_labels_that_its_expression_leaves() {
+fn legends_use_only_labels_that_the_expression_returns() {
     for panel in files::panels() {
         for target in panel.targets {
             let left = left_by(&target.expr);

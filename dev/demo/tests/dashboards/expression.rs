@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn matchers_and_groupings_are_labels_of_what_they_enclose() {
+    fn the_parser_assigns_matcher_and_grouping_labels_to_their_metrics() {
         let expr = r#"sum by (job, op) (rate(idem_a_total{kind!~"x|y}", job="z"}[5m])) / idem:b > 0.1"#;
         assert_eq!(mentions(expr), [mention("idem_a_total", &["job", "kind", "op"]), mention("idem:b", &[])]);
         let nested = "histogram_quantile(0.99, sum by (le) (rate(idem_c_bucket[1h])))";

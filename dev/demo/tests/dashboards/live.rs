@@ -50,7 +50,7 @@ fn start(name: String, args: &[&str]) -> (String, Served) {
 }
 
 #[test]
-fn rules_are_valid_and_each_alert_waits_for_its_time() {
+fn rules_and_alerts_pass_promtool_checks_and_tests() {
     let cases = [include_str!("alerts.test.yml"), include_str!("incidents.test.yml")].concat();
     for alert in files::alerts() {
         assert!(cases.contains(&format!("- name: {}\n", alert.name)), "{} has no case", alert.name);
@@ -178,7 +178,7 @@ fn sixtieth(duration: &str) -> String {
 }
 
 #[test]
-fn what_can_be_provoked_is_what_there_are_alerts_for() {
+fn provoke_accepts_exactly_one_cause_per_alert() {
     let refusal = tools::refusal(&["--provoke", "no_such_cause"]);
     let list = refusal.split("[possible values: ").nth(1).and_then(|rest| rest.split(']').next()).unwrap_or(&refusal);
     let causes: BTreeSet<String> = list.split(", ").map(str::to_owned).collect();
@@ -186,7 +186,7 @@ fn what_can_be_provoked_is_what_there_are_alerts_for() {
 }
 
 #[test]
-fn hastening_changes_durations_and_nothing_else() {
+fn speeding_up_the_rules_changes_only_their_durations() {
     let rules = "    interval: 15s\n  expr: rate(a[5m]) > 300 # 5m\n  and b > time() - 900) > 0\n  for: 1h\n";
     let faster = "    interval: 1s\n  expr: rate(a[5000ms]) > 300 # 5m\n  and b > time() - 15) > 0\n  for: 60000ms\n";
     assert_eq!(hastened(rules), faster);

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_line_of_a_monitor_is_an_error() {
+    fn a_malformed_monitor_line_is_a_protocol_error() {
         for line in [
             "",
             "OK",

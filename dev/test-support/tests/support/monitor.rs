@@ -9,7 +9,7 @@ fn names(commands: &[Command]) -> Vec<String> {
 }
 
 #[test]
-fn what_scripts_run_is_told_apart_from_what_clients_send() {
+fn script_commands_are_distinguished_from_client_commands() {
     let server = RedisServer::start().unwrap();
     let monitor = Monitor::start(&server).unwrap();
     server.command(&["EVAL", SCRIPT, "1", "k", "v"]).unwrap();
@@ -23,7 +23,7 @@ fn what_scripts_run_is_told_apart_from_what_clients_send() {
 }
 
 #[test]
-fn taking_forgets() {
+fn take_drains_the_captured_commands() {
     let server = RedisServer::start().unwrap();
     server.command(&["SET", "before", "1"]).unwrap();
     let monitor = Monitor::start(&server).unwrap();
@@ -35,7 +35,7 @@ fn taking_forgets() {
 }
 
 #[test]
-fn words_come_back_byte_for_byte() {
+fn command_arguments_are_captured_byte_for_byte() {
     let server = RedisServer::start().unwrap();
     let monitor = Monitor::start(&server).unwrap();
     let every_byte: Vec<u8> = (0..=u8::MAX).collect();
@@ -50,7 +50,7 @@ fn words_come_back_byte_for_byte() {
 }
 
 #[test]
-fn every_command_of_many_clients_is_heard() {
+fn every_command_of_concurrent_clients_is_captured() {
     let server = RedisServer::start().unwrap();
     let monitor = Monitor::start(&server).unwrap();
     let second = Monitor::start(&server).unwrap();
@@ -75,7 +75,7 @@ fn every_command_of_many_clients_is_heard() {
 }
 
 #[test]
-fn a_monitor_whose_server_died_says_so() {
+fn take_fails_after_the_monitored_server_dies() {
     let server = RedisServer::start().unwrap();
     let monitor = Monitor::start(&server).unwrap();
     server.kill().unwrap();

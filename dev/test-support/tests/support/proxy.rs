@@ -109,7 +109,7 @@ fn held_replies_arrive_late() {
 }
 
 #[test]
-fn what_is_held_can_still_be_thrown_away() {
+fn a_black_hole_discards_held_requests() {
     let (server, proxy) = start();
     let mut client = client(&proxy);
     proxy.hold(ToServer, true);
@@ -143,7 +143,7 @@ fn delays_of_both_directions_count_and_pipelined_ones_do_not_add_up() {
 }
 
 #[test]
-fn a_delay_taken_back_lets_go_of_what_waits() {
+fn removing_a_delay_releases_the_delayed_requests() {
     let (_server, proxy) = start();
     let mut client = client(&proxy);
     proxy.delay(ToServer, LIMIT * 100);
@@ -154,7 +154,7 @@ fn a_delay_taken_back_lets_go_of_what_waits() {
 }
 
 #[test]
-fn a_cut_resets_what_is_open_and_nothing_else() {
+fn a_cut_resets_open_connections_and_allows_new_ones() {
     let (server, proxy) = start();
     let mut first = client(&proxy);
     let mut second = client(&proxy);
@@ -174,7 +174,7 @@ fn a_cut_resets_what_is_open_and_nothing_else() {
 }
 
 #[test]
-fn a_cut_reaches_those_who_do_not_read() {
+fn a_cut_closes_connections_whose_clients_do_not_read() {
     let (server, proxy) = start();
     server.command(&[b"SET", b"k".as_slice(), &vec![b'x'; 16 << 20]]).unwrap();
     let mut client = client(&proxy);
@@ -213,7 +213,7 @@ fn retargeting_moves_new_connections_only() {
 }
 
 #[test]
-fn the_end_of_the_server_passes_and_the_next_one_is_found() {
+fn a_server_crash_disconnects_clients_and_a_restart_serves_new_ones() {
     let (server, proxy) = start();
     let mut client_before = client(&proxy);
     server.kill().unwrap();
@@ -225,7 +225,7 @@ fn the_end_of_the_server_passes_and_the_next_one_is_found() {
 }
 
 #[test]
-fn a_black_hole_keeps_the_end_back_as_well() {
+fn a_black_hole_also_holds_back_a_disconnect() {
     let (server, proxy) = start();
     let mut client = client(&proxy);
     client.call(&["CLIENT", "SETNAME", "carried"]).unwrap();
@@ -238,7 +238,7 @@ fn a_black_hole_keeps_the_end_back_as_well() {
 }
 
 #[test]
-fn dropping_ends_everything_at_once() {
+fn dropping_the_proxy_closes_every_connection() {
     let (_server, proxy) = start();
     let mut clients: Vec<_> = (0..8).map(|_| client(&proxy)).collect();
     proxy.hold(ToServer, true);

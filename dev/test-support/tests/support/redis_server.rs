@@ -31,7 +31,7 @@ fn runs(pid: u32) -> bool {
 }
 
 #[test]
-fn a_server_answers_and_leaves_nothing_behind() {
+fn a_server_replies_and_is_cleaned_up_on_drop() {
     let server = RedisServer::start().unwrap();
     let pid = server.pid().unwrap();
     let dir = server.dir().to_owned();
@@ -106,7 +106,7 @@ fn after_a_kill_only_what_is_on_disk_is_there() {
 }
 
 #[test]
-fn a_stop_lets_the_server_say_goodbye() {
+fn stop_shuts_down_even_a_frozen_server_gracefully() {
     let server = RedisServer::start().unwrap();
     let pid = server.pid().unwrap();
     server.freeze().unwrap();
@@ -118,7 +118,7 @@ fn a_stop_lets_the_server_say_goodbye() {
 }
 
 #[test]
-fn a_frozen_server_answers_once_it_is_thawed() {
+fn a_frozen_server_replies_once_it_is_thawed() {
     let server = RedisServer::start().unwrap();
     let mut client = server.client().unwrap();
     server.freeze().unwrap();
@@ -146,7 +146,7 @@ fn a_frozen_server_can_be_killed_restarted_and_dropped() {
 /// At this delay the data would take half a minute, so that even a slow machine meets the server while it loads; then
 /// the delay is taken away.
 #[test]
-fn a_loading_server_can_be_met() {
+fn restart_while_loading_returns_while_the_server_is_still_loading() {
     let server = RedisServer::builder()
         .args(["--rdbcompression", "no", "--key-load-delay", "100000"])
         .args(["--loading-process-events-interval-bytes", "1024"])
@@ -177,7 +177,7 @@ fn a_connection_keeps_its_state() {
 }
 
 #[test]
-fn an_unknown_option_is_told_at_once_with_the_servers_words() {
+fn an_unknown_option_fails_fast_with_the_servers_message() {
     let start = Instant::now();
     let failure = RedisServer::builder().option("no-such-directive", "1").start().unwrap_err();
     assert!(matches!(failure, Error::Exited { .. }), "{failure:?}");
@@ -192,7 +192,7 @@ fn a_missing_program_is_named() {
 }
 
 #[test]
-fn a_program_that_never_answers_is_given_up_and_ended() {
+fn a_program_that_never_replies_times_out_and_is_killed() {
     let dir = tempfile::tempdir().unwrap();
     let pid_file = dir.path().join("pid");
     let script = format!("#!/bin/sh\necho $$ >{}\nexec sleep 600\n", pid_file.display());
@@ -222,7 +222,7 @@ fn a_lost_port_is_replaced() {
 
 /// A port held by a stranger who answers as Redis does must not pass for the own server.
 #[test]
-fn a_stranger_on_the_port_is_not_taken_for_the_server() {
+fn start_fails_if_another_redis_holds_the_port() {
     let first = RedisServer::start().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let script = format!("#!/bin/sh\nexec {} \"$@\"\n", real().display());

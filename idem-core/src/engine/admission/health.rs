@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_is_overload_only_beside_slow_replies_and_a_busy_store_beside_any() {
+    fn overload_needs_recent_replies_that_are_slow_unless_the_store_reports_busy() {
         for (latency, symptom, expected) in [
             (SLOW, Symptom::Timeout, Diagnosis::Overload),
             (FAST, Symptom::Timeout, Diagnosis::Outage),

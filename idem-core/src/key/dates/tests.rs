@@ -79,7 +79,7 @@ mod of_time {
     }
 
     #[test]
-    fn an_instant_beyond_the_calendar_in_utc_is_no_key() {
+    fn an_instant_that_is_out_of_range_in_utc_is_an_invalid_key() {
         let west_of_utc = UtcOffset::from_hms(-1, 0, 0).unwrap();
         let last = Date::MAX.with_hms(23, 59, 59).unwrap().assume_offset(west_of_utc);
         assert!(Key::of(&last).is_err());

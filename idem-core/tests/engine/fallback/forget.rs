@@ -20,7 +20,7 @@ async fn forget(engine: &Engine) -> Result<AmendReply, Error> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_kind_of_record_leaves_a_key_that_is_as_good_as_new() {
+async fn forget_makes_a_key_reusable_in_every_record_state() {
     for kind in ["completed", "released", "unknown", "running", "crashed", "rejected after a crash"] {
         let engine = Engine::in_memory();
         let call = |card: &str| pay(&engine, "a").fingerprint(card);

@@ -169,7 +169,7 @@ async fn consume(kinds: &[Kind], random: &mut StdRng, outage: &idem::Error) -> V
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_message_ends_by_its_own_merits() {
+async fn each_message_is_settled_independently_of_its_neighbors() {
     let outage = store_error().await;
     for seed in 0..150 {
         let mut random = StdRng::seed_from_u64(seed);

@@ -34,7 +34,7 @@ fn charges(provider: &RedisServer) -> Vec<(u32, bool)> {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn no_payment_is_lost_and_every_repeat_is_a_takeover() {
+async fn no_payment_is_lost_and_every_second_charge_is_a_takeover() {
     if let Some([servers, topic, store, provider]) = Worker::arguments() {
         let mut broker = Apache::named(&servers, &topic, EAGER);
         let provider = provider.parse().unwrap();

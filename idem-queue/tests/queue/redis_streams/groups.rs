@@ -104,7 +104,7 @@ async fn a_lost_stream_is_read_from_its_beginning_even_if_a_producer_returns_fir
 }
 
 #[tokio::test]
-async fn only_a_new_group_starts_where_it_is_told() {
+async fn the_start_position_applies_only_to_a_new_group() {
     for (start, expected) in [("0", &["1", "2", "3"][..]), ("1-0", &["2", "3"]), ("$", &["3"])] {
         let broker = Streams::start().await;
         broker.query::<()>("XADD q 1-0 payload 1").await;

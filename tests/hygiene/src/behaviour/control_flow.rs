@@ -48,7 +48,7 @@ async fn forever(id: u8) -> Result<u8, OrderError> {
 }
 
 #[tokio::test]
-async fn a_body_leaves_as_it_would_without_the_attribute() {
+async fn control_flow_in_a_body_works_as_without_the_attribute() {
     idem::with_engine(Engine::in_memory(), async {
         assert!(matches!(find(None, &[1]).await, Err(OrderError::NoKey)));
         assert_eq!(RUNS.load(SeqCst), 0, "a key that fails runs nothing");

@@ -40,7 +40,7 @@ async fn pay(id: u8, cents: u32, answer: Result<u32, PayError>) -> Result<u32, P
 }
 
 #[tokio::test]
-async fn errors_are_judged_by_functions_of_the_user() {
+async fn user_predicates_classify_errors_as_stored_unknown_or_rejected() {
     idem::with_engine(Engine::in_memory(), async {
         assert!(matches!(pay(1, 5, Err(PayError::Declined(7))).await, Err(PayError::Declined(7))));
         assert!(matches!(pay(1, 5, Ok(1)).await, Err(PayError::Declined(7))));

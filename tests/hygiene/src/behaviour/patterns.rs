@@ -34,7 +34,7 @@ async fn call(b: u8, last: u8) -> Result<u8, Error> {
 }
 
 #[tokio::test]
-async fn what_a_pattern_binds_is_compared() {
+async fn only_the_bindings_of_a_pattern_are_compared() {
     idem::with_engine(Engine::in_memory(), async {
         for _ in 0..2 {
             assert_eq!(call(2, 5).await.unwrap(), 38);

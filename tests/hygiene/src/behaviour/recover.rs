@@ -49,7 +49,7 @@ async fn is_cut_short(call: impl Future<Output = Result<u32, Error>>) {
 }
 
 #[tokio::test]
-async fn the_question_borrows_what_the_body_moves() {
+async fn recover_can_borrow_arguments_that_the_body_moves() {
     let gateway = Gateway::default();
     let seen = || (gateway.charges.load(Ordering::SeqCst), gateway.questions.load(Ordering::SeqCst));
     idem::with_engine(Engine::in_memory(), async {

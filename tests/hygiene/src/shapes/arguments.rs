@@ -127,7 +127,7 @@ async fn many(
 }
 
 #[test]
-fn what_changes_and_how_many() {
+fn mutable_arguments_and_long_argument_lists() {
     let mut log = Vec::new();
     runs_once(8, async || mutable(7, vec![1], &mut log).await);
     assert_eq!(log, [1, 8]);

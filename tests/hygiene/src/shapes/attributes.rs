@@ -115,7 +115,7 @@ async fn outer(id: u64) -> Result<u64, Error> {
 }
 
 #[test]
-fn places() {
+fn raw_identifiers_and_nested_functions() {
     runs_once(7, async || r#try::r#match(7).await);
     runs_once(8, async || outer(7).await);
 }

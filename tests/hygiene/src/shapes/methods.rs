@@ -114,7 +114,7 @@ impl Order {
 }
 
 #[test]
-fn the_engine_or_the_key_is_of_self() {
+fn the_engine_or_the_key_can_come_from_self() {
     let shop = Shop { engine: Engine::in_memory() };
     runs_once(7, async || shop.ship(7).await);
 

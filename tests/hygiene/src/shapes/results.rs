@@ -138,7 +138,7 @@ async fn unfinished(id: u64) -> Result<u64, Error> {
 }
 
 #[test]
-fn ways_to_the_end() {
+fn recursive_and_diverging_bodies() {
     runs_once(3, async || descend(3).await);
     runs_once(3, async || descend_detached(3).await);
     runs_once(10, async || endless(7).await);

@@ -114,7 +114,7 @@ proptest! {
     }
 
     #[test]
-    fn a_store_that_replies_ends_every_write_with_its_lease(
+    fn a_deferred_write_ends_with_its_lease_if_the_store_replies(
         state in first_state(),
         events in events(),
         sent in prop::sample::select(vec![Reply::Accepted, Reply::Refused]),
