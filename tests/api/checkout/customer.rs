@@ -116,7 +116,7 @@ impl Customer {
     }
 
     fn change_card(&mut self) {
-        self.card = self.card + 1;
+        self.card += 1;
         self.history = History::default();
     }
 

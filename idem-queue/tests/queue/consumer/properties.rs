@@ -59,7 +59,7 @@ impl State {
         self.prefetched.clear();
         for entry in self.entries.values_mut().filter(|entry| entry.due.is_none()) {
             entry.due = Some(Instant::now());
-            entry.crashes = entry.crashes + 1;
+            entry.crashes += 1;
         }
     }
 }
