@@ -37,7 +37,8 @@ use crate::problem::Problem;
 /// - Hop-by-hop headers, including those that `Connection` lists.
 /// - Headers that describe one transmission: `Date`, `Age`, `Server-Timing`, `Content-Length` and `Trailer`. A replay
 ///   gets its own where it needs them.
-/// - Values that are marked with [`HeaderValue::set_sensitive`].
+/// - Values that are marked with
+///   [`HeaderValue::set_sensitive`](https://docs.rs/http/1/http/header/struct.HeaderValue.html#method.set_sensitive).
 /// - Whatever [`omit_headers`](crate::IdempotencyLayer::omit_headers) selects.
 ///
 /// To store no part of a response, set a [`policy`](crate::IdempotencyLayer::policy) with `discard_result`.
