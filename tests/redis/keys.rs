@@ -70,7 +70,7 @@ mod after_a_deploy {
     }
 }
 
-/// With two engines on one store. `tests/names.rs` has the names within one engine.
+/// With two engines on one store. `tests/api/names.rs` has the names within one engine.
 #[tokio::test]
 async fn a_named_function_finds_its_records_after_it_was_moved_and_renamed() {
     let server = server();

@@ -82,7 +82,7 @@ impl RecordStore for MemoryStore {
         let mut fits = true;
         match write {
             Write::Nothing => {}
-            Write::Put { record, life } => {
+            Write::Put { record, life: ttl } => {
                 if !entries.contains(text) {
                     evicted = entries.make_room(now);
                     // Only new claims are refused when the store is full. A result is stored even if that exceeds the
@@ -90,10 +90,10 @@ impl RecordStore for MemoryStore {
                     fits = !entries.is_full() || !matches!(record.state, State::InFlight(_));
                 }
                 if fits {
-                    entries.put(text, record, expires_at(life));
+                    entries.put(text, record, expires_at(ttl));
                 }
             }
-            Write::Extend { life } => entries.extend(text, expires_at(life)),
+            Write::Extend { life: ttl } => entries.extend(text, expires_at(ttl)),
             Write::Delete => entries.delete(text),
         }
         drop(entries);
