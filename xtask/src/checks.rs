@@ -28,7 +28,9 @@ struct Report {
 /// Runs the selected steps, or else `defaults`. A failure does not stop the run, so one run reports every problem.
 pub(crate) fn run(args: &Args, defaults: &[Step]) -> ExitCode {
     let steps = if args.only.is_empty() { defaults } else { &args.only };
-    let (background, foreground): (Vec<Step>, Vec<Step>) = steps.iter().partition(|step| **step == Step::Published);
+    // Selected steps run in order, because those that package the crates share their directories.
+    let is_background = |step: &&Step| args.only.is_empty() && **step == Step::Published;
+    let (background, foreground): (Vec<Step>, Vec<Step>) = steps.iter().partition(is_background);
     let reports = thread::scope(|scope| {
         // Packaging has its own target directory, so it can use the CPU time that the other steps leave.
         let background = scope.spawn(|| {
