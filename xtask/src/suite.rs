@@ -35,7 +35,7 @@ const SLOW: [&str; 13] = [
     "support",
     "ui",
 ];
-/// Modules of the `engine` test that simulate tens of thousands of calls each, and so run with the slow tests.
+/// Modules of the quick tests that simulate tens of thousands of calls each, and so run with the slow tests.
 const SIMULATIONS: [&str; 2] = ["refusal::", "workloads::"];
 
 /// Runs the libraries' unit tests, the quick integration tests and the doctests.
@@ -53,8 +53,9 @@ pub(crate) fn slow(skipped: &[&str]) -> Result<Outcome, Error> {
     let mut slow = tests(&["--lib", "--bins"])?;
     slow.args(SLOW.iter().flat_map(|name| ["--test", name]));
     slow.arg("--").args(skipped.iter().flat_map(|name| ["--skip", name]));
-    let mut simulations = tests(&["--test", "engine", "--"])?;
-    simulations.args(SIMULATIONS);
+    let mut simulations = tests(&[])?;
+    simulations.args(QUICK.iter().flat_map(|name| ["--test", name]));
+    simulations.arg("--").args(SIMULATIONS);
     // Some tests run the examples, which cargo builds only if no target is selected.
     check(&mut tests(&["--no-run"])?)?.and(&mut slow)?.and(&mut simulations)
 }
