@@ -48,7 +48,7 @@ impl Cluster {
             // Refused until the replica has heard that the other one is a master.
             expect_within(FORMING_LIMIT, || replica.accepts(&["CLUSTER", "REPLICATE", &primary]).is_ok());
         }
-        expect_within(FORMING_LIMIT, || cluster.nodes().all(|node| state(node).contains("cluster_state:ok")));
+        expect_within(FORMING_LIMIT, || cluster.nodes().all(is_ready));
         if replicas > 0 {
             cluster.await_replicas();
         }
@@ -146,6 +146,13 @@ fn node() -> Result<RedisServer, Error> {
 
 fn id(node: &RedisServer) -> Result<String, Error> {
     node.command(&["CLUSTER", "MYID"])?.text().ok_or(Error::NotRunning)
+}
+
+/// Whether `node` serves requests and knows the owner of every slot. Because full coverage is not required, a node
+/// reports `ok` before it has learned the slots of the other nodes.
+fn is_ready(node: &RedisServer) -> bool {
+    let state = state(node);
+    state.contains("cluster_state:ok") && state.contains(&format!("cluster_slots_assigned:{SLOTS}"))
 }
 
 fn state(node: &RedisServer) -> String {

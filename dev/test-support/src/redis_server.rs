@@ -22,6 +22,9 @@ const PROGRAM: &str = "redis-server";
 /// Other processes may take a port first, but hardly this often.
 const PORT_TRIES: u32 = 20;
 const START_LIMIT: Duration = Duration::from_secs(30);
+const DIR_PREFIX: &str = "idem-redis-";
+/// A file system in memory, on Linux.
+const TMPFS: &str = "/dev/shm";
 
 /// The `redis-server` of this machine: the one named by `IDEM_REDIS_SERVER` (taken at its word, so that a mistake in it
 /// shows), else the first on `PATH`, else one in the usual places.
@@ -102,7 +105,7 @@ impl Builder {
 
     /// Starts the server and waits until it serves.
     pub fn start(self) -> Result<RedisServer, Error> {
-        let dir = TempDir::with_prefix("idem-redis-")?;
+        let dir = self.create_dir()?;
         if let Some(text) = self.config {
             fs::write(dir.path().join(process::CONFIG_FILE), text)?;
         }
@@ -125,6 +128,16 @@ impl Builder {
             }
         }
         Err(Error::PortTaken(lost_port))
+    }
+
+    /// Cluster nodes and sentinels fsync their configuration on the main thread whenever the topology changes. On a
+    /// busy disk that blocks them for longer than a call's timeout, so they keep their files in memory where possible.
+    fn create_dir(&self) -> io::Result<TempDir> {
+        let saves_topology = self.args.iter().any(|arg| arg == "--cluster-enabled" || arg == "--sentinel");
+        if saves_topology && let Ok(dir) = TempDir::with_prefix_in(DIR_PREFIX, TMPFS) {
+            return Ok(dir);
+        }
+        TempDir::with_prefix(DIR_PREFIX)
     }
 }
 

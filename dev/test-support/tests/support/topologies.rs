@@ -26,6 +26,16 @@ fn a_cluster_divides_its_slots_and_moves_them() {
     assert_eq!(cluster.masters[1].command(&["GET", &first]).unwrap().text().as_deref(), Some("value"));
 }
 
+/// All nodes but the first learn of each other only through gossip.
+#[test]
+fn every_node_of_a_new_cluster_knows_every_slot() {
+    let cluster = Cluster::start(5, 0).unwrap();
+    for node in cluster.nodes() {
+        let slots = node.command(&["CLUSTER", "SLOTS"]).unwrap();
+        assert!(matches!(&slots, Reply::Array(ranges) if ranges.len() == 5), "{slots:?}");
+    }
+}
+
 #[test]
 fn sentinels_replace_a_primary_that_is_gone() {
     let sentinels = Sentinels::start(1).unwrap();
