@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::callers::{AMPLE, Callers, call, engine_at, record_of, until_it_succeeds};
-use crate::servers::without_timeouts;
+use crate::servers::{patient, without_timeouts};
 
 const DOCUMENT: &str = include_str!("../../../docs/operating-redis.md");
 
@@ -47,7 +47,7 @@ async fn open_all_connections(cluster: &Cluster, engine: &Engine) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_call_is_two_commands_once_the_slot_map_is_known() {
     let cluster = cluster(3, 0);
-    let engine = engine_at(&cluster.masters[0].url());
+    let engine = patient(RedisStore::from_url(&cluster.masters[0].url()).expect("a URL"));
     let complete = cluster.masters[0].completion_command();
     let monitors: Vec<_> = cluster.masters.iter().map(|master| Monitor::start(master).expect("a monitor")).collect();
     let seen = || {
@@ -60,10 +60,15 @@ async fn a_first_call_is_two_commands_once_the_slot_map_is_known() {
     for ended in join_all(calls.iter().map(|key| call(&engine, key))).await {
         assert!(ended.expect("executed"));
     }
-    let most = 1 + began.elapsed().as_millis() / 100;
     // Mostly 40 or more. Fewer if the map came before the last calls began.
     assert!(errors(&cluster, "MOVED") > 0, "no call was sent on");
-    let asked = seen().iter().filter(|name| *name == "CLUSTER").count();
+    // The map is fetched in the background, so the calls can finish first.
+    let mut asked = 0;
+    expect_within(AMPLE, || {
+        asked += seen().iter().filter(|name| *name == "CLUSTER").count();
+        asked > 0
+    });
+    let most = 1 + began.elapsed().as_millis() / 100;
     assert!((1..=most).contains(&(asked as u128)), "the map was asked for {asked} times");
 
     open_all_connections(&cluster, &engine).await;
