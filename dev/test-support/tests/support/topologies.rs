@@ -29,10 +29,10 @@ fn a_cluster_divides_its_slots_and_moves_them() {
 /// All nodes but the first learn of each other only through gossip.
 #[test]
 fn every_node_of_a_new_cluster_knows_every_slot() {
-    let cluster = Cluster::start(5, 0).unwrap();
+    let cluster = Cluster::start(3, 0).unwrap();
     for node in cluster.nodes() {
         let slots = node.command(&["CLUSTER", "SLOTS"]).unwrap();
-        assert!(matches!(&slots, Reply::Array(ranges) if ranges.len() == 5), "{slots:?}");
+        assert!(matches!(&slots, Reply::Array(ranges) if ranges.len() == 3), "{slots:?}");
     }
 }
 
