@@ -32,12 +32,21 @@ impl History {
             let faults = self.interruptions(worker, call);
             let delivered = delivered_by(&faults, ended);
             let is_overtaken = has_rival(events, call, at + self.lease, delivered);
-            // These faults hold requests back, so a claim can arrive after its withdrawal.
-            let reorders =
-                |fault: &Fault| matches!(fault.kind, Kind::Partition | Kind::FreezeServer) && fault.start <= ended;
+            let reorders = |fault: &Fault| self.delays_claim(fault, ended);
             let mut faults = faults.iter().filter(|fault| interrupts(fault, at, delivered.min(takeover.effect)));
             faults.find(|fault| is_overtaken || loses_writes(fault) || reorders(fault)).map(|fault| fault.kind)
         })
+    }
+
+    /// Returns whether `fault` can hold back the claim of a call that `ended`, so that it arrives after its withdrawal.
+    fn delays_claim(&self, fault: &Fault, ended: Time) -> bool {
+        match fault.kind {
+            Kind::Partition | Kind::FreezeServer => fault.start <= ended,
+            // A backlogged runtime can starve the task that writes to a retired connection. The withdrawal is resent
+            // for a lease, which covers a shorter stall.
+            Kind::Stall => fault.end - fault.start > self.lease,
+            _ => false,
+        }
     }
 
     /// Returns the faults that can keep `worker` from the record of `call`, sorted by their start.

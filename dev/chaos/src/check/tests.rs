@@ -242,6 +242,19 @@ fn a_burst_does_not_explain_a_key_that_looks_crashed_although_nothing_ran() {
 }
 
 #[test]
+fn only_a_stall_longer_than_the_lease_explains_a_claim_that_arrives_after_its_withdrawal() {
+    let failed = vec![event(0, 10, Step::Called), event(0, 11, Step::Returned(Reply::Failed("timeout".into())))];
+    for (worker, start, length, explained) in
+        [(0, 10, LEASE + 1, true), (0, 10, LEASE, false), (1, 10, LEASE + 1, false), (0, 20, LEASE + 1, false)]
+    {
+        let end = start * SECOND + length;
+        let stall = Fault { kind: Kind::Stall, end, ..fault(Harm::Interrupts, Reach::Worker(worker), start) };
+        let found = check(Setup::Redis, &[failed.clone(), runs(1, 30, Some(30), true)], stall);
+        assert_eq!(found, [(Anomaly::PhantomCrash, explained)], "worker {worker} for {length} from {start}");
+    }
+}
+
+#[test]
 fn a_fault_of_one_shard_explains_no_store_error_on_another() {
     let call = CallId { key: 8, number: 0 };
     let steps = [(10, Step::Called), (11, Step::Returned(Reply::StoreError(String::new())))];
