@@ -100,7 +100,10 @@ fn finds_a_write_that_bypasses_tx() {
     server.psql(idem::postgres::SCHEMA).unwrap();
     server.psql("CREATE TABLE payments (order_id text)").unwrap();
     let connect = async || PgPool::connect(&server.url()).await.unwrap();
+    let mails = Cell::new(0);
     let simulation = Simulation::with_io(async |_| {
+        // The simulation can discard a run without checking it.
+        mails.set(0);
         let db = connect().await;
         sqlx::raw_sql("DELETE FROM payments; DELETE FROM idem_records").execute(&db).await.unwrap();
         db
@@ -123,14 +126,13 @@ fn finds_a_write_that_bypasses_tx() {
     assert_fails(explore(true), "failed after a crash at await point");
 
     // No wait for I/O separates this side effect from the end of the body.
-    let mails = Cell::new(0);
     let sends_mail = simulation.explore(
         async |(pool, _)| {
             let mut tx = pool.begin().await?;
             mail(&mut tx, "order-1", &mails).await?;
             Ok::<_, BoxError>(tx.commit().await?)
         },
-        async |_, ()| assert_eq!(mails.take(), 1),
+        async |_, ()| assert_eq!(mails.get(), 1),
     );
     assert_fails(sends_mail, "after the body of a `tx` call");
 }
