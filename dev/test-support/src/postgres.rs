@@ -1,5 +1,7 @@
 //! A Postgres of one's own.
 
+mod template;
+
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::chown;
@@ -46,23 +48,23 @@ pub struct Postgres {
 impl Postgres {
     /// Starts a server with these settings, such as `max_connections=60`, and waits until it is ready.
     pub fn start(settings: &[&str]) -> Result<Self, Error> {
-        Self::create("initdb", &["-A", "trust", "-E", "UTF8", "--locale=C"], settings)
+        let program = find().ok_or(Error::Missing(PROGRAM))?;
+        let dir = private_dir()?;
+        let initdb = || fill(dir.path(), "initdb", &["-A", "trust", "-E", "UTF8", "--locale=C"]);
+        template::copy_or_create(&program, &dir.path().join("data"), initdb)?;
+        Self::run(dir, settings)
     }
 
     /// Starts a streaming replica of this server. `SELECT pg_promote()` promotes it.
     pub fn replica(&self) -> Result<Self, Error> {
-        Self::create("pg_basebackup", &["-d", &self.url(), "--write-recovery-conf", "--checkpoint=fast"], &[])
+        let dir = private_dir()?;
+        fill(dir.path(), "pg_basebackup", &["-d", &self.url(), "--write-recovery-conf", "--checkpoint=fast"])?;
+        Self::run(dir, &[])
     }
 
-    /// Fills a data directory with `tool`, and starts a server on it.
-    fn create(tool: &str, arguments: &[&str], settings: &[&str]) -> Result<Self, Error> {
+    /// Starts a server on the data directory in `dir`.
+    fn run(dir: TempDir, settings: &[&str]) -> Result<Self, Error> {
         let program = find().ok_or(Error::Missing(PROGRAM))?;
-        let dir = private_dir()?;
-        let mut tool = as_user(&sibling(tool)?, dir.path())?;
-        let status = tool.args(["-D", "data", "-U", "postgres", "--no-sync"]).args(arguments).status()?;
-        if !status.success() {
-            return Err(Error::Exited { status, log: fs::read_to_string(dir.path().join(LOG))? });
-        }
         let command = |port: u16| {
             let mut command = as_user(&program, dir.path())?;
             let port = port.to_string();
@@ -79,7 +81,7 @@ impl Postgres {
     }
 
     /// The same for tests. Without Postgres on this machine there is none, and the caller skips its test; not under
-    /// `cargo xtask test`, which installs it where it can, and names it.
+    /// `cargo xtask ci`, which installs it where it can, and names it.
     ///
     /// # Panics
     /// When there is one that doesn't start.
@@ -167,6 +169,16 @@ impl PgBouncer {
     pub fn port(&self) -> u16 {
         self.port
     }
+}
+
+/// Creates the data directory in `dir` with `tool`.
+fn fill(dir: &Path, tool: &str, arguments: &[&str]) -> Result<(), Error> {
+    let mut tool = as_user(&sibling(tool)?, dir)?;
+    let status = tool.args(["-D", "data", "-U", "postgres", "--no-sync"]).args(arguments).status()?;
+    if !status.success() {
+        return Err(Error::Exited { status, log: fs::read_to_string(dir.join(LOG))? });
+    }
+    Ok(())
 }
 
 /// Returns the path of a tool from the server's installation. The `postgres` on `PATH` may be a symbolic link.
