@@ -29,6 +29,10 @@ struct Counts {
     takeovers: usize,
     lost_claims: usize,
     lost_results: usize,
+    /// Keys that looked crashed although no side effect had happened.
+    phantom_crashes: usize,
+    /// Keys whose retry had a different identity, and therefore a different downstream key.
+    relocations: usize,
 }
 
 impl Summary {
@@ -49,6 +53,8 @@ impl Summary {
                 takeovers: count(Anomaly::Takeover),
                 lost_claims: count(Anomaly::LostClaim),
                 lost_results: count(Anomaly::LostResult),
+                phantom_crashes: count(Anomaly::PhantomCrash),
+                relocations: count(Anomaly::Relocated),
             }
         };
         let kinds = faults.iter().copied().chain(findings.iter().filter_map(|finding| finding.cause));
@@ -61,12 +67,47 @@ impl Summary {
     }
 }
 
+const HEADER: &str = "setup                  calls  faults  takeovers  lost claims  lost results  phantom crashes  \
+    relocations  unexplained  options";
+
 pub(super) fn print_table(runs: &[Summary], out: Out) {
-    out.line("\nsetup                  calls  faults  takeovers  lost claims  lost results  unexplained  options");
-    for Summary { setup, options, calls, total, unexplained, .. } in runs {
-        let Counts { faults, takeovers, lost_claims, lost_results } = total;
-        out.line(format_args!(
-            "{setup:<19} {calls:>8} {faults:>7} {takeovers:>10} {lost_claims:>12} {lost_results:>13} {unexplained:>12}  {options}"
-        ));
+    out.line(format_args!("\n{HEADER}"));
+    for run in runs {
+        out.line(row(run));
+    }
+}
+
+fn row(Summary { setup, options, calls, total, unexplained, .. }: &Summary) -> String {
+    let Counts { faults, takeovers, lost_claims, lost_results, phantom_crashes, relocations } = total;
+    format!(
+        "{setup:<19} {calls:>8} {faults:>7} {takeovers:>10} {lost_claims:>12} {lost_results:>13} \
+         {phantom_crashes:>16} {relocations:>12} {unexplained:>12}  {options}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_and_the_json_count_every_excused_anomaly() {
+        let finding = |anomaly, cause| Finding { key: 0, anomaly, cause };
+        let findings = [
+            finding(Anomaly::PhantomCrash, Some(Kind::Stall)),
+            finding(Anomaly::PhantomCrash, Some(Kind::Stall)),
+            finding(Anomaly::PhantomCrash, Some(Kind::Partition)),
+            finding(Anomaly::PhantomCrash, None),
+            finding(Anomaly::Relocated, Some(Kind::Partition)),
+            finding(Anomaly::Relocated, Some(Kind::Cancellation)),
+        ];
+        let summary = Summary::new(Setup::Redis, Options::default(), 90, 30, &[Kind::Partition], &findings);
+
+        let row = row(&summary);
+        let cells: Vec<_> = row.split_whitespace().take(9).collect();
+        assert_eq!(cells, ["redis", "90", "1", "0", "0", "0", "3", "2", "1"]);
+
+        let json = serde_json::to_value(&summary).unwrap();
+        assert_eq!((&json["phantom_crashes"], &json["relocations"]), (&3.into(), &2.into()));
+        assert_eq!(json["by_fault"]["stall"]["phantom_crashes"], 2);
     }
 }
