@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use compat::fixture::{Fixture, Server};
+use compat::provider_keys::findings;
 use compat::states::{self, Failure};
 use compat::{actix, detached, discarded, downstream, options, payments, provider_keys, redrive, tombstones, webhooks};
 use idem::call::Key;
@@ -216,6 +217,7 @@ async fn main() {
     let engines = from_fn(|_| crate::engine(store(), Codec::Json));
     save(&out, "payments.jsonl", &payments::write(&redis, &engines).await);
     save(&out, "provider-keys.jsonl", &provider_keys::write(&redis, &crate::engine(store(), Codec::Json)).await);
+    save(&out, "findings.jsonl", &findings::write(&redis, &crate::engine(store(), Codec::Json)).await);
     save(&out, "tombstones.jsonl", &play_tombstones(&redis, store).await);
 
     let write = |name: &str, text: &str| std::fs::write(out.join(name), text).expect("a writable directory");
@@ -238,6 +240,7 @@ async fn main() {
     let engines = from_fn(|_| crate::engine(store(), Codec::Json));
     save(&out, "postgres-payments.jsonl", &payments::write(&pool, &engines).await);
     save(&out, "postgres-provider-keys.jsonl", &provider_keys::write(&pool, &on_postgres).await);
+    save(&out, "postgres-findings.jsonl", &findings::write(&pool, &on_postgres).await);
     save(&out, "postgres-tombstones.jsonl", &play_tombstones(&pool, store).await);
     let calls = async || compat::postgres::call_all(&engine, &pool, &postgres.url()).await;
     save(&out, "postgres-tx.jsonl", &[record(&pool, "tx", calls).await]);

@@ -13,12 +13,8 @@ use protocol::Layers;
 use protocol::Migration::{self, Move, Rename};
 use protocol::Phase::{self, After, Before, Overlap, Switched};
 
-fn upgrade(entry: Entry, migration: Migration, phase: Phase) {
-    upgrade_from(PREVIOUS, entry, migration, phase);
-}
-
 /// Upgrades idem from the release at `commit` without changing the configuration, and rolls it back.
-fn upgrade_from(commit: &str, entry: Entry, migration: Migration, phase: Phase) {
+fn upgrade(commit: &str, entry: Entry, migration: Migration, phase: Phase) {
     let Some(mut fleet) = Fleet::start(entry, migration) else { return };
     let mut old = fleet.released(commit, phase);
     fleet.retry(&mut fleet.released(commit, phase), &mut old);
@@ -41,22 +37,20 @@ fn upgrade_from(commit: &str, entry: Entry, migration: Migration, phase: Phase) 
     fleet.replay(&mut fleet.released(commit, phase));
 }
 
-/// Runs each phase beside the next one. A new process of the earlier phase then checks the rollback.
-fn migrate(entry: Entry, migration: Migration) {
+/// Runs each phase beside the next one, starting from the release at `commit`. A new process of the earlier phase then
+/// checks the rollback.
+fn migrate(commit: &str, entry: Entry, migration: Migration) {
     let Some(mut fleet) = Fleet::start(entry, migration) else { return };
-    let (mut old, mut overlap) = (fleet.previous(Before), fleet.current(Overlap));
+    let (mut old, mut overlap) = (fleet.released(commit, Before), fleet.current(Overlap));
     fleet.side_by_side(&mut old, &mut overlap);
     fleet.side_by_side(&mut fleet.current(Before), &mut overlap);
-    fleet.side_by_side(&mut fleet.released("0060c40", Before), &mut overlap);
-    fleet.replay(&mut fleet.previous(Before));
-    fleet.replay(&mut fleet.released("0060c40", Before));
+    fleet.replay(&mut fleet.released(commit, Before));
 
     let mut switched = fleet.current(Switched);
     // A rollback leaves no record, so nothing tells the retry which name the failed attempt used.
     fleet.checks_downstream_keys = entry != Tx;
     // A retry can arrive two deploys after the failure.
     fleet.retry(&mut old, &mut switched);
-    fleet.retry(&mut fleet.released("0060c40", Before), &mut switched);
     drop(old);
     fleet.side_by_side(&mut overlap, &mut switched);
     fleet.replay(&mut switched);
@@ -78,46 +72,69 @@ fn skip_overlap(entry: Entry, migration: Migration) {
 }
 
 macro_rules! tests {
+    (#[$attribute:meta] $($name:ident: $scenario:expr;)*) => { $(#[test] #[$attribute] fn $name() { $scenario })* };
     ($($name:ident: $scenario:expr;)*) => { $(#[test] fn $name() { $scenario })* };
 }
 
+/// Declares the scenarios that every release from 0060c40 on must pass beside the current code.
+macro_rules! beside {
+    ($(#[$attribute:meta])? $commit:expr) => {
+        tests! {
+            $(#[$attribute])?
+            both_releases_share_functions_on_redis: upgrade($commit, Function, Rename, Before);
+            both_releases_share_functions_on_postgres: upgrade($commit, Function, Move, After);
+            both_releases_share_a_fallback: upgrade($commit, Function, Rename, Switched);
+            both_releases_share_transactions: upgrade($commit, Tx, Rename, Before);
+            both_releases_share_transactions_with_a_fallback: upgrade($commit, Tx, Rename, Switched);
+            both_releases_share_a_stream: upgrade($commit, Streams, Rename, Before);
+            both_releases_share_http_routes: upgrade($commit, Http(Layers::Routed), Rename, Before);
+            both_releases_share_http_without_a_route: upgrade($commit, Http(Layers::Unrouted), Rename, Before);
+            both_releases_share_http_with_nested_scopes: upgrade($commit, Http(Layers::UserInTenant), Rename, Before);
+            both_releases_share_http_with_an_inner_policy:
+                upgrade($commit, Http(Layers::CloneWithPolicy), Rename, Before);
+            both_releases_share_uncompared_uploads: upgrade($commit, Http(Layers::Uncompared), Rename, Before);
+
+            orders_run_once_in_every_phase_of_a_rename: migrate($commit, Function, Rename);
+            orders_run_once_in_every_phase_of_a_move: migrate($commit, Function, Move);
+            orders_run_once_in_every_phase_of_a_tx_rename: migrate($commit, Tx, Rename);
+        }
+    };
+}
+
+beside!(PREVIOUS);
+
 tests! {
-    both_releases_share_functions_on_redis: upgrade(Function, Rename, Before);
-    both_releases_share_functions_on_postgres: upgrade(Function, Move, After);
-    both_releases_share_a_fallback: upgrade(Function, Rename, Switched);
-    both_releases_share_transactions: upgrade(Tx, Rename, Before);
-    both_releases_share_transactions_with_a_fallback: upgrade(Tx, Rename, Switched);
-    both_releases_share_a_stream: upgrade(Streams, Rename, Before);
-    both_releases_share_http_routes: upgrade(Http(Layers::Routed), Rename, Before);
-    both_releases_share_http_without_a_route: upgrade(Http(Layers::Unrouted), Rename, Before);
-    both_releases_share_http_with_nested_scopes: upgrade(Http(Layers::UserInTenant), Rename, Before);
-    both_releases_share_http_with_an_inner_policy: upgrade(Http(Layers::CloneWithPolicy), Rename, Before);
-    an_inner_policy_shares_the_nested_records_of_3193f33:
-        upgrade_from("3193f33", Http(Layers::CloneWithPolicy), Rename, Before);
-    an_inner_policy_shares_the_outer_records_of_37d4830:
-        upgrade_from("37d4830", Http(Layers::CloneWithPolicy), Rename, Before);
-    both_releases_share_uncompared_uploads: upgrade(Http(Layers::Uncompared), Rename, Before);
-    uncompared_uploads_share_the_records_of_3193f33: upgrade_from("3193f33", Http(Layers::Uncompared), Rename, Before);
-    uncompared_uploads_share_the_records_of_37d4830: upgrade_from("37d4830", Http(Layers::Uncompared), Rename, Before);
-
-    release_0060c40_shares_functions_on_redis: upgrade_from("0060c40", Function, Rename, Before);
-    release_0060c40_shares_functions_on_postgres: upgrade_from("0060c40", Function, Move, After);
-    release_0060c40_shares_a_fallback: upgrade_from("0060c40", Function, Rename, Switched);
-    release_0060c40_shares_transactions: upgrade_from("0060c40", Tx, Rename, Before);
-    release_0060c40_shares_transactions_with_a_fallback: upgrade_from("0060c40", Tx, Rename, Switched);
-    release_0060c40_shares_a_stream: upgrade_from("0060c40", Streams, Rename, Before);
-    release_0060c40_shares_http_routes: upgrade_from("0060c40", Http(Layers::Routed), Rename, Before);
-    release_0060c40_shares_http_without_a_route: upgrade_from("0060c40", Http(Layers::Unrouted), Rename, Before);
-    release_0060c40_shares_http_with_nested_scopes: upgrade_from("0060c40", Http(Layers::UserInTenant), Rename, Before);
-    release_0060c40_shares_http_with_an_inner_policy:
-        upgrade_from("0060c40", Http(Layers::CloneWithPolicy), Rename, Before);
-    release_0060c40_shares_uncompared_uploads: upgrade_from("0060c40", Http(Layers::Uncompared), Rename, Before);
-
-    orders_run_once_in_every_phase_of_a_rename: migrate(Function, Rename);
-    orders_run_once_in_every_phase_of_a_move: migrate(Function, Move);
-    orders_run_once_in_every_phase_of_a_tx_rename: migrate(Tx, Rename);
-
     a_rename_without_overlap_repeats_orders: skip_overlap(Function, Rename);
     a_move_without_overlap_repeats_orders: skip_overlap(Function, Move);
     a_tx_rename_without_overlap_repeats_orders: skip_overlap(Tx, Rename);
+}
+
+// Each older release takes a build of its own, so only `cargo xtask release-check` runs the tests below.
+
+mod release_99ffc32 {
+    use super::*;
+
+    beside!(
+        #[ignore = "builds an older release"]
+        "99ffc32"
+    );
+}
+
+mod release_0060c40 {
+    use super::*;
+
+    beside!(
+        #[ignore = "builds an older release"]
+        "0060c40"
+    );
+}
+
+tests! {
+    #[ignore = "builds an older release"]
+    an_inner_policy_shares_the_nested_records_of_3193f33:
+        upgrade("3193f33", Http(Layers::CloneWithPolicy), Rename, Before);
+    an_inner_policy_shares_the_outer_records_of_37d4830:
+        upgrade("37d4830", Http(Layers::CloneWithPolicy), Rename, Before);
+    uncompared_uploads_share_the_records_of_3193f33: upgrade("3193f33", Http(Layers::Uncompared), Rename, Before);
+    uncompared_uploads_share_the_records_of_37d4830: upgrade("37d4830", Http(Layers::Uncompared), Rename, Before);
 }

@@ -6,35 +6,32 @@ use std::sync::OnceLock;
 use std::{env, fs};
 
 /// The commit of the previous release.
-pub(crate) const PREVIOUS: &str = "99ffc32";
+pub(crate) const PREVIOUS: &str = "be8586a";
+
+/// The environment variable in which xtask names the broker and driver features of the current build.
+const EXTRA_FEATURES: &str = "IDEM_EXTRA_FEATURES";
+
+/// The features of the test build from 37d4830 on.
+const FEATURES: &str = "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
+     redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic actix-web";
 
 /// The releases that a test can run.
-static RELEASES: [Release; 4] = [
+static RELEASES: [Release; 5] = [
     Release::new(
         "3193f33",
         "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
          redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic",
     ),
-    Release::new(
-        "37d4830",
-        "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
-         redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic actix-web",
-    ),
-    Release::new(
-        "0060c40",
-        "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
-         redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic actix-web",
-    ),
-    Release::new(
-        "99ffc32",
-        "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
-         redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic actix-web",
-    ),
+    Release::new("37d4830", FEATURES),
+    Release::new("0060c40", FEATURES),
+    Release::new("99ffc32", FEATURES),
+    Release::new("be8586a", FEATURES),
 ];
 
 struct Release {
     commit: &'static str,
-    /// The features of its `cargo xtask test`. They let cargo reuse the dependencies of the current build.
+    /// The features of its test build. Cargo reuses a dependency of the current build only if both enable the same
+    /// features of it, so the older a release is, the more dependencies it builds again.
     features: &'static str,
     worker: OnceLock<PathBuf>,
 }
@@ -57,7 +54,7 @@ pub(crate) fn worker(commit: &str) -> &'static Path {
         // Cargo names an executable after its example, and all releases share the target directory.
         let example = format!("worker_{commit}");
         install(&compat.join("worker"), commit, &tree.join("examples").join(&example));
-        build(&tree, &example, release.features, scratch.parent().expect("the target directory"))
+        build(&tree, &example, release, scratch.parent().expect("the target directory"))
     })
 }
 
@@ -103,10 +100,13 @@ fn export(repository: &Path, commit: &str, tree: &Path) {
     assert!(fs::rename(partial, tree).is_ok() || tree.exists());
 }
 
-fn build(tree: &Path, example: &str, features: &str, target: &Path) -> PathBuf {
+fn build(tree: &Path, example: &str, release: &Release, target: &Path) -> PathBuf {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["build", "--workspace", "--example", example, "--message-format=json-render-diagnostics"]);
-    cargo.args(features.split(' ').map(|feature| format!("--features=idem-rs/{feature}")));
+    cargo.args(release.features.split(' ').map(|feature| format!("--features=idem-rs/{feature}")));
+    if release.commit == PREVIOUS {
+        cargo.args(env::var(EXTRA_FEATURES).map(|features| format!("--features={features}")));
+    }
     cargo.arg("--target-dir").arg(target).env("CARGO_INCREMENTAL", "0").current_dir(tree);
     // This only affects the release's own crates, because the dependencies have no debug info anyway.
     cargo.env("CARGO_PROFILE_DEV_DEBUG", "false");

@@ -121,6 +121,11 @@ async fn stream_entries_of_99ffc32_are_retried_delivered_and_redriven() {
 }
 
 #[tokio::test]
+async fn stream_entries_of_be8586a_are_retried_delivered_and_redriven() {
+    check_stream_entries("be8586a").await;
+}
+
+#[tokio::test]
 async fn stream_keys_and_fields_of_3193f33_are_still_written() {
     check_stream_fields("3193f33").await;
 }
@@ -141,6 +146,11 @@ async fn stream_keys_and_fields_of_99ffc32_are_still_written() {
 }
 
 #[tokio::test]
+async fn stream_keys_and_fields_of_be8586a_are_still_written() {
+    check_stream_fields("be8586a").await;
+}
+
+#[tokio::test]
 async fn the_outbox_of_3193f33_works_before_and_after_the_schema_upgrade() {
     check_outbox("3193f33").await;
 }
@@ -158,4 +168,9 @@ async fn the_outbox_of_0060c40_works_before_and_after_the_schema_upgrade() {
 #[tokio::test]
 async fn the_outbox_of_99ffc32_works_before_and_after_the_schema_upgrade() {
     check_outbox("99ffc32").await;
+}
+
+#[tokio::test]
+async fn the_outbox_of_be8586a_works_before_and_after_the_schema_upgrade() {
+    check_outbox("be8586a").await;
 }

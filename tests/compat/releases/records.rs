@@ -1,5 +1,7 @@
 //! Loads each release's records into a real server, and expects the results that the release itself gave.
 
+mod be8586a;
+
 use std::time::{Duration, SystemTime};
 
 use compat::fixture::{Fixture, Row, Server};

@@ -1,5 +1,7 @@
 //! Payments under `Attempt::with_provider_key`, which 99ffc32 introduced.
 
+pub mod findings;
+
 use std::cell::RefCell;
 
 use idem::{Attempt, Engine, idempotent, with_engine};
