@@ -12,6 +12,8 @@ permissions:
 
 env:
   CARGO_INCREMENTAL: 0
+  # Debug information costs build time and space in the caches.
+  CARGO_PROFILE_DEV_DEBUG: "false"
   # Lints and the expected compiler diagnostics depend on the version.
   RUSTUP_TOOLCHAIN: 1.95.0
 
@@ -31,5 +33,11 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - uses: Swatinem/rust-cache@v2
+        with:
+          # Each command builds its own set of features.
+          key: ${{ matrix.command }}
+          # Pull requests use the caches of main, so that they don't evict them.
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - uses: mamba-org/setup-micromamba@v2
       - run: cargo xtask ${{ matrix.command }}
