@@ -1,39 +1,34 @@
-//! The queue adapters and CLI features whose clients are too heavy for the default test build.
+//! The tests that need a message broker.
 
 use std::process::Command;
 
-use crate::cargo::{Outcome, cargo, check, clippy, prepare, workspace_root};
+use crate::cargo::{Outcome, cargo, check, check_some, clippy, prepare, workspace_root};
 use crate::error::Error;
-use crate::suite::with_servers;
-use crate::{conda, kafka, setup};
+use crate::features::Features;
+use crate::{conda, kafka, suite};
 
-/// One build for both packages, so that librdkafka is compiled once.
-const PACKAGES: [&str; 4] =
-    ["--package=idem-queue", "--package=idem-cli", "--all-features", "--features=test-support/openssl"];
 pub(crate) const SQS: [&str; 2] = ["--manifest-path", "examples/sqs/Cargo.toml"];
-/// Replaces librdkafka's `-g -O2`. Only make reads this, whereas `CFLAGS` would also rebuild blake3, and with it every
-/// crate of idem.
-const UNOPTIMIZED_LIBRDKAFKA: [(&str, &str); 1] = [("GNUMAKEFLAGS", r"CPPFLAGS=-fPIC\ -I.")];
-/// Parts of the names of the tests that need a broker's client. The other steps run the rest.
-const FILTERS: [&str; 4] = ["kafka", "rabbitmq", "payments::", "redrive::invalid_arguments"];
+/// Parts of the names of the tests that need a broker.
+pub(crate) const FILTERS: [&str; 3] = ["kafka", "rabbitmq", "each_payment_is_booked_once"];
 
 pub(crate) fn rabbitmq_and_kafka() -> Result<Outcome, Error> {
+    Features::get().require_brokers()?;
     let rabbitmq = conda::prefix("rabbitmq-server=4.2")?;
-    let mut tests = queue_tests()?;
-    tests.env("IDEM_RABBITMQ", rabbitmq).arg("--").args(FILTERS);
-    check(&mut tests)?.and(clippy(&[&PACKAGES[..], &["--package", "bench"]].concat()).envs(UNOPTIMIZED_LIBRDKAFKA))
+    let kafka = kafka::jars()?;
+    check_some(suite::named(&FILTERS)?.env("IDEM_RABBITMQ", rabbitmq).env("IDEM_KAFKA", kafka))
 }
 
 pub(crate) fn slow_kafka() -> Result<Outcome, Error> {
-    check(queue_tests()?.args(["--test", "queue", "--", "--ignored", "kafka::"]))
+    Features::get().require_brokers()?;
+    let kafka = kafka::jars()?;
+    check_some(suite::tests(&["--test", "queue", "--", "--ignored", "kafka::"])?.env("IDEM_KAFKA", kafka))
 }
 
-fn queue_tests() -> Result<Command, Error> {
-    setup::build_tools()?;
-    setup::openssl_headers()?;
-    let mut command = with_servers(&["test"])?;
-    command.args(PACKAGES).env("IDEM_KAFKA", kafka::jars()?).envs(UNOPTIMIZED_LIBRDKAFKA);
-    Ok(command)
+/// Checks the CLI without its broker features, where it must say how to get them.
+pub(crate) fn plain_cli() -> Result<Outcome, Error> {
+    let features = Features::get().with_plain_cli();
+    let mut test = suite::tests_with(&features, &["--test", "cli", "--", "redrive::invalid_arguments"])?;
+    check_some(&mut test)?.and(&mut clippy(&["--workspace", "--features", &features]))
 }
 
 pub(crate) fn sqs() -> Result<Outcome, Error> {

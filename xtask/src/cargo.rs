@@ -1,14 +1,22 @@
 //! Runs cargo and other commands.
 
 use std::ffi::{OsStr, OsString};
+use std::io::{BufRead, BufReader, IsTerminal};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
-use std::{env, io};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+use std::{env, io, thread};
 
 use crate::error::Error;
+use crate::transcript::Transcript;
 
 /// The environment for builds that only check Rust code. Optimizing librdkafka would take minutes.
 pub(crate) const UNOPTIMIZED_C: [(&str, &str); 2] = [("CFLAGS", "-O0 -g0"), ("CXXFLAGS", "-O0 -g0")];
+
+/// Replaces librdkafka's `-g -O2` in the builds for testing. Only make reads this, whereas `CFLAGS` would also rebuild
+/// blake3, and with it every crate of idem.
+pub(crate) const UNOPTIMIZED_LIBRDKAFKA: [(&str, &str); 1] = [("GNUMAKEFLAGS", r"CPPFLAGS=-fPIC\ -I.")];
 
 /// The root of the workspace. Cargo says where this package is when it runs it; the place it was built at is for a run
 /// without cargo.
@@ -38,7 +46,7 @@ pub(crate) fn cargo(args: &[&str]) -> Command {
 /// Returns Clippy for all targets of the packages that `args` select, with warnings as errors.
 pub(crate) fn clippy(args: &[&str]) -> Command {
     let mut command = cargo(&["clippy", "--all-targets", "--keep-going"]);
-    command.args(args).args(["--", "-D", "warnings"]);
+    command.args(args).args(["--", "-D", "warnings"]).envs(UNOPTIMIZED_LIBRDKAFKA);
     command
 }
 
@@ -60,7 +68,8 @@ pub(crate) fn prepare(command: &mut Command) -> Result<(), Error> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Passed,
-    Failed,
+    /// Holds the failed tests with their messages, or another explanation.
+    Failed(String),
     /// An optional step lacks a program.
     Skipped(String),
     /// A required step lacks a program.
@@ -71,7 +80,7 @@ impl Outcome {
     pub(crate) fn exit_status(&self) -> u8 {
         match self {
             Self::Passed | Self::Skipped(_) => 0,
-            Self::Failed => 1,
+            Self::Failed(_) => 1,
             Self::Missing(_) => 2,
         }
     }
@@ -84,8 +93,80 @@ impl Outcome {
 
 /// Prints and runs a command whose exit status decides a step.
 pub(crate) fn check(command: &mut Command) -> Result<Outcome, Error> {
-    let program = Path::new(command.get_program()).file_name().unwrap_or_default();
-    let words: Vec<_> = [program].into_iter().chain(command.get_args()).map(OsStr::to_string_lossy).collect();
+    Ok(check_counting(command)?.0)
+}
+
+/// Like [`check`], for `cargo test` with a filter. It fails if the filter selects no test.
+pub(crate) fn check_some(command: &mut Command) -> Result<Outcome, Error> {
+    Ok(match check_counting(command)? {
+        (Outcome::Passed, 0) => Outcome::Failed("no test of this build matches the filter".to_owned()),
+        (outcome, _) => outcome,
+    })
+}
+
+/// Returns the outcome of a command, and the number of tests that it ran.
+fn check_counting(command: &mut Command) -> Result<(Outcome, usize), Error> {
+    let program = Path::new(command.get_program()).file_name().unwrap_or_default().to_owned();
+    let words: Vec<_> = [&*program].into_iter().chain(command.get_args()).map(OsStr::to_string_lossy).collect();
     eprintln!("xtask: {}", words.join(" "));
-    Ok(if status(command)?.success() { Outcome::Passed } else { Outcome::Failed })
+    let followed = follow(command);
+    let (status, transcript) =
+        followed.map_err(|source| Error::Run { program: program.to_string_lossy().into_owned(), source })?;
+    let tests = transcript.tests;
+    let outcome = if status.success() { Outcome::Passed } else { Outcome::Failed(transcript.explain()) };
+    Ok((outcome, tests))
+}
+
+/// Runs a command, and copies both of its output streams to standard output, in the order in which it wrote them.
+fn follow(command: &mut Command) -> io::Result<(ExitStatus, Transcript)> {
+    if io::stdout().is_terminal() && env::var_os("CARGO_TERM_COLOR").is_none() {
+        command.env("CARGO_TERM_COLOR", "always");
+    }
+    let (reader, writer) = io::pipe()?;
+    let spawned = command.stdout(writer.try_clone()?).stderr(writer).spawn();
+    // This closes our ends of the pipe.
+    command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
+    let mut child = spawned?;
+
+    let (sender, lines) = mpsc::channel();
+    thread::spawn(move || BufReader::new(reader).split(b'\n').try_for_each(|line| sender.send(line)));
+    let mut transcript = Transcript::default();
+    loop {
+        match lines.recv_timeout(Duration::from_secs(1)) {
+            Ok(line) => {
+                let line = String::from_utf8_lossy(&line?).into_owned();
+                println!("{line}");
+                transcript.push(&line);
+            }
+            // A process that outlives the command can keep the pipe open.
+            Err(RecvTimeoutError::Timeout) if child.try_wait()?.is_none() => {}
+            Err(_) => return Ok((child.wait()?, transcript)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shell(script: &str) -> Command {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        command
+    }
+
+    #[test]
+    fn a_failure_holds_the_output_of_both_streams() {
+        let outcome = check(&mut shell("echo one; echo two >&2; printf three; exit 1"));
+        assert_eq!(outcome.unwrap(), Outcome::Failed("one\ntwo\nthree".to_owned()));
+    }
+
+    #[test]
+    fn a_filter_that_selects_no_test_fails() {
+        let status = |passed: u8| {
+            let mut tests = shell(&format!("echo 'test result: ok.' {passed} 'passed; 0 failed;'"));
+            check_some(&mut tests).unwrap().exit_status()
+        };
+        assert_eq!([0, 1].map(status), [1, 0]);
+    }
 }

@@ -1,14 +1,12 @@
 //! `cargo xtask chaos`: runs fault injection on private servers.
 
-use std::env;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
 use crate::cargo::{Outcome, cargo, check};
 use crate::error::Error;
 use crate::servers::Server;
-use crate::setup;
-use crate::suite::tests;
+use crate::{setup, suite};
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -59,12 +57,8 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
     Err(Error::Run { source: configure(chaos, args)?.exec(), program: "the chaos run".into() })
 }
 
-/// Runs the program that the tests have built, because a build of its package alone would compile its dependencies
-/// again.
 pub(crate) fn check_in_ci() -> Result<Outcome, Error> {
-    let xtask = env::current_exe().map_err(|source| Error::Run { source, program: "the chaos run".into() })?;
-    let mut chaos = configure(Command::new(xtask.with_file_name("chaos")), &CI)?;
-    check(&mut tests(&["--no-run", "--test", "json"])?)?.and(&mut chaos)
+    check(&mut configure(suite::program("chaos", "json")?, &CI)?)
 }
 
 fn configure(mut chaos: Command, args: &Args) -> Result<Command, Error> {

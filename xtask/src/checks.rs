@@ -9,13 +9,28 @@ use rustix::process::nice;
 use crate::cargo::Outcome;
 use crate::error::Error;
 use crate::steps::Step;
-use crate::{setup, skipped};
+use crate::{setup, skipped, suite};
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Run this step only; may be given several times
     #[arg(long, value_enum, value_name = "STEP")]
     only: Vec<Step>,
+    /// Leave this step out; may be given several times
+    #[arg(long, value_enum, value_name = "STEP", conflicts_with = "only")]
+    skip: Vec<Step>,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct TestArgs {
+    /// Run only the tests whose names contain this, in the same build. Doctests are left out
+    #[arg(conflicts_with_all = ["only", "skip"])]
+    filter: Option<String>,
+    /// Test the whole workspace with all features, as the step `workspace` of `cargo xtask ci` does
+    #[arg(long, conflicts_with_all = ["only", "skip"])]
+    all_features: bool,
+    #[command(flatten)]
+    steps: Args,
 }
 
 struct Report {
@@ -25,12 +40,20 @@ struct Report {
     skipped_tests: usize,
 }
 
+/// Runs `cargo xtask test`.
+pub(crate) fn test(args: &TestArgs) -> ExitCode {
+    let step = if args.all_features { Step::Workspace } else { Step::Test };
+    run(&args.steps, &[step], args.filter.as_deref())
+}
+
 /// Runs the selected steps, or else `defaults`. A failure does not stop the run, so one run reports every problem.
-pub(crate) fn run(args: &Args, defaults: &[Step]) -> ExitCode {
-    let steps = if args.only.is_empty() { defaults } else { &args.only };
+pub(crate) fn run(args: &Args, defaults: &[Step], filter: Option<&str>) -> ExitCode {
+    let selected = if args.only.is_empty() { defaults } else { &args.only };
+    let steps = selected.iter().filter(|step| !args.skip.contains(step));
+    let run_step = |step| run_step(step, filter);
     // Selected steps run in order, because those that package the crates share their directories.
     let is_background = |step: &&Step| args.only.is_empty() && **step == Step::Published;
-    let (background, foreground): (Vec<Step>, Vec<Step>) = steps.iter().partition(is_background);
+    let (background, foreground): (Vec<Step>, Vec<Step>) = steps.partition(is_background);
     let reports = thread::scope(|scope| {
         // Packaging has its own target directory, so it can use the CPU time that the other steps leave.
         let background = scope.spawn(|| {
@@ -43,13 +66,17 @@ pub(crate) fn run(args: &Args, defaults: &[Step]) -> ExitCode {
         reports
     });
     print!("{}", summary(&reports));
+    if selected == [Step::Test] {
+        println!("\n{}", suite::LEFT_OUT);
+    }
+    print!("{}", failures(&reports));
     ExitCode::from(reports.iter().map(|report| report.outcome.exit_status()).max().unwrap_or_default())
 }
 
-fn run_step(step: Step) -> Report {
+fn run_step(step: Step, filter: Option<&str>) -> Report {
     eprintln!("\nxtask: {}", step.name());
     let start = Instant::now();
-    let outcome = step.run().unwrap_or_else(|error| {
+    let outcome = step.run(filter).unwrap_or_else(|error| {
         eprintln!("xtask: {}: {error}", step.name());
         outcome_of(&error, step.is_required() || setup::is_set("CI"))
     });
@@ -60,7 +87,7 @@ fn run_step(step: Step) -> Report {
 
 fn outcome_of(error: &Error, is_required: bool) -> Outcome {
     match error {
-        Error::Run { .. } => Outcome::Failed,
+        Error::Run { .. } => Outcome::Failed(error.to_string()),
         _ if is_required => Outcome::Missing(error.to_string()),
         _ => Outcome::Skipped(error.to_string()),
     }
@@ -75,7 +102,7 @@ fn summary(reports: &[Report]) -> String {
                 ("ok", format!("SKIPPED tests, which cargo counts as passed: {}", report.skipped_tests))
             }
             Outcome::Passed => ("ok", String::new()),
-            Outcome::Failed => ("FAILED", String::new()),
+            Outcome::Failed(_) => ("FAILED", String::new()),
             Outcome::Skipped(why) => ("SKIPPED", why.clone()),
         };
         let seconds = report.took.as_secs_f64();
@@ -84,6 +111,15 @@ fn summary(reports: &[Report]) -> String {
         text.push('\n');
     }
     text
+}
+
+/// Repeats why each failed step failed. This comes last, because the end of a long log is often all that is shown.
+fn failures(reports: &[Report]) -> String {
+    let explain = |report: &Report| match &report.outcome {
+        Outcome::Failed(why) => Some(format!("\n{} FAILED:\n{why}\n", report.step.name())),
+        _ => None,
+    };
+    reports.iter().filter_map(explain).collect()
 }
 
 #[cfg(test)]
@@ -109,7 +145,7 @@ mod tests {
             report(Step::Fmt, Outcome::Passed, 4),
             Report { skipped_tests: 3, ..report(Step::Test, Outcome::Passed, 10) },
             report(Step::Lua, skipped, 0),
-            report(Step::Clippy, Outcome::Failed, 1234),
+            report(Step::Clippy, Outcome::Failed(String::new()), 1234),
         ]);
         let lines: Vec<_> = text.trim().lines().collect();
         assert_eq!(

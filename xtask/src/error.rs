@@ -12,6 +12,9 @@ pub(crate) enum Error {
     Missing { program: &'static str, package: &'static str },
     #[error("micromamba is needed to install {package} from conda-forge: put it on PATH and run this command again")]
     NoMicromamba { package: &'static str },
+    /// This machine cannot build an optional part of the workspace.
+    #[error("{0}")]
+    NotBuilt(String),
     #[error("cannot run {program}: {source}")]
     Run { program: String, source: io::Error },
 }
@@ -20,7 +23,7 @@ impl Error {
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Self::Run { .. } => ExitCode::from(1),
-            Self::Missing { .. } | Self::NoMicromamba { .. } => ExitCode::from(2),
+            Self::Missing { .. } | Self::NoMicromamba { .. } | Self::NotBuilt(_) => ExitCode::from(2),
         }
     }
 }

@@ -14,6 +14,7 @@ mod conda;
 mod count;
 mod demo;
 mod error;
+mod features;
 mod kafka;
 mod lua;
 mod picture;
@@ -25,6 +26,7 @@ mod setup;
 mod skipped;
 mod steps;
 mod suite;
+mod transcript;
 
 use std::process::ExitCode;
 
@@ -41,11 +43,11 @@ struct Cli {
 enum Task {
     /// Run payments on a real Redis, with duplicates and killed workers
     Demo(demo::Args),
-    /// Install the servers that the tests need, then run the quick tests
-    Test(checks::Args),
-    /// Run the other checks: slow tests, lints, docs, packaging, the server matrix, brokers, alerts and chaos
+    /// Install Redis if needed, then run the quick tests of a default build: the core, the macros and Redis
+    Test(checks::TestArgs),
+    /// Run every test, with all features and brokers, and also lints, docs, packaging, alerts and chaos
     Ci(checks::Args),
-    /// Run the slow checks before a release: semver, licenses, the minimum Rust version, installation and Kafka faults
+    /// Run the slow checks before a release: semver, licenses, the minimum Rust, older releases and Kafka faults
     ReleaseCheck(checks::Args),
     /// Inject faults on every topology, and check the history against the guarantees
     Chaos(chaos::Args),
@@ -60,9 +62,9 @@ enum Task {
 fn main() -> ExitCode {
     let done = match Cli::parse().task {
         Task::Demo(args) => demo::run(&args),
-        Task::Test(args) => Ok(checks::run(&args, &[steps::Step::Test])),
-        Task::Ci(args) => Ok(checks::run(&args, steps::CI)),
-        Task::ReleaseCheck(args) => Ok(checks::run(&args, steps::RELEASE)),
+        Task::Test(args) => Ok(checks::test(&args)),
+        Task::Ci(args) => Ok(checks::run(&args, steps::CI, None)),
+        Task::ReleaseCheck(args) => Ok(checks::run(&args, steps::RELEASE, None)),
         Task::Chaos(args) => chaos::run(&args),
         Task::Bench(args) => bench::run(&args),
         Task::Count(args) => count::run(&args),

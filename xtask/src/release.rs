@@ -6,11 +6,11 @@ use test_support::find_program;
 
 use crate::cargo::{Outcome, UNOPTIMIZED_C, cargo, check, prepare, workspace_root};
 use crate::error::Error;
-use crate::suite::FEATURES;
+use crate::features::PORTABLE;
 use crate::{conda, readme};
 
 /// The latest release, and its libraries.
-const BASELINE: &str = "99ffc32";
+const BASELINE: &str = "be8586a";
 const LIBRARIES: [&str; 7] =
     ["idem-core", "idem-http", "idem-postgres", "idem-queue", "idem-redis", "idem-rs", "idem-testing"];
 
@@ -55,7 +55,7 @@ pub(crate) fn deny() -> Result<Outcome, Error> {
 pub(crate) fn msrv() -> Result<Outcome, Error> {
     let bin = conda::prefix(concat!("rust=", env!("CARGO_PKG_RUST_VERSION")))?.join("bin");
     let mut command = Command::new(bin.join("cargo"));
-    command.args(["build", "--locked", "--target-dir", "target/msrv", "--package", "idem-rs", "--features", FEATURES]);
+    command.args(["build", "--locked", "--target-dir", "target/msrv", "--package", "idem-rs", "--features", PORTABLE]);
     check(command.env("RUSTC", bin.join("rustc")).current_dir(workspace_root()))
 }
 

@@ -55,9 +55,9 @@ pub(crate) fn check() -> Result<Outcome, Error> {
         let skipped = skipped::take();
         never_ran = Some(never_ran.map_or_else(|| skipped.clone(), |so_far| &so_far & &skipped));
     }
-    for test in never_ran.iter().flatten() {
-        eprintln!("xtask: servers: {test} was skipped on every server");
-        outcome = Outcome::Failed;
+    let never_ran: Vec<_> = never_ran.into_iter().flatten().collect();
+    if outcome == Outcome::Passed && !never_ran.is_empty() {
+        outcome = Outcome::Failed(format!("skipped on every server: {}", never_ran.join(", ")));
     }
     Ok(outcome)
 }

@@ -2,17 +2,19 @@
 
 use clap::ValueEnum;
 
-use crate::cargo::{Outcome, cargo, check, clippy};
+use crate::cargo::{Outcome, UNOPTIMIZED_LIBRDKAFKA, cargo, check, check_some, clippy};
 use crate::error::Error;
-use crate::suite::{FEATURES, tests, with_servers};
+use crate::features::Features;
+use crate::suite::tests;
 use crate::{bench, brokers, chaos, lua, published, release, servers, setup, suite};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Step {
-    /// The libraries' unit tests, quick integration tests and doctests, on the installed Redis and Postgres
+    /// The quick tests and doctests of a default build, on the installed Redis
     Test,
-    /// The other tests: failovers, transactions, the CLI, earlier releases, the model and the project's tools
-    Slow,
+    /// The tests and doctests of the whole workspace with all features, except for those that have their own step
+    #[value(alias = "slow")]
+    Workspace,
     /// The manual's payments, through every sequence of four failures of their provider
     Payments,
     /// Formatting
@@ -29,10 +31,12 @@ pub(crate) enum Step {
     Ui,
     /// The Redis store on Redis 6.2, Redis 8.8 and Valkey 9.1
     Servers,
-    /// Tests and Clippy with sqlx 0.9 and an ORM adapter, which require Rust 1.94
+    /// The tests of sqlx 0.9 and an ORM adapter, which require Rust 1.94
     Drivers,
-    /// Tests and Clippy with `RabbitMQ` 4 and Apache Kafka 4
+    /// The tests on `RabbitMQ` 4 and Apache Kafka 4
     Brokers,
+    /// The CLI without its broker features
+    PlainCli,
     /// Results and fingerprints with the optional features of `serde_json`
     SerdeJson,
     /// Each alert fires on a real Prometheus, and Chromium shows the dashboard page
@@ -60,6 +64,8 @@ pub(crate) enum Step {
     Sqs,
     /// The slow tests on Apache Kafka, with killed consumers and brokers
     Kafka,
+    /// Upgrades and migrations beside the releases before the previous one
+    Releases,
 }
 
 /// The steps of `cargo xtask ci`, with those that fail fastest first.
@@ -69,13 +75,14 @@ pub(crate) const CI: &[Step] = &[
     Step::Published,
     Step::Clippy,
     Step::Doc,
-    Step::Slow,
+    Step::Workspace,
     Step::Payments,
     Step::Ui,
     Step::SerdeJson,
     Step::Servers,
     Step::Drivers,
     Step::Brokers,
+    Step::PlainCli,
     Step::Alerts,
     Step::Chaos,
 ];
@@ -92,6 +99,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Semver,
     Step::Sqs,
     Step::Kafka,
+    Step::Releases,
 ];
 
 /// Any crate of an application can enable these, and they must not change results or fingerprints.
@@ -106,8 +114,8 @@ const BROWSER: &str = "browser::in_chromium";
 const PAYMENTS: &str = "four_events_never";
 /// A test that runs a build of its own.
 const UI: &str = "mistakes_produce_one_compile_error_at_the_right_span";
-
-const DRIVERS: [&str; 4] = ["--package", "orm-tests", "--features", "drivers"];
+/// The tests that need a newer Rust.
+const DRIVERS: [&str; 2] = ["sqlx_09", "sea_orm"];
 
 impl Step {
     /// Returns the step's name in `--only`.
@@ -117,14 +125,18 @@ impl Step {
 
     /// Whether a missing program fails the step even outside CI.
     pub(crate) fn is_required(self) -> bool {
-        !CI.contains(&self)
+        self == Self::Workspace || !CI.contains(&self)
     }
 
-    pub(crate) fn run(self) -> Result<Outcome, Error> {
+    /// Runs the step. Only the steps of `cargo xtask test` take a `filter`.
+    pub(crate) fn run(self, filter: Option<&str>) -> Result<Outcome, Error> {
         match self {
-            Self::Test => suite::quick(),
-            Self::Slow => suite::slow(&[ALERTS, BROWSER, PAYMENTS, UI]),
-            Self::Payments => check(&mut tests(&["--test", "api", "--", PAYMENTS])?),
+            Self::Test => suite::default(filter),
+            Self::Workspace => {
+                let other_steps = [&[ALERTS, BROWSER, PAYMENTS, UI][..], &DRIVERS, &brokers::FILTERS].concat();
+                suite::full(filter, &other_steps)
+            }
+            Self::Payments => check_some(&mut tests(&["--test", "api", "--", PAYMENTS])?),
             Self::Fmt => {
                 check(&mut cargo(&["fmt", "--all", "--check"]))?.and(cargo(&["fmt", "--check"]).args(brokers::SQS))
             }
@@ -132,27 +144,34 @@ impl Step {
             Self::Published => published::check_adoption(),
             Self::Lowest => published::check_lowest(),
             Self::Clippy => {
-                check(&mut clippy(&["--workspace", "--features", FEATURES]))?.and(&mut clippy(&bench::PEER))
+                let features = Features::get().all();
+                check(&mut clippy(&["--workspace", "--features", &features]))?.and(&mut clippy(&bench::PEER))
             }
             Self::Doc => {
+                let features = Features::get().all();
                 // With the examples, dependencies have the same features as for Clippy and are not rebuilt.
                 let mut doc =
-                    cargo(&["doc", "--workspace", "--no-deps", "--features", FEATURES, "--lib", "--examples"]);
-                check(doc.env("RUSTDOCFLAGS", "-D warnings"))
+                    cargo(&["doc", "--workspace", "--no-deps", "--features", &features, "--lib", "--examples"]);
+                check(doc.env("RUSTDOCFLAGS", "-D warnings").envs(UNOPTIMIZED_LIBRDKAFKA))
             }
             Self::Ui => check(&mut tests(&["--test", "ui"])?),
             Self::Servers => servers::check(),
-            Self::Drivers => check(with_servers(&["test"])?.args(DRIVERS))?.and(&mut clippy(&DRIVERS)),
+            Self::Drivers => {
+                Features::get().require_drivers()?;
+                check_some(&mut suite::named(&DRIVERS)?)
+            }
             Self::SerdeJson => check(&mut tests(&["--features", SERDE_JSON, "--test", "codec"])?),
             Self::Alerts => {
                 // Without Chromium, its tests report themselves as skipped, or fail in CI.
                 let _ = setup::chromium().inspect_err(|missing| eprintln!("xtask: {missing}"));
-                check(&mut tests(&["--test", "dashboards", "--", ALERTS, BROWSER])?)
+                check_some(&mut tests(&["--test", "dashboards", "--", ALERTS, BROWSER])?)
             }
             Self::Chaos => chaos::check_in_ci(),
             Self::Brokers => brokers::rabbitmq_and_kafka(),
+            Self::PlainCli => brokers::plain_cli(),
             Self::Sqs => brokers::sqs(),
             Self::Kafka => brokers::slow_kafka(),
+            Self::Releases => check_some(&mut tests(&["--test", "deploys", "--", "--ignored"])?),
             Self::Semver => release::semver(),
             Self::Archives => check(&mut published::package()),
             Self::AllDocs => release::docs(),
@@ -178,7 +197,7 @@ mod tests {
 
     #[test]
     fn the_step_names_of_earlier_releases_are_accepted() {
-        for name in "fmt lua clippy features doc package published servers serde-json alerts test".split(' ') {
+        for name in "fmt lua clippy features doc package published servers serde-json alerts test slow".split(' ') {
             assert!(Step::from_str(name, false).is_ok(), "{name}");
         }
     }

@@ -1,122 +1,169 @@
-//! The `cargo test` command that all test steps share, so that they share one build.
+//! The two builds of the tests: the default one of `cargo xtask test`, and the full one that all other steps share.
 
+use std::env;
 use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
 use std::thread;
 
-use crate::cargo::{Outcome, cargo, check};
+use crate::cargo::{Outcome, UNOPTIMIZED_LIBRDKAFKA, cargo, check, check_some, prepare};
 use crate::error::Error;
+use crate::features::Features;
 use crate::{setup, skipped};
 
-/// The features of that build. Broker clients and additional Postgres drivers have their own steps.
-pub(crate) const FEATURES: &str = "idem-rs/cache,idem-rs/compression,idem-rs/messagepack,idem-rs/opentelemetry,\
-    idem-rs/conformance,idem-rs/postgres,idem-rs/deadpool-postgres,idem-rs/tls-rustls,idem-rs/redis-credentials,idem-rs/testing,\
-    idem-rs/outbox,idem-rs/redis-streams,\
-    idem-rs/chrono,idem-rs/jiff,idem-rs/time,idem-rs/ulid,idem-rs/uuid,idem-rs/axum,idem-rs/tonic,idem-rs/actix-web";
-
-/// The integration tests of `cargo xtask test`, which cover each library and are quick to build and run.
-const QUICK: [&str; 9] =
-    ["allocations", "codec", "engine", "http", "kit", "opentelemetry", "postgres_conformance", "queue", "redis"];
-/// The other integration tests, which `cargo xtask ci` runs. `drivers` needs other features, and has its own step.
-const SLOW: [&str; 13] = [
-    "api",
-    "cli",
-    "dashboards",
-    "demo",
-    "deploys",
-    "imports",
-    "json",
-    "lockstep",
-    "postgres",
-    "releases",
-    "store",
-    "support",
-    "ui",
-];
-/// Modules of the quick tests that simulate tens of thousands of calls each, and so run with the slow tests.
+/// What a default build of idem contains. `hygiene` tests the macros.
+const DEFAULT_PACKAGES: [&str; 5] = ["idem-rs", "idem-core", "idem-macros", "idem-redis", "hygiene"];
+/// The integration tests of those packages that are quick to build and run.
+const QUICK: [&str; 4] = ["allocations", "codec", "engine", "redis"];
+/// Modules of the quick tests that simulate tens of thousands of calls each, and so run only if a filter selects them.
 const SIMULATIONS: [&str; 2] = ["refusal::", "workloads::"];
 
-/// Runs the libraries' unit tests, the quick integration tests and the doctests.
-pub(crate) fn quick() -> Result<Outcome, Error> {
-    let mut quick = tests(&["--exclude", "model", "--lib"])?;
-    quick.args(QUICK.iter().flat_map(|name| ["--test", name]));
-    quick.arg("--").args(SIMULATIONS.iter().flat_map(|name| ["--skip", name]));
-    // An HTTP test runs this example.
-    let mut example = cargo(&["build", "--workspace", "--features", FEATURES, "--example", "actix_service"]);
-    check(&mut example)?.and(&mut quick)?.and(&mut tests(&["--doc"])?)
+/// The last lines of `cargo xtask test`.
+pub(crate) const LEFT_OUT: &str = "\
+These tests cover a default build of idem: the core, the macros and a standalone Redis.
+Left out: optional features, HTTP, Postgres, queues, the CLI, the test kit, Cluster and Sentinel,
+compile errors, examples, simulations and earlier releases. To run every test: cargo xtask ci";
+
+/// Runs the tests of the default build, or those whose names contain `filter`.
+pub(crate) fn default(filter: Option<&str>) -> Result<Outcome, Error> {
+    let programs = redis_programs()?;
+    let command = |args: &[&str]| {
+        let mut command = with_programs(&programs);
+        command.args(DEFAULT_PACKAGES.iter().flat_map(|name| ["--package", name])).args(args);
+        command
+    };
+    let mut quick = command(&["--lib"]);
+    quick.args(QUICK.iter().flat_map(|name| ["--test", name])).arg("--");
+    match filter {
+        Some(filter) => check_some(quick.arg(filter)),
+        None => check(quick.args(skip(&SIMULATIONS)))?.and(&mut command(&["--doc"])),
+    }
 }
 
-/// Runs the remaining tests, except for those whose names contain one of `skipped`.
-pub(crate) fn slow(skipped: &[&str]) -> Result<Outcome, Error> {
-    let mut slow = tests(&["--lib", "--bins"])?;
-    slow.args(SLOW.iter().flat_map(|name| ["--test", name]));
-    slow.arg("--").args(skipped.iter().flat_map(|name| ["--skip", name]));
-    let mut simulations = tests(&[])?;
-    simulations.args(QUICK.iter().flat_map(|name| ["--test", name]));
-    simulations.arg("--").args(SIMULATIONS);
+/// Runs the tests of the full build whose names contain `filter`, or else all but those that `other_steps` select.
+pub(crate) fn full(filter: Option<&str>, other_steps: &[&str]) -> Result<Outcome, Error> {
     // Some tests run the examples, which cargo builds only if no target is selected.
-    check(&mut tests(&["--no-run"])?)?.and(&mut slow)?.and(&mut simulations)
+    let built = check(&mut tests(&["--no-run"])?)?;
+    if built != Outcome::Passed {
+        return Ok(built);
+    }
+    let mut all = tests(&["--tests", "--"])?;
+    match filter {
+        Some(filter) => check_some(all.arg(filter)),
+        None => check(all.args(skip(other_steps)))?.and(&mut tests(&["--doc"])?),
+    }
 }
 
-/// Returns `cargo test` for the workspace, followed by `args`.
-pub(crate) fn tests(args: &[&str]) -> Result<Command, Error> {
-    let mut command = with_servers(&["test", "--workspace", "--features", FEATURES, "--no-fail-fast"])?;
-    command.args(args);
+/// Returns `cargo test` for the tests of the full build whose names contain one of `filters`.
+pub(crate) fn named(filters: &[&str]) -> Result<Command, Error> {
+    let mut command = tests(&["--tests", "--"])?;
+    command.args(filters);
     Ok(command)
 }
 
-/// Returns a cargo command whose tests find their servers, which are installed first if needed.
-pub(crate) fn with_servers(args: &[&str]) -> Result<Command, Error> {
+/// Returns `cargo test` for the full build, followed by `args`.
+pub(crate) fn tests(args: &[&str]) -> Result<Command, Error> {
+    tests_with(&Features::get().all(), args)
+}
+
+/// Returns `cargo test` for the workspace with `features`, followed by `args`.
+pub(crate) fn tests_with(features: &str, args: &[&str]) -> Result<Command, Error> {
     // Cached so that a user who declines an installation is asked only once.
-    static PROGRAMS: OnceLock<Vec<(&str, PathBuf)>> = OnceLock::new();
+    static PROGRAMS: OnceLock<Programs> = OnceLock::new();
     if PROGRAMS.get().is_none() {
-        let _ = PROGRAMS.set(programs()?);
+        let _ = PROGRAMS.set(all_programs()?);
     }
-    let mut command = cargo(args);
-    command.envs(PROGRAMS.get().into_iter().flatten().cloned());
+    let mut command = with_programs(PROGRAMS.get().expect("it was just set"));
+    command.args(["--workspace", "--features", features]).args(args).envs(UNOPTIMIZED_LIBRDKAFKA);
+    // With these, the build of the previous release reuses the dependencies of this one.
+    let optional: Vec<_> = Features::get().optional().collect();
+    command.env("IDEM_EXTRA_FEATURES", optional.join(","));
+    Ok(command)
+}
+
+/// Returns the program `name` of the full build, which comes with the integration test `test`. A build of its package
+/// alone would compile its dependencies again.
+pub(crate) fn program(name: &str, test: &str) -> Result<Command, Error> {
+    prepare(&mut tests(&["--no-run", "--test", test])?)?;
+    let xtask = env::current_exe().map_err(|source| Error::Run { source, program: name.to_owned() })?;
+    Ok(Command::new(xtask.with_file_name(name)))
+}
+
+fn skip<'a>(filters: &'a [&str]) -> impl Iterator<Item = &'a str> {
+    filters.iter().flat_map(|filter| ["--skip", filter])
+}
+
+/// The programs that tests need, by environment variable.
+type Programs = Vec<(&'static str, PathBuf)>;
+
+fn with_programs(programs: &Programs) -> Command {
+    let mut command = cargo(&["test", "--no-fail-fast"]);
+    command.envs(programs.iter().cloned());
     command.env(test_support::skip::LOG_VARIABLE, skipped::log());
     // Most tests wait for a server, so more of them run concurrently than there are cores.
     let cores = thread::available_parallelism().map_or(2, NonZero::get);
     command.env("RUST_TEST_THREADS", (3 * cores).to_string()).env("PROPTEST_CASES", "500");
-    Ok(command)
+    command
 }
 
-/// Returns the programs that tests need, by environment variable. Of these, only Redis is required, except in CI.
-fn programs() -> Result<Vec<(&'static str, PathBuf)>, Error> {
-    setup::clients()?;
+/// Finds or installs the programs of the default build's tests.
+fn redis_programs() -> Result<Programs, Error> {
     let mut programs = vec![("IDEM_REDIS_SERVER", setup::redis_server()?)];
-    let optional = [
-        ("IDEM_POSTGRES", setup::postgres()),
-        ("IDEM_PGBOUNCER", setup::pgbouncer()),
-        ("IDEM_TWEMPROXY", setup::twemproxy()),
-        ("IDEM_PROMETHEUS", setup::prometheus()),
-        ("IDEM_LOCALES", setup::locales()),
-    ];
-    for (variable, found) in optional {
-        match found {
-            Ok(program) => programs.push((variable, program)),
-            Err(missing) if setup::is_set("CI") => return Err(missing),
-            Err(missing) => eprintln!("\nxtask: some tests will be skipped: {missing}"),
+    programs.extend(optional("IDEM_LOCALES", setup::locales())?);
+    Ok(programs)
+}
+
+/// Finds or installs the programs of the full build's tests, except for the brokers.
+fn all_programs() -> Result<Programs, Error> {
+    setup::clients()?;
+    let mut programs = redis_programs()?;
+    programs.extend(optional("IDEM_POSTGRES", setup::postgres())?);
+    programs.extend(optional("IDEM_PGBOUNCER", setup::pgbouncer())?);
+    programs.extend(optional("IDEM_TWEMPROXY", setup::twemproxy())?);
+    programs.extend(optional("IDEM_PROMETHEUS", setup::prometheus())?);
+    Ok(programs)
+}
+
+/// Tolerates a missing program, except in CI.
+fn optional(variable: &str, found: Result<PathBuf, Error>) -> Result<Option<(&str, PathBuf)>, Error> {
+    match found {
+        Ok(program) => Ok(Some((variable, program))),
+        Err(missing) if setup::is_set("CI") => Err(missing),
+        Err(missing) => {
+            eprintln!("\nxtask: some tests will be skipped: {missing}");
+            Ok(None)
         }
     }
-    Ok(programs)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::fs;
+    use std::path::Path;
 
     use super::*;
 
+    fn has_tests(path: &Path) -> bool {
+        if path.is_dir() {
+            return fs::read_dir(path).unwrap().any(|entry| has_tests(&entry.unwrap().path()));
+        }
+        let is_test = |line: &str| ["#[test]", "#[tokio::test"].iter().any(|start| line.trim().starts_with(start));
+        path.extension().is_some_and(|extension| extension == "rs")
+            && fs::read_to_string(path).unwrap().lines().any(is_test)
+    }
+
+    /// A test in a target with `test = false` would never run.
     #[test]
-    fn every_integration_test_is_quick_or_slow() {
+    fn a_library_or_program_is_built_for_testing_if_and_only_if_it_has_tests() {
         let output = cargo(&["metadata", "--no-deps", "--format-version", "1"]).output().unwrap();
         let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         let packages = metadata["packages"].as_array().unwrap();
-        let targets = packages.iter().flat_map(|package| package["targets"].as_array().unwrap());
-        let names = targets.filter(|target| target["kind"][0] == "test").filter_map(|target| target["name"].as_str());
-        assert_eq!(names.collect::<BTreeSet<_>>(), QUICK.into_iter().chain(SLOW).chain(["drivers"]).collect());
+        for target in packages.iter().flat_map(|package| package["targets"].as_array().unwrap()) {
+            if ["lib", "proc-macro", "bin"].iter().any(|kind| target["kind"][0] == *kind) {
+                let directory = Path::new(target["src_path"].as_str().unwrap()).parent().unwrap();
+                assert_eq!(target["test"], has_tests(directory), "{}", directory.display());
+            }
+        }
     }
 }

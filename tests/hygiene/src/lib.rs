@@ -6,7 +6,7 @@
 //!
 //! Its tests call what must compile: `shapes` has one call for each shape of function, `behaviour` has what else holds.
 //!
-//! `cargo xtask test` runs clippy on it, with all warnings denied, and its tests.
+//! `cargo xtask ci` runs clippy on it, with all warnings denied, and its tests.
 #![deny(
     warnings,
     unused,

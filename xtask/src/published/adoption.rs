@@ -28,8 +28,9 @@ pub(super) fn check(bounds: &Versions) -> Result<Outcome, Error> {
     let features = APART.iter().flat_map(|group| group.split(',')).filter(|feature| !RECENT.contains(feature));
     application.write("service", &format!("{SERVICE}{}", idem(&source, features)))?;
     readme::write_project(&application.member("readme"), &source).map_err(failed)?;
-    if cargo::check(&mut application.cargo(&["update", "--quiet", "--workspace"]))? != Outcome::Passed {
-        return Ok(Outcome::Failed);
+    let resolved = cargo::check(&mut application.cargo(&["update", "--quiet", "--workspace"]))?;
+    if resolved != Outcome::Passed {
+        return Ok(resolved);
     }
     let after = versions::locked(&application.lock()?);
     let updated: Vec<_> = before.difference(&after).collect();

@@ -48,8 +48,9 @@ pub(super) fn check(packages: &[PathBuf], bounds: &Versions) -> Result<Outcome, 
         // Only after resolving, or the bounds of a skipped feature would fail the check.
         enable((!has_openssl).then_some(NATIVE))?;
         skip_c_libraries(&application)?;
-        if cargo::check(&mut application.cargo(&["check", "--quiet", "--package", "features"]))? != Outcome::Passed {
-            return Ok(Outcome::Failed);
+        let compiled = cargo::check(&mut application.cargo(&["check", "--quiet", "--package", "features"]))?;
+        if compiled != Outcome::Passed {
+            return Ok(compiled);
         }
     }
     eprintln!("\nxtask: lowest: README's program, with the lowest versions");

@@ -5,7 +5,7 @@ use std::process::{Child, ChildStdout, Command, Output, Stdio};
 
 use test_support::prometheus;
 
-/// Whether there is a Prometheus. Without one the caller skips what it needs it for; not under `cargo xtask test`,
+/// Whether there is a Prometheus. Without one the caller skips what it needs it for; not under `cargo xtask ci`,
 /// which installs one where it can, and names it.
 pub(crate) fn is_there() -> bool {
     let there = prometheus::find().is_some();
