@@ -7,7 +7,7 @@ use crate::output::Output;
 /// Redrive a RabbitMQ queue
 ///
 /// The default report gives only the number of dead letters, because AMQP cannot browse a queue. A redrive replaces the
-/// dead letters that it skips with copies at the end of the queue, so stopping at --limit changes their order.
+/// dead letters that it skips with copies at the end of the queue, so --yes with --limit can change their order.
 #[derive(clap::Args)]
 pub(super) struct Args {
     /// The queue that the consumers read, without `.dead`
@@ -19,6 +19,9 @@ pub(super) struct Args {
     #[arg(long, env = "IDEM_BROKER_URL", hide_env_values = true, value_name = "URL")]
     broker: String,
     /// Report the reasons and ages too, which replaces each dead letter with a copy
+    ///
+    /// This preserves their order, so --yes then moves the ones that were reported. It therefore copies the whole queue
+    /// even with --limit. If you interrupt it, the order has changed, so repeat it before you pass --yes.
     #[arg(long, conflicts_with = "yes")]
     by_reason: bool,
     #[command(flatten)]

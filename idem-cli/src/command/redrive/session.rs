@@ -72,7 +72,8 @@ impl<'a> Session<'a> {
             let selected = report.total_selected();
             progress_sender.send_replace((selected, report::total(report) - selected));
             // Unless it is stopped, a RabbitMQ redrive goes on to copy the rest of the queue, to preserve its order.
-            let must_stop = limit == Some(selected) || is_interrupted.load(Relaxed);
+            // A preview must finish that, or --yes would then move other dead letters than it has shown.
+            let must_stop = (should_move && limit == Some(selected)) || is_interrupted.load(Relaxed);
             if must_stop { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})")?;
@@ -89,6 +90,9 @@ impl<'a> Session<'a> {
                     last_progress = Instant::now();
                     bar.set_message(match *counts.borrow() {
                         (0, 0) => "reading the dead letters".to_owned(),
+                        (selected, _) if !should_move && limit == Some(selected) => {
+                            "reached --limit; passing over the other dead letters to preserve their order".to_owned()
+                        }
                         (selected, skipped) => {
                             format!("selected {} and skipped {skipped} so far", report::dead_letters(selected))
                         }

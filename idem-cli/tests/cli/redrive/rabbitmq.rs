@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use idem::queue::{Publisher, RabbitMq, RabbitMqPublisher};
+use idem::queue::{Message, Publisher, RabbitMq, RabbitMqPublisher};
 use lapin::options::BasicGetOptions;
 use lapin::{Connection, ConnectionProperties};
 use test_support::{Direction, Proxy, RabbitMqServer};
@@ -70,18 +70,33 @@ async fn the_default_report_publishes_nothing_and_interruptions_duplicate_nothin
     assert_eq!((moved > 0, source.count_dead_letters().await.unwrap()), (true, 500 - moved));
 }
 
+/// Empties a queue, and returns its payloads.
+async fn drain(connection: &Connection, queue: &str) -> String {
+    let channel = connection.create_channel().await.unwrap();
+    let mut payloads = String::new();
+    while let Some(message) = channel.basic_get(queue.into(), BasicGetOptions { no_ack: true }).await.unwrap() {
+        payloads.push_str(str::from_utf8(&message.data).unwrap());
+    }
+    payloads
+}
+
 #[tokio::test]
-async fn the_dead_letters_beyond_the_limit_are_not_read_even_after_one_was_skipped() {
+async fn a_limited_redrive_moves_what_its_preview_showed_and_reads_no_further() {
     let (connection, _source, publisher) = open("limit").await;
     let shell = Shell::new("");
     let command = format!("idem redrive rabbitmq limit --newer-than any --limit 2 --broker {}", SERVER.url());
-    let channel = connection.create_channel().await.unwrap();
-    let take = async || channel.basic_get("limit.dead".into(), BasicGetOptions { no_ack: true }).await.unwrap();
-    for flag in ["--yes", "--by-reason"] {
-        publisher.publish("limit.dead", &[letters(1, "mismatch"), letters(10, "crashed")].concat()).await.unwrap();
-        assert_eq!(shell.json(&format!("{command} {flag}"))[0]["selected"]["crashed"], 2);
-        // A dead letter that was read and not moved is now at the end of the queue.
-        assert_eq!(take().await.unwrap().data, b"2", "{flag}");
-        while take().await.is_some() {}
+    let reasons = ["mismatch", "crashed", "permanent", "unparsable", "crashed", "permanent", "crashed"];
+    let with_reason = |(message, reason): (Message, _)| message.with_header("idem-dead-reason", reason);
+    let letters: Vec<_> = payments(reasons.len()).into_iter().zip(reasons).map(with_reason).collect();
+    // A dead letter that --yes has read and not moved is at the end of the queue.
+    for (filter, moved, remaining) in [("", "12", "34560"), ("--reason crashed", "14", "56023")] {
+        publisher.publish("limit.dead", &letters).await.unwrap();
+        let preview = shell.json(&format!("{command} {filter} --by-reason")).remove(0);
+        let report = shell.json(&format!("{command} {filter} --yes")).remove(0);
+        for field in ["selected", "skipped", "total"] {
+            assert_eq!(report[field], preview[field], "{filter}");
+        }
+        assert_eq!(drain(&connection, "limit").await, moved);
+        assert_eq!(drain(&connection, "limit.dead").await, remaining);
     }
 }
