@@ -29,6 +29,8 @@ pub(super) struct Args {
     ///
     /// Java's names for credentials differ: use `sasl.username`, `sasl.password` and `ssl.ca.location` instead of
     /// `sasl.jaas.config` and a trust store. Kerberos and OIDC are not supported.
+    ///
+    /// Settings that don't apply to a redrive, such as `enable.auto.commit` and deserializers, are ignored with a note.
     #[arg(long, env = "IDEM_KAFKA_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     /// The dead-letter topic, if it is not `<TOPIC>.dead`
@@ -68,7 +70,11 @@ pub(super) async fn run(args: &Args, session: &Session<'_>, out: &mut Output) ->
     // This disables OpenSSL's clean-up at exit, which crashes a librdkafka thread that is still connecting.
     openssl_sys::init();
     let last_error = client::LastError::default();
-    let config = client::config(args.config.as_deref(), args.broker.as_deref(), args.group.as_deref())?;
+    let mut config = client::config(args.config.as_deref(), args.broker.as_deref(), args.group.as_deref())?;
+    let unused = properties::remove_unused(&mut config);
+    if !unused.is_empty() {
+        out.remark(&format!("Ignoring the settings that do not apply to a redrive: {}.", unused.join(", ")));
+    }
     let mut source = idem::queue::Kafka::with_context(&config, &args.topic, last_error.clone())
         .map_err(|error| crate::error::Exit::Usage.because(session.describe(error).message))?;
     if let Some(topic) = &args.dead_letter_topic {

@@ -111,6 +111,38 @@ async fn a_properties_file_logs_in_and_an_unchecked_topic_needs_consent() {
     shell.prints(0, command, "Moved 1");
 }
 
+#[tokio::test]
+async fn the_settings_of_a_consumer_that_do_not_apply_are_ignored_with_a_note() {
+    let command = create("manual", "delete") + " --config consumer.properties --yes";
+    let shell = Shell::new("");
+    let ours = letters(1, "crashed").remove(0).with_header("idem-dead-group", "manual");
+    publish("manual.dead", &[ours]).await;
+    let unused = [
+        "enable.auto.commit=false",
+        "enable.auto.offset.store=true",
+        "auto.commit.interval.ms=0",
+        "auto.offset.reset=none",
+        "partition.assignment.strategy=org.apache.kafka.clients.consumer.CooperativeStickyAssignor",
+        "transactional.id=billing-1",
+        "max.poll.records=50",
+        "value.deserializer=io.confluent.kafka.serializers.KafkaAvroDeserializer",
+        "basic.auth.user.info=billing:hunter2",
+    ];
+    let harmless = "group.instance.id=billing-1\nsession.timeout.ms=45000\nfetch.max.bytes=52428800";
+    shell.write("consumer.properties", format!("{}\n{harmless}", unused.join("\n")));
+    let text = shell.exits(0, &command);
+    for setting in unused {
+        assert!(text.contains(setting.split_once('=').unwrap().0), "{text}");
+    }
+    assert!(text.contains("Moved 1") && !text.contains("hunter2"), "{text}");
+    shell.prints(0, &command, "There are no dead letters");
+    assert_eq!(length("manual")(), 1);
+
+    // A misspelled setting may be one that protects the connection.
+    assert!(rejection("security.protocl=SSL").contains("security.protocl"));
+    assert!(Kafka::new(config().set("group.id", "manual").set("enable.auto.commit", "false"), "manual").is_err());
+}
+
 /// Returns the error for a properties file, after checking that it quotes no password.
 fn rejection(properties: &str) -> String {
     let shell = Shell::new("");

@@ -15,6 +15,41 @@ const JAVA_SETTINGS: [(&[&str], &str); 3] = [
     ),
 ];
 
+/// The settings of an application's consumer that don't apply to a redrive, and that could make it fail.
+const UNUSED_SETTINGS: [&str; 19] = [
+    // A redrive commits offsets of its own, starts at the oldest dead letter, and joins no group or transaction.
+    "enable.auto.commit",
+    "enable.auto.offset.store",
+    "auto.commit.interval.ms",
+    "auto.offset.reset",
+    "partition.assignment.strategy",
+    "transactional.id",
+    // These tune the poll loop of Java's consumer.
+    "max.poll.records",
+    "fetch.max.wait.ms",
+    "default.api.timeout.ms",
+    // A redrive copies records without decoding them.
+    "key.deserializer",
+    "value.deserializer",
+    "key.serializer",
+    "value.serializer",
+    "interceptor.classes",
+    "specific.avro.reader",
+    "schema.registry.url",
+    "schema.registry.basic.auth.user.info",
+    "basic.auth.credentials.source",
+    "basic.auth.user.info",
+];
+
+/// Removes the settings that don't apply to a redrive, and returns their names.
+pub(super) fn remove_unused(config: &mut ClientConfig) -> Vec<&'static str> {
+    let unused: Vec<_> = UNUSED_SETTINGS.into_iter().filter(|name| config.get(name).is_some()).collect();
+    for name in &unused {
+        config.remove(name);
+    }
+    unused
+}
+
 pub(super) fn parse(text: &str) -> Result<ClientConfig, Error> {
     let text = text.replace("\r\n", "\n");
     let lines: Vec<_> = text.split(['\n', '\r']).map(str::trim).collect();
