@@ -9,7 +9,7 @@
 
 use std::error::Error;
 
-use idem::{Engine, RedisStore, idempotent};
+use idem::{Engine, ErrorKind, RedisStore, idempotent};
 
 /// A delivered event. Verify its signature first, or an attacker could claim an event ID.
 struct Event {
@@ -49,6 +49,8 @@ async fn webhook(ledger: &mut Ledger, event: &Event) -> u16 {
     match invoice_paid(ledger, event).await {
         Ok(()) => 204,
         Err(WebhookError::ReadOnly) => 503,
+        // The event was handled, but its result has been erased.
+        Err(WebhookError::Idem(error)) if error.kind() == ErrorKind::ResultNotKept => 204,
         Err(WebhookError::Idem(error)) => error.status(),
     }
 }

@@ -15,6 +15,7 @@ use crate::problem::Problem;
 use crate::recording::{Recorded, Unstored};
 use crate::relay::Relay;
 use crate::replay::replay;
+use crate::response::KeptResponse;
 
 /// What the layer needs to know about a request in order to respond.
 pub(crate) struct Client<'a> {
@@ -71,6 +72,10 @@ impl<'a> Client<'a> {
             Err(Unstored::Service(_, error)) => return Some(Err(error)),
             Err(Unstored::Blocked(reason)) => {
                 return self.fail(ErrorKind::UnknownOutcome.into(), reason.into(), relay).map(Ok);
+            }
+            // The handler has finished, but its response was erased or could not be stored.
+            Err(Unstored::Idem(error)) if config.is_webhook && error.kind() == ErrorKind::ResultNotKept => {
+                Recorded::Replayed(KeptResponse::discarded())
             }
             Err(Unstored::Idem(error)) => {
                 return self.fail(Problem::from_layer_error(error.clone()), error.into(), relay).map(Ok);

@@ -208,6 +208,8 @@ impl IdempotencyLayer {
     /// - The body is not compared, because senders change timestamps between deliveries. As with
     ///   [`compare_nothing`](Self::compare_nothing), a large one is streamed.
     /// - The retention is 30 days, or the engine's if that is longer.
+    /// - If a message was handled but its response was erased, discarded or could not be stored, a duplicate gets an
+    ///   empty 200 instead of [`result_not_kept`](Problem#result_not_kept), so that the sender stops retrying.
     ///
     /// ```
     /// use idem::{Engine, http::IdempotencyLayer};

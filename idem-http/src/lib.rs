@@ -143,7 +143,7 @@
 //! lease is lost after the response head was sent, the body ends with an error.
 //!
 //! Some responses cannot be stored. Their duplicates do not run, and get the 500 problem
-//! [`result_not_kept`](Problem#result_not_kept):
+//! [`result_not_kept`](Problem#result_not_kept), or an empty 200 from a [`webhook`](IdempotencyLayer::webhook):
 //!
 //! - Server-sent events, and responses larger than `max_result`. Their bodies are dropped when the client disconnects,
 //!   so **perform the side effect before the stream starts**.

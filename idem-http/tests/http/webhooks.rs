@@ -6,6 +6,7 @@ use axum::Router;
 use axum::routing::post;
 use http::request::Builder;
 use http::{HeaderName, Request};
+use idem::admin::{Expected, InspectReply, Status};
 use idem::http::{IdempotencyLayer, webhook_key};
 use idem::{Engine, Fallback, MemoryStore, OnCrash, Policy, RedisStore};
 use tokio::time::sleep;
@@ -37,6 +38,49 @@ async fn a_duplicate_succeeds_even_if_its_response_was_discarded() {
     for text in ["1", ""] {
         let answer = call(&app, delivery("/"), "").await;
         assert_eq!((answer.status, answer.text()), (200, text));
+    }
+}
+
+#[tokio::test]
+async fn a_duplicate_succeeds_even_if_its_response_was_too_large_to_store() {
+    let app = counter().layer(shared().webhook().policy(Policy::inherit().max_result(1)));
+    for text in ["1", ""] {
+        let answer = call(&app, delivery("/"), "").await;
+        assert_eq!((answer.status, answer.text()), (200, text));
+    }
+}
+
+/// Erases every stored response, as an operator does for a customer.
+async fn erase_all(engine: &Engine) {
+    let mut listing = engine.list(None);
+    while let Some(page) = listing.next_page().await.unwrap() {
+        for found in page {
+            if let InspectReply::Known(known) = found.reply
+                && known.status == Status::Completed
+            {
+                engine.amend(&found.identity, Expected::of(&known)).erase().await.unwrap();
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_duplicate_succeeds_without_running_after_an_erasure() {
+    let apps: [fn(IdempotencyLayer) -> Router; 4] = [
+        |layer| counter().layer(layer.webhook()),
+        |layer| counter().layer(layer.webhook().policy(Policy::inherit().discard_result())),
+        |layer| counter().layer(layer.webhook().policy(Policy::inherit().at_most_once())),
+        |layer| counter().layer(layer.clone().webhook()).layer(layer),
+    ];
+    for app in apps {
+        let engine = Engine::in_memory();
+        let app = app(IdempotencyLayer::shared(&engine).name("hooks"));
+        let deliver = async |uri, key| call(&app, delivery(uri).header("idempotency-key", key), "").await;
+        assert_eq!(deliver("/", KEY).await.text(), "1");
+        erase_all(&engine).await;
+        let answer = deliver("/", KEY).await;
+        assert_eq!((answer.status, answer.text(), answer.is_replay()), (200, "", true));
+        assert_eq!(deliver("/other", "the key of another request").await.text(), "2");
     }
 }
 
