@@ -5,6 +5,7 @@ mod batch;
 mod bulk;
 mod change;
 mod command;
+mod downstream;
 mod durability;
 mod entries;
 mod error;

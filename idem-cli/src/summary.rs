@@ -3,8 +3,9 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use idem::store::protocol::{InspectReply, Inspection, Reading, Status};
-use idem::{Engine, Fence, Identity};
+use idem::{Fence, Identity};
 
+use crate::downstream::DownstreamKey;
 use crate::{id, output, text};
 
 pub(crate) const HELD: &str = "a call in an open transaction holds the key";
@@ -23,11 +24,11 @@ pub(crate) struct Summary<'a> {
     age_seconds: Option<u64>,
     ttl_seconds: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    downstream_key: Option<String>,
+    downstream_key: Option<DownstreamKey>,
 }
 
 impl<'a> Summary<'a> {
-    pub(crate) fn new(identity: &'a Identity, reply: &InspectReply, downstream_key: Option<String>) -> Self {
+    pub(crate) fn new(identity: &'a Identity, reply: &InspectReply, downstream_key: Option<DownstreamKey>) -> Self {
         let known = known(reply);
         Self {
             id: identity.text(),
@@ -43,16 +44,6 @@ impl<'a> Summary<'a> {
             downstream_key,
         }
     }
-}
-
-/// Returns the latest key that the record's body has derived for `label`, if there is a label.
-pub(crate) async fn downstream_key(
-    engine: &Engine,
-    identity: &Identity,
-    label: Option<&str>,
-) -> Result<Option<String>, idem::Error> {
-    let Some(label) = label else { return Ok(None) };
-    engine.provider_key(identity, label).await.map(Some)
 }
 
 pub(crate) fn known(reply: &InspectReply) -> Option<&Inspection> {

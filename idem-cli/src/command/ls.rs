@@ -6,6 +6,7 @@ use idem::store::protocol::Found;
 use indicatif::ProgressBar;
 
 use crate::backend::Backend;
+use crate::downstream::{Downstream, DownstreamKey};
 use crate::error::Error;
 use crate::output::Output;
 use crate::scan::Filter;
@@ -26,24 +27,22 @@ pub(crate) struct Args {
     /// Also print the latest key that `downstream_key(NAME)` or `with_provider_key(NAME, …)` has derived
     ///
     /// Search for it in the provider's records to find out whether the side effect happened. This takes one more
-    /// request to the store for each record.
+    /// request to the store for each record. If the user may not read the operation `idem.provider_key`, the key is
+    /// printed as `-` or null.
     #[arg(long, value_name = "NAME")]
     downstream: Option<String>,
 }
 
 pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Result<(), Error> {
     let mut needs_header = !out.is_json;
-    let downstream = args.downstream.as_deref();
+    let downstream = Downstream::new(backend, args.downstream.as_deref());
     let print_page = async |page: &[Found], progress: &ProgressBar| {
-        let mut keys = Vec::new();
-        for found in page {
-            keys.push(summary::downstream_key(&backend.engine, &found.identity, downstream).await?);
-        }
+        let keys = downstream.keys(page).await?;
         progress.suspend(|| {
             if std::mem::take(&mut needs_header) {
                 print_row(
                     ["STATUS", "AGE", "TTL", "ATTEMPT", "FENCE", "ID"],
-                    downstream.map(|_| "DOWNSTREAM KEY"),
+                    args.downstream.as_ref().map(|_| "DOWNSTREAM KEY"),
                     out,
                 )?;
             }
@@ -53,10 +52,11 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         })
     };
     let tally = args.filter.scan(backend, print_page).await?;
+    downstream.explain(out);
     args.filter.explain(&tally, backend, out).await
 }
 
-fn print_record(Found { identity, reply }: &Found, key: Option<String>, out: &mut Output) -> Result<(), Error> {
+fn print_record(Found { identity, reply }: &Found, key: Option<DownstreamKey>, out: &mut Output) -> Result<(), Error> {
     if out.is_json {
         return out.json(&Summary::new(identity, reply, key));
     }
@@ -66,7 +66,8 @@ fn print_record(Found { identity, reply }: &Found, key: Option<String>, out: &mu
         }
         None => ["-"; 4].map(String::from),
     };
-    print_row([summary::status(reply), &age, &ttl, &attempt, &fence, &id::quote(identity)], key.as_deref(), out)
+    let key = key.as_ref().map(|key| key.0.as_deref().unwrap_or("-"));
+    print_row([summary::status(reply), &age, &ttl, &attempt, &fence, &id::quote(identity)], key, out)
 }
 
 /// The widths are fixed, because rows are printed before the rest is known.

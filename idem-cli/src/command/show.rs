@@ -5,6 +5,7 @@ use idem::store::protocol::{InspectReply, Status};
 use idem::store::record::{Origin, State};
 
 use crate::backend::Backend;
+use crate::downstream::{Downstream, DownstreamKey};
 use crate::error::Error;
 use crate::lookup::{self, Lookup};
 use crate::output::Output;
@@ -33,6 +34,7 @@ pub(crate) struct Args {
     ///
     /// Search for it in the provider's records to find out whether the side effect happened. If it ends in -1, -2 and
     /// so on, the earlier keys were declined or had no effect. NAME is not checked, so copy it exactly from the code.
+    /// If the user may not read the operation `idem.provider_key`, the key is printed as unknown or null.
     #[arg(long, value_name = "NAME")]
     downstream: Option<String>,
 }
@@ -70,7 +72,9 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         Some(kept) if args.result => Some(StoredResult::decode(kept).await),
         _ => None,
     };
-    let downstream_key = summary::downstream_key(&backend.engine, &id, args.downstream.as_deref()).await?;
+    let downstream = Downstream::new(backend, args.downstream.as_deref());
+    let downstream_key = downstream.key(&id).await?;
+    downstream.explain(out);
     if out.is_json {
         let reply = if is_held { InspectReply::Absent } else { reading.reply };
         let mut summary = Summary::new(&id, &reply, downstream_key);
@@ -81,10 +85,12 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     }
     let hint = if args.result { "" } else { " (print it with --result)" };
     let size = result_bytes.map_or_else(|| "none".to_owned(), |bytes| format!("{bytes} bytes{hint}"));
-    // A key that has changed after a decline may not have been sent yet.
-    let is_first_key = downstream_key == args.downstream.as_ref().map(|name| id.downstream_key(name));
-    let key_title = if is_first_key { "Sent as" } else { "Latest key" };
-    let sent_as = downstream_key.zip(args.downstream.as_ref()).map(|(key, name)| format!("{key} to {name}"));
+    let key_row = downstream_key.zip(args.downstream.as_ref()).map(|(DownstreamKey(key), name)| match key {
+        Some(key) if key == id.downstream_key(name) => ("Sent as", format!("{key} to {name}")),
+        // A key that has changed after a decline may not have been sent yet.
+        Some(key) => ("Latest key", format!("{key} to {name}")),
+        None => ("Latest key", "unknown".to_owned()),
+    });
     let arguments = match summary::known(&reading.reply).map(|known| known.status) {
         _ if !bound_to_arguments => "not bound: any arguments are accepted",
         Some(Status::Released) => "bound: different arguments fail with Mismatch, until you run `idem forget`",
@@ -94,7 +100,7 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     if reading.record.is_some() && !is_held {
         extra_rows.insert(0, ["Arguments", arguments]);
     }
-    extra_rows.extend(sent_as.as_deref().map(|key| [key_title, key]));
+    extra_rows.extend(key_row.as_ref().map(|(title, key)| [*title, key.as_str()]));
     out.line(summary::describe(&id, &reading, &extra_rows))?;
     result.map_or(Ok(()), |result| out.line(format_args!("\n{result}")))
 }

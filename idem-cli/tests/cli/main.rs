@@ -4,6 +4,7 @@
 mod batches;
 mod changes;
 mod connection;
+mod downstream;
 mod editing;
 mod erasure;
 mod finding;

@@ -1,0 +1,65 @@
+//! Reads the keys that `--downstream` prints.
+
+use std::cell::Cell;
+use std::error::Error as _;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use idem::Identity;
+use idem::store::StoreError;
+use idem::store::protocol::Found;
+
+use crate::backend::Backend;
+use crate::output::Output;
+
+/// The latest key that a record's body has derived, or `None` if the user may not read its number.
+///
+/// The first key needs no read, but printing it instead would send the operator looking for the wrong request.
+#[derive(serde::Serialize)]
+pub(crate) struct DownstreamKey(pub(crate) Option<String>);
+
+pub(crate) struct Downstream<'a> {
+    backend: &'a Backend,
+    label: Option<&'a str>,
+    /// Once this is set, no more requests are sent, because each denial counts as a violation on the server.
+    is_denied: Cell<bool>,
+}
+
+impl<'a> Downstream<'a> {
+    pub(crate) fn new(backend: &'a Backend, label: Option<&'a str>) -> Self {
+        Self { backend, label, is_denied: Cell::new(false) }
+    }
+
+    /// Returns the key of one record, if there is a label.
+    pub(crate) async fn key(&self, identity: &Identity) -> Result<Option<DownstreamKey>, idem::Error> {
+        let Some(label) = self.label else { return Ok(None) };
+        if !self.is_denied.get() {
+            match self.backend.engine.provider_key(identity, label).await {
+                Ok(key) => return Ok(Some(DownstreamKey(Some(key)))),
+                Err(error) if is_denial(&error) => self.is_denied.set(true),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Some(DownstreamKey(None)))
+    }
+
+    /// Reads the keys of a page concurrently, and returns them in its order.
+    pub(crate) async fn keys(&self, page: &[Found]) -> Result<Vec<Option<DownstreamKey>>, idem::Error> {
+        let reads = stream::iter(page).map(|found| self.key(&found.identity));
+        reads.buffered(self.backend.concurrency()).try_collect().await
+    }
+
+    /// Says why keys were not printed, if that happened.
+    pub(crate) fn explain(&self, out: &Output) {
+        if self.is_denied.get() {
+            out.remark(
+                "Downstream keys are unknown, because this user may not read the records that number them. Allow it \
+                 to read those of the operation idem.provider_key.",
+            );
+        }
+    }
+}
+
+fn is_denial(error: &idem::Error) -> bool {
+    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.any(|cause| matches!(cause.downcast_ref(), Some(StoreError::Denied(_))))
+}
