@@ -1,14 +1,13 @@
 //! Encodes results for the store, and decodes them for replay.
 //!
-//! A result is stored only if a duplicate would receive the same value as the first call. Encoding therefore rejects
-//! values that do not round-trip (see [`EncodeError`]), and `Codec::encode_checked` decodes the payload once before it
-//! is stored.
-//!
-//! A codec cannot detect `#[serde(skip)]` fields, which are replayed as their default, or the variant of an untagged
-//! enum.
+//! A duplicate should receive the same value as the first call. Encoding therefore rejects values that the format
+//! cannot represent (see [`EncodeError`]), and `Codec::round_trip` decodes the payload once before it is stored.
+//! [`Difference`] then compares the decoded value with the original.
 
+mod checksum;
 #[cfg(feature = "compression")]
 pub(crate) mod compressed;
+mod difference;
 mod faithful;
 mod json;
 #[cfg(feature = "messagepack")]
@@ -19,10 +18,11 @@ use std::fmt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub(crate) use self::difference::Difference;
+
 /// The serialization format of a stored result.
 ///
-/// A duplicate receives exactly what `Serialize` wrote, so a `#[serde(skip)]` field is replayed as its default. Test
-/// your types with [`replayed`](Self::replayed).
+/// A duplicate receives what `Deserialize` reads from the payload. Test your types with [`replayed`](Self::replayed).
 ///
 /// # Results that are not stored
 ///
@@ -31,10 +31,33 @@ use serde::de::DeserializeOwned;
 /// - a result that is larger than [`max_result`](crate::Policy::max_result), or that fails to deserialize;
 /// - `Some(None)` and similar values, which would be replayed as `None`;
 /// - with JSON, a value that contains NaN, infinity, a map with compound keys, or a `u128` inside an internally tagged
-///   enum.
+///   enum;
+/// - a [lossy result](#lossy-results), if the engine refuses those.
 ///
 /// The original caller still receives the value, [`Outcome::is_recorded`](crate::Outcome::is_recorded) is `false`, and
 /// the reason is logged. Duplicates fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and do not run.
+///
+/// # Lossy results
+///
+/// A result is lossy if it decodes as a different value. For example, a `#[serde(skip_deserializing)]` field becomes
+/// its default, and an untagged enum becomes the first variant that fits. idem serializes the decoded value and
+/// compares it with the original. If they differ, idem logs a warning and counts the result in
+/// [`LOSSY_RESULTS`](crate::metrics::LOSSY_RESULTS). It still stores the result, unless the engine was built with
+/// [`refuse_lossy_results`](crate::EngineBuilder::refuse_lossy_results).
+///
+/// The warning names the field as it is serialized. Serde presents the fields of a struct that uses `flatten` as map
+/// keys, which may be data, so the warning names the enclosing field instead, if there is one.
+///
+/// The comparison does not detect:
+///
+/// - data that `Serialize` omits or rounds, such as a `#[serde(skip)]` field, which is replayed as its default;
+/// - a change in the order of elements, because sets and maps have no fixed order;
+/// - a change in a field whose encoding is random, such as an encrypted one;
+/// - the wrong variant of an untagged enum that is nested in the result, if both variants serialize the same fields and
+///   do not wrap different structs.
+///
+/// The comparison calls `Serialize` once more on each value. If it finds a difference, as it does for every random
+/// encoding, it calls `Serialize` another two times on each.
 ///
 /// # `arbitrary_precision`
 ///
@@ -133,29 +156,28 @@ impl Codec {
     /// # Errors
     ///
     /// Returns [`EncodeError`] if duplicates would fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept).
-    /// [`Policy::max_result`](crate::Policy::max_result) is not checked.
+    /// [`Policy::max_result`](crate::Policy::max_result) is not checked, and a [lossy](#lossy-results) value is
+    /// returned as it was decoded.
     pub fn replayed<T>(self, value: &T) -> Result<T, EncodeError>
     where
         T: Serialize + DeserializeOwned,
     {
-        let payload = self.encode_checked(value, usize::MAX)?;
-        self.decode_checked(&payload).map_err(EncodeError::Unreadable)
+        self.round_trip(value, usize::MAX).map(|(_, replayed)| replayed)
     }
 
-    /// Encodes a value and decodes it once, so that an unreadable payload is never stored.
+    /// Encodes a value and decodes it once, so that an unreadable payload is never stored. Returns the payload and the
+    /// decoded value.
     ///
     /// # Errors
     ///
     /// See [`EncodeError`].
-    pub(crate) fn encode_checked<T>(self, value: &T, max: usize) -> Result<Vec<u8>, EncodeError>
+    pub(crate) fn round_trip<T>(self, value: &T, max: usize) -> Result<(Vec<u8>, T), EncodeError>
     where
         T: Serialize + DeserializeOwned,
     {
         let payload = self.encode(value, max)?;
-        match self.decode_checked::<T>(&payload) {
-            Ok(_) => Ok(payload),
-            Err(error) => Err(EncodeError::Unreadable(error)),
-        }
+        let replayed = self.decode_checked(&payload).map_err(EncodeError::Unreadable)?;
+        Ok((payload, replayed))
     }
 
     /// Decodes a payload.
@@ -230,6 +252,16 @@ pub enum EncodeError {
     /// The type's `Deserialize` cannot read what its `Serialize` writes.
     #[error("the payload cannot be read back")]
     Unreadable(#[source] DecodeError),
+}
+
+impl EncodeError {
+    /// Returns the field that `Deserialize` requires but `Serialize` does not write, if that is the cause.
+    pub(crate) fn missing_field(&self) -> Option<&str> {
+        match self {
+            Self::Unreadable(error) => error.missing_field.as_deref(),
+            _ => None,
+        }
+    }
 }
 
 /// An error decoding a stored result. It includes the type, the reason and the position in JSON, but no data.

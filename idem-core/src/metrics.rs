@@ -86,6 +86,8 @@ metrics! {
         "Calls whose record was in an old location.";
     UNDECODABLE: Counter = "idem_undecodable_total" ["operation"] Count,
         "Duplicates whose stored result could not be decoded.";
+    LOSSY_RESULTS: Counter = "idem_lossy_results_total" ["operation"] Count,
+        "Results and stored errors that change when they are deserialized.";
     STORE_ERRORS: Counter = "idem_store_errors_total" ["operation", "op", "kind"] Count,
         "Store requests that failed after all retries.";
     STORE_INCIDENTS: Counter = "idem_store_incidents_total" ["reason"] Count,

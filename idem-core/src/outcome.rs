@@ -6,8 +6,11 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::{Codec, DecodeError, DecodeReason, EncodeError};
+use crate::codec::{Codec, DecodeError, DecodeReason, Difference, EncodeError};
 use crate::record::{Fence, Kept};
+
+/// An encoded result, and how the value that duplicates would receive differs from the original, if it does.
+pub(crate) type Encoded = Result<(Kept, Option<Box<Difference>>), EncodeError>;
 
 /// A result that can be stored and replayed: any `Serialize + DeserializeOwned` type, or an [`Outcome`] of one.
 #[diagnostic::on_unimplemented(
@@ -21,6 +24,12 @@ pub trait Keepable: Sized {
     /// Encodes the result with `codec`, unless the type has its own encoding.
     #[doc(hidden)]
     fn encode(&self, codec: Codec, max: usize) -> Result<Kept, EncodeError>;
+    /// Encodes the result, and compares it with the value that duplicates would receive. The default implementation,
+    /// for types with their own encoding, does not compare.
+    #[doc(hidden)]
+    fn encode_verified(&self, codec: Codec, max: usize) -> Encoded {
+        Ok((self.encode(codec, max)?, None))
+    }
     /// Decodes a stored result from `payload`.
     #[doc(hidden)]
     fn decode(codec: Codec, payload: &[u8]) -> Result<Self, DecodeError>;
@@ -35,7 +44,12 @@ pub trait Keepable: Sized {
 #[diagnostic::do_not_recommend]
 impl<T: Serialize + DeserializeOwned> Keepable for T {
     fn encode(&self, codec: Codec, max: usize) -> Result<Kept, EncodeError> {
-        codec.encode_checked(self, max).map(|payload| Kept::new(codec, payload))
+        codec.round_trip(self, max).map(|(payload, _)| Kept::new(codec, payload))
+    }
+
+    fn encode_verified(&self, codec: Codec, max: usize) -> Encoded {
+        let (payload, replayed) = codec.round_trip(self, max)?;
+        Ok((Kept::new(codec, payload), Difference::between(self, &replayed)))
     }
 
     fn decode(codec: Codec, payload: &[u8]) -> Result<Self, DecodeError> {
@@ -47,6 +61,10 @@ impl<T: Serialize + DeserializeOwned> Keepable for T {
 impl<T: Keepable> Keepable for Outcome<T> {
     fn encode(&self, codec: Codec, max: usize) -> Result<Kept, EncodeError> {
         self.value.encode(codec, max)
+    }
+
+    fn encode_verified(&self, codec: Codec, max: usize) -> Encoded {
+        self.value.encode_verified(codec, max)
     }
 
     fn decode(codec: Codec, payload: &[u8]) -> Result<Self, DecodeError> {
@@ -136,8 +154,9 @@ impl<T> Outcome<T> {
     /// [discards results](crate::Policy::discard_result), or the log gives one of two reasons:
     ///
     /// - The write failed, or the call ran unprotected. A duplicate may run the body again.
-    /// - The value exceeds [`max_result`](crate::Policy::max_result) or cannot be serialized without loss. Duplicates
-    ///   fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and do not run the body.
+    /// - The value exceeds [`max_result`](crate::Policy::max_result) or
+    ///   [cannot be stored](Codec#results-that-are-not-stored). Duplicates fail with
+    ///   [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and do not run the body.
     pub fn is_recorded(&self) -> bool {
         self.answered.recorded
     }

@@ -8,9 +8,9 @@ use std::marker::PhantomData;
 
 use crate::codec::{Codec, DecodeError, EncodeError};
 use crate::error::Error;
-use crate::outcome::{Answered, Keepable};
+use crate::outcome::{Answered, Encoded, Keepable};
 use crate::protocol::GivenUp;
-use crate::record::{Ending, Kept};
+use crate::record::Ending;
 
 /// The return type of an operation: a `Result` with a [storable](Keepable) value and an error that [wraps
 /// idem's](CarriesIdem).
@@ -110,8 +110,6 @@ pub struct Errors<E> {
     reject: Option<fn(&E) -> bool>,
 }
 
-pub(crate) type Encoded = Result<Kept, EncodeError>;
-
 /// The `keep` predicate, with the functions that encode and decode the errors that it selects.
 struct Keep<E> {
     which: fn(&E) -> bool,
@@ -141,8 +139,9 @@ impl<E> Errors<E> {
 
     /// Selects permanent errors, which are stored and replayed.
     ///
-    /// If the error exceeds `max_result` or does not round-trip, idem records the failure but not the error value, and
-    /// duplicates fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept).
+    /// The error is [checked like a result](Codec#results-that-are-not-stored). If it cannot be stored, idem records
+    /// the failure but not the error value, and duplicates fail with
+    /// [`ResultNotKept`](crate::ErrorKind::ResultNotKept).
     ///
     /// If its `Serialize` impl fails, the error is treated as if this predicate had not selected it. A `#[serde(skip)]`
     /// variant that wraps an idem error is therefore never stored. If your error type converts idem's errors into
@@ -153,7 +152,7 @@ impl<E> Errors<E> {
     where
         E: Keepable,
     {
-        self.keep = Some(Keep { which, encode: E::encode, decode: E::decode });
+        self.keep = Some(Keep { which, encode: E::encode_verified, decode: E::decode });
         self
     }
 
@@ -215,7 +214,7 @@ pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
     Returns {
         map_err: R::Error::carry,
         answered: |reply, answered| R::from_result(reply.into_result().map(|value| value.answered(answered))),
-        encode: |reply, codec, max| reply.as_result().map(|value| value.encode(codec, max)),
+        encode: |reply, codec, max| reply.as_result().map(|value| value.encode_verified(codec, max)),
         decode: |codec, payload| R::Value::decode(codec, payload).map(|value| R::from_result(Ok(value))),
         from_error: |error| R::from_result(Err(error)),
         is_error: |reply| reply.as_result().is_err(),
@@ -230,7 +229,7 @@ pub const fn returns_mapped<T: Keepable, E>(map_err: fn(Error) -> E) -> Returns<
     Returns {
         map_err,
         answered: |reply, answered| reply.map(|value| value.answered(answered)),
-        encode: |reply, codec, max| reply.as_ref().map(|value| value.encode(codec, max)),
+        encode: |reply, codec, max| reply.as_ref().map(|value| value.encode_verified(codec, max)),
         decode: |codec, payload| T::decode(codec, payload).map(Ok),
         from_error: Err,
         is_error: Result::is_err,

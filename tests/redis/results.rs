@@ -171,6 +171,35 @@ async fn a_result_that_does_not_round_trip_is_not_stored_and_not_run_again() {
 }
 
 #[tokio::test]
+async fn a_refused_lossy_result_is_not_replayed_by_any_engine() {
+    #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Payment {
+        Paid { id: u64 },
+        Challenged { id: u64, url: String },
+    }
+    let challenged = Payment::Challenged { id: 7, url: "https://bank.example".to_owned() };
+    let server = server();
+    let lenient = engine_in(Codec::Json, &server);
+    let refusing = Engine::builder(RedisStore::new(pool(&server, 1))).refuse_lossy_results().build().unwrap();
+    let runs = Runs::default();
+    let pay = async |engine: &Engine, key: &str| {
+        let body = async |_| {
+            runs.add();
+            Ok::<_, Error>(challenged.clone())
+        };
+        engine.operation("pay").key(key).run(body).await
+    };
+    assert_eq!(pay(&refusing, "refused").await.unwrap(), challenged);
+    assert_eq!(pay(&lenient, "stored").await.unwrap(), challenged);
+    for engine in [&refusing, &lenient] {
+        assert_eq!(kind(pay(engine, "refused").await), ErrorKind::ResultNotKept);
+        assert_eq!(pay(engine, "stored").await.unwrap(), Payment::Paid { id: 7 });
+    }
+    assert_eq!(runs.count(), 2);
+}
+
+#[tokio::test]
 async fn values_that_json_cannot_represent_are_not_stored() {
     let server = server();
     is_not_kept(Codec::Json, &server, "infinite", Policy::new(), f64::INFINITY).await;

@@ -12,11 +12,11 @@ use crate::engine::pending::{Reply, Write};
 use crate::error::{Error, Failure};
 use crate::lease::Loss;
 use crate::metrics;
-use crate::outcome::Answered;
+use crate::outcome::{Answered, Encoded};
 use crate::policy::OnUnrecorded;
 use crate::protocol::GivenUp;
 use crate::record::{Ending, Kept, Origin};
-use crate::returns::{Encoded, Returns, Verdict};
+use crate::returns::{Returns, Verdict};
 use crate::store::StoreError;
 use crate::telemetry::trace;
 
@@ -121,6 +121,12 @@ impl Run {
     }
 
     pub(super) fn kept(&self, encoded: Encoded) -> Kept {
+        if let Ok((_, Some(difference))) = &encoded
+            && !self.claim.engine.accept_lossy(difference, &self.claim.instruments, self.span.span())
+        {
+            return Kept::nothing();
+        }
+        let encoded = encoded.map(|(kept, _)| kept);
         #[cfg(feature = "compression")]
         let encoded = encoded.map(|kept| kept.compressed_above(self.claim.policy.compress_above));
         let mut kept = encoded.unwrap_or_else(|error| {
@@ -129,6 +135,7 @@ impl Run {
                     parent: self.span.span(),
                     operation = self.claim.claim.identity.name(),
                     error = &error as &dyn std::error::Error,
+                    field = error.missing_field(),
                     "the result cannot be stored; duplicates will fail with `ResultNotKept`"
                 );
             }

@@ -80,6 +80,6 @@ impl EngineBuilder {
 impl Codec {
     #[deprecated(since = "0.1.2", note = "use `encode` or `replayed`")]
     pub fn encode_kept<T: Serialize + DeserializeOwned>(self, value: &T, max: usize) -> Result<Vec<u8>, EncodeError> {
-        self.encode_checked(value, max)
+        self.round_trip(value, max).map(|(payload, _)| payload)
     }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tracing::Span;
+
 use super::Engine;
 use crate::durability::Durability;
 use crate::error::{Error, Failure};
@@ -30,10 +32,18 @@ impl Engine {
     /// Encodes a result that an operator supplies.
     pub(super) fn encode<T: Keepable>(&self, identity: &Identity, result: &T) -> Result<Kept, Error> {
         let settings = self.settings();
-        let kept = result.encode(settings.codec, settings.policy.max_result);
+        let not_kept = || failed(identity, Failure::ResultNotKept);
+        let encoded = result.encode_verified(settings.codec, settings.policy.max_result);
+        let (kept, difference) = encoded.map_err(|_| not_kept())?;
+        if let Some(difference) = difference {
+            let instruments = self.instrumentation().for_operation(identity.shared_name());
+            if !self.accept_lossy(&difference, &instruments, &Span::current()) {
+                return Err(not_kept());
+            }
+        }
         #[cfg(feature = "compression")]
-        let kept = kept.map(|kept| kept.compressed_above(settings.policy.compress_above));
-        kept.map_err(|_| failed(identity, Failure::ResultNotKept))
+        let kept = kept.compressed_above(settings.policy.compress_above);
+        Ok(kept)
     }
 
     /// Waits until an operator's write to this store has reached `level`.

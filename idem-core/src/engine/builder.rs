@@ -32,6 +32,7 @@ pub struct EngineBuilder {
 pub(crate) struct Settings {
     pub(crate) policy: Policy,
     pub(crate) codec: Codec,
+    pub(crate) refuses_lossy_results: bool,
     pub(crate) migrate: Option<Arc<Migrate>>,
     pub(crate) shown_keys: ShownKeys,
 }
@@ -44,6 +45,7 @@ impl EngineBuilder {
             settings: Settings {
                 policy: Policy::new(),
                 codec: Codec::default(),
+                refuses_lossy_results: false,
                 migrate: None,
                 shown_keys: ShownKeys::default(),
             },
@@ -66,6 +68,38 @@ impl EngineBuilder {
     /// body.
     pub fn codec(mut self, codec: Codec) -> Self {
         self.settings.codec = codec;
+        self
+    }
+
+    /// Does not store a result or error that duplicates would receive with a different value. By default, idem stores
+    /// such a [lossy result](Codec#lossy-results) and logs a warning.
+    ///
+    /// The original caller still receives the value. Duplicates do not run, and fail with
+    /// [`ResultNotKept`](crate::ErrorKind::ResultNotKept). If you pass a lossy value to [`Engine::resolve`] or
+    /// [`Engine::amend`], they fail with that error and change nothing. Results that are already stored are replayed as
+    /// before.
+    ///
+    /// ```
+    /// use idem::{Engine, Error, ErrorKind, MemoryStore};
+    ///
+    /// #[derive(Debug, serde::Serialize, serde::Deserialize)]
+    /// struct Order {
+    ///     #[serde(skip_deserializing)] // a duplicate would receive 0
+    ///     id: u64,
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let engine = Engine::builder(MemoryStore::new()).refuse_lossy_results().build()?;
+    /// let create = async || {
+    ///     let call = engine.operation("orders.create").key("cart-1");
+    ///     call.run(async |_| Ok::<_, Error>(Order { id: 7 })).await
+    /// };
+    /// assert_eq!(create().await?.id, 7);
+    /// assert_eq!(create().await.unwrap_err().kind(), ErrorKind::ResultNotKept);
+    /// # Ok(()) }
+    /// ```
+    pub fn refuse_lossy_results(mut self) -> Self {
+        self.settings.refuses_lossy_results = true;
         self
     }
 

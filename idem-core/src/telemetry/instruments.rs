@@ -44,6 +44,7 @@ pub(crate) struct Instruments {
     store: Arc<StoreLatencies>,
     pub(crate) store_warning: Throttle,
     pub(crate) drop_warning: Throttle,
+    pub(crate) lossy_warning: Throttle,
     pub(crate) shutdown_warning: Throttle,
     pub(crate) impatience: Impatience,
     /// Whether calls of this operation go on to claim ahead of new calls, in a nested call or after their lookups.
@@ -146,6 +147,7 @@ impl Instruments {
             store,
             store_warning: Throttle::default(),
             drop_warning: Throttle::default(),
+            lossy_warning: Throttle::default(),
             shutdown_warning: Throttle::default(),
             impatience: Impatience::default(),
             has_follow_ups: AtomicBool::new(false),

@@ -4,6 +4,7 @@ mod damage;
 mod fingerprints;
 mod json;
 mod lengths;
+mod lossy;
 #[cfg(feature = "messagepack")]
 mod messagepack;
 

@@ -194,3 +194,22 @@ async fn a_custom_transaction_is_polled_only_under_the_operations_own_wait() {
     assert_eq!(call(waits, vec![locked, unknown.clone()]).await, Err(ErrorKind::InFlight));
     assert_eq!(call(waits, vec![unknown]).await, Err(ErrorKind::UnknownOutcome));
 }
+
+#[tokio::test]
+async fn a_refused_lossy_result_commits_without_its_value() {
+    #[derive(Debug, serde::Serialize, serde::Deserialize)]
+    struct Row {
+        #[serde(skip_deserializing)]
+        id: u64,
+    }
+    let engine = Engine::transactions_only().refuse_lossy_results().build().expect("valid settings");
+    let db = Db::default();
+    let insert = async |tx: &mut Tx<'_>| {
+        pay(&engine, 5).run_in(tx, async |_, _| Ok::<Outcome<Row>, Error>(Row { id: 7 }.into())).await
+    };
+    let mut tx = db.begin();
+    let first = insert(&mut tx).await.expect("it runs");
+    assert_eq!((first.id, first.is_recorded()), (7, false));
+    tx.commit();
+    assert_eq!(insert(&mut db.begin()).await.expect_err("it ran before").kind(), ErrorKind::ResultNotKept);
+}

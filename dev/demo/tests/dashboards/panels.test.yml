@@ -20,6 +20,7 @@ jobs:
     idem_fallback_hits_total{operation="pay"}: '0+6x21, 0+12x21'
     idem_mismatches_total{operation="pay"}: '0+6x21, 0+18x21'
     idem_undecodable_total{operation="pay"}: '0+6x21, 0+24x21'
+    idem_lossy_results_total{operation="pay"}: '0+6x21, 0+60x21'
     idem_exhausted_total{operation="pay"}: '0+6x21, 0+30x21'
     idem_retries_total{operation="pay"}: '0+6x21, 0+36x21'
     idem_takeovers_total{operation="pay"}: '0x9 1x11, 0x14 1x6'
@@ -127,6 +128,7 @@ expect:
   Duplicate age B: {operation="pay": 4.8}
   Wait time A: {operation="pay": 0.4}
   Wait time B: {operation="pay": 0.975}
+  Lossy results: {operation="pay": 1.1}
   Retry ratio (5 min): {operation="pay": 0.07}
   Highest attempt count: {operation="pay": 4}
   Unknown outcomes (15 min): {operation="pay": 7}

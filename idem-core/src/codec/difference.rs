@@ -1,0 +1,72 @@
+//! Compares a result with the value that its duplicates would receive, without requiring `PartialEq`.
+
+use std::any::type_name;
+use std::fmt::Error;
+use std::mem::discriminant;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use serde::Serialize;
+
+use super::checksum::{self, Field, Parts};
+
+/// Describes a result that changes when it is decoded. It contains no data.
+#[derive(Debug)]
+pub struct Difference {
+    pub(crate) type_name: &'static str,
+    field: Option<Field>,
+}
+
+impl Difference {
+    /// Returns how `replayed` differs from `original`, or `None` if they serialize alike.
+    pub(crate) fn between<T: Serialize>(original: &T, replayed: &T) -> Option<Box<Self>> {
+        // A `Serialize` impl may fail or panic on a field that decoding has lost. The body has had its side effect, so
+        // that must not keep its outcome from being recorded.
+        let field = match catch_unwind(AssertUnwindSafe(|| compare(original, replayed))) {
+            Ok(Ok(Comparison::Equal)) if is_same_variant(original, replayed) => return None,
+            Ok(Ok(Comparison::DiffersIn(field))) => field,
+            _ => None,
+        };
+        Some(Box::new(Self { type_name: type_name::<T>(), field }))
+    }
+
+    /// Returns the field that differs as `Type.field`, if it is known.
+    pub(crate) fn field(&self) -> Option<String> {
+        self.field.map(|(owner, name)| format!("{owner}.{name}"))
+    }
+}
+
+enum Comparison {
+    Equal,
+    DiffersIn(Option<Field>),
+}
+
+fn compare<T: Serialize>(original: &T, replayed: &T) -> Result<Comparison, Error> {
+    if checksum::total(original)? == checksum::total(replayed)? {
+        return Ok(Comparison::Equal);
+    }
+    // Serializing each value twice reveals the positions whose encoding is random. The original comes first and last,
+    // so that this also reveals an encoding that depends on the clock.
+    let first = checksum::parts(original)?;
+    let replayed = [checksum::parts(replayed)?, checksum::parts(replayed)?];
+    let original = [first, checksum::parts(original)?];
+    Ok(compare_parts(&original, &replayed))
+}
+
+/// Finds the first position that differs between the values, but not between two serializations of the same value.
+fn compare_parts(original: &[Parts; 2], replayed: &[Parts; 2]) -> Comparison {
+    let differs = |position: &u64| {
+        let sums = |value: &[Parts; 2]| value.each_ref().map(|parts| parts.get(position).map(|part| part.sum));
+        let [before, before_again] = sums(original);
+        let [after, after_again] = sums(replayed);
+        before != after && before == before_again && after == after_again
+    };
+    let differing = original[0].iter().chain(&replayed[0]).filter(|(position, _)| differs(position));
+    let first = differing.map(|(_, part)| part).min_by_key(|part| (part.field.is_none(), part.index));
+    first.map_or(Comparison::Equal, |part| Comparison::DiffersIn(part.field))
+}
+
+/// Compares the variants if `T` is an enum, because serde does not report the variant of an untagged enum.
+fn is_same_variant<T>(original: &T, replayed: &T) -> bool {
+    // A borrowed `Cow` is decoded as an owned one, which is equal to it.
+    discriminant(original) == discriminant(replayed) || type_name::<T>().starts_with("alloc::borrow::Cow<")
+}
