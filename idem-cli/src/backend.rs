@@ -65,20 +65,30 @@ struct RedisOptions {
 }
 
 impl Connection {
-    /// Validates the options. The first request connects.
-    pub(crate) fn open(&self) -> Result<Backend, Error> {
+    /// Validates the options, and prints any warnings about them. The first request connects.
+    pub(crate) fn open(&self, out: &Output) -> Result<Backend, Error> {
+        let backend = self.open_quietly()?;
+        out.warn(&backend.warnings);
+        Ok(backend)
+    }
+
+    /// Like [`open`](Self::open), but leaves the warnings to the caller.
+    pub(crate) fn open_quietly(&self) -> Result<Backend, Error> {
         let url = self.url.as_deref().map(str::trim).filter(|url| !url.is_empty());
         let url = url.ok_or_else(|| Exit::Usage.because("no store given: pass --url or set IDEM_URL"))?;
         _ = rustls::crypto::ring::default_provider().install_default();
-        let (builder, location) = if url.starts_with("postgres://") || url.starts_with("postgresql://") {
+        let (builder, location, warnings) = if url.starts_with("postgres://") || url.starts_with("postgresql://") {
             let (store, location) = self.postgres(url)?;
-            (Engine::builder(store), location)
+            (Engine::builder(store), location, Vec::new())
         } else {
-            (Engine::builder(self.redis.store(url)?), self.redis.location(url))
+            let store = self.redis.store(url)?;
+            let warnings = store.warnings().to_vec();
+            (Engine::builder(store), self.redis.location(url), warnings)
         };
         // Input is limited when it is read.
         let builder = builder.policy(Policy::new().max_result(usize::MAX)).store_timeout(self.timeout);
-        Ok(Backend { engine: builder.build().map_err(|error| Error::usage("--timeout", error))?, location })
+        let engine = builder.build().map_err(|error| Error::usage("--timeout", error))?;
+        Ok(Backend { engine, location, warnings })
     }
 
     fn postgres(&self, url: &str) -> Result<(PostgresStore, String), Error> {
@@ -151,7 +161,8 @@ impl RedisOptions {
             (Some((scheme, _)), Some((_, host))) => format!("{scheme}://{host}"),
             _ => address.to_owned(),
         };
-        let database = query.split('&').find(|parameter| parameter.starts_with("db="));
+        // Only the URL of a Unix socket selects its database with a parameter.
+        let database = query.split('&').find(|parameter| parameter.starts_with("db=") && address.contains("unix:/"));
         let database = database.map(|database| format!("?{database}")).unwrap_or_default();
         format!("{address}{database} (prefix {})", self.prefix.as_deref().unwrap_or("idem"))
     }
@@ -200,6 +211,8 @@ pub(crate) struct Backend {
     pub(crate) engine: Engine,
     /// The server and the part of it that holds the records.
     pub(crate) location: String,
+    /// The likely mistakes in the URLs and the prefix.
+    pub(crate) warnings: Vec<&'static str>,
 }
 
 impl Backend {

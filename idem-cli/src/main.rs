@@ -104,12 +104,12 @@ async fn main() -> ExitCode {
 
 async fn run(Cli { command, connection, json }: Cli, out: &mut Output) -> Result<(), Error> {
     match command {
-        Command::Doctor(args) => doctor::run(&args, &connection.open()?, out).await,
-        Command::Ls(args) => ls::run(&args, &connection.open()?, out).await,
-        Command::Stats(args) => stats::run(&args, &connection.open()?, out).await,
-        Command::Show(args) => show::run(&args, &connection.open()?, out).await,
-        Command::Resolve(args) => resolve::run(&args, &connection.open()?, out).await,
-        Command::Forget(args) => forget::run(&args, &connection.open()?, out).await,
+        Command::Doctor(args) => doctor::run(&args, &connection.open_quietly()?, out).await,
+        Command::Ls(args) => ls::run(&args, &connection.open(out)?, out).await,
+        Command::Stats(args) => stats::run(&args, &connection.open(out)?, out).await,
+        Command::Show(args) => show::run(&args, &connection.open(out)?, out).await,
+        Command::Resolve(args) => resolve::run(&args, &connection.open(out)?, out).await,
+        Command::Forget(args) => forget::run(&args, &connection.open(out)?, out).await,
         Command::Redrive(args) => redrive::run(&args, connection.timeout, out).await,
         Command::Completions { shell } => {
             let mut script = Vec::new();

@@ -45,6 +45,12 @@ impl Output {
         }
     }
 
+    pub(crate) fn warn(&self, warnings: &[impl Display]) {
+        for warning in warnings {
+            self.remark(&format!("warning: {warning}"));
+        }
+    }
+
     pub(crate) fn report(&self, error: &Error) {
         let error = error.exit.because(text::hide_urls(error.message.clone(), std::env::args_os()));
         match serde_json::to_string(&error) {

@@ -20,5 +20,5 @@ pub(crate) use connector::Deployment;
 pub(crate) use endpoint::Endpoint;
 pub(crate) use multiplexed::Connection;
 pub(crate) use node::{Node, Purpose};
-pub(crate) use settings::{Settings, parse_url};
+pub(crate) use settings::Settings;
 pub(crate) use waits::{WaitOutcome, WaitResult};

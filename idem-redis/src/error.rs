@@ -16,10 +16,14 @@ use crate::mistakes::{NO_SUCH_DATABASE, ONLY_DATABASE_0};
 #[non_exhaustive]
 pub enum BuildError {
     /// The prefix is empty, or contains a brace, whitespace or a control character.
-    #[error("the prefix is empty or contains a brace, whitespace or a control character")]
+    #[error(
+        "the prefix is empty or contains a brace, whitespace or a control character; remove those, including a line \
+         ending that it may have kept from a file"
+    )]
     Prefix,
-    /// A URL is missing or invalid. The error omits it, because it may contain a password.
-    #[error("the URL is not a Redis URL; expected the form redis://host:6379")]
+    /// A URL is missing, or invalid in a way that no other variant describes. No error includes the URL, because it may
+    /// contain a password.
+    #[error("the URL is not a Redis URL; expected the form redis://host:6379 or rediss://user:password@host:6379/0")]
     Url,
     /// A `rediss://` URL requires a TLS feature.
     #[error("rediss:// needs one of idem's features tls-native-tls and tls-rustls")]
@@ -48,6 +52,18 @@ pub enum BuildError {
     /// `run_pool_hooks` was set on a store without a pool.
     #[error("run_pool_hooks requires a pool; use RedisStore::builder")]
     NoPool,
+    /// A URL is enclosed in quotes.
+    #[error("the URL is enclosed in quotes, which it may have kept from an env file; remove them")]
+    Quoted,
+    /// A URL's user or password contains a character that must be percent-encoded.
+    #[error("the URL's user or password must be percent-encoded; write / as %2F, ? as %3F, # as %23 and % as %25")]
+    Unescaped,
+    /// A URL contains a list of servers or settings.
+    #[error("the URL contains a list; give each seed or sentinel a URL of its own, such as redis://host:6379")]
+    List,
+    /// A URL's host is `0.0.0.0` or `::`.
+    #[error("the URL's host is a wildcard address, which is only for listening; use the server's name or address")]
+    Wildcard,
 }
 
 /// The cause of a Redis store error. It includes the server's error code but not its message, which may quote a key.
@@ -120,7 +136,8 @@ const ERROR_CODES: [&str; 18] = [
 /// Returns a hint to append to an error code that a setting can cause, or an empty string.
 fn advice(code: &str) -> &'static str {
     match code {
-        "NOAUTH" | "WRONGPASS" => "; check the user and the password",
+        "NOAUTH" => "; check the user and the password",
+        "WRONGPASS" => "; check the user and the password, and write any % in them as %25 in a URL",
         "NOPERM" => "; the user needs the ACL permissions in docs/operating-redis.md",
         "OOM" => "; the server has reached maxmemory",
         "NOREPLICAS" => "; fewer replicas are in sync than min-replicas-to-write requires",

@@ -3,6 +3,7 @@
 use idem_core::Identity;
 
 use crate::error::BuildError;
+use crate::url::QUOTES;
 
 /// All keys of one store.
 #[derive(Debug, Clone)]
@@ -12,6 +13,9 @@ pub(crate) struct Keyspace {
 
 const TAG_START: &str = ":{";
 const TAG_END: &str = "}";
+
+/// A byte order mark and a zero-width space.
+const INVISIBLE: [char; 2] = ['\u{feff}', '\u{200b}'];
 
 impl Default for Keyspace {
     fn default() -> Self {
@@ -30,6 +34,17 @@ impl Keyspace {
             return Err(BuildError::Prefix);
         }
         Ok(Self { prefix })
+    }
+
+    /// Returns a warning if the prefix has characters that were probably copied by accident.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        let prefix = &self.prefix;
+        let is_suspect = prefix.starts_with(QUOTES) || prefix.ends_with(QUOTES) || prefix.contains(INVISIBLE);
+        is_suspect.then_some(
+            "the Redis prefix includes quotes or an invisible character, so a process without them uses other \
+             records and can run a call again; remove them, and keep the current prefix as a `Fallback` until its \
+             records expire",
+        )
     }
 
     /// Returns the key of an identity's record. The identity's text, which never contains a brace, is the hash tag.

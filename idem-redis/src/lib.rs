@@ -20,6 +20,7 @@ mod ready;
 mod scripts;
 mod store;
 mod topology;
+mod url;
 
 pub use error::{BuildError, RedisCause};
 #[cfg(feature = "credentials")]

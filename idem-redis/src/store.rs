@@ -95,6 +95,7 @@ pub struct RedisStore {
     topology: Topology,
     keyspace: Keyspace,
     scripts_only: bool,
+    warnings: Vec<&'static str>,
 }
 
 impl RedisStore {
@@ -113,17 +114,18 @@ impl RedisStore {
     #[must_use]
     pub fn new(pool: Pool) -> Self {
         let topology = Topology::new(vec![Endpoint::Pool { pool, hooks: None }], Vec::new());
-        Self { topology, keyspace: Keyspace::default(), scripts_only: false }
+        Self { topology, keyspace: Keyspace::default(), scripts_only: false, warnings: Vec::new() }
     }
 
     /// Creates a store on the server at `url`, such as `redis://user:password@host:6379/0`.
     ///
-    /// If the server is a cluster node, the store discovers the other nodes.
+    /// If the server is a cluster node, the store discovers the other nodes. [`RedisStoreBuilder::from_url`] describes
+    /// the URL.
     ///
     /// # Errors
     ///
-    /// Returns [`BuildError::Url`] if `url` is invalid, and [`BuildError::Tls`] if it requires TLS and no TLS feature
-    /// is enabled.
+    /// Returns [`BuildError::Url`] or a more specific variant if `url` is invalid, and [`BuildError::Tls`] if it
+    /// requires TLS and no TLS feature is enabled.
     pub fn from_url(url: &str) -> Result<Self, BuildError> {
         RedisStoreBuilder::from_url(url)?.build()
     }
@@ -161,6 +163,13 @@ impl RedisStore {
         let key = self.keyspace.key(identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
         Ok(read::record(&mut route, &key).await??)
+    }
+
+    /// Returns the warnings about the store's URLs and prefix, for the `idem` command. Not public API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn warnings(&self) -> &[&'static str] {
+        &self.warnings
     }
 
     async fn pool_warning(&self) -> Option<&'static str> {
@@ -290,7 +299,7 @@ impl Store for RedisStore {
 
     async fn preflight(&self, level: Durability) -> Result<Preflight, Cause> {
         let mut report = preflight::check(&self.topology, &self.keyspace, level).await?;
-        if let Some(warning) = self.pool_warning().await {
+        for warning in self.warnings.iter().copied().chain(self.pool_warning().await) {
             report.warn(warning);
         }
         Ok(report)

@@ -29,6 +29,10 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Result<(), Error> {
     let report = backend.engine.preflight_for(Policy::new().durability(args.durability)).await;
+    if report.is_err() {
+        // The report would have included these, and they may explain the failure.
+        out.warn(&backend.warnings);
+    }
     let report = report.map_err(|error| Exit::Failure.because(format!("not ready: {}", Error::from(error).message)))?;
     backend.warn_if_replica(out).await?;
     print(&report, out)?;

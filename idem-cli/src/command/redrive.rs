@@ -105,9 +105,8 @@ fn broker_url<'a>(url: &'a str, scheme: &str) -> Result<&'a str, Error> {
     let host = url.strip_prefix(scheme).and_then(|rest| rest.trim_start_matches('s').strip_prefix("://"));
     // lapin connects to localhost if the URL has no host.
     if host.is_none_or(|host| host.is_empty() || host.starts_with(['/', '?'])) {
-        return Err(
-            Exit::Usage.because(format!("--broker: expected a URL such as {scheme}://HOST or {scheme}s://HOST"))
-        );
+        return Err(Exit::Usage
+            .because(format!("--broker: expected a URL such as {scheme}://HOST or {scheme}s://HOST, without quotes")));
     }
     backend::check_url("--broker", url).map(|()| url)
 }

@@ -63,6 +63,41 @@ fn passwords_are_never_printed() {
     }
 }
 
+#[test]
+fn a_suspect_url_or_prefix_causes_one_warning() {
+    let (server, _, shell) = redis();
+    server.accepts(&["XGROUP", "CREATE", "q", "g", "0", "MKSTREAM"]).unwrap();
+    for (code, line, expected) in [
+        (0, r#"idem doctor --url "$IDEM_URL?ssl=true&password=hunter2""#, "not encrypted"),
+        (0, r#"idem ls --url "$IDEM_URL?tls=1""#, "not encrypted"),
+        (0, r#"idem redrive redis q --group g --broker "$IDEM_URL?ssl=true""#, "not encrypted"),
+        (0, r#"IDEM_PREFIX='"app"' idem doctor --json"#, "prefix includes quotes"),
+        (3, r#"IDEM_PREFIX='"app"' idem show pay::a"#, "prefix includes quotes"),
+        // The store is not ready, because the server is not a cluster node.
+        (1, r#"IDEM_SEEDS="$IDEM_URL?ssl=true" idem doctor"#, "not encrypted"),
+    ] {
+        let text = shell.exits(code, line);
+        assert!(text.matches(expected).count() == 1 && !text.contains("hunter2"), "{line}\n{text}");
+    }
+    shell.prints(0, r#"idem ls --url "$IDEM_URL?db=2""#, &format!("No matching records in {} (prefix", shell.url));
+}
+
+#[test]
+fn an_invalid_url_in_a_variable_is_explained() {
+    let shell = Shell::new("redis://main");
+    for (line, expected) in [
+        (r#"IDEM_URL='"redis://:hunter2@cache"' idem doctor"#, "quotes"),
+        (r#"IDEM_URL='"postgres://ops:hunter2@db/shop"' idem doctor"#, "quotes"),
+        (r#"IDEM_SENTINELS='"redis://:hunter2@a,redis://:hunter2@b"' idem doctor"#, "quotes"),
+        (r#"IDEM_BROKER_URL='"redis://:hunter2@cache"' idem redrive redis q --group g"#, "quotes"),
+        ("IDEM_URL=redis://:hunter2/@cache idem doctor", "percent-encode"),
+        ("IDEM_BROKER_URL=redis://:hunter2%ff@cache idem redrive redis q --group g", "percent-encode"),
+    ] {
+        let text = shell.exits(2, line);
+        assert!(text.contains(expected) && !text.contains("hunter2"), "{line}\n{text}");
+    }
+}
+
 #[tokio::test]
 async fn finds_a_prefix_through_sentinels() {
     let servers = Sentinels::start(1).unwrap();

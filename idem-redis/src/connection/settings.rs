@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redis::io::tcp::TcpSettings;
 use redis::io::tcp::socket2::TcpKeepalive;
-use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo as _};
+use redis::{ConnectionAddr, ConnectionInfo};
 
 use super::endpoint::{Direct, Endpoint};
 use crate::error::BuildError;
@@ -27,11 +27,6 @@ pub(crate) struct Settings {
     pub(crate) credentials: Option<super::credentials::Provider>,
     #[cfg(not(feature = "credentials"))]
     pub(crate) credentials: Option<std::convert::Infallible>,
-}
-
-pub(crate) fn parse_url(url: &str) -> Result<ConnectionInfo, BuildError> {
-    let lacks_tls = !cfg!(any(feature = "tls-native-tls", feature = "tls-rustls")) && url.starts_with("rediss:");
-    url.into_connection_info().map_err(|_| if lacks_tls { BuildError::Tls } else { BuildError::Url })
 }
 
 impl Settings {
@@ -106,7 +101,7 @@ mod tests {
     #[test]
     fn discovered_nodes_inherit_keepalive() {
         for (keepalive, expected) in [(None, "30s"), (Some(Duration::from_secs(7)), "7s")] {
-            let seed = Settings { keepalive, ..Settings::default() }.endpoint(parse_url("redis://seed").unwrap());
+            let seed = Settings { keepalive, ..Settings::default() }.endpoint("redis://seed".parse().unwrap());
             let other = seed.unwrap().at(&Address { host: "other".to_owned(), port: 1 }, None);
             let Some(Endpoint::Direct(other)) = other else { panic!("expected a TCP endpoint") };
             assert!(format!("{:?}", other.info.tcp_settings().keepalive()).contains(expected));

@@ -1,5 +1,6 @@
 //! Configures a Redis store.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -7,10 +8,11 @@ use deadpool_redis::Pool;
 use redis::{ConnectionAddr, ConnectionInfo};
 
 use super::RedisStore;
-use crate::connection::{Endpoint, Settings, parse_url};
+use crate::connection::{Endpoint, Settings};
 use crate::error::BuildError;
 use crate::keyspace::Keyspace;
 use crate::topology::Topology;
+use crate::url::Url;
 
 /// Configures a [`RedisStore`].
 ///
@@ -30,7 +32,7 @@ pub struct RedisStoreBuilder {
 
 enum Target {
     Pool(Pool),
-    Urls { seeds: Vec<ConnectionInfo>, sentinels: Vec<ConnectionInfo> },
+    Urls { seeds: Vec<Url>, sentinels: Vec<Url> },
 }
 
 impl RedisStoreBuilder {
@@ -45,6 +47,9 @@ impl RedisStoreBuilder {
     /// Creates a builder for the standalone server or cluster node at `url`, such as
     /// `redis://user:password@host:6379/0`.
     ///
+    /// Percent-encode `/`, `?`, `#` and `%` in the credentials. Only the scheme `rediss://` enables TLS, and only the
+    /// path selects a database. Parameters such as `?ssl=true` and `?db=1` are ignored with a [warning](Self::build).
+    ///
     /// ```no_run
     /// use idem::redis::RedisStoreBuilder;
     ///
@@ -54,8 +59,8 @@ impl RedisStoreBuilder {
     ///
     /// # Errors
     ///
-    /// Returns [`BuildError::Url`] if `url` is invalid, and [`BuildError::Tls`] if it requires TLS and no TLS feature
-    /// is enabled.
+    /// Returns [`BuildError::Url`] or a more specific variant if `url` is invalid, and [`BuildError::Tls`] if it
+    /// requires TLS and no TLS feature is enabled.
     pub fn from_url(url: &str) -> Result<Self, BuildError> {
         Self::from_seeds([url])
     }
@@ -70,7 +75,7 @@ impl RedisStoreBuilder {
     /// as [`from_url`](Self::from_url).
     pub fn from_seeds(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self, BuildError> {
         let seeds = parse_urls(urls)?;
-        if !seeds.windows(2).all(|pair| have_same_settings(&pair[0], &pair[1])) {
+        if !seeds.windows(2).all(|pair| have_same_settings(&pair[0].info, &pair[1].info)) {
             return Err(BuildError::Seeds);
         }
         Ok(Self::new(Target::Urls { seeds, sentinels: Vec::new() }))
@@ -83,8 +88,8 @@ impl RedisStoreBuilder {
     /// Returns the same errors as [`from_url`](Self::from_url).
     pub fn from_sentinels(sentinels: impl IntoIterator<Item = impl AsRef<str>>, url: &str) -> Result<Self, BuildError> {
         let sentinels = parse_urls(sentinels)?;
-        let primary = parse_url(url)?;
-        if matches!(primary.addr(), ConnectionAddr::Unix(_)) {
+        let primary = Url::parse(url)?;
+        if matches!(primary.info.addr(), ConnectionAddr::Unix(_)) {
             return Err(BuildError::Url);
         }
         Ok(Self::new(Target::Urls { seeds: vec![primary], sentinels }))
@@ -173,11 +178,15 @@ impl RedisStoreBuilder {
 
     /// Builds the store without connecting.
     ///
+    /// Logs a warning if part of a URL is ignored, or if the prefix is enclosed in quotes. The report of
+    /// [`Engine::preflight`](idem_core::Engine::preflight) includes these warnings too.
+    ///
     /// # Errors
     ///
     /// Returns a [`BuildError`] if a setting is invalid or cannot be applied.
     pub fn build(self) -> Result<RedisStore, BuildError> {
         let keyspace = self.prefix.map_or_else(|| Ok(Keyspace::default()), Keyspace::new)?;
+        let mut warnings = BTreeSet::from_iter(keyspace.warning());
         let topology = match self.target {
             Target::Pool(_) if !self.settings.is_default() => return Err(BuildError::Pool),
             Target::Pool(pool) => {
@@ -185,6 +194,7 @@ impl RedisStoreBuilder {
             }
             Target::Urls { .. } if self.runs_hooks => return Err(BuildError::NoPool),
             Target::Urls { seeds, sentinels } => {
+                warnings.extend(seeds.iter().chain(&sentinels).filter_map(|url| url.warning));
                 let seeds = endpoints(seeds, &self.settings)?;
                 let settings = Settings { credentials: None, ..self.settings };
                 let sentinels = endpoints(sentinels, &settings)?;
@@ -194,17 +204,20 @@ impl RedisStoreBuilder {
                 Topology::new(seeds, sentinels)
             }
         };
-        Ok(RedisStore { topology, keyspace, scripts_only: self.scripts_only })
+        for warning in &warnings {
+            tracing::warn!("{warning}");
+        }
+        Ok(RedisStore { topology, keyspace, scripts_only: self.scripts_only, warnings: Vec::from_iter(warnings) })
     }
 }
 
-fn parse_urls(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<ConnectionInfo>, BuildError> {
-    let parsed: Vec<_> = urls.into_iter().map(|url| parse_url(url.as_ref())).collect::<Result<_, _>>()?;
+fn parse_urls(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<Url>, BuildError> {
+    let parsed: Vec<_> = urls.into_iter().map(|url| Url::parse(url.as_ref())).collect::<Result<_, _>>()?;
     if parsed.is_empty() { Err(BuildError::Url) } else { Ok(parsed) }
 }
 
-fn endpoints(urls: Vec<ConnectionInfo>, settings: &Settings) -> Result<Vec<Endpoint>, BuildError> {
-    urls.into_iter().map(|url| settings.endpoint(url)).collect()
+fn endpoints(urls: Vec<Url>, settings: &Settings) -> Result<Vec<Endpoint>, BuildError> {
+    urls.into_iter().map(|url| settings.endpoint(url.info)).collect()
 }
 
 fn have_same_settings(a: &ConnectionInfo, b: &ConnectionInfo) -> bool {

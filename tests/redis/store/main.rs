@@ -28,3 +28,4 @@ mod servers;
 mod settings;
 #[cfg(any(feature = "tls-rustls", feature = "tls-native-tls"))]
 mod tls;
+mod urls;

@@ -92,8 +92,6 @@ pub(super) async fn run(args: &Args, session: &Session<'_>, out: &mut Output) ->
     if !args.ignore_warnings && !preview.warnings.is_empty() {
         return Err(session.fail(&format!("{} (see --help)", preview.warnings.join("; "))));
     }
-    for warning in &preview.warnings {
-        out.remark(&format!("warning: {warning}"));
-    }
+    out.warn(&preview.warnings);
     if args.options.yes { session.redrive(run, out).await.map_err(|error| last_error.explain(error)) } else { Ok(()) }
 }

@@ -1,5 +1,6 @@
 //! `idem redrive redis`
 
+use idem::RedisStore;
 use idem::queue::{QueueError, RedisStreams};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisError};
@@ -34,8 +35,11 @@ impl Args {
 
 pub(super) async fn run(args: &Args, session: &Session<'_>, out: &mut Output) -> Result<(), Error> {
     _ = rustls::crypto::ring::default_provider().install_default();
-    let info: ConnectionInfo =
-        broker_url(&args.broker, "redis")?.parse().map_err(|_| Exit::Usage.because("--broker: invalid Redis URL"))?;
+    let url = broker_url(&args.broker, "redis")?;
+    // A store explains the mistakes in a URL without quoting it, and without connecting.
+    let store = RedisStore::from_url(url).map_err(|error| Error::usage("--broker", error))?;
+    out.warn(store.warnings());
+    let info: ConnectionInfo = url.parse().map_err(|_| Exit::Usage.because("--broker: invalid Redis URL"))?;
     let opening = async {
         match open(info.clone(), args).await {
             // All of a group's keys are in one slot, so one node of a cluster serves the whole redrive.
