@@ -12,8 +12,9 @@ use crate::clock::{Instant, Moment};
 use crate::engine::owned::OwnedClaim;
 use crate::lease::Loss;
 
-/// All the bodies of a process resume together, so the store may need several timeouts to reply to their checks.
-const MAX_TRIES: u32 = 4;
+/// A check lasts for this many store timeouts. All the bodies of a process resume together, and its connections may
+/// have been closed meanwhile.
+const PATIENCE: u32 = 4;
 /// The pause between tries is `store_timeout` divided by this.
 const PAUSE_DIVISOR: u32 = 32;
 
@@ -46,12 +47,17 @@ impl<'a> Waking<'a> {
     }
 }
 
-/// Tries to renew the claim until the store replies. If no renewal succeeds, the lease is marked as expired.
+/// Tries to renew the claim until the store replies, unless it is known to be lost. If no renewal succeeds, the lease
+/// is marked as expired.
 async fn check_claim(claim: &OwnedClaim) {
     let store = claim.engine.store();
-    for _ in 0..MAX_TRIES {
+    let give_up_at = Instant::now() + store.timeout() * PATIENCE;
+    let mut tries = 0;
+    while claim.lease.loss() != Some(Loss::Lost) {
         let reply = claim.renew(store, Moment::now(), store.timeout(), true).await;
-        if reply.is_some() || claim.lease.loss() == Some(Loss::Lost) {
+        tries += 1;
+        // Tries count too, because the time may have passed while the process was stopped again.
+        if reply.is_some() || (tries >= PATIENCE && Instant::now() >= give_up_at) {
             break;
         }
         tokio::time::sleep(store.timeout() / PAUSE_DIVISOR).await;
