@@ -15,6 +15,7 @@ mod places;
 mod reject;
 pub(crate) mod renewer;
 pub(crate) mod request;
+mod retry;
 
 use std::any::TypeId;
 use std::fmt;

@@ -62,7 +62,7 @@ use crate::transaction::CLAIM;
 ///
 /// New claims leave a quarter of the connections, and at least two, to running calls, so that those can still renew
 /// their leases and store their results. Further claims wait in the engine's queue for as long as Postgres keeps
-/// replying, up to 30 times `store_timeout`.
+/// replying, up to 30 times `store_timeout`. If it stops replying, they fail after about one `store_timeout`.
 ///
 /// # Stalled commits
 ///

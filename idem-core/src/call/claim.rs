@@ -45,6 +45,7 @@ pub(super) struct Prepared {
     pub(super) locations: Option<Box<Locations>>,
     pub(super) former: Option<Arc<dyn Former>>,
     pub(super) has_key: bool,
+    pub(super) in_tx: bool,
 }
 
 /// A valid call that the engine has accepted, and that is about to claim.
@@ -60,6 +61,9 @@ pub(crate) struct Claiming {
     /// Whether any reply has shown a record of another attempt. If so, the call never runs unprotected during an
     /// outage.
     has_seen_record: AtomicBool,
+    /// Whether the call continues without one of the stores of a migration.
+    ignores_a_store: AtomicBool,
+    in_tx: bool,
     background: Handle,
     running: TaskTrackerToken,
 }
@@ -109,7 +113,7 @@ impl Decision {
 impl Claiming {
     /// Counts the call as running, unless the engine has shut down.
     pub(super) fn begin(engine: Engine, prepared: Prepared, nesting: Nesting) -> Result<Box<Self>, Error> {
-        let Prepared { policy, claim, locations, former, has_key } = prepared;
+        let Prepared { policy, claim, locations, former, has_key, in_tx } = prepared;
         let identity = has_key.then(|| claim.identity.clone());
         let span = CallSpan::begin(&engine, claim.identity.shared_name(), identity, &nesting);
         let Some(running) = engine.enter(nesting.is_nested) else { return Err(span.refuse(Failure::ShutDown)) };
@@ -124,6 +128,8 @@ impl Claiming {
             nesting,
             span,
             has_seen_record: AtomicBool::new(false),
+            ignores_a_store: AtomicBool::new(false),
+            in_tx,
             background,
             running,
         }))
@@ -162,6 +168,7 @@ impl Claiming {
     ) -> Result<Box<Run>, EarlyReturn> {
         self.report_hit(index);
         self.span.claim_ended();
+        let other_stores = self.locations.as_deref().map_or_else(Vec::new, |all| self.other_stores(all, index));
         let (engine, continues) =
             match self.locations.take().filter(|_| index > 0).map(|mut old| old.all.swap_remove(index)) {
                 None => (None, None),
@@ -197,12 +204,14 @@ impl Claiming {
             }
         };
         let GuardedClaim { claim, pending } = *guarded;
-        let Self { engine: current, policy, mut nesting, span, running, .. } = *self;
+        let Self { engine: current, policy, mut nesting, span, in_tx, running, .. } = *self;
         nesting.is_under_claim |= grant.attempt > 0;
         let owned = OwnedClaim {
             engine: engine.unwrap_or(current),
             claim,
             continues,
+            other_stores,
+            in_tx,
             grant,
             policy,
             lease,

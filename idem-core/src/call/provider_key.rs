@@ -6,9 +6,11 @@
 use std::sync::atomic::Ordering;
 
 use super::attempt::Attempt;
-use crate::engine::provider_keys::{Generation, counter, finding, numbered_key};
+use crate::engine::provider_keys::{Generation, Route, counter, finding, numbered_key};
 use crate::error::{Error, Failure};
+use crate::identity::Identity;
 use crate::protocol::{UNKNOWN_TTL, Written};
+use crate::record::{Fence, Origin};
 use crate::store::StoreError;
 
 /// A few tries suffice, because a write conflicts only with a superseded attempt or a concurrent request under the same
@@ -70,7 +72,8 @@ impl Attempt {
     /// This method reads the store twice. After the key first changes, it also writes a record of the operation
     /// `idem.provider_key`, which holds only a counter and outlives the call's own record. Neither `run_again` nor
     /// [`forget`](crate::Call::forget) changes the key, and an [unprotected](Self::is_protected) attempt always gets
-    /// the first one.
+    /// the first one. During a [move](crate::Fallback), it reads every store of the call and continues from the highest
+    /// counter.
     ///
     /// If the store loses the counter, the key reverts to the first one. If the provider has seen that key, it repeats
     /// its reply and refuses other cards until the key expires. If it has not, as after an empty lookup, it charges
@@ -82,6 +85,10 @@ impl Attempt {
     /// changed. If the key cannot be changed after a decline, the `Store` error is returned instead of the decline, so
     /// that the client retries its request instead of sending another card under the old key. A custom store must
     /// implement `read` and `amend`.
+    ///
+    /// Such an error is the body's own, so under `at_most_once` it blocks the key. The store requests therefore go
+    /// ahead of new calls, and after overload or an outage they are retried for three times `store_timeout`. A call in
+    /// a [transaction](crate::Call::run_in) neither waits nor retries.
     pub async fn with_provider_key<T, E, F>(
         &self,
         label: &str,
@@ -110,14 +117,19 @@ impl Attempt {
         Err(error)
     }
 
-    /// Returns the fencing token of the latest finding that earlier attempts had no side effect, or 0 if there is none.
+    /// Returns the fencing token of the latest finding that earlier attempts had no side effect, or 0 if none applies.
     async fn latest_finding(&self) -> Result<u64, Failure> {
         let claim = &self.0;
         if claim.found_nothing.load(Ordering::Relaxed) {
             return Ok(self.fence().get());
         }
+        // `recover` needs the key that was last sent, even if a rejection has stored a finding and was then undone.
+        if claim.grant.origin == Origin::Recovering {
+            return Ok(0);
+        }
         let finding = finding(claim.continues.as_deref().unwrap_or(self.identity()));
-        Ok(claim.engine.read_generation(&finding, &claim.instruments).await?.1.fence)
+        let (_, own) = claim.engine.read_generation(&finding, self.route(), &claim.instruments).await?;
+        Ok(own.fence.max(self.highest_elsewhere(&finding).await?.fence))
     }
 
     /// Returns the number of the current key. First advances it if it is older than the finding `finding_fence`, or if
@@ -125,25 +137,56 @@ impl Attempt {
     async fn advance(&self, base_key: &str, finding_fence: u64, declined: Option<u32>) -> Result<u32, Failure> {
         let claim = &self.0;
         let counter = counter(base_key);
+        let route = self.route();
         // The TTL of the call's record restarts when the attempt ends, and the counter must still outlive it.
         let ttl = claim.claim.ttl + UNKNOWN_TTL;
+        let elsewhere = self.highest_elsewhere(&counter).await?;
         for _ in 0..MAX_TRIES {
-            let (expected, mut generation) = claim.engine.read_generation(&counter, &claim.instruments).await?;
+            let (expected, own) = claim.engine.read_generation(&counter, route, &claim.instruments).await?;
+            let highest = own.max(elsewhere);
+            // Release 0.1.6 restarts the numbering in each store, so the key in doubt may have a lower number.
+            let is_own_in_doubt = self.may_repeat() && own.fence > highest.fence;
+            let mut generation = if is_own_in_doubt { own } else { highest };
             if generation.fence < finding_fence || declined == Some(generation.number) {
                 let fence = generation.fence.max(finding_fence).max(self.fence().get());
-                generation = Generation { number: generation.number.saturating_add(1), fence };
+                generation = Generation { number: highest.number.saturating_add(1), fence };
             }
             if generation.number == 0 {
                 return Ok(0);
             }
             // The number is written even if it is unchanged, to extend the counter's TTL.
-            let written = claim.engine.write_generation(&counter, expected, generation, ttl, &claim.instruments);
+            let written = claim.engine.write_generation(&counter, expected, generation, ttl, route, &claim.instruments);
             if let Some(fence) = written.await? {
-                let write = (&counter, fence, Written::Result);
-                claim.engine.confirm("resolve", write, claim.policy.claim_durability, &claim.instruments).await?;
+                self.confirm_counter(&counter, fence).await?;
                 return Ok(generation.number);
             }
         }
         Err(Failure::NoAnswer(StoreError::Unavailable("other requests keep changing the provider's key".into())))
+    }
+
+    /// Returns the highest value of a counter or a finding in the other stores of a migration.
+    async fn highest_elsewhere(&self, identity: &Identity) -> Result<Generation, Failure> {
+        let mut highest = Generation::default();
+        for store in &self.0.other_stores {
+            match store.read_generation(identity, self.route(), &self.0.instruments).await {
+                Ok((_, generation)) => highest = highest.max(generation),
+                // The store has replied to the call's lookup, so it only lacks `read`, and cannot hold provider keys.
+                Err(Failure::NoAnswer(StoreError::Config(_))) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(highest)
+    }
+
+    /// Waits until the counter is as durable as the claim. A call in a transaction has no durability level.
+    async fn confirm_counter(&self, counter: &Identity, fence: Fence) -> Result<(), Failure> {
+        let claim = &self.0;
+        let write = (counter, fence, Written::Result);
+        let confirm = |_| claim.engine.confirm("resolve", write, claim.policy.claim_durability, &claim.instruments);
+        claim.engine.retry(confirm).await.map(drop)
+    }
+
+    fn route(&self) -> Route {
+        if self.0.in_tx { Route::Direct } else { Route::Admitted }
     }
 }

@@ -50,11 +50,12 @@ use crate::store::{AnyStore, Store};
 /// A first call reads each additional location twice, and a duplicate once. A renamed `tx` call sends three more
 /// statements per name, or four above `READ COMMITTED`.
 ///
-/// After a rename, the downstream key can change in three cases:
+/// After a rename, the downstream key can change in four cases:
 ///
 /// - A `tx` call rolls back, and is retried after the overlap has ended.
 /// - A worker dies just after losing a race for a key, while the deploy that ends the overlap is in progress.
 /// - A call continues without a store that is unavailable.
+/// - A record under the old name is forgotten or rejected, so that the next call claims under the new one.
 ///
 /// # The old store
 ///

@@ -14,11 +14,16 @@ impl Engine {
     ///
     /// Fails with [`Store`](crate::ErrorKind::Store) if a request to the store or to a fallback store fails.
     pub async fn inspect(&self, identity: &Identity) -> Result<InspectReply, Error> {
-        let mut deciding = InspectReply::Absent;
-        for (engine, identity) in &self.records_of(identity) {
-            let reply = engine.inspect_own_store(identity).await?;
-            if outranks(&reply, &deciding) {
-                deciding = reply;
+        Ok(self.find_deciding(identity).await?.1)
+    }
+
+    /// Returns the most restrictive record of a key, with the identity that it is stored under.
+    pub(super) async fn find_deciding(&self, identity: &Identity) -> Result<(Identity, InspectReply), Error> {
+        let mut deciding = (identity.clone(), InspectReply::Absent);
+        for (engine, stored) in self.records_of(identity) {
+            let reply = engine.inspect_own_store(&stored).await?;
+            if reply != InspectReply::Absent && outranks(&reply, &deciding.1) {
+                deciding = (stored, reply);
             }
         }
         Ok(deciding)

@@ -26,6 +26,10 @@ pub(crate) struct OwnedClaim {
     /// The identity in an old location, if that is where the key's record was found. Downstream keys are derived from
     /// it, so that they match those of earlier attempts. It may differ from the claim's identity.
     pub(crate) continues: Option<Box<Identity>>,
+    /// The engines of the other stores in which the call has looked for its record.
+    pub(crate) other_stores: Vec<Engine>,
+    /// Whether the claim is held by the caller's transaction.
+    pub(crate) in_tx: bool,
     pub(crate) grant: Grant,
     pub(crate) policy: Policy,
     pub(crate) lease: Lease,

@@ -3,9 +3,13 @@
 //! The keys of one request are numbered, and a *counter* record holds the current number. A *finding* record says that
 //! an operator or a job has found that a call's earlier attempts had no side effect.
 
+use std::cmp;
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::Engine;
+use super::request::Read;
 use crate::clock;
 use crate::codec::Codec;
 use crate::error::{Error, Failure};
@@ -18,13 +22,22 @@ use crate::telemetry::instruments::Instruments;
 /// The operation name of counters and findings.
 const NAME: &str = "idem.provider_key";
 
-/// The value of a counter or a finding. This format is stored, and therefore frozen.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+/// The value of a counter or a finding, ordered by `number` first. This format is stored, and therefore frozen.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Generation {
     /// The number of the current key. A finding does not use it.
     pub(crate) number: u32,
     /// The fencing token of the latest attempt or finding that advanced `number`, or that of the finding.
     pub(crate) fence: u64,
+}
+
+/// How to send the requests about a counter or a finding.
+#[derive(Clone, Copy)]
+pub(crate) enum Route {
+    /// Through admission control, with retries. This is for a body whose failure could block its key.
+    Admitted,
+    /// At once, with one retry after a lost reply. This is for operators, and for a body that holds a transaction open.
+    Direct,
 }
 
 /// Returns the identity of the counter for the keys that start with `base_key`.
@@ -48,33 +61,44 @@ impl Engine {
     /// Returns the latest key that [`with_provider_key`](crate::Attempt::with_provider_key) has derived for `identity`
     /// and `label`. If the outcome is unknown, this is the key to search for in the provider's records.
     ///
-    /// The result equals [`Identity::downstream_key`] until the key first changes.
+    /// The result equals [`Identity::downstream_key`] until the key first changes. During a rename, it is the key of
+    /// the record that [`inspect`](Self::inspect) finds, which may have the old name.
     ///
     /// # Errors
     ///
     /// Fails with [`Store`](crate::ErrorKind::Store) if a store request fails.
     pub async fn provider_key(&self, identity: &Identity, label: &str) -> Result<String, Error> {
-        let base_key = identity.downstream_key(label);
+        let is_renamed = self.records_of(identity).iter().any(|(_, stored)| stored.name() != identity.name());
+        let stored = if is_renamed { self.find_deciding(identity).await?.0 } else { identity.clone() };
+        let base_key = stored.downstream_key(label);
         let counter = counter(&base_key);
         let instruments = self.instrumentation().for_operation(identity.shared_name());
-        let mut number = 0;
+        let mut latest = Generation::default();
         for store in self.stores() {
-            let reading = store.read_generation(&counter, &instruments).await;
+            let reading = store.read_generation(&counter, Route::Direct, &instruments).await;
             let failed = |failure| Error::new(identity.shared_name(), Some(identity.clone()), failure);
-            number = number.max(reading.map_err(failed)?.1.number);
+            let (_, generation) = reading.map_err(failed)?;
+            // This is also the highest counter, unless release 0.1.6 has restarted the numbering in another store.
+            latest = cmp::max_by_key(latest, generation, |generation| (generation.fence, generation.number));
         }
-        Ok(numbered_key(&base_key, number))
+        Ok(numbered_key(&base_key, latest.number))
     }
 
     /// Reads a counter or a finding from this engine's own store.
     pub(crate) async fn read_generation(
         &self,
         identity: &Identity,
-        instruments: &Instruments,
+        route: Route,
+        instruments: &Arc<Instruments>,
     ) -> Result<(Expected, Generation), Failure> {
-        let store = self.store();
-        let reading = store.request("inspect", 2, store.timeout(), instruments, |store| store.read(identity));
-        let reading = reading.await.map_err(Failure::NoAnswer)?;
+        let reading = match route {
+            Route::Admitted => self.request_as_owner("inspect", &Read(identity.clone()), identity, instruments).await?,
+            Route::Direct => {
+                let store = self.store();
+                let reading = store.request("inspect", 2, store.timeout(), instruments, |store| store.read(identity));
+                reading.await.map_err(Failure::NoAnswer)?
+            }
+        };
         let known = match reading.reply {
             InspectReply::Absent => return Ok((Expected::Absent, Generation::default())),
             InspectReply::Known(known) => known,
@@ -87,21 +111,28 @@ impl Engine {
     }
 
     /// Writes a counter or a finding, and returns the record's fencing token. Returns `None` if the record is no longer
-    /// in the `expected` state.
+    /// in the `expected` state. A retry repeats the same amendment, so it is applied at most once.
     pub(crate) async fn write_generation(
         &self,
         identity: &Identity,
         expected: Expected,
         generation: Generation,
         ttl: u64,
-        instruments: &Instruments,
+        route: Route,
+        instruments: &Arc<Instruments>,
     ) -> Result<Option<Fence>, Failure> {
         let payload = Codec::Json.encode(&generation, usize::MAX).expect("two integers are serializable");
         let amendment = Amendment::Finished(Ending::Completed, Kept::new(Codec::Json, payload));
         let request = Amend::new(identity.clone(), expected, amendment, clock::proposed_fence(), ttl);
-        let store = self.store();
-        let reply = store.request("resolve", 2, store.timeout(), instruments, |store| store.amend(&request)).await;
-        Ok(match reply.map_err(Failure::NoAnswer)? {
+        let reply = match route {
+            Route::Admitted => self.request_as_owner("resolve", &request, identity, instruments).await?,
+            Route::Direct => {
+                let store = self.store();
+                let reply = store.request("resolve", 2, store.timeout(), instruments, |store| store.amend(&request));
+                reply.await.map_err(Failure::NoAnswer)?
+            }
+        };
+        Ok(match reply {
             AmendReply::Amended(fence) => Some(fence),
             _ => None,
         })

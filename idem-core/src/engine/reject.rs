@@ -4,7 +4,7 @@
 //! once the finding is stored. If a later write fails, the key stays blocked and the next lookup finds it again.
 
 use super::Engine;
-use super::provider_keys::{Generation, finding};
+use super::provider_keys::{Generation, Route, finding};
 use crate::error::{Error, Failure};
 use crate::identity::Identity;
 use crate::policy::millis;
@@ -43,8 +43,9 @@ impl Engine {
         let generation = Generation { number: 0, fence: fence.get() };
         for (holder, stored) in self.records_of(identity) {
             let finding = finding(&stored);
-            let (expected, _) = holder.read_generation(&finding, &instruments).await?;
-            if holder.write_generation(&finding, expected, generation, ttl, &instruments).await?.is_none() {
+            let (expected, _) = holder.read_generation(&finding, Route::Direct, &instruments).await?;
+            let written = holder.write_generation(&finding, expected, generation, ttl, Route::Direct, &instruments);
+            if written.await?.is_none() {
                 return Ok(false);
             }
         }

@@ -12,13 +12,13 @@ use super::Engine;
 use super::admission::{MAX_WAIT, Priority, Slot, is_runtime_backlogged};
 use crate::clock::{Instant, Moment};
 use crate::identity::Identity;
-use crate::protocol::{Claim, ClaimReply, InspectReply, Replay};
+use crate::protocol::{Amend, AmendReply, Claim, ClaimReply, InspectReply, Reading, Replay};
 use crate::store::client::Client;
 use crate::store::{AnyStore, BoxReply, Overloaded, StoreError, StoreErrorKind};
 use crate::telemetry::instruments::Instruments;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(5);
+pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// A request that needs a slot.
 pub(crate) trait Request: Clone + Send + Sync + 'static {
@@ -181,14 +181,23 @@ impl Request for Claim {
         let mut has_timed_out = false;
         loop {
             // Leave time for one retry after a timeout. Further, shorter tries would only add load to a slow link.
-            let wait = until.saturating_duration_since(sent) / if has_timed_out { 1 } else { 2 };
+            let wait = match missing {
+                None => limit / 2,
+                Some(_) => until.saturating_duration_since(sent) / if has_timed_out { 1 } else { 2 },
+            };
             let error = match via.reply("claim", sent, wait, via.client.store().claim(self)).await {
                 Ok(reply) => return Ok((began, reply)),
-                // Nothing was sent, and the store is making progress, so the claim waits for its turn there.
-                Err(error) if missing.is_none() && error.is_busy() && !error.is_outage() && sent < give_up_at => {
+                // Nothing was sent, so the claim waits for its turn in the store. Its time starts again if the store is
+                // making progress. Otherwise, this try counts as its first timeout.
+                Err(error) if missing.is_none() && error.is_busy() && sent < give_up_at => {
                     sent = Instant::now();
                     began = Moment::cached(sent);
-                    until = sent + 2 * wait;
+                    has_timed_out = error.is_outage();
+                    if !has_timed_out {
+                        until = sent + limit;
+                    } else if sent >= until {
+                        return Err(error);
+                    }
                     continue;
                 }
                 Err(error) if missing.is_none() && error.kind() == StoreErrorKind::Unavailable => return Err(error),
@@ -221,15 +230,19 @@ impl Request for Claim {
     }
 }
 
-/// Looks up a record, and tries again if the reply is missing.
+/// Looks up a record. Tries once more if the reply is missing, and for up to `limit` while the store sheds the request.
 impl Request for Identity {
     type Reply = InspectReply;
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<InspectReply, StoreError> {
-        let inspect = || via.reply("inspect", Instant::now(), limit / 2, via.client.store().inspect(self));
-        match inspect().await {
-            Err(StoreError::Ambiguous(_)) => inspect().await,
-            reply => reply,
+        let until = Instant::now() + limit;
+        let mut is_retry = false;
+        loop {
+            match via.reply("inspect", Instant::now(), limit / 2, via.client.store().inspect(self)).await {
+                Err(error) if error.is_busy() && Instant::now() < until => {}
+                Err(StoreError::Ambiguous(_)) if !is_retry => is_retry = true,
+                reply => return reply,
+            }
         }
     }
 }
@@ -244,5 +257,25 @@ impl Request for Peek {
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Option<Replay>, StoreError> {
         let Some(reply) = via.client.store().peek(&self.0) else { return Ok(None) };
         via.reply("inspect", Instant::now(), limit / 2, reply).await
+    }
+}
+
+/// Reads a whole record.
+#[derive(Clone)]
+pub(super) struct Read(pub(super) Identity);
+
+impl Request for Read {
+    type Reply = Reading;
+
+    async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Reading, StoreError> {
+        via.reply("inspect", Instant::now(), limit, via.client.store().read(&self.0)).await
+    }
+}
+
+impl Request for Amend {
+    type Reply = AmendReply;
+
+    async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<AmendReply, StoreError> {
+        via.reply("resolve", Instant::now(), limit, via.client.store().amend(self)).await
     }
 }

@@ -102,7 +102,10 @@ async fn a_store_that_loses_everything_leads_back_to_the_same_keys() {
 #[tokio::test]
 async fn a_decline_is_not_reported_until_the_key_has_changed() {
     let server = RedisServer::start().unwrap();
-    let engine = super::engine_on(RedisStore::from_url(&server.url()).unwrap());
+    // The write is retried for three timeouts.
+    let store = RedisStore::from_url(&server.url()).unwrap();
+    let engine = Engine::builder(store).store_timeout(Duration::from_secs(1)).build().unwrap();
+    engine.ready().await.unwrap();
     let limit_memory = |bytes| server.command(&["CONFIG", "SET", "maxmemory", bytes]).unwrap();
     let body = async |attempt: Attempt| {
         let request = async |_| {

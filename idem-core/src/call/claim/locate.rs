@@ -8,6 +8,7 @@ use super::waiting::FIRST_PAUSE;
 use super::{Claiming, Decision, Target};
 use crate::call::locations::{Location, Locations};
 use crate::clock::Instant;
+use crate::engine::Engine;
 use crate::engine::admission::Priority;
 use crate::engine::request::{Peek, Progress};
 use crate::error::{Error, Failure};
@@ -210,10 +211,26 @@ impl Claiming {
 
     fn report_outage(&self, lookups: &[Lookup]) {
         if lookups.iter().any(|lookup| lookup.failure().is_some()) {
+            self.ignores_a_store.store(true, Ordering::Relaxed);
             self.span.instruments().add_one(metrics::UNPROTECTED);
             let operation = self.claim.identity.name();
             tracing::warn!(operation, "one store of a migration is unavailable; ignoring its records");
         }
+    }
+
+    /// Returns the engines of the stores other than that of the location `index`, unless one of them is unavailable.
+    pub(super) fn other_stores(&self, locations: &Locations, index: usize) -> Vec<Engine> {
+        let mut others: Vec<Engine> = Vec::new();
+        if self.ignores_a_store.load(Ordering::Relaxed) {
+            return others;
+        }
+        let own = locations.all[index].engine.as_ref().unwrap_or(&self.engine);
+        for engine in locations.all.iter().filter_map(|location| location.engine.as_ref()) {
+            if engine.id() != own.id() && others.iter().all(|other| other.id() != engine.id()) {
+                others.push(engine.clone());
+            }
+        }
+        others
     }
 
     /// Counts a fallback hit if the deciding location, `index`, is not the current one.

@@ -96,7 +96,9 @@ impl Health {
         }
         // A blocked runtime makes all requests in flight time out together, so only a later request proves a stall.
         let is_later = failure.sent >= failing_since;
-        if is_later && now - failing_since >= self.timeout / STALL_DIVISOR {
+        // A store sheds a request after a third of the timeout, so it takes one more round to fill that time.
+        let rounds = if failure.symptom == Symptom::Busy { 2 } else { 1 };
+        if is_later && now - failing_since >= self.timeout / STALL_DIVISOR * rounds {
             Diagnosis::Stall
         } else {
             Diagnosis::Outage
