@@ -6,6 +6,7 @@ mod rest;
 pub(crate) mod confirming;
 pub(crate) mod measured;
 pub(crate) mod outcomes;
+pub(crate) mod scripted;
 pub(crate) mod server;
 pub(crate) mod traced;
 pub(crate) mod watched;
