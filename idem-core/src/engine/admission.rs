@@ -34,6 +34,9 @@ pub(super) const MAX_WAIT: u32 = 30;
 const LONG_QUEUE_DIVISOR: u32 = 5;
 /// A waiting request can be refused once it has waited for `store_timeout` divided by this.
 const LONG_WAIT_DIVISOR: u32 = 3;
+/// Every `store_timeout` divided by this, a dispatch also visits the queues that are not next, because their requests
+/// may have to be refused.
+const SWEEP_DIVISOR: u32 = 100;
 /// A request that fails unsent after `store_timeout` divided by this has timed out in the store's client.
 const CONNECT_TIMEOUT_DIVISOR: u32 = 3;
 /// The memory for deferred writes, in bytes. Beyond it, claims fail.
@@ -55,6 +58,7 @@ struct Shard {
     window: Window,
     health: Health,
     queues: Queues<Waiter>,
+    next_sweep: Option<Instant>,
     /// The pressure of each operation.
     pressure: BTreeMap<Cow<'static, str>, Pressure>,
 }
@@ -124,15 +128,21 @@ impl Admission {
         priority.is_refusable() && pressure.refuses(now, self.timeout)
     }
 
-    /// Starts or fails the first requests of each queue. Every request that ends calls this, so waiters need no timers.
+    /// Starts or fails the requests that are next. Every request that ends calls this, so waiters need no timers.
     fn dispatch(self: &Arc<Self>, mut shards: MutexGuard<'_, Shards>, shard_id: u64, is_stalled: bool) {
         let shard = self.shard(&mut shards, shard_id);
-        if shard.queues.is_idle() {
+        if shard.queues.waiting() == 0 {
             return;
         }
         let now = Instant::now();
+        let is_sweep_due = shard.next_sweep <= Some(now);
+        if is_sweep_due {
+            shard.next_sweep = Some(now + self.timeout / SWEEP_DIVISOR);
+        }
         let mut decided = Vec::new();
-        for queue in shard.queues.order() {
+        // Returns whether any request has left the queue.
+        let mut serve = |shard: &mut Shard, queue: QueueId| {
+            let earlier = decided.len();
             while let Some(verdict) = self.decide(shard, queue, now, is_stalled) {
                 let (arrived, waiter) = shard.queues.pop(queue, verdict.is_ok()).expect("only a waiter has a verdict");
                 let verdict = verdict.map(|()| {
@@ -141,8 +151,15 @@ impl Admission {
                 });
                 decided.push((waiter, now - arrived, verdict));
             }
+            decided.len() > earlier
+        };
+        if is_sweep_due {
+            for queue in shard.queues.all() {
+                serve(shard, queue);
+            }
         }
-        shard.queues.remove_idle();
+        // Serving a queue changes the order, so start over until no queue moves.
+        while shard.queues.order().any(|queue| serve(shard, queue)) {}
         // A slot that cannot be delivered is dropped, which takes the lock.
         drop(shards);
         for (waiter, waited, verdict) in decided {
@@ -171,9 +188,11 @@ impl Admission {
         if is_cancelled || waited > self.timeout * MAX_WAIT {
             return Some(Err(Overloaded::Queue.into()));
         }
+        if instruments.has_follow_ups.load(Relaxed) {
+            shard.queues.note_follow_ups(queue);
+        }
         let has_room = shard.window.has_room(queue.priority) || shard.queues.has_reserved_slot(queue);
-        let is_held_back = shard.queues.is_held_back(queue, instruments.has_follow_ups.load(Relaxed));
-        (has_room && !is_held_back).then_some(Ok(()))
+        (has_room && !shard.queues.is_held_back(queue)).then_some(Ok(()))
     }
 
     fn is_over_budget(&self) -> bool {
@@ -189,6 +208,7 @@ impl Admission {
             window: Window::default(),
             health: Health::new(self.timeout),
             queues: Queues::new(),
+            next_sweep: None,
             pressure: BTreeMap::new(),
         })
     }

@@ -210,6 +210,21 @@ async fn a_batch_of_nested_calls_does_not_starve_another_operation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_small_import_does_not_wait_for_a_large_one() {
+    let engine = Server::new(1, 2).engine(Policy::new());
+    let import = |keys: std::ops::Range<usize>| {
+        let inner = engine.clone();
+        let call = engine.operation("import").key(&keys.start);
+        call.run(async move |_| Ok::<_, Error>(all_run_once(&inner, keys).await))
+    };
+    let large = tokio::spawn(import(0..2000));
+    sleep(2 * SECOND).await;
+    assert!(timeout(2 * SECOND, import(5000..5010)).await.unwrap().unwrap());
+    assert!(!large.is_finished());
+    assert!(large.await.unwrap().unwrap());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_burst_of_calls_with_steps_does_not_starve_another_operation() {
     let engine = Server::new(1, 2).engine(Policy::new());
     let order = |number: usize| {
@@ -275,6 +290,21 @@ async fn the_deadlines_of_one_operation_do_not_fail_the_batch_of_another() {
     let (failures, impatient) = tokio::join!(failures_of_a_batch(&engine), impatient);
     assert!(results(impatient).await.iter().flatten().filter(|result| result.is_err()).count() > 250);
     assert_eq!(failures, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_calls_are_refused_behind_the_older_calls_of_many_operations() {
+    let engine = Server::new(1, 4).engine(Policy::new());
+    let call = |operation: String, key: usize| engine.operation(operation).key(&key).run(async |_| Ok::<_, Error>(()));
+    let batch = (0..1000).map(|key| tokio::spawn(call(format!("batch-{}", key % 50), key))).collect();
+    let requests = offer(200, 3, |key| {
+        let called = Instant::now();
+        let request = timeout(SECOND, call("web".to_owned(), key));
+        async move { matches!(request.await, Ok(Err(_))) && !called.elapsed().is_zero() }
+    });
+    let refused_while_waiting = results(requests.await).await.into_iter().filter(|was| *was).count();
+    assert!(refused_while_waiting > 100, "{refused_while_waiting}");
+    assert!(results(batch).await.iter().all(Result::is_ok));
 }
 
 #[tokio::test(start_paused = true)]
