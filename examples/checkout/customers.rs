@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context as _;
 use axum::body::{Body, to_bytes};
 use axum::http::{Method, Request, header};
 use serde_json::{Value, json};
@@ -11,6 +12,20 @@ use super::routes::{HOLD, router};
 use super::shop::Shop;
 
 pub(crate) async fn play(shop: &Shop) -> anyhow::Result<()> {
+    let order = play_payments(shop).await?;
+    play_refunds(shop, &order).await?;
+
+    let charges = shop.provider.account().charges().count();
+    let receipts = shop.mailer.count().await;
+    println!("{charges} charges, {receipts} receipts");
+    let shipments = shop.db.shipments().await?;
+    let stock = shop.db.stock().await?;
+    println!("The database has {shipments} shipments, and {stock} in stock");
+    Ok(())
+}
+
+/// Returns the last order, which is paid.
+async fn play_payments(shop: &Shop) -> anyhow::Result<Customer<'_>> {
     println!("A challenge, another card, and then the challenge is approved");
     let order = Customer::order(shop).await?;
     order.pay("challenge").await?;
@@ -22,8 +37,21 @@ pub(crate) async fn play(shop: &Shop) -> anyhow::Result<()> {
     let order = Customer::order(shop).await?;
     send(shop, Method::POST, "/mock/faults", json!(["Confirm", "ServerError"])).await?;
     order.pay("visa").await?;
-    order.send(Method::PUT, "total", json!({ "cents": 3900 })).await?;
+    order.change_total(3900).await?;
     order.pay("visa").await?;
+
+    println!("The cart changes during a challenge, which is then approved");
+    let order = Customer::order(shop).await?;
+    let response = order.pay("challenge").await?;
+    order.change_total(5000).await?;
+    let challenge = response.rsplit(' ').next().unwrap_or_default();
+    send(shop, Method::POST, challenge, json!({})).await?;
+    order.send(Method::GET, "return", json!({})).await?;
+    let paid = shop.db.order(&order.order).await?.paid_cents.unwrap_or_default();
+    println!("  the approval pays {paid} cents");
+    order.pay("visa").await?;
+    notify(shop, json!({ "type": "payment", "order": order.order })).await?;
+    order.change_total(6000).await?;
 
     println!("A timeout after the charge, and the customer never returns");
     let order = Customer::order(shop).await?;
@@ -32,6 +60,12 @@ pub(crate) async fn play(shop: &Shop) -> anyhow::Result<()> {
     shop.settle_orders(HOLD).await?;
     let paid = shop.db.order(&order.order).await?.paid_cents.unwrap_or_default();
     println!("  the job marks {paid} cents as paid");
+    Ok(order)
+}
+
+async fn play_refunds(shop: &Shop, order: &Customer<'_>) -> anyhow::Result<()> {
+    let payment = shop.db.order(&order.order).await?.payment.context("no payment")?;
+    let event = json!({ "type": "refund", "payment": payment });
 
     println!("A refund meets a 500, which the provider saves");
     send(shop, Method::POST, "/mock/faults", json!(["Refund", "ServerError"])).await?;
@@ -41,15 +75,18 @@ pub(crate) async fn play(shop: &Shop) -> anyhow::Result<()> {
     shop.settle_refunds(Duration::ZERO).await?;
     println!("  the job finds no refund");
     order.refund(1200).await?;
+    order.print_refunds().await?;
 
-    let charges = shop.provider.account().charges().count();
-    let refunds = shop.provider.account().refunds.len();
-    let receipts = shop.mailer.count().await;
-    let stock = shop.db.stock().await;
-    println!(
-        "{charges} charges, {refunds} refund, {receipts} receipts, {stock} in stock"
-    );
-    Ok(())
+    println!("The provider completes the first request after all");
+    let late = shop.provider.account().refund(&payment, Some(1), 1000)?;
+    notify(shop, event.clone()).await?;
+    order.print_refunds().await?;
+
+    println!("The customer's bank returns that refund");
+    let path = format!("/mock/refunds/{}", late.id);
+    send(shop, Method::PUT, &path, json!("failed")).await?;
+    notify(shop, event).await?;
+    order.print_refunds().await
 }
 
 struct Customer<'a> {
@@ -64,17 +101,30 @@ impl<'a> Customer<'a> {
         Ok(Self { shop, order })
     }
 
-    async fn pay(&self, card: &str) -> anyhow::Result<()> {
+    async fn pay(&self, card: &str) -> anyhow::Result<String> {
         let response =
             self.send(Method::POST, "checkout", json!({ "card": card })).await?;
         println!("  pay with {card}: {response}");
+        Ok(response)
+    }
+
+    async fn change_total(&self, cents: i64) -> anyhow::Result<()> {
+        let response = self.send(Method::PUT, "total", json!({ "cents": cents })).await?;
+        println!("  change the total to {cents} cents: {}", response.trim_end());
         Ok(())
     }
 
-    async fn refund(&self, cents: u64) -> anyhow::Result<()> {
+    async fn refund(&self, cents: i64) -> anyhow::Result<()> {
         let response =
             self.send(Method::PUT, "refunds/1", json!({ "cents": cents })).await?;
         println!("  refund {cents} cents: {response}");
+        Ok(())
+    }
+
+    async fn print_refunds(&self) -> anyhow::Result<()> {
+        for refund in self.shop.db.refunds(&self.order).await? {
+            println!("  in the books: {} cents, {:?}", refund.cents, refund.status);
+        }
         Ok(())
     }
 
@@ -88,11 +138,18 @@ impl<'a> Customer<'a> {
         let path = format!("/orders/{}/{path}", self.order);
         let (status, text) = send(self.shop, method, &path, body).await?;
         let json: Value = serde_json::from_str(&text).unwrap_or_default();
-        Ok(match (json["cents"].as_u64(), json["title"].as_str()) {
+        Ok(match (json["cents"].as_i64(), json["title"].as_str()) {
             (Some(cents), _) => format!("{status} {cents} cents"),
             (None, title) => format!("{status} {}", title.unwrap_or(&text)),
         })
     }
+}
+
+/// Delivers one of the provider's webhooks.
+async fn notify(shop: &Shop, event: Value) -> anyhow::Result<()> {
+    let (status, text) = send(shop, Method::POST, "/webhooks/provider", event).await?;
+    anyhow::ensure!(status == 200, "the webhook failed: {status} {text}");
+    Ok(())
 }
 
 async fn send(

@@ -1,142 +1,64 @@
-//! Stands in for your database. Each method is one transaction, and is safe to repeat.
+//! What the shop needs from its database. Each method is one transaction.
+//!
+//! The checkout, the webhook, the job and a change to the cart can all work on an order
+//! at the same time, so each write checks its own condition.
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
+use async_trait::async_trait;
 use serde::Serialize;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
 
 use super::error::ShopError;
+use super::provider::{Payment, Refund};
 
 /// The shop sells one product, and each order takes one.
-pub(crate) const INITIAL_STOCK: u32 = 100;
-
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Order {
-    pub(crate) cents: u64,
-    /// The order holds its stock for as long as it has a payment.
+    pub(crate) cents: i64,
+    /// While the order has a payment, it holds its stock and its cart cannot change.
     pub(crate) payment: Option<String>,
-    #[serde(skip)]
-    pub(crate) reserved_at: Instant,
-    pub(crate) paid_cents: Option<u64>,
+    pub(crate) paid_cents: Option<i64>,
     pub(crate) is_mailed: bool,
-    /// The refunded amounts, by refund number.
-    pub(crate) refunds: BTreeMap<u32, u64>,
 }
 
-#[derive(Default)]
-pub(crate) struct Db(Mutex<Tables>);
+#[async_trait]
+pub(crate) trait Db: Send + Sync {
+    async fn insert_order(&self, id: &str, cents: i64) -> Result<(), ShopError>;
 
-#[derive(Default)]
-struct Tables {
-    orders: BTreeMap<String, Order>,
-    reserved: u32,
-}
+    async fn order(&self, id: &str) -> Result<Order, ShopError>;
 
-impl Tables {
-    fn order(&mut self, id: &str) -> Result<&mut Order, ShopError> {
-        self.orders.get_mut(id).ok_or(ShopError::NotFound)
-    }
-}
+    /// Changes the cart. Fails with `Conflict` if the order has a payment.
+    async fn set_total(&self, id: &str, cents: i64) -> Result<(), ShopError>;
 
-impl Db {
-    /// Returns the new order's ID. It is random, because a database that is restored or
-    /// recreated would reuse sequential IDs, whose receipts idem still has.
-    pub(crate) async fn create_order(&self, cents: u64) -> String {
-        let id = format!("{:032x}", rand::random::<u128>());
-        let order = Order {
-            cents,
-            payment: None,
-            reserved_at: Instant::now(),
-            paid_cents: None,
-            is_mailed: false,
-            refunds: BTreeMap::new(),
-        };
-        self.0.lock().await.orders.insert(id.clone(), order);
-        id
-    }
+    /// Sets the payment and takes the stock. Fails with `Conflict` if the order has a
+    /// payment, or if its total is no longer the payment's amount.
+    async fn reserve(&self, id: &str, payment: &Payment) -> Result<(), ShopError>;
 
-    pub(crate) async fn order(&self, id: &str) -> Result<Order, ShopError> {
-        self.0.lock().await.order(id).cloned()
-    }
-
-    pub(crate) async fn stock(&self) -> u32 {
-        INITIAL_STOCK - self.0.lock().await.reserved
-    }
-
-    /// Lowers the total of an unpaid order, as a coupon does.
-    pub(crate) async fn discount(&self, id: &str, cents: u64) -> Result<(), ShopError> {
-        let mut tables = self.0.lock().await;
-        let order = tables.order(id)?;
-        if order.paid_cents.is_some() || cents > order.cents {
-            return Err(ShopError::Conflict);
-        }
-        order.cents = cents;
-        Ok(())
-    }
-
-    /// Sets the payment and takes the stock, `WHERE payment IS NULL`. Fails otherwise.
-    pub(crate) async fn reserve(&self, id: &str, payment: &str) -> Result<(), ShopError> {
-        let mut tables = self.0.lock().await;
-        if tables.reserved == INITIAL_STOCK {
-            return Err(ShopError::OutOfStock);
-        }
-        let order = tables.order(id)?;
-        if order.payment.is_some() {
-            return Err(ShopError::Conflict);
-        }
-        order.payment = Some(payment.to_owned());
-        order.reserved_at = Instant::now();
-        tables.reserved += 1;
-        Ok(())
-    }
-
-    /// Clears the payment and returns the stock, `WHERE payment = $payment`.
-    pub(crate) async fn release(&self, id: &str, payment: &str) -> Result<(), ShopError> {
-        let mut tables = self.0.lock().await;
-        let order = tables.order(id)?;
-        if order.payment.as_deref() == Some(payment) {
-            order.payment = None;
-            tables.reserved -= 1;
-        }
-        Ok(())
-    }
+    /// Clears the payment and returns the stock, if the order still has this payment.
+    async fn release(&self, id: &str, payment: &str) -> Result<(), ShopError>;
 
     /// Gives the customer the whole hold again, for example to approve a challenge.
-    pub(crate) async fn extend_hold(&self, id: &str) -> Result<(), ShopError> {
-        self.0.lock().await.order(id)?.reserved_at = Instant::now();
-        Ok(())
-    }
+    async fn extend_hold(&self, id: &str) -> Result<(), ShopError>;
 
-    pub(crate) async fn mark_paid(&self, id: &str, cents: u64) -> Result<(), ShopError> {
-        self.0.lock().await.order(id)?.paid_cents = Some(cents);
-        Ok(())
-    }
+    /// Returns whether `hold` has passed since `reserve` or `extend_hold`.
+    async fn is_expired(&self, id: &str, hold: Duration) -> Result<bool, ShopError>;
 
-    pub(crate) async fn mark_mailed(&self, id: &str) -> Result<(), ShopError> {
-        self.0.lock().await.order(id)?.is_mailed = true;
-        Ok(())
-    }
+    /// Marks the order as paid and fulfils it, if it is unpaid and has this payment.
+    async fn mark_paid(&self, id: &str, payment: &Payment) -> Result<(), ShopError>;
 
-    /// Returns the orders `WHERE payment IS NOT NULL AND NOT is_mailed`.
-    pub(crate) async fn unsettled_orders(&self) -> Result<Vec<String>, ShopError> {
-        let tables = self.0.lock().await;
-        let is_unsettled = |order: &Order| order.payment.is_some() && !order.is_mailed;
-        let unsettled = tables.orders.iter().filter(|(_, order)| is_unsettled(order));
-        Ok(unsettled.map(|(id, _)| id.clone()).collect())
-    }
+    async fn mark_mailed(&self, id: &str) -> Result<(), ShopError>;
 
-    /// Inserts the refund, `ON CONFLICT DO NOTHING`.
-    pub(crate) async fn record_refund(
-        &self,
-        payment: &str,
-        number: u32,
-        cents: u64,
-    ) -> Result<(), ShopError> {
-        let mut tables = self.0.lock().await;
-        let mut orders = tables.orders.values_mut();
-        let order = orders.find(|order| order.payment.as_deref() == Some(payment));
-        order.ok_or(ShopError::NotFound)?.refunds.entry(number).or_insert(cents);
-        Ok(())
-    }
+    /// Returns the orders that have a payment but no receipt.
+    async fn unsettled_orders(&self) -> Result<Vec<String>, ShopError>;
+
+    /// Inserts the refund, or advances its status. A status never goes back, because the
+    /// caller may have read it before another caller recorded a newer one.
+    async fn record_refund(&self, refund: &Refund) -> Result<(), ShopError>;
+
+    /// Returns the refunds of an order, sorted by their IDs.
+    async fn refunds(&self, id: &str) -> Result<Vec<Refund>, ShopError>;
+
+    async fn stock(&self) -> Result<i64, ShopError>;
+
+    async fn shipments(&self) -> Result<i64, ShopError>;
 }

@@ -10,7 +10,7 @@ pub(crate) enum ShopError {
     NotFound,
     #[error("out of stock")]
     OutOfStock,
-    #[error("the order has changed; try again")]
+    #[error("the order has changed, or is already being paid")]
     Conflict,
     #[error("the card was declined")]
     Declined,
@@ -18,11 +18,11 @@ pub(crate) enum ShopError {
     NeedsApproval(String),
     #[error("the payment is being processed")]
     Processing,
-    /// A final refusal of a refund. An error about the idempotency key is `Provider`.
+    /// A final refusal of a refund. A 429, or an error about the idempotency key, is
+    /// `Provider`.
     #[error("the provider refused the refund")]
     Refused,
-    /// Nothing was sent to the provider. Give your database's errors another variant,
-    /// because they can also occur after a refund.
+    /// Nothing was sent to the provider, not even by an earlier try of its client.
     #[error("could not connect to the provider")]
     Unreachable,
     /// The request may or may not have had its effect.
@@ -30,6 +30,9 @@ pub(crate) enum ShopError {
     Provider,
     #[error("the mail was not sent")]
     Mail,
+    /// Never `reject` this, because it can also occur after a refund.
+    #[error("the database failed: {0}")]
+    Database(#[from] sqlx::Error),
     #[error(transparent)]
     Idem(#[from] idem::Error),
 }
@@ -43,6 +46,10 @@ impl IntoResponse for ShopError {
             Self::OutOfStock | Self::Conflict => StatusCode::CONFLICT,
             Self::Refused => StatusCode::UNPROCESSABLE_ENTITY,
             Self::Unreachable | Self::Provider | Self::Mail => StatusCode::BAD_GATEWAY,
+            Self::Database(error) => {
+                tracing::error!(%error, "the database failed");
+                return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+            }
             Self::Idem(error) => return Problem::from(error).into_response(),
         };
         (status, self.to_string()).into_response()

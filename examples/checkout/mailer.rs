@@ -1,16 +1,19 @@
 //! Stands in for a mail service that accepts idempotency keys.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use tokio::sync::Mutex;
 
 use super::error::ShopError;
 
+const LATENCY: Duration = Duration::from_millis(20);
+
 #[derive(Default)]
 pub(crate) struct Mailer {
-    /// The order of each mail, by its idempotency key.
-    sent: Mutex<BTreeMap<String, String>>,
+    /// The idempotency key and the order of each request.
+    pub(crate) requests: Mutex<Vec<(String, String)>>,
     pub(crate) is_down: AtomicBool,
 }
 
@@ -23,11 +26,14 @@ impl Mailer {
         if self.is_down.load(Ordering::Relaxed) {
             return Err(ShopError::Mail);
         }
-        self.sent.lock().await.insert(key, order.to_owned());
+        self.requests.lock().await.push((key, order.to_owned()));
+        tokio::time::sleep(LATENCY).await;
         Ok(())
     }
 
+    /// Returns the number of mails, which is one for each key.
     pub(crate) async fn count(&self) -> usize {
-        self.sent.lock().await.len()
+        let requests = self.requests.lock().await;
+        requests.iter().map(|(key, _)| key).collect::<BTreeSet<_>>().len()
     }
 }

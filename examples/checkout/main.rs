@@ -5,15 +5,21 @@
 //! cargo run --features axum --example checkout -- 127.0.0.1:3000  # serves until Ctrl-C
 //! ```
 //!
-//! It needs no server, and uses Redis if `REDIS_URL` is set. Copy `shop.rs` and
-//! `refunds.rs`, and replace `db.rs`, `mailer.rs` and `provider.rs` with your own.
-//! `docs/payments.md` explains the design.
+//! It needs no server. It keeps idem's records in Redis if `REDIS_URL` is set, and its
+//! orders in Postgres if `CHECKOUT_DATABASE_URL` is. Use a scratch database, because the
+//! example creates tables, and its mock provider forgets their payments when it exits.
+//!
+//! Copy `shop.rs`, `refunds.rs`, `error.rs` and the job's loop below, and adapt `db.rs`,
+//! `postgres.rs`, `schema.sql` and `routes.rs`. Replace `mailer.rs` and `provider.rs`
+//! with real clients. `docs/payments.md` explains the design.
 #![allow(clippy::print_stdout, reason = "an example shows what happened")]
 
 mod customers;
 mod db;
 mod error;
 mod mailer;
+mod memory;
+mod postgres;
 mod provider;
 mod refunds;
 mod routes;
@@ -21,13 +27,16 @@ mod shop;
 
 use std::time::Duration;
 
+use anyhow::Context as _;
 use idem::{Engine, RedisStore};
 use tokio::net::TcpListener;
 
+use self::memory::Memory;
+use self::postgres::Postgres;
 use self::routes::{HOLD, router};
 use self::shop::Shop;
 
-/// After this time, no request of an attempt can still take effect at the provider.
+/// How long the job waits for a refund in doubt to appear at the provider.
 const SETTLING_TIME: Duration = Duration::from_secs(5 * 60);
 const JOB_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -41,7 +50,7 @@ async fn main() -> anyhow::Result<()> {
     engine.ready().await?;
     idem::install(engine.clone())?;
 
-    let shop = Shop::default();
+    let shop = open_shop().await.context("cannot use CHECKOUT_DATABASE_URL")?;
     if let Some(address) = std::env::args().nth(1) {
         let listener = TcpListener::bind(address).await?;
         println!("listening on {}", listener.local_addr()?);
@@ -56,7 +65,21 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The settling job. Every instance of the shop can run it.
+async fn open_shop() -> anyhow::Result<Shop> {
+    let Some(url) = std::env::var_os("CHECKOUT_DATABASE_URL") else {
+        return Ok(Shop::new(Memory::default()));
+    };
+    let url = url.to_str().context("it is not UTF-8")?;
+    // sqlx ignores the scheme.
+    let is_postgres = url.starts_with("postgres://") || url.starts_with("postgresql://");
+    anyhow::ensure!(is_postgres, "it must start with postgres://");
+    Ok(Shop::new(Postgres::connect(url).await?))
+}
+
+/// The settling job. It is safe to run in every instance of the shop.
+///
+/// `settle_refunds` scans every key in the Redis database, which needs the permissions
+/// `+scan +getrange +exists`. On a large store, run it in one instance, and less often.
 async fn settle_periodically(shop: Shop) {
     loop {
         if let Err(error) = shop.settle_orders(HOLD).await {

@@ -3,6 +3,7 @@
 //! - A payment succeeds at most once. Confirming it again replaces a pending challenge.
 //! - An open payment can be cancelled, after which it cannot succeed.
 //! - The first reply to an idempotency key is saved for 24 hours, even if it is an error.
+//! - A refund can fail after it was accepted, and even after it has succeeded.
 //!
 //! The card `declined` is declined, `challenge` needs approval, and `debit` stays
 //! in processing until it is approved. Any other card pays.
@@ -22,7 +23,7 @@ pub(crate) const KEY_TTL: Duration = Duration::from_secs(24 * 3600);
 #[derive(Debug, Clone)]
 pub(crate) struct Payment {
     pub(crate) id: String,
-    pub(crate) cents: u64,
+    pub(crate) cents: i64,
     pub(crate) status: Status,
 }
 
@@ -44,10 +45,23 @@ impl Payment {
     }
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Refund {
-    pub(crate) number: u32,
-    pub(crate) cents: u64,
+    pub(crate) id: String,
+    pub(crate) payment: String,
+    /// The shop's number, which a refund made in the provider's dashboard lacks.
+    pub(crate) number: Option<i32>,
+    pub(crate) cents: i64,
+    pub(crate) status: RefundStatus,
+}
+
+/// A refund's status changes only in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RefundStatus {
+    Pending,
+    Succeeded,
+    Failed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Deserialize)]
@@ -79,8 +93,7 @@ pub(crate) struct Provider(Mutex<Account>);
 #[derive(Default)]
 pub(crate) struct Account {
     pub(crate) payments: Vec<Payment>,
-    /// Each refund, with the ID of its payment.
-    pub(crate) refunds: Vec<(String, Refund)>,
+    pub(crate) refunds: Vec<Refund>,
     pub(crate) saved: BTreeMap<String, Saved>,
     /// The next request to each of these endpoints has a fault.
     pub(crate) faults: HashMap<Endpoint, Fault>,
@@ -91,13 +104,14 @@ pub(crate) struct Account {
 #[derive(Debug, Clone)]
 pub(crate) struct Saved {
     at: Instant,
-    pub(crate) cents: u64,
+    pub(crate) cents: i64,
     pub(crate) reply: Reply,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Reply {
-    Refunded,
+    /// The refund's index in the account.
+    Refunded(usize),
     Refused,
     ServerError,
 }
@@ -107,7 +121,7 @@ impl Provider {
     pub(crate) async fn create_payment(
         &self,
         order: &str,
-        cents: u64,
+        cents: i64,
     ) -> Result<Payment, ShopError> {
         let create = |account: &mut Account| {
             let id = format!("pay_{order}_{}", account.payments.len());
@@ -142,34 +156,31 @@ impl Provider {
         &self,
         key: String,
         payment: &str,
-        number: u32,
-        cents: u64,
+        number: i32,
+        cents: i64,
     ) -> Result<Refund, ShopError> {
-        let refund = Refund { number, cents };
         let saved = self.account().saved.get(&key).cloned();
         if let Some(saved) = saved.filter(|saved| saved.at.elapsed() < KEY_TTL) {
             return match saved.reply {
-                Reply::Refunded if saved.cents == cents => Ok(refund),
+                Reply::Refunded(index) if saved.cents == cents => {
+                    Ok(self.account().refunds[index].clone())
+                }
                 Reply::Refused if saved.cents == cents => Err(ShopError::Refused),
                 // A saved 500, or the complaint that the key had other parameters.
                 _ => Err(ShopError::Provider),
             };
         }
         let keyed = Some((key, cents));
-        self.send(Endpoint::Refund, keyed, |account| account.refund(payment, refund))
-            .await
+        let refund = |account: &mut Account| account.refund(payment, Some(number), cents);
+        self.send(Endpoint::Refund, keyed, refund).await
     }
 
-    /// Lists the refunds of a payment, which does not lag either.
-    pub(crate) async fn find_refund(
-        &self,
-        payment: &str,
-        number: u32,
-    ) -> Result<Option<Refund>, ShopError> {
-        let find = |account: &mut Account| {
-            Ok(account.refunds_of(payment).find(|it| it.number == number).cloned())
-        };
-        self.send(Endpoint::Read, None, find).await
+    /// Lists all refunds of a payment, which does not lag either. A real client must
+    /// read every page.
+    pub(crate) async fn refunds(&self, payment: &str) -> Result<Vec<Refund>, ShopError> {
+        let list =
+            |account: &mut Account| Ok(account.refunds_of(payment).cloned().collect());
+        self.send(Endpoint::Read, None, list).await
     }
 
     /// Gives the provider's own side, which a real client does not have.
@@ -181,7 +192,7 @@ impl Provider {
     async fn send<T>(
         &self,
         endpoint: Endpoint,
-        keyed: Option<(String, u64)>,
+        keyed: Option<(String, i64)>,
         apply: impl FnOnce(&mut Account) -> Result<T, ShopError>,
     ) -> Result<T, ShopError> {
         sleep(LATENCY).await;
@@ -199,7 +210,7 @@ impl Provider {
         }
         if let Some((key, cents)) = keyed {
             let reply = match result {
-                Ok(_) => Reply::Refunded,
+                Ok(_) => Reply::Refunded(account.refunds.len() - 1),
                 Err(ShopError::Refused) => Reply::Refused,
                 Err(_) => Reply::ServerError,
             };
@@ -259,19 +270,39 @@ impl Account {
         Ok(payment.clone())
     }
 
-    fn refund(&mut self, id: &str, refund: Refund) -> Result<Refund, ShopError> {
-        let charged = self.charges().find(|it| it.id == id).map_or(0, |it| it.cents);
-        let refunded: u64 = self.refunds_of(id).map(|refund| refund.cents).sum();
-        if refund.cents > charged - refunded {
+    pub(crate) fn refund(
+        &mut self,
+        payment: &str,
+        number: Option<i32>,
+        cents: i64,
+    ) -> Result<Refund, ShopError> {
+        let charged = self.charges().find(|it| it.id == payment).map_or(0, |it| it.cents);
+        let refunds =
+            self.refunds_of(payment).filter(|it| it.status != RefundStatus::Failed);
+        let refunded: i64 = refunds.map(|refund| refund.cents).sum();
+        if cents > charged - refunded {
             return Err(ShopError::Refused);
         }
-        self.refunds.push((id.to_owned(), refund.clone()));
+        let refund = Refund {
+            id: format!("re_{payment}_{}", self.refunds.len()),
+            payment: payment.to_owned(),
+            number,
+            cents,
+            status: RefundStatus::Pending,
+        };
+        self.refunds.push(refund.clone());
         Ok(refund)
     }
 
-    fn refunds_of(&self, id: &str) -> impl Iterator<Item = &Refund> {
-        let refunds = self.refunds.iter().filter(move |(payment, _)| payment == id);
-        refunds.map(|(_, refund)| refund)
+    /// Moves the refund `id` on to `status`, unless it is already past it.
+    pub(crate) fn advance_refund(&mut self, id: &str, status: RefundStatus) {
+        if let Some(refund) = self.refunds.iter_mut().find(|refund| refund.id == id) {
+            refund.status = refund.status.max(status);
+        }
+    }
+
+    fn refunds_of(&self, payment: &str) -> impl Iterator<Item = &Refund> {
+        self.refunds.iter().filter(move |refund| refund.payment == payment)
     }
 
     fn payment(&mut self, id: &str) -> Result<&mut Payment, ShopError> {

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use axum::extract::{Path, State};
+use axum::http::StatusCode;
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use serde::Deserialize;
 
 use super::db::Order;
 use super::error::ShopError;
-use super::provider::{Endpoint, Fault, Refund};
+use super::provider::{Endpoint, Fault, Refund, RefundStatus};
+use super::refunds::Requested;
 use super::shop::{Receipt, Shop};
 
 /// How long an unpaid order holds its stock.
@@ -19,18 +21,22 @@ pub(crate) fn router(shop: Shop) -> Router {
     Router::new()
         .route("/orders", post(create_order))
         .route("/orders/{order}", get(show_order))
-        .route("/orders/{order}/total", put(discount))
+        .route("/orders/{order}/total", put(change_total))
         .route("/orders/{order}/checkout", post(checkout))
+        .route("/orders/{order}/return", get(after_challenge))
+        .route("/orders/{order}/refunds", get(show_refunds))
         .route("/orders/{order}/refunds/{number}", put(refund))
         .route("/webhooks/provider", post(on_event))
         .route("/mock/approve/{reference}", post(approve))
+        .route("/mock/refunds/{refund}", put(advance_refund))
         .route("/mock/faults", post(inject_fault))
         .with_state(shop)
 }
 
 #[derive(Deserialize)]
 struct Amount {
-    cents: u64,
+    /// Unsigned, so that a negative amount is a bad request.
+    cents: u32,
 }
 
 #[derive(Deserialize)]
@@ -39,12 +45,17 @@ struct Card {
 }
 
 #[derive(Deserialize)]
-struct Event {
-    order: String,
+#[serde(tag = "type", rename_all = "lowercase")]
+enum Event {
+    Payment { order: String },
+    Refund { payment: String },
 }
 
-async fn create_order(State(shop): State<Shop>, Json(amount): Json<Amount>) -> String {
-    shop.db.create_order(amount.cents).await
+async fn create_order(
+    State(shop): State<Shop>,
+    Json(amount): Json<Amount>,
+) -> Result<String, ShopError> {
+    shop.create_order(amount.cents.into()).await
 }
 
 async fn show_order(
@@ -54,12 +65,12 @@ async fn show_order(
     shop.db.order(&order).await.map(Json)
 }
 
-async fn discount(
+async fn change_total(
     State(shop): State<Shop>,
     Path(order): Path<String>,
     Json(amount): Json<Amount>,
 ) -> Result<(), ShopError> {
-    shop.db.discount(&order, amount.cents).await
+    shop.change_total(&order, amount.cents.into()).await
 }
 
 /// axum drops this handler if the customer hangs up, so all work is in `checkout`.
@@ -71,21 +82,43 @@ async fn checkout(
     shop.checkout(&order, &card).await.map(Json)
 }
 
-async fn refund(
+/// The page to which the customer's bank sends them after a challenge.
+async fn after_challenge(
     State(shop): State<Shop>,
-    Path((order, number)): Path<(String, u32)>,
-    Json(amount): Json<Amount>,
-) -> Result<Json<Refund>, ShopError> {
-    let payment = shop.db.order(&order).await?.payment.ok_or(ShopError::Refused)?;
-    shop.refund(&payment, number, amount.cents).await.map(Json)
+    Path(order): Path<String>,
+) -> Result<Json<Order>, ShopError> {
+    shop.settle(&order, HOLD).await?;
+    shop.db.order(&order).await.map(Json)
 }
 
-/// Events arrive late, twice and out of order, so this uses only the order's ID.
+async fn show_refunds(
+    State(shop): State<Shop>,
+    Path(order): Path<String>,
+) -> Result<Json<Vec<Refund>>, ShopError> {
+    shop.db.refunds(&order).await.map(Json)
+}
+
+/// Responds with 202, because the refund can still fail.
+async fn refund(
+    State(shop): State<Shop>,
+    Path((order, number)): Path<(String, i32)>,
+    Json(amount): Json<Amount>,
+) -> Result<(StatusCode, Json<Requested>), ShopError> {
+    let payment = shop.db.order(&order).await?.payment.ok_or(ShopError::Refused)?;
+    let requested = shop.refund(&payment, number, amount.cents.into()).await?;
+    Ok((StatusCode::ACCEPTED, Json(requested)))
+}
+
+/// Events arrive late, twice and out of order, so this uses only their IDs. After an
+/// error, the provider delivers the event again.
 async fn on_event(
     State(shop): State<Shop>,
     Json(event): Json<Event>,
 ) -> Result<(), ShopError> {
-    shop.settle(&event.order, HOLD).await
+    match event {
+        Event::Payment { order } => shop.settle(&order, HOLD).await,
+        Event::Refund { payment } => shop.sync_refunds(&payment).await,
+    }
 }
 
 /// Plays the customer's bank. `reference` is a challenge's number or a payment's ID.
@@ -93,6 +126,15 @@ async fn approve(State(shop): State<Shop>, Path(reference): Path<String>) {
     let mut account = shop.provider.account();
     account.approve(&format!("/mock/approve/{reference}"));
     account.approve(&reference);
+}
+
+/// Plays the bank that receives a refund.
+async fn advance_refund(
+    State(shop): State<Shop>,
+    Path(refund): Path<String>,
+    Json(status): Json<RefundStatus>,
+) {
+    shop.provider.account().advance_refund(&refund, status);
 }
 
 async fn inject_fault(

@@ -1,13 +1,14 @@
-//! Pays an order: reserves its stock, charges the card, marks it and mails a receipt.
+//! Pays an order: reserves its stock, charges the card, ships it and mails a receipt.
 //!
 //! An order has at most one payment object at the provider, which succeeds at most once.
-//! The payment is replaced, and its stock released, only after the provider has
-//! cancelled it. Every step reads the current state first, so it is safe to repeat.
+//! The payment is replaced, its stock released and its cart changed only after the
+//! provider has cancelled it. Every step checks the current state, so it is safe to
+//! repeat.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use idem::{Attempt, idempotent};
+use idem::{Attempt, OnCrash, Policy, idempotent};
 use serde::{Deserialize, Serialize};
 
 use super::db::Db;
@@ -15,9 +16,12 @@ use super::error::ShopError;
 use super::mailer::Mailer;
 use super::provider::{Payment, Provider, Status};
 
-#[derive(Clone, Default)]
+/// Opts out of an engine's `at_most_once`, under which a decline would block the order.
+const REPEATABLE: Policy = Policy::inherit().on_crash(OnCrash::Rerun);
+
+#[derive(Clone)]
 pub(crate) struct Shop {
-    pub(crate) db: Arc<Db>,
+    pub(crate) db: Arc<dyn Db>,
     pub(crate) provider: Arc<Provider>,
     pub(crate) mailer: Arc<Mailer>,
 }
@@ -25,14 +29,38 @@ pub(crate) struct Shop {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Receipt {
     payment: String,
-    cents: u64,
+    cents: i64,
 }
 
 impl Shop {
+    pub(crate) fn new(db: impl Db + 'static) -> Self {
+        Self { db: Arc::new(db), provider: Arc::default(), mailer: Arc::default() }
+    }
+
+    /// Returns the new order's ID. It is random, because a database that is restored or
+    /// recreated would reuse sequential IDs, whose receipts idem still has.
+    pub(crate) async fn create_order(&self, cents: i64) -> Result<String, ShopError> {
+        let order = format!("{:032x}", rand::random::<u128>());
+        self.db.insert_order(&order, cents).await?;
+        Ok(order)
+    }
+
+    /// Changes the cart. Fails if the order is paid, or if its payment is processing.
+    pub(crate) async fn change_total(
+        &self,
+        order: &str,
+        cents: i64,
+    ) -> Result<(), ShopError> {
+        // Cancel an open payment, which could otherwise still charge the old total.
+        self.settle(order, Duration::ZERO).await?;
+        self.db.set_total(order, cents).await
+    }
+
     #[idempotent(
         name = "orders.checkout",
         key = order,
         skip(card), // a retry may use another card
+        policy = REPEATABLE,
         retention = "30d",
         lease = "10s",
         wait = "20s",  // for the first click of a double click, or for a crashed call
@@ -64,10 +92,7 @@ impl Shop {
     async fn prepare_payment(&self, order: &str) -> Result<Payment, ShopError> {
         let row = self.db.order(order).await?;
         if let Some(id) = &row.payment {
-            let mut payment = self.provider.payment(id).await?;
-            if payment.is_open() && payment.cents != row.cents {
-                payment = self.provider.cancel(id).await?;
-            }
+            let payment = self.provider.payment(id).await?;
             if payment.status != Status::Cancelled {
                 return Ok(payment);
             }
@@ -75,17 +100,18 @@ impl Shop {
         }
         // This moves no money, so a crash here only leaves an unused object.
         let payment = self.provider.create_payment(order, row.cents).await?;
-        self.db.reserve(order, &payment.id).await?;
+        self.db.reserve(order, &payment).await?;
         Ok(payment)
     }
 
-    /// Updates the order from its payment.
+    /// Updates the order from its payment. This runs several times for most orders, so
+    /// fulfilment belongs inside `mark_paid`.
     async fn record(&self, order: &str, payment: &Payment) -> Result<(), ShopError> {
         if payment.status == Status::Cancelled {
             self.db.release(order, &payment.id).await?;
         }
         if payment.status == Status::Succeeded {
-            self.db.mark_paid(order, payment.cents).await?;
+            self.db.mark_paid(order, payment).await?;
             if let Err(error) = self.mail_receipt(order).await {
                 tracing::warn!(%error, "the settling job will mail the receipt");
             }
@@ -93,8 +119,19 @@ impl Shop {
         Ok(())
     }
 
-    #[idempotent(name = "orders.receipt", key = order, retention = "30d")]
+    #[idempotent(
+        name = "orders.receipt",
+        key = order,
+        policy = REPEATABLE,
+        retention = "30d",
+        wait = "5s", // the checkout and the webhook often arrive together
+        detach, // the customer can also hang up on the page after a challenge
+    )]
     async fn mail_receipt(&self, order: &str) -> Result<(), ShopError> {
+        // The order outlives idem's record of this call.
+        if self.db.order(order).await?.is_mailed {
+            return Ok(());
+        }
         let key = Attempt::current().downstream_key("mailer");
         self.mailer.send_receipt(key, order).await?;
         self.db.mark_mailed(order).await
@@ -109,7 +146,7 @@ impl Shop {
         let row = self.db.order(order).await?;
         let Some(id) = &row.payment else { return Ok(()) };
         let mut payment = self.provider.payment(id).await?;
-        if payment.is_open() && row.reserved_at.elapsed() >= hold {
+        if payment.is_open() && self.db.is_expired(order, hold).await? {
             payment = self.provider.cancel(id).await?;
         }
         self.record(order, &payment).await

@@ -11,7 +11,7 @@ use test_support::RedisServer;
 /// them: one plays at a time.
 static STAGE: Mutex<()> = Mutex::new(());
 
-/// What the example as built beside this test prints: `cargo test` builds all, `cargo test --test examples` does not.
+/// What the example as built beside this test prints: `cargo test` builds all, `cargo test --test api` does not.
 #[track_caller]
 fn printed(example: &str, server: Option<&RedisServer>) -> String {
     printed_with(example, "REDIS_URL", server.map(RedisServer::url))
@@ -19,15 +19,25 @@ fn printed(example: &str, server: Option<&RedisServer>) -> String {
 
 #[track_caller]
 fn printed_with(example: &str, variable: &str, url: Option<String>) -> String {
+    let mut command = command(example);
+    command.envs(url.map(|url| (variable, url)));
+    printed_by(&mut command)
+}
+
+/// Returns a command that reaches no server unless the test names one.
+#[track_caller]
+fn command(example: &str) -> Command {
     let test = std::env::current_exe().expect("a test knows its own path");
     let profile = test.ancestors().nth(2).expect("tests are built in <profile>/deps");
     let path: PathBuf = profile.join("examples").join(example);
     assert!(path.exists(), "{} is missing: run `cargo build --example {example}` first", path.display());
     let mut command = Command::new(path);
-    match url {
-        Some(url) => command.env(variable, url),
-        None => command.env_remove(variable),
-    };
+    command.env_remove("REDIS_URL").env_remove("CHECKOUT_DATABASE_URL");
+    command
+}
+
+#[track_caller]
+fn printed_by(command: &mut Command) -> String {
     let output = command.output().expect("the example starts");
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{}\n{stdout}\n{}", output.status, String::from_utf8_lossy(&output.stderr));
@@ -209,25 +219,67 @@ fn the_postgres_example_books_one_payment_for_four_deliveries() {
 }
 
 #[cfg(feature = "axum")]
+const CHECKOUT: [&str; 30] = [
+    "A challenge, another card, and then the challenge is approved",
+    "  pay with challenge: 202 approve the payment at /mock/approve/1",
+    "  pay with visa: 200 4200 cents",
+    "  pay with visa: 200 4200 cents",
+    "A 500 without a charge, and then a coupon",
+    "  pay with visa: 502 the provider failed or timed out",
+    "  change the total to 3900 cents: 200",
+    "  pay with visa: 200 3900 cents",
+    "The cart changes during a challenge, which is then approved",
+    "  pay with challenge: 202 approve the payment at /mock/approve/4",
+    "  change the total to 5000 cents: 200",
+    "  the approval pays 0 cents",
+    "  pay with visa: 200 5000 cents",
+    "  change the total to 6000 cents: 409 the order has changed, or is already being paid",
+    "A timeout after the charge, and the customer never returns",
+    "  pay with visa: 502 the provider failed or timed out",
+    "  the job marks 4200 cents as paid",
+    "A refund meets a 500, which the provider saves",
+    "  refund 1000 cents: 502 the provider failed or timed out",
+    "  refund 1000 cents: 409 The outcome of the original request is unknown",
+    "  the job finds no refund",
+    "  refund 1200 cents: 202 1200 cents",
+    "  in the books: 1200 cents, Pending",
+    "The provider completes the first request after all",
+    "  in the books: 1200 cents, Pending",
+    "  in the books: 1000 cents, Pending",
+    "The customer's bank returns that refund",
+    "  in the books: 1200 cents, Pending",
+    "  in the books: 1000 cents, Failed",
+    "4 charges, 4 receipts",
+];
+
+#[cfg(feature = "axum")]
 #[test]
 fn the_checkout_charges_each_order_once() {
-    let lines = [
-        "A challenge, another card, and then the challenge is approved",
-        "  pay with challenge: 202 approve the payment at /mock/approve/1",
-        "  pay with visa: 200 4200 cents",
-        "  pay with visa: 200 4200 cents",
-        "A 500 without a charge, and then a coupon",
-        "  pay with visa: 502 the provider failed or timed out",
-        "  pay with visa: 200 3900 cents",
-        "A timeout after the charge, and the customer never returns",
-        "  pay with visa: 502 the provider failed or timed out",
-        "  the job marks 4200 cents as paid",
-        "A refund meets a 500, which the provider saves",
-        "  refund 1000 cents: 502 the provider failed or timed out",
-        "  refund 1000 cents: 409 The outcome of the original request is unknown",
-        "  the job finds no refund",
-        "  refund 1200 cents: 200 1200 cents",
-        "3 charges, 1 refund, 3 receipts, 97 in stock",
-    ];
+    let lines = [&CHECKOUT[..], &["The database has 4 shipments, and 96 in stock"]].concat();
     check("checkout", &lines, &lines);
+}
+
+#[cfg(feature = "axum")]
+#[test]
+fn the_checkout_keeps_its_orders_in_postgres() {
+    let _alone = STAGE.lock().unwrap_or_else(PoisonError::into_inner);
+    let Some(postgres) = test_support::Postgres::start_or_skip(&[]) else { return };
+    let redis = RedisServer::start().expect("a Redis");
+    let mut checkout = command("checkout");
+    checkout.env("CHECKOUT_DATABASE_URL", postgres.url()).env("REDIS_URL", redis.url());
+    for totals in ["The database has 4 shipments, and 96 in stock", "The database has 8 shipments, and 92 in stock"] {
+        assert_eq!(printed_by(&mut checkout).lines().collect::<Vec<_>>(), [&CHECKOUT[..], &[totals]].concat());
+    }
+
+    for (url, cause) in [
+        (String::new(), "must start with postgres://"),
+        (postgres.url().replace("postgres://postgres", "mysql://postgres:secret"), "must start with postgres://"),
+        (postgres.url().replace("postgres@", "nobody:secret@"), r#"role "nobody" does not exist"#),
+    ] {
+        let output = checkout.env("CHECKOUT_DATABASE_URL", url).output().expect("the example starts");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && output.stdout.is_empty(), "{error}");
+        assert!(error.contains("cannot use CHECKOUT_DATABASE_URL") && error.contains(cause), "{error}");
+        assert!(!error.contains("secret"), "{error}");
+    }
 }

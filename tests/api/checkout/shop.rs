@@ -1,7 +1,9 @@
 //! Takes the code of `examples/checkout` through every sequence of events.
 
+mod alerts;
 mod orders;
 mod refunds;
+mod tables;
 
 /// The example has its own formatting.
 #[rustfmt::skip]
@@ -10,6 +12,8 @@ mod example {
     pub(super) mod db;
     pub(super) mod error;
     pub(super) mod mailer;
+    pub(super) mod memory;
+    pub(super) mod postgres;
     pub(super) mod provider;
     pub(super) mod refunds;
     pub(super) mod shop;
@@ -24,7 +28,11 @@ use futures_util::FutureExt as _;
 use idem::admin::{InspectReply, Key};
 use idem::{Engine, IdempotencyKey, Identity};
 
+use self::example::memory::Memory;
 use self::example::provider::Fault;
+use self::example::shop::Shop;
+
+const PAGE: &str = include_str!("../../../docs/payments.md");
 
 const FAULTS: [Fault; 7] = [
     Fault::Unreachable,
@@ -86,6 +94,15 @@ async fn replay<W: World>(events: &[W::Event]) -> W {
         world.apply(*event).await;
     }
     world
+}
+
+fn shop() -> Shop {
+    Shop::new(Memory::default())
+}
+
+/// Returns the page's listings in `language`.
+fn listings(language: &str) -> impl Iterator<Item = &'static str> {
+    PAGE.split("```").filter_map(move |text| text.strip_prefix(language)?.strip_prefix('\n'))
 }
 
 /// Runs `call` on `engine`. If it crashes, waits until its lease has expired and returns `None`.

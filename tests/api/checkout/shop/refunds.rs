@@ -1,4 +1,5 @@
-//! A refund is made at most once, is recorded if it was made, and needs no operator.
+//! The shop never requests a refund that the provider already has, and needs no operator. Its books equal the
+//! provider's once the webhooks have arrived, also if a refund fails or a request that met a 500 completes after all.
 
 use std::time::Duration;
 
@@ -6,11 +7,12 @@ use idem::{Engine, ErrorKind, Identity};
 use tokio::time::Instant;
 
 use super::example::error::ShopError;
-use super::example::provider::{Endpoint, Fault, KEY_TTL, Refund};
+use super::example::provider::{Endpoint, Fault, KEY_TTL, Refund, RefundStatus};
+use super::example::refunds::Requested;
 use super::example::shop::Shop;
-use super::{FAULTS, World, hang_up, identity, status, survive};
+use super::{FAULTS, World, hang_up, identity, replay, shop, status, survive};
 
-const TOTAL: u64 = 4200;
+const TOTAL: i64 = 4200;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Event {
@@ -23,6 +25,11 @@ pub(super) enum Event {
     Job,
     JobWithFailedLookup,
     KeyExpiry,
+    /// The provider completes the requests that met a 500.
+    LateRequests,
+    /// The customer's bank accepts or returns the first refund.
+    Bank(RefundStatus),
+    Webhook,
 }
 
 pub(super) struct Refunds {
@@ -30,7 +37,11 @@ pub(super) struct Refunds {
     engine: Engine,
     order: String,
     payment: String,
-    cents: u64,
+    cents: i64,
+    /// The amounts of the requests that met a 500 and can still complete.
+    late: Vec<i64>,
+    /// Whether the provider has changed a refund on its own since its last webhook.
+    owes_webhook: bool,
     /// The keys that the provider had saved at the last expiry.
     expired_keys: usize,
 }
@@ -49,17 +60,24 @@ impl World for Refunds {
             Event::Job,
             Event::JobWithFailedLookup,
             Event::KeyExpiry,
+            Event::LateRequests,
+            Event::Bank(RefundStatus::Succeeded),
+            Event::Bank(RefundStatus::Failed),
+            Event::Webhook,
         ]);
         events
     }
 
     async fn new() -> Self {
-        let shop = Shop::default();
+        let shop = shop();
+        let order = shop.create_order(TOTAL).await.expect("an order");
+        // A whole checkout would take longer than most sequences.
+        let payment = shop.provider.create_payment(&order, TOTAL).await.expect("a payment");
+        shop.db.reserve(&order, &payment).await.expect("the stock");
+        shop.provider.account().confirm(&payment.id, "visa").expect("a charge");
         let engine = Engine::in_memory();
-        let order = shop.db.create_order(TOTAL).await;
-        survive(&engine, shop.checkout(&order, "visa")).await.expect("no crash").expect("a receipt");
-        let payment = shop.db.order(&order).await.expect("the order").payment.expect("its payment");
-        Self { shop, engine, order, payment, cents: 1000, expired_keys: 0 }
+        let payment = payment.id;
+        Self { shop, engine, order, payment, cents: 1000, late: Vec::new(), owes_webhook: false, expired_keys: 0 }
     }
 
     async fn apply(&mut self, event: Event) {
@@ -69,6 +87,7 @@ impl World for Refunds {
             _ => None,
         };
         self.shop.provider.account().faults.extend(fault);
+        let before = self.refunded().len();
         match event {
             Event::Refund | Event::RefundWithFault(_) => drop(self.refund(self.cents).await),
             Event::Excessive(_) => drop(self.refund(TOTAL + 1).await),
@@ -79,9 +98,20 @@ impl World for Refunds {
                 tokio::time::sleep(KEY_TTL).await;
                 self.expired_keys = self.shop.provider.account().saved.len();
             }
+            Event::LateRequests => self.complete_late_requests(),
+            Event::Bank(status) => self.advance_first_refund(status),
+            Event::Webhook => self.deliver_webhook().await,
         }
-        self.shop.provider.account().faults.clear();
-        assert!(self.refunded().len() <= 1, "refunded twice");
+        let was_fault_used = self.shop.provider.account().faults.drain().count() == 0;
+        if was_fault_used && matches!(event, Event::RefundWithFault(Fault::ServerError)) {
+            self.late.push(self.cents);
+        }
+        let refunded = self.refunded();
+        assert!(refunded.len() <= before.max(1) || matches!(event, Event::LateRequests), "refunded twice");
+        for row in self.recorded().await {
+            let is_true = |it: &Refund| it.id == row.id && it.cents == row.cents && it.status >= row.status;
+            assert!(refunded.iter().any(is_true), "the books are ahead of the provider");
+        }
     }
 
     async fn state(&self) -> String {
@@ -91,27 +121,35 @@ impl World for Refunds {
         let key = self.engine.provider_key(&identity, "production/refund").await.expect("the key");
         let reading = self.engine.read(&identity).await.expect("the record");
         let arguments = reading.record.map(|record| (record.attempt, record.fingerprint.is_some()));
-        let recorded = self.recorded().await;
+        let recorded = summarize(&self.recorded().await);
         let saved: Vec<_> = self.shop.provider.account().saved.values().map(|it| (it.cents, it.reply)).collect();
-        let provider = (self.refunded(), saved, self.expired_keys);
+        let provider = (summarize(&self.refunded()), saved, self.expired_keys, &self.late, self.owes_webhook);
         format!("{} {record} {arguments:?} {:?} {recorded:?} {provider:?}", self.cents, key.strip_prefix(&first_key))
     }
 
-    async fn finish(self, returns: bool) {
+    async fn finish(mut self, returns: bool) {
         self.run_job(Duration::ZERO).await;
         if returns {
-            let was_refunded = !self.refunded().is_empty();
+            let before = self.refunded().len();
             let began = Instant::now();
             match self.refund(self.cents).await.expect("no crash") {
                 Ok(_) => {}
-                Err(ShopError::Idem(error)) if error.kind() == ErrorKind::Mismatch && was_refunded => {}
+                Err(ShopError::Idem(error)) if error.kind() == ErrorKind::Mismatch && before > 0 => {}
                 Err(error) => panic!("the refund is stuck: {error}"),
             }
             assert!(began.elapsed() < Duration::from_secs(1), "the retry waited");
-            assert_eq!(self.refunded().len(), 1, "refunds");
+            assert_eq!(self.refunded().len(), before.max(1), "refunds");
         }
-        assert_eq!(self.recorded().await, self.refunded());
+        self.check_books().await;
+        self.complete_late_requests();
+        self.advance_first_refund(RefundStatus::Failed);
+        self.check_books().await;
     }
+}
+
+/// Leaves out the random IDs.
+fn summarize(refunds: &[Refund]) -> Vec<(i64, RefundStatus)> {
+    refunds.iter().map(|refund| (refund.cents, refund.status)).collect()
 }
 
 impl Refunds {
@@ -119,24 +157,54 @@ impl Refunds {
         identity("payments.refund", (&self.payment, 1))
     }
 
-    /// Returns the amounts that the provider has refunded.
-    fn refunded(&self) -> Vec<u64> {
-        self.shop.provider.account().refunds.iter().map(|(_, refund)| refund.cents).collect()
+    /// Returns the provider's refunds.
+    fn refunded(&self) -> Vec<Refund> {
+        self.shop.provider.account().refunds.clone()
     }
 
-    /// Returns the amounts that the shop knows of.
-    async fn recorded(&self) -> Vec<u64> {
-        self.shop.db.order(&self.order).await.expect("the order").refunds.into_values().collect()
+    /// Returns the refunds in the shop's books.
+    async fn recorded(&self) -> Vec<Refund> {
+        self.shop.db.refunds(&self.order).await.expect("the refunds")
     }
 
-    async fn refund(&self, cents: u64) -> Option<Result<Refund, ShopError>> {
+    async fn refund(&self, cents: i64) -> Option<Result<Requested, ShopError>> {
         let result = survive(&self.engine, self.shop.refund(&self.payment, 1, cents)).await;
         match &result {
-            Some(Ok(refund)) => assert_eq!(self.refunded(), [refund.cents], "a receipt without its refund"),
+            Some(Ok(requested)) => {
+                let is_requested = |it: &Refund| it.id == requested.refund && it.cents == requested.cents;
+                assert!(self.recorded().await.iter().any(is_requested), "a response without its refund");
+            }
             Some(Err(ShopError::Refused)) => assert!(self.refunded().is_empty(), "a refusal after a refund"),
             _ => {}
         }
         result
+    }
+
+    fn complete_late_requests(&mut self) {
+        for cents in self.late.drain(..) {
+            self.owes_webhook |= self.shop.provider.account().refund(&self.payment, Some(1), cents).is_ok();
+        }
+    }
+
+    fn advance_first_refund(&mut self, status: RefundStatus) {
+        if let Some(first) = self.refunded().first().filter(|first| first.status < status) {
+            self.shop.provider.account().advance_refund(&first.id, status);
+            self.owes_webhook = true;
+        }
+    }
+
+    async fn deliver_webhook(&mut self) {
+        self.shop.sync_refunds(&self.payment).await.expect("the refunds");
+        self.owes_webhook = false;
+        assert_eq!(self.recorded().await, self.refunded());
+    }
+
+    /// Compares the books with the provider's. Only a change that the provider made on its own may need a webhook.
+    async fn check_books(&mut self) {
+        if self.owes_webhook {
+            self.deliver_webhook().await;
+        }
+        assert_eq!(self.recorded().await, self.refunded());
     }
 
     async fn run_job(&self, age: Duration) {
@@ -160,4 +228,37 @@ async fn the_job_leaves_a_refund_that_may_still_be_in_flight() {
     world.apply(Event::RefundWithFault(Fault::Timeout)).await;
     world.run_job(Duration::from_secs(300)).await;
     assert_eq!(status(&world.engine, &world.identity()).await, "unknown");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_that_fails_later_is_visible_and_needs_a_new_number() {
+    let events = [Event::Refund, Event::Bank(RefundStatus::Failed), Event::Webhook, Event::Refund];
+    let world: Refunds = replay(&events).await;
+    assert_eq!(summarize(&world.recorded().await), [(1000, RefundStatus::Failed)]);
+    survive(&world.engine, world.shop.refund(&world.payment, 2, TOTAL)).await.unwrap().unwrap();
+    assert_eq!(summarize(&world.recorded().await), [(1000, RefundStatus::Failed), (TOTAL, RefundStatus::Pending)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_500_that_completes_after_its_retry_is_a_second_refund_in_the_books() {
+    let first = Event::RefundWithFault(Fault::ServerError);
+    let world: Refunds = replay(&[first, Event::Job, Event::Refund, Event::LateRequests, Event::Webhook]).await;
+    let numbers: Vec<_> = world.recorded().await.iter().map(|refund| refund.number).collect();
+    assert_eq!(numbers, [Some(1), Some(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_job_does_not_reject_a_refund_that_is_still_pending() {
+    let world: Refunds = replay(&[Event::RefundWithFault(Fault::LateTimeout), Event::Job]).await;
+    assert_eq!(summarize(&world.recorded().await), [(1000, RefundStatus::Pending)]);
+    assert_eq!(status(&world.engine, &world.identity()).await, "completed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_from_the_providers_dashboard_reaches_the_books() {
+    let mut world = Refunds::new().await;
+    world.shop.provider.account().refund(&world.payment, None, 500).unwrap();
+    world.refund(1000).await.unwrap().unwrap();
+    world.deliver_webhook().await;
+    assert_eq!(summarize(&world.recorded().await), [(500, RefundStatus::Pending), (1000, RefundStatus::Pending)]);
 }

@@ -1,0 +1,138 @@
+//! The example's SQL and its in-memory tables follow the same rules, also for concurrent and late callers.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::example::db::Db;
+use super::example::error::ShopError;
+use super::example::memory::{INITIAL_STOCK, Memory};
+use super::example::postgres::Postgres;
+use super::example::provider::RefundStatus::{Failed, Pending, Succeeded};
+use super::example::provider::{Payment, Refund, RefundStatus, Status};
+use super::listings;
+
+const CALLERS: usize = 6;
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn payment(id: &str, cents: i64) -> Payment {
+    Payment { id: id.to_owned(), cents, status: Status::NeedsCard }
+}
+
+fn refund(id: &str, number: Option<i32>, status: RefundStatus) -> Refund {
+    Refund { id: id.to_owned(), payment: "refunded".to_owned(), number, cents: 10, status }
+}
+
+/// Makes the same call several times at once, and returns how many succeeded. The others must be conflicts.
+async fn at_once<F: Future<Output = Result<(), ShopError>>>(call: impl Fn() -> F) -> usize {
+    let results = join_all((0..CALLERS).map(|_| call())).await;
+    assert!(results.iter().all(|result| matches!(result, Ok(()) | Err(ShopError::Conflict))), "{results:?}");
+    results.iter().filter(|result| result.is_ok()).count()
+}
+
+async fn check_order(db: &dyn Db) -> Result<(), ShopError> {
+    let [stale, first, second] = [payment("stale", 4200), payment("first", 3900), payment("second", 3900)];
+    assert!(matches!(db.order("order").await, Err(ShopError::NotFound)));
+    db.insert_order("order", 4200).await?;
+    db.set_total("order", 3900).await?;
+    assert_eq!(at_once(|| db.reserve("order", &stale)).await, 0, "reservations for an old total");
+    assert_eq!(at_once(|| db.reserve("order", &first)).await, 1, "reservations");
+    assert_eq!(at_once(|| db.set_total("order", 100)).await, 0, "changes during a payment");
+    assert_eq!(db.stock().await?, INITIAL_STOCK - 1);
+    assert!(db.is_expired("order", Duration::ZERO).await?);
+    assert!(!db.is_expired("order", HOUR).await?);
+
+    assert_eq!(at_once(|| db.release("order", "first")).await, CALLERS);
+    assert_eq!(db.stock().await?, INITIAL_STOCK);
+    assert!(db.unsettled_orders().await?.is_empty());
+
+    db.reserve("order", &second).await?;
+    db.release("order", "first").await?;
+    db.mark_paid("order", &first).await?;
+    assert_eq!((db.stock().await?, db.shipments().await?), (INITIAL_STOCK - 1, 0), "after calls for an old payment");
+
+    assert_eq!(at_once(|| db.mark_paid("order", &second)).await, CALLERS);
+    assert_eq!(db.shipments().await?, 1);
+    assert_eq!(db.unsettled_orders().await?, ["order"]);
+    db.mark_mailed("order").await?;
+    assert!(db.unsettled_orders().await?.is_empty());
+    let row = db.order("order").await?;
+    assert_eq!((row.cents, row.payment, row.paid_cents, row.is_mailed), (3900, Some(second.id), Some(3900), true));
+    Ok(())
+}
+
+/// Records each pair of statuses under a number of its own, and then number 0 again under another ID.
+async fn check_refunds(db: &dyn Db) -> Result<(), ShopError> {
+    db.insert_order("returned", 4200).await?;
+    db.reserve("returned", &payment("refunded", 4200)).await?;
+    let statuses = [Pending, Succeeded, Failed];
+    let mut expected = Vec::new();
+    for (number, (first, second)) in (0..).zip(statuses.into_iter().flat_map(|a| statuses.map(|b| (a, b)))) {
+        let id = number.to_string();
+        db.record_refund(&refund(&id, Some(number), first)).await?;
+        db.record_refund(&refund(&id, Some(number), second)).await?;
+        expected.push(refund(&id, Some(number), first.max(second)));
+    }
+    for refund in
+        [refund("doubled", Some(0), Succeeded), refund("manual1", None, Pending), refund("manual2", None, Pending)]
+    {
+        assert_eq!(at_once(|| db.record_refund(&refund)).await, CALLERS);
+        expected.push(refund);
+    }
+    assert_eq!(db.refunds("returned").await?, expected);
+    assert_eq!(db.refunds("order").await?, []);
+    Ok(())
+}
+
+async fn check_stock(db: &dyn Db) -> Result<(), ShopError> {
+    let left = db.stock().await?;
+    let orders = (0..left + 3).map(async |number| {
+        let id = number.to_string();
+        db.insert_order(&id, 100).await?;
+        db.reserve(&id, &payment(&id, 100)).await
+    });
+    let results = join_all(orders).await;
+    assert_eq!(results.iter().filter(|result| matches!(result, Err(ShopError::OutOfStock))).count(), 3);
+    assert_eq!(db.stock().await?, 0);
+    // Every order that holds stock is unsettled, except the one that `check_order` has mailed.
+    assert_eq!(i64::try_from(db.unsettled_orders().await?.len()), Ok(INITIAL_STOCK - 1));
+    Ok(())
+}
+
+async fn check(db: &dyn Db) -> Result<(), ShopError> {
+    check_order(db).await?;
+    check_refunds(db).await?;
+    check_stock(db).await
+}
+
+#[tokio::test]
+async fn each_write_to_the_in_memory_tables_applies_once() {
+    check(&Memory::default()).await.unwrap();
+}
+
+#[tokio::test]
+async fn each_write_to_postgres_applies_once() {
+    let Some(server) = test_support::Postgres::start_or_skip(&[]) else { return };
+    let db = Postgres::connect(&server.url()).await.unwrap();
+    check(&db).await.unwrap();
+
+    server.psql("UPDATE checkout_orders SET reserved_at = now() - interval '61 minutes'").unwrap();
+    assert!(db.is_expired("returned", HOUR).await.unwrap());
+    db.extend_hold("returned").await.unwrap();
+    assert!(!db.is_expired("returned", HOUR).await.unwrap());
+
+    let review = listings("sql").find(|sql| sql.starts_with("SELECT")).expect("the page's query");
+    let numbers = server.psql(&format!("SELECT number FROM ({review}) AS found ORDER BY 1")).unwrap();
+    assert_eq!(numbers.lines().collect::<Vec<_>>(), ["0", "2", "5", "6", "7", "8"], "doubled and failed refunds");
+}
+
+#[test]
+fn the_payments_page_quotes_the_examples_sql() {
+    let normalized = |sql: &str| sql.split_whitespace().collect::<String>();
+    let example = normalized(include_str!("../../../../examples/checkout/postgres.rs"));
+    let writes: Vec<_> = listings("sql").filter(|sql| !sql.starts_with("SELECT")).collect();
+    assert!(!writes.is_empty());
+    for sql in writes {
+        assert!(example.contains(&normalized(sql)), "{sql}");
+    }
+}
