@@ -14,7 +14,10 @@ async fn five_hundred_records_are_resolved_with_the_runbook() {
         for order in 0..500 {
             shop.time_out(&order.to_string(), order % 2 == 0).await;
         }
-        shell.exits(0, &format!("OPERATION=pay; {}", runbook("idem ls --json")));
+        let ls = format!("OPERATION=pay; {}", runbook("idem ls --json"));
+        shell.exits(0, &ls);
+        assert_eq!(shell.read("batch.jsonl"), "", "the runbook leaves out recent attempts");
+        shell.exits(0, &ls.replace("--older-than 5m", ""));
         let mut lines = String::new();
         for line in shell.read("batch.jsonl").lines() {
             let mut record: serde_json::Value = serde_json::from_str(line).unwrap();

@@ -19,16 +19,16 @@ impl Call {
     ///
     /// The key's text stays in the store, in a tombstone, until the record would have expired.
     ///
-    /// The next call derives the same [downstream key](crate::Attempt::downstream_key), so a provider that deduplicates
-    /// would skip the new charge. A late duplicate of the old request also runs again. To avoid both, prefer a
-    /// generation in the key, such as `key = (order, revision)`, which needs no deletion.
+    /// The next call derives the same [downstream key](crate::Attempt::downstream_key), so a mailer that deduplicates
+    /// would skip the new message. A late duplicate of the old request also runs again. To avoid both, prefer a
+    /// generation in the key, such as `key = (invitation, revision)`, which needs no deletion.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {
     /// # let engine = idem::Engine::in_memory();
     /// # let tenant = 7;
-    /// # let order = "order-1";
-    /// engine.operation("payments.charge").scope(&tenant).key(order).forget().await?;
+    /// # let invitation = "invitation-1";
+    /// engine.operation("mail.invite").scope(&tenant).key(invitation).forget().await?;
     /// # Ok(()) }
     /// ```
     ///
