@@ -170,7 +170,9 @@ groups:
         annotations:
           summary: A call to {{ $labels.operation }} has been running for {{ $value | humanizeDuration }}
           description: Its lease is still being renewed, so its duplicates fail with a conflict and nothing takes it over.
-          action: Look for a request without a timeout, and limit the operation with `max_run`.
+          action: >-
+            Look for a request without a timeout, and add one. If you can't, set both `max_run` and
+            `cancel_on(Loss::Expired)`, because `max_run` alone leaves the body running.
           runbook: dashboards/runbook.md#idemcallstuck
       - alert: IdemLeasesLost
         expr: idem:leases_lost:count15m > 0
