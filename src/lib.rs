@@ -48,7 +48,7 @@ pub mod store {
     pub use idem_core::{protocol, record};
 }
 
-/// Types for making calls without the attribute, and for custom keys and result encodings.
+/// Types for making calls without the attribute, and for custom keys.
 pub mod call {
     pub use idem_core::{
         AlreadyInstalled, Call, DecodeError, DecodeReason, EncodeError, Errors, FieldsWriter, Fingerprint,
