@@ -112,3 +112,14 @@ pub(crate) fn warn_outdated_schema() {
         tracing::warn!("idem's Postgres schema is outdated; apply schema.sql (`idem::postgres::SCHEMA`) to upgrade it");
     });
 }
+
+/// Warns, once per process, that the store's role may not execute `idem_swap`.
+pub(crate) fn warn_missing_swap_grant() {
+    static WARNED: std::sync::Once = std::sync::Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!(
+            "idem's Postgres role lacks a grant, so writes use a slower statement; \
+             run `GRANT EXECUTE ON ROUTINE idem_swap TO <role>`"
+        );
+    });
+}

@@ -83,6 +83,31 @@ async fn schema_1_and_an_in_memory_engine_work_with_one_warning_each() {
 }
 
 #[tokio::test]
+async fn a_role_that_may_not_execute_idem_swap_works_with_one_warning_that_names_the_grant() {
+    let Some((server, admin, _)) = start().await else { return };
+    let grants = "CREATE ROLE app LOGIN;
+        GRANT SELECT, INSERT, UPDATE, DELETE ON idem_records TO app;
+        REVOKE EXECUTE ON ROUTINE idem_swap FROM PUBLIC";
+    admin.execute(grants).await.unwrap();
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let _logging =
+        tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
+    let options: PgConnectOptions = server.url().parse().unwrap();
+    let pool = PgPool::connect_lazy_with(options.username("app"));
+
+    // Each store discovers the missing grant by itself. The second one replays the result of the first.
+    for result in [1, 2] {
+        let engine = Engine::new(PostgresStore::new(&pool));
+        engine.ready().await.unwrap();
+        let call = engine.operation("n").key("k").fingerprint(&()).run(async |_| Ok::<u8, Error>(result));
+        assert_eq!(call.await.unwrap(), 1);
+    }
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    assert_eq!(log.matches("GRANT EXECUTE ON ROUTINE idem_swap").count(), 1, "{log}");
+    assert!(!log.contains("outdated"), "{log}");
+}
+
+#[tokio::test]
 async fn preflight_grades_settings_and_unlogged_tables() {
     let safe = ["fsync=on", "synchronous_standby_names=standby"];
     for (settings, expected) in

@@ -16,7 +16,7 @@ use idem_core::store::{StoreError, UpdateHint};
 use super::abandoned::Stalled;
 use super::admission::Priority;
 use super::connections::{Connections, Statement, sqlstate};
-use crate::error::warn_outdated_schema;
+use crate::error::{warn_missing_swap_grant, warn_outdated_schema};
 use crate::row::{Fields, Row};
 
 /// Calls `idem_swap`. `$6` is the [tag](Statement::tag).
@@ -154,12 +154,14 @@ impl Swapper {
         // pgbouncer could otherwise send the two to different server connections.
         let statement =
             Statement { sql: FUNCTION, params, priority, in_transaction: !connections.caches_statements, tag };
-        let mut is_missing = false;
+        let mut warning: Option<fn()> = None;
         if missing_at().is_none_or(|at| at.elapsed() > RECHECK_INTERVAL) {
             let reply = connections.send(&statement).await;
             match reply.as_ref().err().and_then(sqlstate) {
-                // The function does not exist, or this role has not been granted it yet.
-                Some("42883" | "42501") => is_missing = true,
+                // The function does not exist.
+                Some("42883") => warning = Some(warn_outdated_schema),
+                // This role may not execute the function. If it lacks a grant on the table, `INLINE` fails too.
+                Some("42501") => warning = Some(warn_missing_swap_grant),
                 // A serialization failure means that the default isolation level is stricter than the statement needs.
                 // Retry below, in a `READ COMMITTED` transaction.
                 Some("40001") => {}
@@ -167,9 +169,9 @@ impl Swapper {
             }
         }
         let rows = connections.send(&Statement { sql: INLINE, in_transaction: true, ..statement }).await?;
-        if is_missing {
+        if let Some(warn) = warning {
             *missing_at() = Some(Instant::now());
-            warn_outdated_schema();
+            warn();
         }
         Ok(rows)
     }
