@@ -132,8 +132,9 @@ impl Process {
     /// Runs the user's code within both time limits. `step` names it in a failure.
     pub(crate) fn run<F: Future>(&self, step: &'static str, future: F) -> Result<F::Output, Failure> {
         let future = Box::pin(future);
-        self.block_on(step, async { timeout(self.simulated_limit, future).await })?
-            .map_err(|_| Failure(format!("{step} did not finish within an hour of simulated time")))
+        let limit = self.simulated_limit;
+        self.block_on(step, async { timeout(limit, future).await })?
+            .map_err(|_| Failure(format!("{step} did not finish within {limit:?} of simulated time")))
     }
 
     /// Drops `value` in the runtime's context without running any task.

@@ -106,12 +106,26 @@ fn retries_a_call_that_has_returned() {
 fn endless_calls_fail_instead_of_hanging() {
     assert_fails(
         simulation().crash_at_every_await(async |_| std::future::pending().await, async |_, ()| {}),
-        "an hour",
+        "within 3600s of simulated time",
     );
     let spin = async |_: &Bank| loop {
         yield_now().await;
     };
     assert_fails(simulation().crash_at_every_await(spin, async |_, ()| {}), "more than 2000 await points");
+}
+
+#[test]
+fn an_endless_retry_reports_the_limit_that_includes_the_lease() {
+    #[idempotent(key = job, skip(bank), lease = "5h")]
+    async fn work(bank: &Bank, job: u32) -> Result<(), Error> {
+        bank.book("job").await;
+        Ok(())
+    }
+    let hangs_on_conflict = async |bank: &Bank| match work(bank, 1).await {
+        Err(error) if error.kind() == ErrorKind::InFlight => std::future::pending().await,
+        result => result,
+    };
+    assert_fails(simulation().explore(hangs_on_conflict, async |_, ()| {}), "within 21600s of simulated time");
 }
 
 #[tokio::test]
