@@ -26,6 +26,10 @@ use crate::identity::Identity;
 use crate::preflight::Preflight;
 use crate::protocol::{Amend, AmendReply, Confirm, ConfirmReply, List, Reading, Resolve, ResolveReply};
 
+#[doc(hidden)]
+pub use crate::protocol::{
+    Claim, ClaimReply, Complete, CompleteReply, InspectReply, Page, Release, ReleaseReply, Renew, RenewReply, Replay,
+};
 pub use atomic::{RecordStore, UpdateHint};
 #[doc(hidden)]
 pub use compat::*;
