@@ -152,6 +152,11 @@ impl Error {
         Self::located(operation, identity, failure, None)
     }
 
+    /// Creates an error about the record of `identity`.
+    pub(crate) fn about(identity: &Identity, failure: Failure) -> Self {
+        Self::new(identity.shared_name(), Some(identity.clone()), failure)
+    }
+
     pub(crate) fn located(
         operation: Cow<'static, str>,
         identity: Option<Identity>,

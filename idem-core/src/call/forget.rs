@@ -46,7 +46,7 @@ impl Call {
         let scope = self.operation.scope.transpose().map_err(Failure::InvalidKey).map_err(invalid)?;
         let identity = Identity::new(name.clone(), scope.as_ref(), &key);
 
-        let error = |failure| Error::new(name.clone(), Some(identity.clone()), failure);
+        let error = |failure| Error::about(&identity, failure);
         let first_scope = self.operation.first_scope.as_deref();
         let parts = Parts { identity: &identity, scope: scope.as_ref(), first_scope, key: &key, in_tx: false };
         let locations = Locations::new(&engine, &parts, *self.earlier.unwrap_or_default());

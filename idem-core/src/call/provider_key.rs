@@ -103,7 +103,7 @@ impl Attempt {
         if !self.is_protected() {
             return request(base_key).await;
         }
-        let failed = |failure| Error::new(self.identity().shared_name(), Some(self.identity().clone()), failure);
+        let failed = |failure| Error::about(self.identity(), failure);
         // Advancing stores the finding's fencing token, so each finding advances the key only once.
         let finding_fence = Box::pin(self.latest_finding()).await.map_err(failed)?;
         let used = Box::pin(self.advance(&base_key, finding_fence, None)).await.map_err(failed)?;

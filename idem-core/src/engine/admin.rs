@@ -26,13 +26,13 @@ impl Engine {
     ) -> Result<R, Error> {
         let instruments = self.instrumentation().for_operation(identity.shared_name());
         let reply = self.store().request(op, 2, limit, &instruments, request).await;
-        reply.map_err(|error| failed(identity, Failure::NoAnswer(error)))
+        reply.map_err(|error| Error::about(identity, Failure::NoAnswer(error)))
     }
 
     /// Encodes a result that an operator supplies.
     pub(super) fn encode<T: Keepable>(&self, identity: &Identity, result: &T) -> Result<Kept, Error> {
         let settings = self.settings();
-        let not_kept = || failed(identity, Failure::ResultNotKept);
+        let not_kept = || Error::about(identity, Failure::ResultNotKept);
         let encoded = result.encode_verified(settings.codec, settings.policy.max_result);
         let (kept, difference) = encoded.map_err(|_| not_kept())?;
         if let Some(difference) = difference {
@@ -55,10 +55,6 @@ impl Engine {
         let instruments = self.instrumentation().for_operation(write.0.shared_name());
         self.confirm("resolve", write, level, &instruments).await.map(drop)
     }
-}
-
-pub(super) fn failed(identity: &Identity, failure: Failure) -> Error {
-    Error::new(identity.shared_name(), Some(identity.clone()), failure)
 }
 
 /// The options of an operator's write.

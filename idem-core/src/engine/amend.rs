@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Engine;
-use super::admin::{Options, failed};
+use super::admin::Options;
 use crate::clock;
 use crate::durability::Durability;
 use crate::error::{Error, Failure};
@@ -103,7 +103,7 @@ async fn has_record(locations: &[(&Engine, Identity)]) -> Result<bool, Error> {
 }
 
 fn config_error(identity: &Identity, reason: &'static str) -> Error {
-    failed(identity, Failure::Setup(StoreError::Config(reason.into())))
+    Error::about(identity, Failure::Setup(StoreError::Config(reason.into())))
 }
 
 /// A pending amendment, created by [`Engine::amend`].
@@ -185,7 +185,7 @@ impl Amending<'_> {
     }
 
     async fn write(self, amendment: Amendment, written: Written) -> Result<AmendReply, Error> {
-        let error = |failure| failed(self.identity, failure);
+        let error = |failure| Error::about(self.identity, failure);
         let level = self.options.level(self.engine).map_err(error)?;
         let (reply, holder, stored) = self.send(amendment).await?;
         if let AmendReply::Amended(fence) = reply {

@@ -76,7 +76,7 @@ impl Engine {
         let mut latest = Generation::default();
         for store in self.stores() {
             let reading = store.read_generation(&counter, Route::Direct, &instruments).await;
-            let failed = |failure| Error::new(identity.shared_name(), Some(identity.clone()), failure);
+            let failed = |failure| Error::about(identity, failure);
             let (_, generation) = reading.map_err(failed)?;
             // This is also the highest counter, unless release 0.1.6 has restarted the numbering in another store.
             latest = cmp::max_by_key(latest, generation, |generation| (generation.fence, generation.number));

@@ -31,7 +31,7 @@ impl Engine {
         };
         let ttl = UNKNOWN_TTL + record.expires_in.map_or(0, millis);
         let stored = self.store_finding(identity, blocked, ttl).await;
-        if !stored.map_err(|failure| Error::new(identity.shared_name(), Some(identity.clone()), failure))? {
+        if !stored.map_err(|failure| Error::about(identity, failure))? {
             return Ok(ResolveReply::Changed);
         }
         Ok(to_resolve_reply(self.amend(identity, Expected::Unknown(blocked)).forget().await?))

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream, TryStreamExt as _};
 
 use super::Engine;
-use super::admin::{Options, failed};
+use super::admin::Options;
 use crate::durability::Durability;
 use crate::error::{Error, Failure};
 use crate::identity::Identity;
@@ -165,7 +165,7 @@ impl Resolving<'_> {
     pub async fn rejected(self) -> Result<ResolveReply, Error> {
         if self.options != Options::default() {
             let cause = "`rejected` takes neither a retention nor a durability level";
-            return Err(failed(self.identity, Failure::Setup(StoreError::Config(cause.into()))));
+            return Err(Error::about(self.identity, Failure::Setup(StoreError::Config(cause.into()))));
         }
         self.engine.reject(self.identity, self.fence).await
     }
@@ -182,7 +182,7 @@ impl Resolving<'_> {
 
     async fn finished<T: Keepable>(self, ending: Ending, result: &T) -> Result<ResolveReply, Error> {
         let Self { engine, identity, fence, options } = self;
-        let error = |failure| failed(identity, failure);
+        let error = |failure| Error::about(identity, failure);
         let kept = engine.encode(identity, result)?;
         let level = options.level(engine).map_err(error)?;
         let (reply, holder, stored) = self.request(Resolution::Finished(ending, kept)).await?;
