@@ -128,14 +128,9 @@ pub(crate) async fn record(
             };
             data = whole.data;
             let trailers = whole.trailers.map(|trailers| Ok(Frame::trailers(*trailers)));
-            (
-                Ok(if exact_length.is_some() && trailers.is_none() {
-                    Body::default()
-                } else {
-                    Body::chunked(trailers)
-                }),
-                kept,
-            )
+            let rest =
+                if exact_length.is_some() && trailers.is_none() { Body::default() } else { Body::chunked(trailers) };
+            (Ok(rest), kept)
         }
         Some(End::TooLarge) => (Ok(body), Err(EncodeError::TooLarge { max })),
         Some(End::Failed(error)) => (Err(error), Ok(Kept::nothing())),
