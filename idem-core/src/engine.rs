@@ -140,11 +140,11 @@ impl Engine {
 
     async fn check_stores(&self) -> Result<(), NotReady> {
         let all = async {
-            self.store().store().ready().await?;
+            self.store().backend().ready().await?;
             for fallback in self.fallback_engines() {
                 fallback
                     .store()
-                    .store()
+                    .backend()
                     .ready()
                     .await
                     .map_err(|cause| format!("the fallback store is not ready: {cause}"))?;
@@ -240,7 +240,7 @@ impl Engine {
     pub(crate) fn stores(&self) -> Vec<&Self> {
         let mut all = self.fallback_engines();
         // Without any store, requests go to the `NoStore` placeholder, whose error explains the problem.
-        if all.is_empty() || self.store().store().type_of() != TypeId::of::<NoStore>() {
+        if all.is_empty() || self.store().backend().type_of() != TypeId::of::<NoStore>() {
             all.insert(0, self);
         }
         all

@@ -87,7 +87,7 @@ impl Attempt {
     /// [amend](crate::Engine::amend) the record.
     #[must_use]
     pub fn identity(&self) -> &Identity {
-        &self.0.claim.identity
+        &self.0.request.identity
     }
 
     /// Returns the attempt number, starting at 1. An operator who frees the key resets the count.

@@ -199,7 +199,7 @@ impl Claiming {
                 // During a migration, any of the stores may have failed, so the error does not name one.
                 let is_located =
                     index == 0 && matches!(failure, Failure::Store(_)) && self.engine.fallbacks().is_empty();
-                let location = is_located.then(|| self.engine.store().store().location()).flatten();
+                let location = is_located.then(|| self.engine.store().backend().location()).flatten();
                 return Err(EarlyReturn::Refused(self.span.refuse_at(failure, location)));
             }
         };
@@ -208,7 +208,7 @@ impl Claiming {
         nesting.is_under_claim |= grant.attempt > 0;
         let owned = OwnedClaim {
             engine: engine.unwrap_or(current),
-            claim,
+            request: claim,
             continues,
             other_stores,
             in_tx,
@@ -216,7 +216,7 @@ impl Claiming {
             policy,
             lease,
             instruments: Arc::clone(span.instruments()),
-            span: span.span().id(),
+            span: span.tracing_span().id(),
             is_ending: AtomicBool::new(false),
             found_nothing: AtomicBool::new(false),
             nesting,
@@ -395,7 +395,7 @@ impl Claiming {
         self.span.instruments().add_one(metrics::TAKEOVERS);
         let operation = self.claim.identity.name();
         let fence = grant.fence.get();
-        tracing::warn!(parent: self.span.span(), operation, attempt = grant.attempt, fence, "{message}");
+        tracing::warn!(parent: self.span.tracing_span(), operation, attempt = grant.attempt, fence, "{message}");
     }
 }
 

@@ -74,7 +74,7 @@ impl Call {
         if in_tx && policy.is_at_most_once {
             return Err(ConfigError::AtMostOnce);
         }
-        policy.check_for(|level| engine.store().store().supports(level))?;
+        policy.check_for(|level| engine.store().backend().supports(level))?;
         if self.recovers {
             policy = policy.on_crash(OnCrash::Recover);
         } else if policy.on_crash == OnCrash::Recover {

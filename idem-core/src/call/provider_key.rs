@@ -139,7 +139,7 @@ impl Attempt {
         let counter = counter(base_key);
         let route = self.route();
         // The TTL of the call's record restarts when the attempt ends, and the counter must still outlive it.
-        let ttl = claim.claim.ttl + UNKNOWN_TTL;
+        let ttl = claim.request.ttl + UNKNOWN_TTL;
         let elsewhere = self.highest_elsewhere(&counter).await?;
         for _ in 0..MAX_TRIES {
             let (expected, own) = claim.engine.read_generation(&counter, route, &claim.instruments).await?;

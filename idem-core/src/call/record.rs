@@ -122,7 +122,7 @@ impl Run {
 
     pub(super) fn kept(&self, encoded: Encoded) -> Kept {
         if let Ok((_, Some(difference))) = &encoded
-            && !self.claim.engine.accept_lossy(difference, &self.claim.instruments, self.span.span())
+            && !self.claim.engine.accept_lossy(difference, &self.claim.instruments, self.span.tracing_span())
         {
             return Kept::nothing();
         }
@@ -132,8 +132,8 @@ impl Run {
         let mut kept = encoded.unwrap_or_else(|error| {
             if !self.claim.policy.discards_result() {
                 tracing::warn!(
-                    parent: self.span.span(),
-                    operation = self.claim.claim.identity.name(),
+                    parent: self.span.tracing_span(),
+                    operation = self.claim.request.identity.name(),
                     error = &error as &dyn std::error::Error,
                     field = error.missing_field(),
                     "the result cannot be stored; duplicates will fail with `ResultNotKept`"
@@ -144,7 +144,7 @@ impl Run {
         if kept.codec.is_some() {
             #[expect(clippy::cast_precision_loss, reason = "a size is not exact above 2^52")]
             self.claim.instruments.record(metrics::RESULT_BYTES, kept.payload.len() as f64);
-            kept.trace = trace::context_of(self.span.span());
+            kept.trace = trace::context_of(self.span.tracing_span());
         }
         kept
     }
@@ -233,8 +233,8 @@ impl Run {
     }
 
     fn log_error(&self, message: &str) {
-        let operation = self.claim.claim.identity.name();
+        let operation = self.claim.request.identity.name();
         let fence = self.claim.grant.fence.get();
-        tracing::error!(parent: self.span.span(), operation, fence, "{message}");
+        tracing::error!(parent: self.span.tracing_span(), operation, fence, "{message}");
     }
 }

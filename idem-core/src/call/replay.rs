@@ -37,7 +37,7 @@ impl EarlyReturn {
     pub(crate) fn replay(engine: Engine, span: CallSpan, replay: Replay, durable: bool, policy: &Policy) -> Self {
         let Replay { fence, attempt, ending, kept } = replay;
         if let Some(original) = kept.trace {
-            trace::link(span.span(), original);
+            trace::link(span.tracing_span(), original);
         }
         #[cfg(feature = "compression")]
         let kept = match kept.decompressed() {

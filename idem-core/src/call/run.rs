@@ -79,7 +79,7 @@ impl Run {
     pub(crate) async fn run_unleased<F: Future>(&mut self, mut body: Pin<&mut F>) -> F::Output {
         let attempt = self.begin();
         let _running = self.claim.instruments.running();
-        poll_fn(|cx| self.span.span().in_scope(|| attempt.enter(|| nested(|| body.as_mut().poll(cx))))).await
+        poll_fn(|cx| self.span.tracing_span().in_scope(|| attempt.enter(|| nested(|| body.as_mut().poll(cx))))).await
     }
 
     /// Runs `recover` if an earlier outcome is unknown. Returns `Ok` if the body may run, or `Err` with the value that
@@ -145,7 +145,7 @@ impl Run {
         if has_queried && let Poll::Ready(loss) = loss.as_mut().poll(cx) {
             return Poll::Ready(loss);
         }
-        let is_done = self.span.span().in_scope(|| attempt.enter(|| poll(cx)));
+        let is_done = self.span.tracing_span().in_scope(|| attempt.enter(|| poll(cx)));
         if is_done { Poll::Pending } else { loss.poll(cx) }
     }
 
@@ -165,8 +165,8 @@ impl Drop for Run {
         let is_running = !self.span.has_ended() && !self.claim.is_ending() && self.began.is_some();
         if is_running && self.pending.is_renewed() && !panicking() && self.claim.instruments.drop_warning.is_due() {
             tracing::warn!(
-                parent: self.span.span(),
-                operation = self.claim.claim.identity.name(),
+                parent: self.span.tracing_span(),
+                operation = self.claim.request.identity.name(),
                 "a running body was dropped, which counts as a crash, so a duplicate may repeat its side effect or find the \
                  key blocked; let calls finish with `detach`, and await `Engine::shutdown` before the process exits"
             );

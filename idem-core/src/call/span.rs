@@ -82,7 +82,7 @@ impl CallSpan {
         &self.instruments
     }
 
-    pub(crate) fn span(&self) -> &Span {
+    pub(crate) fn tracing_span(&self) -> &Span {
         &self.span
     }
 

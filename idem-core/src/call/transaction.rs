@@ -83,7 +83,7 @@ impl Run {
         X: Transaction<Via> + ?Sized,
     {
         self.measure();
-        self.claim.engine.store().store().on_transaction_body();
+        self.claim.engine.store().backend().on_transaction_body();
         if !self.claim.is_protected() && !self.is_guarded {
             return (returns.answered)(reply, self.unprotected());
         }
@@ -123,8 +123,8 @@ impl Run {
     async fn undo_in<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X) {
         if let Err(error) = self.span.inside(pin!(tx.undo_call(depth()))).await {
             tracing::warn!(
-                parent: self.span.span(),
-                operation = self.claim.claim.identity.name(),
+                parent: self.span.tracing_span(),
+                operation = self.claim.request.identity.name(),
                 error = &error as &dyn std::error::Error,
                 "failed to roll back the body; its transaction cannot commit"
             );
@@ -144,7 +144,7 @@ pub(super) fn inherited(policy: Policy) -> Policy {
 
 fn warn_if_in_memory(engine: &Engine) {
     static WARNED: Once = Once::new();
-    if engine.store().store().type_of() == TypeId::of::<MemoryStore>() {
+    if engine.store().backend().type_of() == TypeId::of::<MemoryStore>() {
         WARNED.call_once(|| {
             tracing::warn!(
                 "the engine is in memory, so functions without `tx` are deduplicated only within this process; \

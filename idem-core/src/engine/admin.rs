@@ -77,7 +77,7 @@ impl Options {
         // Validation limits a level's timeout by the lease. An operator's write has no lease, so use the longest
         // possible lease.
         let policy = Policy::new().lease(Policy::MAX_DURATION).durability(level);
-        policy.check_for(|level| engine.store().store().supports(level)).map_err(Failure::Policy)?;
+        policy.check_for(|level| engine.store().backend().supports(level)).map_err(Failure::Policy)?;
         Ok(level)
     }
 }

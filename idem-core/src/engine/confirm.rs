@@ -132,7 +132,7 @@ impl Engine {
     async fn send_confirm(&self, request: Confirm, instruments: &Instruments) -> Result<bool, Failure> {
         let client = self.store();
         // A fallback lookup can lead to a store other than the one that the policy was checked against.
-        if !client.store().supports(request.level) {
+        if !client.backend().supports(request.level) {
             return self
                 .is_exempt_from(request.level)
                 .then_some(false)
@@ -143,7 +143,7 @@ impl Engine {
         let deadline = Instant::now() + 2 * request.level.timeout() + client.timeout();
         let send = || {
             let now = Instant::now();
-            Client::send("confirm", now, deadline - now, instruments.store(), client.store().confirm(&request))
+            Client::send("confirm", now, deadline - now, instruments.store(), client.backend().confirm(&request))
         };
         let mut reply = send().await;
         // Retry once, because the server may have closed an idle connection.

@@ -47,7 +47,7 @@ impl Engine {
             let store = engine.store();
             let latencies = engine.instrumentation().store();
             let reply =
-                Client::send("inspect", Instant::now(), store.timeout(), &latencies, store.store().is_replica());
+                Client::send("inspect", Instant::now(), store.timeout(), &latencies, store.backend().is_replica());
             if reply.await.map_err(|error| Error::new(ALL.into(), None, Failure::NoAnswer(error)))? {
                 return Ok(true);
             }
@@ -59,7 +59,7 @@ impl Engine {
         let store = self.store();
         let Some(name) = &request.name else {
             let latencies = self.instrumentation().store();
-            return Client::send("list", Instant::now(), store.timeout(), &latencies, store.store().list(request))
+            return Client::send("list", Instant::now(), store.timeout(), &latencies, store.backend().list(request))
                 .await;
         };
         // A restart may invalidate a store's cursor, so only the first page is retried.

@@ -22,7 +22,7 @@ use crate::telemetry::instruments::Instruments;
 pub(crate) struct OwnedClaim {
     /// The engine whose store holds the claim.
     pub(crate) engine: Engine,
-    pub(crate) claim: Claim,
+    pub(crate) request: Claim,
     /// The identity in an old location, if that is where the key's record was found. Downstream keys are derived from
     /// it, so that they match those of earlier attempts. It may differ from the claim's identity.
     pub(crate) continues: Option<Box<Identity>>,
@@ -65,7 +65,7 @@ impl OwnedClaim {
     ) -> Option<RenewReply> {
         let extends = self.may_extend(sent.at);
         let restore = restore && extends && !self.lease.remaining().is_zero();
-        let mut request = Renew::of(self.claim.clone(), self.grant, restore);
+        let mut request = Renew::of(self.request.clone(), self.grant, restore);
         if extends {
             self.lease.on_renewal(sent.at);
         } else {
@@ -73,7 +73,7 @@ impl OwnedClaim {
         }
         let limit = limit.min(store.timeout());
         let result =
-            Client::send("renew", sent.at, limit, self.instruments.store(), store.store().renew(&request)).await;
+            Client::send("renew", sent.at, limit, self.instruments.store(), store.backend().renew(&request)).await;
         let reply = result.inspect_err(|error| self.instruments.store_error("renew", error.kind().as_str())).ok()?;
         match reply {
             RenewReply::Renewed if extends => self.lease.extend(sent),
@@ -95,17 +95,17 @@ impl OwnedClaim {
 
     /// Returns the request that releases this claim after the body has failed.
     pub(crate) fn release(&self, given_up: GivenUp) -> Release {
-        let ttl = millis(self.policy.release_retention.unwrap_or(self.policy.retention)).max(2 * self.claim.lease);
+        let ttl = millis(self.policy.release_retention.unwrap_or(self.policy.retention)).max(2 * self.request.lease);
         // If an earlier attempt crashed, the record is the only evidence of that, so it keeps at least the claim's TTL.
-        let ttl = if self.grant.origin.follows_takeover() { ttl.max(self.claim.ttl) } else { ttl };
-        Release { fence: Some(self.grant.fence), given_up, ttl, ..Release::unused(&self.claim) }
+        let ttl = if self.grant.origin.follows_takeover() { ttl.max(self.request.ttl) } else { ttl };
+        Release { fence: Some(self.grant.fence), given_up, ttl, ..Release::unused(&self.request) }
     }
 
     /// Returns the request that completes this claim with the result `kept`.
     pub(crate) fn complete(&self, ending: Ending, kept: Kept) -> Complete {
         Complete {
-            identity: self.claim.identity.clone(),
-            record: self.claim.record(self.grant),
+            identity: self.request.identity.clone(),
+            record: self.request.record(self.grant),
             ending,
             kept,
             retention: millis(self.policy.retention),
@@ -137,7 +137,7 @@ impl OwnedClaim {
     }
 
     fn warn(&self, message: &str) {
-        let operation = self.claim.identity.name();
+        let operation = self.request.identity.name();
         let fence = self.grant.fence.get();
         tracing::warn!(parent: self.span.clone(), operation, fence, "{message}");
     }

@@ -50,7 +50,7 @@ impl Engine {
     /// Also returns [`NotReady`] if the policy is invalid or the store does not support its durability level.
     pub async fn preflight_for(&self, policy: Policy) -> Result<Preflight, NotReady> {
         let policy = policy.inherit_from(self.policy());
-        policy.check_for(|level| self.store().store().supports(level)).map_err(Cause::from)?;
+        policy.check_for(|level| self.store().backend().supports(level)).map_err(Cause::from)?;
         self.check_stores().await?;
         let mut report = self.grade_policy(policy).await?;
         for Source { rule, engine } in self.fallbacks() {
@@ -130,9 +130,9 @@ impl Engine {
 
     async fn grade(&self, level: Durability) -> Result<Preflight, Cause> {
         let level =
-            Some(self.level_for(level)).filter(|level| self.store().store().supports(*level)).unwrap_or_default();
+            Some(self.level_for(level)).filter(|level| self.store().backend().supports(*level)).unwrap_or_default();
         let limit = LIMIT + 2 * level.timeout();
-        let report = tokio::time::timeout(limit, self.store().store().preflight(level)).await;
+        let report = tokio::time::timeout(limit, self.store().backend().preflight(level)).await;
         report.map_err(|_| format!("the store did not finish the preflight checks within {limit:?}"))?
     }
 }

@@ -258,7 +258,7 @@ async fn is_replicated(engine: &Engine, claim: &OwnedClaim) -> bool {
     let Some(level) = levels.into_iter().find(|level| matches!(level, Durability::Replicated { .. })) else {
         return true;
     };
-    let write = (&claim.claim.identity, claim.grant.fence, Written::Claim(claim.claim.token));
+    let write = (&claim.request.identity, claim.grant.fence, Written::Claim(claim.request.token));
     engine.confirm_quietly(write, level, &claim.instruments).await.is_ok()
 }
 

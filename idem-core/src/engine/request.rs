@@ -88,9 +88,9 @@ impl Engine {
         progress: &'a mut Progress<R::Reply>,
     ) -> impl Future<Output = Result<R::Reply, StoreError>> + use<'a, R> {
         let client = self.store();
-        let shard = client.store().shard(identity);
+        let shard = client.backend().shard(identity);
         let slot = self.0.admission.try_enter(shard, priority);
-        if slot.is_some() || request.is_cached(client.store()) {
+        if slot.is_some() || request.is_cached(client.backend()) {
             *progress = Progress::Sent;
             return Either::Left(request.send(Admitted { client, instruments, slot }, limit));
         }
@@ -185,7 +185,7 @@ impl Request for Claim {
                 None => limit / 2,
                 Some(_) => until.saturating_duration_since(sent) / if has_timed_out { 1 } else { 2 },
             };
-            let error = match via.reply("claim", sent, wait, via.client.store().claim(self)).await {
+            let error = match via.reply("claim", sent, wait, via.client.backend().claim(self)).await {
                 Ok(reply) => return Ok((began, reply)),
                 // Nothing was sent, so the claim waits for its turn in the store. Its time starts again if the store is
                 // making progress. Otherwise, this try counts as its first timeout.
@@ -238,7 +238,7 @@ impl Request for Identity {
         let until = Instant::now() + limit;
         let mut is_retry = false;
         loop {
-            match via.reply("inspect", Instant::now(), limit / 2, via.client.store().inspect(self)).await {
+            match via.reply("inspect", Instant::now(), limit / 2, via.client.backend().inspect(self)).await {
                 Err(error) if error.is_busy() && Instant::now() < until => {}
                 Err(StoreError::Ambiguous(_)) if !is_retry => is_retry = true,
                 reply => return reply,
@@ -255,7 +255,7 @@ impl Request for Peek {
     type Reply = Option<Replay>;
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Option<Replay>, StoreError> {
-        let Some(reply) = via.client.store().peek(&self.0) else { return Ok(None) };
+        let Some(reply) = via.client.backend().peek(&self.0) else { return Ok(None) };
         via.reply("inspect", Instant::now(), limit / 2, reply).await
     }
 }
@@ -268,7 +268,7 @@ impl Request for Read {
     type Reply = Reading;
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Reading, StoreError> {
-        via.reply("inspect", Instant::now(), limit, via.client.store().read(&self.0)).await
+        via.reply("inspect", Instant::now(), limit, via.client.backend().read(&self.0)).await
     }
 }
 
@@ -276,6 +276,6 @@ impl Request for Amend {
     type Reply = AmendReply;
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<AmendReply, StoreError> {
-        via.reply("resolve", Instant::now(), limit, via.client.store().amend(self)).await
+        via.reply("resolve", Instant::now(), limit, via.client.backend().amend(self)).await
     }
 }

@@ -144,7 +144,7 @@ async fn page(engine: &WeakEngine, cursor: Option<Cursor>, sent: Instant) -> Opt
     let latencies = engine.instrumentation().store();
     let store = engine.store();
     let request = List { name: None, from: cursor };
-    Some(Client::send("list", sent, store.timeout(), &latencies, store.store().list(&request)).await)
+    Some(Client::send("list", sent, store.timeout(), &latencies, store.backend().list(&request)).await)
 }
 
 /// The statistics of one operation's records.

@@ -13,19 +13,19 @@ use super::{AnyStore, BoxReply, StoreError};
 /// The store of an engine.
 #[derive(Debug)]
 pub(crate) struct Client {
-    store: Box<dyn AnyStore>,
+    backend: Box<dyn AnyStore>,
     timeout: Duration,
 }
 
 impl Client {
-    pub(crate) fn new(mut store: Box<dyn AnyStore>, timeout: Duration) -> Self {
-        store.set_timeout(timeout);
-        Self { store, timeout }
+    pub(crate) fn new(mut backend: Box<dyn AnyStore>, timeout: Duration) -> Self {
+        backend.set_timeout(timeout);
+        Self { backend, timeout }
     }
 
     /// Returns the underlying store. Wrap its requests in [`send`](Self::send) to apply the timeout and record metrics.
-    pub(crate) fn store(&self) -> &dyn AnyStore {
-        &*self.store
+    pub(crate) fn backend(&self) -> &dyn AnyStore {
+        &*self.backend
     }
 
     pub(crate) fn timeout(&self) -> Duration {
@@ -47,7 +47,7 @@ impl Client {
         request: impl Fn(&'a dyn AnyStore) -> BoxReply<'a, R>,
     ) -> Result<R, StoreError> {
         loop {
-            let reply = Self::send(op, Instant::now(), limit, instruments.store(), request(self.store())).await;
+            let reply = Self::send(op, Instant::now(), limit, instruments.store(), request(self.backend())).await;
             tries -= 1;
             if tries == 0 || !matches!(reply, Err(StoreError::Ambiguous(_))) {
                 return reply.inspect_err(|error| instruments.store_error(op, error.kind().as_str()));

@@ -58,7 +58,7 @@ impl Claiming {
         let mut withdrawals = 0;
         while withdrawals < MAX_WITHDRAWALS {
             let began = Instant::now();
-            if self.engine.store().store().has_cached_result(&self.claim) && lookups[0].failure().is_none() {
+            if self.engine.store().backend().has_cached_result(&self.claim) && lookups[0].failure().is_none() {
                 lookups[0] = Lookup::Found(Finding::Finished, None);
                 self.note_finding(Finding::Finished);
             } else {
@@ -239,7 +239,7 @@ impl Claiming {
         self.span.instruments().add_one(metrics::FALLBACK_HITS);
         if index != locations.home {
             let operation = self.claim.identity.name();
-            tracing::info!(parent: self.span.span(), operation, "the fallback lookup found a record");
+            tracing::info!(parent: self.span.tracing_span(), operation, "the fallback lookup found a record");
         }
     }
 }

@@ -53,7 +53,7 @@ impl Write {
     pub(super) fn identity(&self) -> &Identity {
         match self {
             Self::Withdraw { request, .. } => &request.identity,
-            Self::Release { claim, .. } | Self::Complete { claim, .. } => &claim.claim.identity,
+            Self::Release { claim, .. } | Self::Complete { claim, .. } => &claim.request.identity,
         }
     }
 
@@ -97,7 +97,7 @@ impl Write {
             }
             Self::Release { claim, .. } | Self::Complete { claim, .. } => {
                 let needs_confirmation = claim.policy.result_durability != Durability::Acknowledged;
-                let ttl = Duration::from_millis(claim.claim.ttl);
+                let ttl = Duration::from_millis(claim.request.ttl);
                 State::new(self.kind(), needs_confirmation, now, claim.lease.deadline(), ttl)
             }
         }
@@ -143,7 +143,7 @@ impl Write {
             Kind::Unknown => Written::Unknown,
             Kind::Release | Kind::Withdrawal => Written::Released,
         };
-        let write = (&claim.claim.identity, claim.grant.fence, written);
+        let write = (&claim.request.identity, claim.grant.fence, written);
         let level = claim.policy.result_durability;
         let confirmed = if reports {
             engine.confirm(self.op(), write, level, &claim.instruments).await
@@ -178,7 +178,7 @@ impl Request for Write {
                 let (restore, limit) =
                     if lease_left.is_zero() { (false, limit) } else { (true, limit.min(lease_left)) };
                 let request = Complete { restore, is_retry: *is_retry, ..claim.complete(*ending, kept.clone()) };
-                Ok(match via.reply("complete", sent, limit, via.client.store().complete(&request)).await? {
+                Ok(match via.reply("complete", sent, limit, via.client.backend().complete(&request)).await? {
                     CompleteReply::Completed | CompleteReply::Already => Reply::Accepted,
                     CompleteReply::Restored => {
                         claim.note_lost_record();
@@ -193,7 +193,7 @@ impl Request for Write {
 }
 
 async fn release(via: &Admitted<'_>, request: &Release, limit: Duration) -> Result<Reply, StoreError> {
-    Ok(match via.reply("release", Instant::now(), limit, via.client.store().release(request)).await? {
+    Ok(match via.reply("release", Instant::now(), limit, via.client.backend().release(request)).await? {
         ReleaseReply::Released | ReleaseReply::Unknown => Reply::Accepted,
         ReleaseReply::Unchanged | ReleaseReply::Corrupt(_) => Reply::Refused,
     })
