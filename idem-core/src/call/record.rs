@@ -24,7 +24,7 @@ type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Whether duplicates will receive a result.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stored {
+pub(super) enum Recorded {
     No,
     /// The result is stored, but has not reached the required durability level.
     Unconfirmed,
@@ -87,7 +87,7 @@ impl Run {
     }
 
     /// Stores a result. Fails if another call has taken over, or if the policy requires a write that did not succeed.
-    fn complete(&mut self, ending: Ending, encoded: Encoded) -> Boxed<'_, Result<Stored, Error>> {
+    fn complete(&mut self, ending: Ending, encoded: Encoded) -> Boxed<'_, Result<Recorded, Error>> {
         if self.claim.lease.loss() == Some(Loss::Lost) {
             return Box::pin(ready(Err(self.lost(Loss::Lost))));
         }
@@ -112,10 +112,10 @@ impl Run {
             }
             Ok(match reply {
                 // A result without a codec was not stored. The record says only that the operation ran.
-                _ if kept.codec.is_none() => Stored::No,
-                Reply::Refused => Stored::No,
-                Reply::Durable => Stored::Durably,
-                _ => Stored::Unconfirmed,
+                _ if kept.codec.is_none() => Recorded::No,
+                Reply::Refused => Recorded::No,
+                Reply::Durable => Recorded::Durably,
+                _ => Recorded::Unconfirmed,
             })
         })
     }
@@ -161,7 +161,7 @@ impl Run {
             let reply = self.send(Write::Release { claim: Arc::clone(&self.claim), given_up }).await;
             // This is called only to notify the listener of the deprecated `observe`. The returned metadata is
             // discarded, because an error has no `Outcome` to carry it.
-            self.answered(false, Stored::No);
+            self.answered(false, Recorded::No);
             match given_up {
                 GivenUp::Released => return self.span.end("failed"),
                 GivenUp::Rejected => return self.span.end("rejected"),
@@ -205,16 +205,16 @@ impl Run {
     /// Ends a call whose body ran without a claim.
     pub(super) fn unprotected(&self) -> Answered {
         self.span.end(if self.span.has_identity() { "unprotected" } else { "without_key" });
-        self.answered(false, Stored::No)
+        self.answered(false, Recorded::No)
     }
 
-    pub(super) fn answered(&self, replayed: bool, stored: Stored) -> Answered {
+    pub(super) fn answered(&self, replayed: bool, stored: Recorded) -> Answered {
         let grant = &self.claim.grant;
         let restored = self.claim.lease.restored.load(Ordering::Relaxed);
         let answered = Answered {
             replayed,
-            recorded: stored != Stored::No,
-            durable: stored == Stored::Durably,
+            recorded: stored != Recorded::No,
+            durable: stored == Recorded::Durably,
             restored,
             attempt: grant.attempt,
             fence: Some(grant.fence),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Call;
 use super::attempt::Attempt;
-use super::record::Stored;
+use super::record::Recorded;
 use super::run::Run;
 use crate::durability::Durability;
 use crate::engine::Engine;
@@ -109,7 +109,7 @@ impl Run {
         let failure = match self.span.inside(pin!(tx.finish_call(&request, depth()))).await {
             Ok(CompleteReply::Completed) => {
                 self.span.end("executed");
-                let stored = if request.kept.codec.is_some() { Stored::Durably } else { Stored::No };
+                let stored = if request.kept.codec.is_some() { Recorded::Durably } else { Recorded::No };
                 return (returns.answered)(reply, self.answered(false, stored));
             }
             // Another call has committed since this one claimed. A retry replays that call's result.
