@@ -78,7 +78,7 @@ async fn inspecting_does_not_change_the_record(store: &impl Store) {
     let before = known(store, &intent).await;
     tokio::time::sleep(MS * 20).await;
     let after = known(store, &intent).await;
-    assert!(after.expires_in < before.expires_in, "its life goes on: {before:?}, {after:?}");
+    assert!(after.expires_in < before.expires_in, "the TTL keeps decreasing: {before:?}, {after:?}");
     assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, false)).await), RenewReply::Renewed);
 }
 

@@ -53,7 +53,7 @@ async fn a_renewal_after_a_takeover_is_lost(store: &impl Store) {
     let (next, next_grant) = intent.acquire(store).await;
     assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
     intent.wait_for_expiry().await;
-    assert_eq!(granted(store.claim(&next).await), next_grant, "a lost renewal changes neither the record nor its life");
+    assert_eq!(granted(store.claim(&next).await), next_grant, "a lost renewal changes neither the record nor its TTL");
     assert_eq!(granted(store.claim(&intent.claim()).await).origin, Origin::Takeover);
 }
 
