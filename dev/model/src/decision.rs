@@ -16,15 +16,15 @@ pub(crate) struct Query {
     pub(crate) from: u8,
     pub(crate) restore: bool,
     pub(crate) choice: u8,
-    /// The fence, attempt and origin of the grant; in a claim, the proposed fence; of a person, the fence and status
-    /// that were seen.
+    /// The grant's fencing token, attempt and origin. For a claim, `fence` is the proposed token. For an operator's
+    /// request, `fence` and `attempt` are the token and the status that the operator saw.
     pub(crate) fence: u8,
     pub(crate) attempt: u8,
     pub(crate) origin: u8,
-    /// Of a claim.
+    /// The crash policy and the attempt limit, which only a claim uses.
     pub(crate) policy: OnCrash,
     pub(crate) limit: u8,
-    /// Whether there is no memory for the record of a release.
+    /// Whether the server lacks the memory to write a released record.
     pub(crate) is_cramped: bool,
 }
 
@@ -38,5 +38,5 @@ impl Hash for Query {
     }
 }
 
-/// The answer, and the record after it; `None` where the server refuses.
+/// The reply and the resulting record, or `None` if the server refuses the request.
 pub(crate) type Decision = Option<(Reply, Rec)>;

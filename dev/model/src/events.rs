@@ -1,4 +1,4 @@
-//! What happens in a world without its workers: time, losses, and people.
+//! The steps that no worker takes: the passing of time, data loss and operators' requests.
 
 use crate::mutation::Mutation;
 use crate::network::{BLOCK, CORRECT, Command, DISCARD, FINISHED, FORGET, FORGET_RUNNING, RUN_AGAIN, Request};
@@ -31,7 +31,7 @@ impl Model {
         let expires = self.world.expires;
         later.record = state.record.aged(expires);
         if later.record.kind == Kind::None && state.record.kind != Kind::None {
-            // A crash that nobody meets while it is remembered is forgotten.
+            // If no call finds a crash before its record expires, the crash goes undetected.
             later.past.lose(Loss::Expired);
         }
         if let Replica::At(record) = state.replica {
@@ -70,7 +70,7 @@ impl Model {
         }
     }
 
-    /// A person looks at an attempt of unknown outcome, and says what became of it.
+    /// An operator inspects an attempt with an unknown outcome, and resolves it.
     fn resolve(&mut self, state: &State) {
         let record = state.record;
         let unfinished = matches!(record.kind, Kind::InFlight | Kind::Unknown);
@@ -87,7 +87,7 @@ impl Model {
         }
     }
 
-    /// A person looks at a record, and wants it gone.
+    /// An operator inspects a record, and sends a request to forget it.
     fn forget(&mut self, state: &State) {
         if state.past.forgettings < self.world.forgettings {
             let mut sent = *state;
@@ -97,7 +97,7 @@ impl Model {
         }
     }
 
-    /// An operator looks at a key, and changes it on the condition that it is still the same.
+    /// An operator inspects a key, and amends it on the condition that it has not changed.
     fn amend(&mut self, state: &State) {
         if state.past.resolutions < self.world.amendments {
             for (choice, what) in [

@@ -1,4 +1,4 @@
-//! Breadth first through every state of a world.
+//! A breadth-first search of a world's states.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use crate::state::State;
 use crate::steps::Model;
 use crate::world::World;
 
-/// What exploring a world came to.
+/// The size and duration of a search that found no violation.
 #[derive(Debug)]
 pub(crate) struct Report {
     pub(crate) states: usize,
@@ -19,7 +19,7 @@ pub(crate) struct Report {
     pub(crate) took: Duration,
 }
 
-/// A step that no world may show, with all that led there.
+/// A violated invariant, with the steps that led to it.
 #[derive(Debug)]
 pub(crate) struct Violation {
     pub(crate) what: &'static str,
@@ -27,14 +27,14 @@ pub(crate) struct Violation {
     pub(crate) states: usize,
 }
 
-/// How a state was reached first.
+/// How a state was first reached.
 struct Origin {
     parent: u32,
     /// Which of its parent's steps leads here.
     step: u8,
 }
 
-/// Goes through all states of `world`. An invariant that fails ends it.
+/// Visits every state of `world`, and stops at the first violated invariant.
 pub(crate) fn explore(world: World, mutation: Option<Mutation>) -> Result<Report, Violation> {
     let began = Instant::now();
     let mut model = Model::new(world, mutation);
@@ -59,7 +59,7 @@ pub(crate) fn explore(world: World, mutation: Option<Mutation>) -> Result<Report
     Ok(Report { states: origins.len(), edges, took: began.elapsed() })
 }
 
-/// The labels of the steps from the start to the state that was reached last.
+/// Returns the labels of the steps from the initial state to the last one that was reached.
 fn trace(model: &mut Model, origins: &[Origin]) -> String {
     let mut path = Vec::new();
     let mut at = origins.len() - 1;

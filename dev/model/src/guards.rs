@@ -1,4 +1,5 @@
-//! Every guard, and a world in which taking it away must be noticed.
+//! The protocol's guards. Each is listed with the mutation that removes it, and a world in which that must violate an
+//! invariant.
 
 use crate::mutation::Mutation::{self, *};
 use crate::world::*;

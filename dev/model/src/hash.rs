@@ -4,7 +4,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 pub(crate) type Fast = BuildHasherDefault<Fx>;
 
-/// The hash of Firefox and rustc: not for what an attacker chooses.
+/// The hash function of Firefox and rustc. It is not collision resistant.
 #[derive(Default)]
 pub(crate) struct Fx(u64);
 
@@ -42,7 +42,7 @@ impl Hasher for Fx {
     }
 
     fn finish(&self) -> u64 {
-        // The table looks at both ends of the number.
+        // The hash table uses both the high and the low bits.
         self.0 ^ (self.0 >> 29)
     }
 }

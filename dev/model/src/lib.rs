@@ -1,6 +1,8 @@
-//! Every state of small worlds: the protocol's pure functions, and workers whose messages are late, lost, doubled and
-//! out of order, people, and servers that lose something. A violated invariant is reported with the steps that led to
-//! it.
+//! A bounded model checker for the protocol's pure functions.
+//!
+//! A *world* is a configuration that bounds the workers, their requests and the faults. Messages can be delayed, lost,
+//! duplicated and reordered, operators can change records, and the server can lose them. The checker visits every
+//! reachable state, and reports a violated invariant with the steps that led to it.
 
 #![cfg(test)]
 
@@ -29,7 +31,7 @@ use explore::{Report, Violation, explore};
 use guards::GUARDS;
 use world::*;
 
-/// Explores `world`, which must show nothing forbidden and be as large as it was thought to be.
+/// Asserts that `world` violates no invariant and has at least `least` states.
 #[track_caller]
 fn holds(world: World, least: usize) -> String {
     match explore(world, None) {
@@ -262,8 +264,8 @@ fn three_workers_of_three_policies_and_no_memory_for_a_release() {
     println!("{}", holds(MIXED_CRAMPED, 130_000));
 }
 
-/// A fence is unique only while its record is there: two claims of one microsecond, and a loss between them. Whoever
-/// lost its record must not be told that its result is kept because another's of the same fence is.
+/// A fencing token is unique only while its record exists, so two claims in the same microsecond get equal tokens if
+/// the record is lost between them. The first worker must not mistake the second one's result for its own.
 #[test]
 fn claims_with_equal_fencing_tokens_stay_distinct_after_a_record_is_lost() {
     println!("{}", holds(World { workers: 2, skew: [0, 1, 0], vanishes: true, ..World::LEAN }, 6_000));

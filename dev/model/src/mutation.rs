@@ -1,4 +1,4 @@
-//! Guards that are taken away: what the code is shown or asked, what it writes, or how a worker counts is changed.
+//! Mutations that remove one guard each, by changing the protocol's input, its output or a worker's behavior.
 
 use idem_core::protocol::OnCrash;
 
@@ -78,7 +78,7 @@ pub(crate) enum Mutation {
     ForgetDeletes,
     FloorTooHigh,
     FloorTooLow,
-    /// These are of the worker's count.
+    /// The remaining mutations change the worker instead of the server.
     LeaseFromRepeatedClaim,
     RenewalFromItsReply,
     BodyOnDeadLease,
@@ -93,7 +93,7 @@ pub(crate) enum Mutation {
 use Mutation as M;
 
 impl Mutation {
-    /// The question that the code is asked in place of `question`, by who comes with `fingerprint`.
+    /// Returns the query that the protocol receives instead of `query`, whose sender has `fingerprint`.
     pub(crate) fn show(self, query: &Query, fingerprint: u8) -> Query {
         let record = self.show_record(query, fingerprint).unwrap_or(query.record);
         let mutated = Query { record, ..*query };
@@ -122,7 +122,7 @@ impl Mutation {
         }
     }
 
-    /// The record that the code is shown; `None` for the true one.
+    /// Returns the record that the protocol receives, or `None` if it receives the real one.
     fn show_record(self, query: &Query, fingerprint: u8) -> Option<Rec> {
         match query.command {
             Command::Claim => self.show_claim(query, fingerprint),
@@ -209,12 +209,12 @@ impl Mutation {
         })
     }
 
-    /// What becomes of a release that the code refuses.
+    /// Returns the decision that replaces the protocol's refusal of a release, if any.
     pub(crate) fn unrefused(self, query: &Query) -> Decision {
         (self == M::ShedsUnknown && query.is_cramped).then_some((Reply::Unknown, Rec::NONE))
     }
 
-    /// What the world sees of the decision about `question`.
+    /// Returns the reply and the record that replace the protocol's decision about `query`.
     pub(crate) fn tamper(self, query: &Query, reply: Reply, after: Rec) -> (Reply, Rec) {
         match reply {
             Reply::Acquired { .. } | Reply::Unknown | Reply::Exhausted if query.command == Command::Claim => {
@@ -257,7 +257,7 @@ impl Mutation {
     fn tamper_rest(self, query: &Query, reply: Reply, after: Rec) -> (Reply, Rec) {
         let before = query.record;
         match (self, reply) {
-            // The code extended the record that it was shown; the real one lives on.
+            // The protocol extended the mutated record, so apply only its TTL to the real one.
             (M::RenewAnybody | M::RenewByTokenAlone, Reply::Renewed) => (reply, Rec { left: after.left, ..before }),
             (M::ReleaseAnybody | M::ReleaseByTokenAlone, Reply::Released | Reply::Unknown) => {
                 (reply, Rec { owner: before.owner, fence: before.fence, ..after })

@@ -1,4 +1,4 @@
-//! What is on its way between workers, people and the server.
+//! The messages in flight between workers, operators and the server.
 
 use std::hash::{Hash, Hasher};
 
@@ -10,29 +10,29 @@ pub(crate) enum Command {
     Claim,
     Renew,
     Complete,
-    /// After its body ran.
+    /// Releases a claim whose body has run.
     Release,
-    /// By the token alone: nothing ran.
+    /// Withdraws a claim whose body has not started. Only the owner token identifies the claim.
     Retract,
-    /// A person's.
+    /// An operator's resolution or amendment.
     Resolve,
 }
 
-/// A request in the network. What else a worker's carries is its own, which keeps it as long as the request is on its
-/// way.
+/// A request in flight. A worker's other parameters are read from that worker, which retains them until the request has
+/// arrived.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Request {
     pub(crate) command: Command,
-    /// Which worker's; of a person's request: whose record was looked at.
+    /// The sending worker. For an operator's request, the owner of the record that the operator saw.
     pub(crate) from: u8,
-    /// Which of a worker's renewals it is; of a person's request: the fence that was seen.
+    /// The sequence number of a renewal. For an operator's request, the fencing token that the operator saw.
     pub(crate) number: u8,
-    /// See [`UNKNOWN`] and the like.
+    /// The variant of the command, such as [`UNKNOWN`].
     pub(crate) choice: u8,
     pub(crate) restore: bool,
-    /// Of an amendment: the [`status`](crate::record::Rec::status) that was seen.
+    /// For an amendment, the [`status`](crate::record::Rec::status) that the operator saw.
     pub(crate) expects: u8,
-    /// In ticks; counted only where records expire.
+    /// How long the request has been in flight, in ticks. It is counted only in worlds whose records expire.
     pub(crate) age: u8,
 }
 
@@ -59,7 +59,8 @@ impl Request {
         Self { command: Command::None, from: 0, number: 0, choice: 0, restore: false, expects: 0, age: 0 };
 }
 
-/// A reply in the network. Only those that let a worker go on: hearing any other is like crashing.
+/// A reply in flight. Only replies that let a worker continue are modeled, because any other has the same effect as a
+/// crash.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Heard {
     pub(crate) command: Command,
@@ -74,7 +75,7 @@ impl Heard {
     pub(crate) const NONE: Self = Self { command: Command::None, to: 0, number: 0, fence: 0, attempt: 0, origin: 0 };
 }
 
-// Each in one word: derived, hashing would be most of the work.
+// These hash one word each, because derived implementations would dominate the run time.
 
 impl Hash for Request {
     fn hash<H: Hasher>(&self, hasher: &mut H) {

@@ -1,5 +1,5 @@
-//! What people may do to a record: only to the attempt that they looked at, and nothing to one that runs, unless
-//! forced.
+//! The invariants of operators' requests. They change only the attempt that the operator saw, and change a running
+//! attempt only if forced.
 
 use crate::network::{BLOCK, CORRECT, DISCARD, FINISHED, FORGET_RUNNING, Request};
 use crate::past::Loss;
@@ -9,7 +9,7 @@ use crate::state::State;
 use crate::unknown;
 use crate::verdict::{Verdict, need};
 
-/// A resolution was served.
+/// Checks a resolution that the server has processed.
 pub(super) fn resolved(before: Rec, request: Request, reply: Reply, state: &mut State) -> Verdict {
     let after = state.record;
     if after == before {
@@ -32,15 +32,15 @@ pub(super) fn resolved(before: Rec, request: Request, reply: Reply, state: &mut 
     }
     if before.kind.is_finished() {
         need(after.kind == Kind::None, "a result is half forgotten")?;
-        // From here the fence rises by the clock only, and a copy of the completion that is still on its way while its
-        // owner is sure of its lease brings the result back.
+        // From now on, only the clock increases the fencing token. A delayed copy of the completion can restore the
+        // result, if it was sent while its owner's lease was certainly valid.
         state.past.lose(Loss::Deleted);
         return Ok(());
     }
     free(before, state)
 }
 
-/// An amendment was served.
+/// Checks an amendment that the server has processed.
 pub(super) fn amended(before: Rec, request: Request, reply: Reply, state: &mut State) -> Verdict {
     let after = state.record;
     let is_done = match request.choice {
@@ -76,18 +76,19 @@ pub(super) fn amended(before: Rec, request: Request, reply: Reply, state: &mut S
     if request.choice == DISCARD { free(before, state) } else { Ok(()) }
 }
 
-/// What changes is what the person saw: by the owner, where the protocol goes by the fence.
+/// Checks that the changed record is the one that the operator saw. This compares owners, whereas the protocol compares
+/// fencing tokens.
 fn seen(before: Rec, request: Request, state: &State) -> Verdict {
     let same = before.owner == request.from || before.owner == OPERATOR;
     need(same || !state.past.lost_nothing(), "another attempt than the one that was looked at")
 }
 
-/// Whether the next call runs, whatever its limit of attempts.
+/// Returns whether the next call runs, regardless of its attempt limit.
 fn is_free(record: Rec) -> bool {
     record.kind == Kind::Released && record.attempt == 0
 }
 
-/// A person decided that the identity is free.
+/// Checks and records that an operator has freed the key.
 fn free(before: Rec, state: &mut State) -> Verdict {
     need(state.record.kind == Kind::Released, "an unfinished record is forgotten altogether")?;
     need(is_free(state.record), "freed, and its earlier attempts still count")?;

@@ -1,62 +1,64 @@
-//! What has happened in a world, as far as an invariant asks.
+//! The history that the invariants need.
 
 use std::hash::{Hash, Hasher};
 
 use crate::record::{Kind, Rec};
 
-/// What has happened. Sets of workers are a bit each.
+/// The history of a state. A set of workers has one bit per worker. A single worker is stored as its index plus one, so
+/// that 0 means none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Past {
-    /// The greatest fence and attempt that were granted. A withdrawn claim is not an attempt.
+    /// The highest fencing token and attempt number that were granted. A withdrawn claim is not an attempt.
     pub(crate) fence: u8,
     pub(crate) attempt: u8,
-    /// The greatest fence a body began under.
+    /// The highest fencing token under which a body has started.
     pub(crate) began_under: u8,
-    /// Who was granted a claim, and who last, counted from 1.
+    /// The workers that were granted a claim, and the most recent of them.
     pub(crate) granted: u8,
     pub(crate) last: u8,
-    /// Whose claim the last record was that was let go, by its owner or a person, with nobody after it; from 1.
+    /// The worker whose claim was last released, by itself or by an operator, unless another claim has followed.
     pub(crate) let_go: u8,
-    /// Whose completion is recorded, counted from 1.
+    /// The worker whose result is stored.
     pub(crate) result: u8,
-    /// Whose bodies began, and which of those attempts were then answered for: completed or released.
+    /// The workers whose bodies have started, and those of them that have since completed or released their claim.
     pub(crate) began: u8,
     pub(crate) spoke: u8,
-    /// In worlds with rejections: whether an attempt failed in a way that may have left its side effect.
+    /// In worlds with rejections, whether an attempt has failed with an error that may have followed its side effect.
     pub(crate) has_failed: bool,
-    /// Who was told by whom it asked that the effect is there.
+    /// The workers whose `recover` lookup found the side effect.
     pub(crate) found: u8,
-    /// Claims that nobody can know of any more: their record is lost, or was finished and is gone.
+    /// The workers whose claims have left no trace, because their record was lost, has expired or was deleted.
     pub(crate) gone: u8,
-    /// Attempts that were recorded as unknown, or claimed to be asked for: nothing may run until somebody decided.
+    /// The attempts that were recorded as unknown, or that another worker has claimed to recover. No body may run until
+    /// they are in `decided`.
     pub(crate) questioned: u8,
-    /// Attempts of unknown outcome after which somebody decided to run all the same: by policy, after asking, or a
-    /// person.
+    /// The attempts with an unknown outcome after which a policy, a `recover` lookup or an operator allowed another
+    /// run.
     pub(crate) decided: u8,
-    /// What the replica knew of `granted` and `questioned` when it stopped following.
+    /// The values of `granted` and `questioned` when the replica stopped replicating.
     pub(crate) known: u8,
     pub(crate) known_questioned: u8,
-    /// How much people have done.
+    /// The number of requests that operators have made.
     pub(crate) resolutions: u8,
     pub(crate) forgettings: u8,
-    /// What the world has lost, a bit per [`Loss`].
+    /// The losses that have occurred, with one bit per [`Loss`].
     losses: u8,
 }
 
-/// Ways for a promise to end. Each is seen: counted by idem, or by whoever did it.
+/// An event that suspends some of the guarantees.
 #[derive(Clone, Copy)]
 pub(crate) enum Loss {
-    /// The server lost the record, or went back in time. Counted where a claim is written again over it.
+    /// The server lost the record, or failed over to an older one.
     Vanished = 1,
-    /// The record's life was over.
+    /// The record expired.
     Expired = 2,
-    /// A release deleted it, for want of memory.
+    /// A release deleted the record, because the server was out of memory.
     Shed = 4,
-    /// A person deleted a result.
+    /// An operator deleted a result.
     Deleted = 8,
-    /// A person freed a live claim. The record stays.
+    /// An operator freed a claim whose lease was valid. The record remains.
     Forced = 16,
-    /// A person let the next call run: attempts are counted anew. The record stays.
+    /// An operator allowed the next call to run, which resets the attempt count. The record remains.
     Recounted = 32,
 }
 
@@ -91,34 +93,35 @@ impl Past {
         self.losses & loss as u8 != 0
     }
 
-    /// Whether every record is where it was put.
+    /// Returns whether no record has been lost, has expired or has been deleted.
     pub(crate) fn lost_nothing(&self) -> bool {
         self.losses & !(Loss::Forced as u8 | Loss::Recounted as u8) == 0
     }
 
-    /// Whether no claim ends but by its lease and its owner, too.
+    /// Returns whether [`lost_nothing`](Self::lost_nothing) holds and no operator has freed a running claim. Only then
+    /// is a worker with a valid lease certain to own its key.
     pub(crate) fn keeps_owners(&self) -> bool {
         self.losses & !(Loss::Recounted as u8) == 0
     }
 
-    /// Whether every fence there was is known to whoever hands out the next: not where a record is deleted before its
-    /// life is over. Where one expires, messages from before it are lost too, and the clocks of the hosts do not differ
-    /// by a whole retention.
+    /// Returns whether each new fencing token must exceed all earlier ones. Any loss except an expiry or a reset of the
+    /// attempt count ends that guarantee. An expiry does not, because older messages are lost with the record, and the
+    /// hosts' clocks differ by less than the retention.
     pub(crate) fn remembers_fences(&self) -> bool {
         self.losses & !(Loss::Expired as u8 | Loss::Recounted as u8) == 0
     }
 
-    /// The record is gone, and with it what was promised about it.
+    /// Notes that the record is gone, which ends the guarantees that depended on it.
     pub(crate) fn lose(&mut self, loss: Loss) {
         self.note(loss);
         self.result = 0;
         self.let_go = 0;
         self.questioned = 0;
-        // Not where its owner answered for the attempt as it went: what is open then stays so.
+        // A release that deletes the record has reported its own attempt, and must not hide earlier open ones.
         self.gone |= if matches!(loss, Loss::Shed) { 0 } else { self.granted };
     }
 
-    /// A replica takes over with `record`. What it did not know of is as good as vanished.
+    /// Promotes a replica that holds `record`. The claims that it has not received count as lost.
     pub(crate) fn fail_over(&mut self, record: Rec) {
         self.note(Loss::Vanished);
         self.result = if record.kind.is_finished() { record.owner + 1 } else { 0 };
@@ -129,18 +132,18 @@ impl Past {
         self.known_questioned = 0;
     }
 
-    /// Attempts that may have had their effect and were never answered for.
+    /// Returns the attempts that may have had their side effect, and have no recorded outcome.
     pub(crate) fn open(&self) -> u8 {
         self.began & !self.spoke & !self.gone
     }
 
-    /// Those of them after which nobody has decided what to do.
+    /// Returns the open attempts after which no other run has been allowed yet.
     pub(crate) fn undecided(&self) -> u8 {
         self.open() & !self.decided
     }
 }
 
-// In three words: derived, hashing would be most of the work.
+// Hashes three words, because a derived implementation would dominate the run time.
 impl Hash for Past {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let Self { fence, attempt, began_under, granted, last, let_go, result, began, .. } = *self;

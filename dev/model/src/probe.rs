@@ -1,5 +1,5 @@
-//! No key is stuck: once its lease is over, a record lets a newcomer in, and an unknown outcome whoever asks or was
-//! sent by a person.
+//! Checks that no key is stuck. Once its lease has expired, an unfinished record must admit a new call. If its outcome
+//! is unknown, it must admit a call that recovers, and any call after an operator has freed it.
 
 use idem_core::protocol::OnCrash::{self, Recover, Refuse, Rerun};
 
@@ -12,7 +12,7 @@ use crate::verdict::{Verdict, need};
 use crate::world::TICK;
 
 impl Server {
-    /// Judges a record by what its lease's end brings.
+    /// Checks `record` as it will be when its lease has expired.
     pub(crate) fn probe(&mut self, record: Rec) -> Verdict {
         let over = match record.kind {
             Kind::None => return Ok(()),
@@ -33,7 +33,7 @@ impl Server {
             let fits = match self.visit(record, (Command::Claim, 0), policy, 0).0 {
                 Reply::Replay { .. } => ended,
                 Reply::Acquired { .. } => !ended,
-                // Only where there is something to resolve.
+                // Only an unfinished record can block a call, and never one that recovers.
                 Reply::Unknown => !ended && policy != Recover,
                 _ => false,
             };

@@ -20,44 +20,44 @@ impl Kind {
     }
 }
 
-/// The record, its token replaced by the worker that made it.
+/// A record whose owner token is replaced by the index of its worker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Rec {
     pub(crate) kind: Kind,
-    /// Whose token, or whose result, it holds.
+    /// The worker whose owner token or result the record holds.
     pub(crate) owner: u8,
     pub(crate) fence: u8,
     pub(crate) attempt: u8,
-    /// [`OPEN`] where the next claim binds its own.
+    /// [`OPEN`] if the next claim may have any arguments.
     pub(crate) fingerprint: u8,
     pub(crate) origin: u8,
-    /// What is left of its life, in ticks.
+    /// The remaining TTL, in ticks.
     pub(crate) left: u8,
-    /// The lease's end, in milliseconds of remaining life.
+    /// The remaining TTL at which the lease expires, in milliseconds.
     pub(crate) floor: u16,
 }
 
-/// The owner of a record with a token that is none of the workers'.
+/// The owner of a record whose token belongs to no worker.
 pub(crate) const NOBODY: u8 = 3;
-/// One who comes by and is not seen again.
+/// The sender of a probe's requests, which is not one of the workers.
 pub(crate) const STRANGER: u8 = 4;
-/// Whose result a person's is.
+/// The owner of a result that an operator has stored.
 pub(crate) const OPERATOR: u8 = 5;
 
-/// The fingerprint of a record that is bound to none.
+/// The fingerprint of a record that is not bound to any arguments.
 pub(crate) const OPEN: u8 = 2;
 /// The fingerprint that matches every call.
 pub(crate) const ANY: u8 = 3;
 /// The floor of a withdrawn takeover.
 pub(crate) const WITHDRAWN: u16 = u16::MAX;
-/// The life of a record that outlives every world.
+/// The TTL of a record that never expires in any world.
 pub(crate) const FOREVER: u8 = u8::MAX;
 
 impl Rec {
     pub(crate) const NONE: Self =
         Self { kind: Kind::None, owner: 0, fence: 0, attempt: 0, fingerprint: 0, origin: 0, left: 0, floor: 0 };
 
-    /// What is left of the lease by the server's count, in milliseconds.
+    /// Returns the remaining lease by the server's clock, in milliseconds.
     pub(crate) fn lease_left(&self) -> u64 {
         match self.kind {
             Kind::InFlight => (u64::from(self.left) * TICK).saturating_sub(self.floor.into()),
@@ -65,12 +65,13 @@ impl Rec {
         }
     }
 
-    /// The kind as an operator names it, for whom a crash is an unknown outcome.
+    /// Returns the kind that an operator expects in an amendment, where a crash counts as an unknown outcome.
     pub(crate) fn status(&self) -> u8 {
         (if self.kind == Kind::InFlight && self.lease_left() == 0 { Kind::Unknown } else { self.kind }) as u8
     }
 
-    /// A tick later; nothing if its life is over then. Where nothing expires only a lease counts.
+    /// Returns the record one tick later, or [`NONE`](Self::NONE) if it has expired. Unless `expires` is set, the TTL
+    /// decreases only during a lease.
     pub(crate) fn aged(self, expires: bool) -> Self {
         let counts = expires && self.left != FOREVER || self.lease_left() > 0;
         match self.left {

@@ -1,4 +1,4 @@
-//! What a server answers, as far as a world tells replies apart.
+//! The server's replies, reduced to what the model distinguishes.
 
 use idem_core::protocol::{AmendReply, ClaimReply, CompleteReply, Grant, ReleaseReply, RenewReply, ResolveReply};
 use idem_core::record::{Ending, Origin};
@@ -39,7 +39,7 @@ pub(crate) enum Reply {
     Corrupt,
 }
 
-/// How a claim was won, in the order of [`origin`].
+/// The origins of a claim, as indices into [`ORIGINS`].
 pub(crate) const FRESH: u8 = 0;
 pub(crate) const TAKEOVER: u8 = 1;
 pub(crate) const AFTER_TAKEOVER: u8 = 2;

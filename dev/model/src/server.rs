@@ -1,4 +1,4 @@
-//! The server of a world: the pure functions of the protocol, fed with real requests and records.
+//! The model's server, which calls the protocol's pure functions with real requests and records.
 
 use std::collections::HashMap;
 
@@ -18,7 +18,7 @@ use crate::replies::{ORIGINS, Reply, origin, small};
 use crate::state::Worker;
 use crate::world::{TICK, World};
 
-/// The server. The same question is put to the code once: the functions are pure.
+/// The server. It caches each decision, because the protocol's functions are pure.
 pub(crate) struct Server {
     world: World,
     mutation: Option<Mutation>,
@@ -46,7 +46,7 @@ impl Server {
         }
     }
 
-    /// The answer to a request, and the record after it.
+    /// Returns the reply to a request, and the resulting record.
     pub(crate) fn decide(&mut self, record: Rec, request: Request, sender: &Worker, is_cramped: bool) -> Decision {
         let Request { command, from, number, choice, restore, .. } = request;
         let (fence, attempt, origin) = match command {
@@ -55,7 +55,7 @@ impl Server {
             Command::Resolve => (number, request.expects, 0),
             _ => (sender.fence, sender.attempt, sender.origin),
         };
-        // What does not bear on the question is left out of it.
+        // Irrelevant parameters get fixed values, so that equivalent queries share a cache entry.
         let (policy, limit) = match command {
             Command::Claim => (self.world.policy(from), self.world.limit(from)),
             _ => (OnCrash::Rerun, 0),
@@ -73,7 +73,7 @@ impl Server {
         decision
     }
 
-    /// The decision of the code about what the mutation shows it, as the mutation lets it be seen.
+    /// Returns the protocol's decision, with the mutation applied to its input and output.
     fn perturbed(&self, query: &Query) -> Decision {
         let Some(mutation) = self.mutation else { return self.evaluate(query) };
         let mutated = mutation.show(query, self.fingerprint(query));
@@ -117,7 +117,7 @@ impl Server {
         })
     }
 
-    /// Whose arguments are asked with: a stranger comes with those of the record.
+    /// Returns the fingerprint of the query's sender. A sender that is not a worker uses the record's.
     fn fingerprint(&self, query: &Query) -> u8 {
         match query.from {
             worker @ 0..3 => self.world.fingerprint(worker),
@@ -236,7 +236,7 @@ fn ticks(ttl: u64) -> u8 {
     small(ttl / TICK)
 }
 
-/// The grant that a worker was told of.
+/// Returns the grant that the query's sender has received.
 fn granted(query: &Query, claim: &Claim) -> Grant {
     let mut record = claim.first_record();
     record.fence = Fence::new(query.fence.into());

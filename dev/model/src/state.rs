@@ -1,4 +1,4 @@
-//! A state of a small world, encoded to be copied, compared and hashed cheaply.
+//! The state of a world, encoded so that it is cheap to copy, compare and hash.
 
 use std::hash::{Hash, Hasher};
 
@@ -19,22 +19,22 @@ pub(crate) enum Phase {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Worker {
     pub(crate) phase: Phase,
-    /// Ticks of its lease that are left by its own count.
+    /// The remaining lease by the worker's own clock, in ticks.
     pub(crate) sure: u8,
-    /// The grant it goes by.
+    /// The grant that the worker has received.
     pub(crate) fence: u8,
     pub(crate) attempt: u8,
     pub(crate) origin: u8,
     pub(crate) proposed: u8,
-    /// Whether it has asked for the unknown outcome, and may run.
+    /// Whether its `recover` lookup has found nothing, so that its body may run.
     pub(crate) queried: bool,
-    /// How its completion ends.
+    /// The choice of its completion: a value or a final error.
     pub(crate) ending: u8,
-    /// How many of each it has sent.
+    /// The number of requests of each kind that it has sent.
     pub(crate) claims: u8,
     pub(crate) renews: u8,
     pub(crate) completions: u8,
-    /// What its latest renewal, if answered, leaves of its lease.
+    /// The remaining lease if its latest renewal is acknowledged, in ticks.
     pub(crate) renewed: u8,
 }
 
@@ -54,17 +54,17 @@ impl Worker {
         renewed: 0,
     };
 
-    /// Whether it counts on its claim.
+    /// Returns whether the worker considers its lease valid.
     pub(crate) fn relies(&self) -> bool {
         matches!(self.phase, Phase::Held | Phase::Body) && self.sure > 0
     }
 }
 
-/// Where a replica stands that may take over.
+/// The state of the replica that a failover would promote.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Replica {
     Follows,
-    /// It has stopped at this record.
+    /// The replica has stopped replicating, and holds this record.
     At(Rec),
     TookOver,
 }
@@ -94,7 +94,7 @@ impl State {
         }
     }
 
-    /// Numbers in `u8`, as everything here.
+    /// Returns a worker by its index, which is a `u8` like most numbers in the model.
     pub(crate) fn worker(&self, worker: u8) -> &Worker {
         &self.workers[usize::from(worker)]
     }
@@ -116,7 +116,7 @@ impl State {
     pub(crate) fn send(&mut self, request: Request) {
         let end = self.requests().len();
         self.requests[end] = request;
-        // The network keeps no order.
+        // The network is unordered, so sorting makes equivalent states equal.
         self.requests[..=end].sort_unstable();
     }
 
@@ -128,7 +128,7 @@ impl State {
         request
     }
 
-    /// Lets every request grow older by a tick and drops those older than `oldest`.
+    /// Ages every request by one tick, and drops those that become older than `oldest`.
     pub(crate) fn age_requests(&mut self, oldest: u8) {
         let old = self.requests;
         self.requests = [Request::NONE; REQUESTS];
@@ -137,7 +137,7 @@ impl State {
         }
     }
 
-    /// A reply is on its way. Hearing the same one twice tells nothing new.
+    /// Adds a reply to the network, unless an equal one is in flight. A second copy would have no effect.
     pub(crate) fn send_reply(&mut self, reply: Heard) {
         let end = self.replies().len();
         if !self.replies[..end].contains(&reply) {
@@ -155,14 +155,15 @@ impl State {
         }
     }
 
-    /// Nothing more is heard or done by this worker.
+    /// Ends a worker, which then neither sends nor receives.
     pub(crate) fn end(&mut self, worker: u8) {
         self.worker_mut(worker).phase = Phase::Ended;
         self.drop_replies(|reply| reply.to == worker);
         self.forget_ended(worker);
     }
 
-    /// Forgets of an ended worker what no request of its own needs, so that equal states look equal.
+    /// Clears the fields of an ended worker that its requests in flight don't need, so that equivalent states are
+    /// equal.
     pub(crate) fn forget_ended(&mut self, worker: u8) {
         let ended = *self.worker(worker);
         if ended.phase != Phase::Ended {
@@ -184,7 +185,7 @@ impl State {
     }
 }
 
-// Each in few words: derived, hashing would be most of the work.
+// These hash only a few words, because derived implementations would dominate the run time.
 
 impl Hash for Worker {
     fn hash<H: Hasher>(&self, hasher: &mut H) {

@@ -1,4 +1,4 @@
-//! Every step that a state allows.
+//! Generates the steps that are possible in a state.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use crate::verdict::Verdict;
 use crate::watch;
 use crate::world::World;
 
-/// What a step is called in a trace.
+/// The description of a step in a trace.
 #[derive(Clone, Copy)]
 pub(crate) enum Label {
     Happens(&'static str),
@@ -32,7 +32,7 @@ impl fmt::Display for Label {
     }
 }
 
-/// A step, and what the invariants say of it.
+/// A step, with the result of checking the invariants.
 pub(crate) struct Next {
     pub(crate) label: Label,
     pub(crate) state: State,
@@ -46,7 +46,7 @@ pub(crate) struct Model {
     next: Vec<Next>,
 }
 
-/// The first proposed fence; skew makes some less.
+/// The first proposed fencing token. Clock skew is subtracted from it.
 const CLOCK: u8 = 10;
 
 impl Model {
@@ -54,7 +54,7 @@ impl Model {
         Self { world, mutation, server: Server::new(world, mutation), next: Vec::new() }
     }
 
-    /// All steps from `state`, always in the same order.
+    /// Returns all steps from `state`, always in the same order.
     pub(crate) fn steps(&mut self, state: &State) -> Vec<Next> {
         self.next = Vec::new();
         self.happen(state);
@@ -69,7 +69,7 @@ impl Model {
             }
         }
         for at in 0..state.requests().len() {
-            // Of equal requests one is enough.
+            // Equal requests lead to the same state, so serve only the first.
             if at == 0 || state.requests()[at] != state.requests()[at - 1] {
                 self.serve(state, at, false);
                 let gives_up = matches!(state.requests()[at].command, Command::Release | Command::Retract);
@@ -125,7 +125,7 @@ impl Model {
         state.send(Request { command, from, number, choice, restore, ..Request::NONE });
     }
 
-    /// Ends after sending a release, in all its copies.
+    /// Sends every copy of a release or withdrawal, and ends the worker.
     fn give_up(&mut self, state: &State, worker: u8, (command, choice): (Command, u8), label: Label) {
         let mut sent = *state;
         for _ in 0..self.world.releases {
@@ -175,7 +175,7 @@ impl Model {
         self.crash(state, worker);
     }
 
-    /// Asks what came of the attempts before. Nobody knows when in the meantime the answer was true.
+    /// Runs the `recover` lookup. Its result may be stale, so it can always find nothing.
     fn query_outcome(&mut self, state: &State, worker: u8) {
         let mut heard = *state;
         heard.worker_mut(worker).queried = true;
@@ -239,7 +239,7 @@ impl Model {
         mine.completions += 1;
         sent.drop_replies(|reply| reply.to == worker);
         self.send(&mut sent, worker, Command::Complete, ending);
-        // Nothing is to be done after the last one.
+        // The worker has no further step after its last completion.
         if sent.worker(worker).completions == self.world.completions {
             sent.end(worker);
         }
@@ -251,7 +251,7 @@ impl Model {
         let request = served.take(at);
         let worker = request.from;
         let sender = if request.command == Command::Resolve { Worker::IDLE } else { *state.worker(worker) };
-        // What is refused is as good as lost on its way.
+        // A refused request has the same effect as a lost one.
         let Some((reply, after)) = self.server.decide(state.record, request, &sender, is_cramped) else { return };
         served.record = after;
         let verdict = watch::served(&self.world, state.record, request, reply, &mut served);
@@ -295,7 +295,7 @@ impl Model {
             mine.phase = Phase::Held;
             let goes_on = self.is(Mutation::BodyOnDeadLease) || self.is(Mutation::LateAnswerRenewed);
             if mine.sure == 0 && !goes_on {
-                // Answered too late to begin under.
+                // The lease expired before the reply arrived, so the body must not start.
                 return self.give_up(&heard, worker, (Command::Retract, 0), label);
             }
         }

@@ -1,9 +1,9 @@
-//! An unknown outcome is never lost: an attempt that may have had its effect and was never answered for is known to
-//! whoever comes after, until somebody answered for it, or decided to go on all the same, or the identity is completed.
+//! The invariants of unknown outcomes. An attempt is *open* if it may have had its side effect and has no recorded
+//! outcome. Later calls must learn of it, until its outcome is recorded, another run is allowed, or the key has a
+//! result.
 //!
-//! These invariants hold through every loss for the attempts that the server can still know of. One that vanished with
-//! its record, or with its claim in a failover, is forgotten: that is what `vanished` is counted for, by its owner, if
-//! it is alive to see it.
+//! These invariants also hold after a loss, for the attempts that the server still knows of. An attempt is exempt if
+//! its record was lost, or if a failover lost its claim. Only its owner can detect that, if it is still running.
 
 use idem_core::protocol::OnCrash;
 
@@ -17,7 +17,7 @@ pub(crate) fn follows_takeover(origin: u8) -> bool {
     ORIGINS[usize::from(origin)].follows_takeover()
 }
 
-/// A claim was granted, for the asking or for a run.
+/// Checks a claim that was granted, either to recover or to run the body.
 pub(crate) fn granted(policy: OnCrash, origin: u8, past: &mut Past) -> Verdict {
     need(past.open() == 0 || follows_takeover(origin), "an attempt without an answer is forgotten")?;
     if origin == RECOVERING {
@@ -27,21 +27,21 @@ pub(crate) fn granted(policy: OnCrash, origin: u8, past: &mut Past) -> Verdict {
     Ok(())
 }
 
-/// Nothing may run any more until somebody has decided about the attempts of unknown outcome.
+/// Notes that no body may run until a decision is made about the open attempts.
 pub(crate) fn query(past: &mut Past) {
     past.questioned |= past.undecided();
 }
 
-/// Somebody decided that the identity is free.
+/// Notes the decision to allow another run despite the open attempts.
 pub(crate) fn decide(past: &mut Past) {
     past.decided |= past.open();
 }
 
-/// The body of `worker` begins, after asking or not.
+/// Checks the start of the body of `worker`. `queried` says whether its `recover` lookup came first.
 pub(crate) fn begins(worker: u8, policy: OnCrash, origin: u8, queried: bool, past: &mut Past) -> Verdict {
     let mine = 1 << worker;
     past.began |= mine;
-    // After a loss, or after its claim was freed by force, it cannot know of who came since, nor be known of.
+    // If its claim was lost or freed by force, the worker and its successors cannot know of each other.
     let unaware = past.gone & mine != 0 || !past.keeps_owners() && past.last != worker + 1;
     if unaware {
         return Ok(());
@@ -61,7 +61,7 @@ pub(crate) fn begins(worker: u8, policy: OnCrash, origin: u8, queried: bool, pas
     Ok(())
 }
 
-/// What no state may show: an unfinished record that knows less than there is to know.
+/// Checks that an unfinished record reflects every open attempt.
 pub(crate) fn standing(state: &State) -> Verdict {
     let State { record, past, .. } = state;
     let holder = match record.kind {

@@ -1,4 +1,4 @@
-//! The invariants: what no step and no state may show.
+//! The invariants of steps and states.
 
 use crate::network::{COMPLETED, CORRECT, Command, FORGET, REJECTED, RELEASED, Request, UNKNOWN};
 use crate::operator;
@@ -10,13 +10,13 @@ use crate::unknown;
 use crate::verdict::{Verdict, need};
 use crate::world::{TICK, World};
 
-/// Judges what the server did with `request`, from the record `before` to the one in `state`, and remembers it.
+/// Checks how `request` changed the record from `before` to the one in `state`, and updates the history.
 pub(crate) fn served(world: &World, before: Rec, request: Request, reply: Reply, state: &mut State) -> Verdict {
     let after = state.record;
     need(reply != Reply::Corrupt, "a record cannot be read")?;
     let is_operator_change = request.command == Command::Resolve && request.choice >= FORGET;
     need(!before.kind.is_finished() || before == after || is_operator_change, "a finished record changed")?;
-    // Through every loss: who writes over a record knows what is in it.
+    // This holds even after a loss, because each write is based on the record that it replaces.
     let counts_on = after.attempt >= before.attempt || matches!(request.command, Command::Resolve | Command::Retract);
     let rises = after.fence >= before.fence && counts_on;
     need(rises || after.kind == Kind::None, "a record is replaced by an earlier one")?;
@@ -92,21 +92,22 @@ fn granted(world: &World, before: Rec, to: u8, (fence, attempt): (u8, u8), state
     Ok(())
 }
 
-/// Whoever is told that it still holds its claim was never followed.
+/// Checks that no later claim was granted, if a reply says that `from` still holds its claim.
 fn unfollowed(from: u8, state: &State) -> Verdict {
     let holds = !state.past.lost_nothing() || state.past.fence <= state.worker(from).fence;
     need(holds, "told to hold still what another has followed")
 }
 
-/// What is written again must have been lost, and nobody may have come after it. After a loss that can only hold for
-/// those who know of that claim: who claims afresh then, under a lower fence as clocks differ or as a message came
-/// late, may be written over, once its lease is over or it gave up. That it may have had its effect is not forgotten
-/// even so.
+/// Checks a restored record. It must have been lost, and no later claim may have been granted.
+///
+/// After a loss, a new claim can get a lower fencing token because of clock skew or a delayed message. Such a claim may
+/// be overwritten once it is released or its lease has expired, but the record must still show that it may have had its
+/// side effect.
 fn restored(before: Rec, from: u8, state: &State) -> Verdict {
     let past = &state.past;
     need(!past.lost_nothing(), "written again although nothing was lost")?;
-    // Nor where a person deleted a result, or a release its record: nothing is left then to tell a message of before
-    // from one of after.
+    // The same applies after an operator or a release has deleted the record, because nothing then distinguishes older
+    // messages from newer ones.
     let excused = [Loss::Vanished, Loss::Deleted, Loss::Shed].into_iter().any(|loss| past.has_seen(loss));
     need(excused || past.last == from + 1, "written again after another claim, and no loss between")?;
     let mine = state.worker(from);
@@ -115,7 +116,7 @@ fn restored(before: Rec, from: u8, state: &State) -> Verdict {
     need(before.lease_left() == 0, "written over a live claim")
 }
 
-/// Whoever is told that its claim is over has been followed, or has ended it.
+/// Checks that the claim has ended or was superseded, if a reply says that `from` has lost it.
 fn over(before: Rec, from: u8, state: &State) -> Verdict {
     let unfinished = matches!(before.kind, Kind::InFlight | Kind::Unknown);
     let holds = unfinished && state.past.fence == state.worker(from).fence;
@@ -130,7 +131,7 @@ fn renewed(before: Rec, from: u8, reply: Reply, state: &mut State) -> Verdict {
         }
         Reply::Restored => {
             restored(before, from, state)?;
-            // Its claim is known again.
+            // The server knows of the claim again.
             state.past.gone &= !(1 << from);
             state.past.last = from + 1;
             state.past.let_go = 0;
@@ -190,7 +191,7 @@ fn released(world: &World, before: Rec, request: Request, reply: Reply, state: &
         past.attempt = past.attempt.saturating_sub(withdrawn);
     }
     match state.record.kind {
-        // The attempt starts again and the fence rises by the clock only.
+        // The attempt count restarts, and only the clock increases the fencing token.
         Kind::None if world.is_cramped => past.lose(Loss::Shed),
         Kind::None | Kind::Released => past.let_go = request.from + 1,
         _ => {}
@@ -207,7 +208,7 @@ fn released(world: &World, before: Rec, request: Request, reply: Reply, state: &
     if ran { unfollowed(request.from, state) } else { Ok(()) }
 }
 
-/// Judges that the body of `worker` begins, and remembers it.
+/// Checks the start of the body of `worker`, and updates the history.
 pub(crate) fn begins(world: &World, worker: u8, state: &mut State) -> Verdict {
     let mine = *state.worker(worker);
     let past = state.past;
@@ -229,7 +230,7 @@ pub(crate) fn begins(world: &World, worker: u8, state: &mut State) -> Verdict {
     unknown::begins(worker, world.policy(worker), mine.origin, mine.queried, &mut state.past)
 }
 
-/// Judges a state as it stands.
+/// Checks the invariants that must hold in every state.
 pub(crate) fn standing(world: &World, state: &State) -> Verdict {
     let record = state.record;
     need(record.lease_left() <= world.lease_millis() + 2, "a claim blocks for longer than a lease")?;

@@ -1,61 +1,61 @@
-//! What may happen in a world, and the worlds that are explored.
+//! The bounds of a world, and the worlds that the tests explore.
 
 use idem_core::protocol::OnCrash::{self, Recover, Refuse, Rerun};
 
-/// The record's life and the leases are counted in ticks of this many milliseconds.
+/// The length of a tick in milliseconds. TTLs and leases are counted in ticks.
 pub(crate) const TICK: u64 = 100;
 
-/// What may happen in a world.
+/// The bounds of one search: its workers, their requests and the faults.
 #[derive(Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "each is there or not, whatever the others are")]
 pub(crate) struct World {
     pub(crate) workers: u8,
     /// The lease, in ticks.
     pub(crate) lease: u8,
-    /// Life of every record but an unknown outcome, in ticks.
+    /// The TTL of every record except an unknown outcome, in ticks.
     pub(crate) ttl: u8,
     /// How often each worker sends its claim, under one token.
     pub(crate) claims: u8,
-    /// How often each of the `renewers` (a bit each) renews.
+    /// How often each worker in `renewers`, which has one bit per worker, renews its lease.
     pub(crate) renews: u8,
     pub(crate) renewers: u8,
     /// How often each worker sends its completion.
     pub(crate) completions: u8,
     /// How many copies of a release reach the network.
     pub(crate) releases: u8,
-    /// Whether workers end without a word. One that does nothing more is as good as one that crashed: this only shows
-    /// the states in which nobody counts on it any more.
+    /// Whether workers crash explicitly. A worker that takes no further step is equivalent to a crashed one, so this
+    /// only adds the states in which it no longer relies on its lease.
     pub(crate) crashes: bool,
-    /// How a body may end other than with a value.
+    /// The errors with which a body may end: ordinary ones, unknown outcomes and rejections.
     pub(crate) fails: bool,
     pub(crate) unknown: bool,
     pub(crate) rejects: bool,
-    /// With an error that is final, and kept.
+    /// Whether a body may end with a final error, which is stored.
     pub(crate) concludes: bool,
-    /// What each worker does about a crash that it meets, and after how many attempts it adds none (0: it always does).
+    /// Each worker's crash policy, and its attempt limit, where 0 means unlimited.
     pub(crate) policies: [OnCrash; 3],
     pub(crate) limits: [u8; 3],
-    /// How often a person resolves, and how often one forgets, what was looked at before.
+    /// How often an operator resolves, and how often one forgets, a record that was inspected earlier.
     pub(crate) resolutions: u8,
     pub(crate) forgettings: u8,
     /// How often an operator amends a record in whatever state it was seen. Counted with `resolutions`.
     pub(crate) amendments: u8,
-    /// How many copies of a person's request reach the network.
+    /// How many copies of an operator's request reach the network.
     pub(crate) letters: u8,
-    /// Whether a person frees a live claim too.
+    /// Whether an operator also frees claims whose lease is valid.
     pub(crate) forces: bool,
     /// Whether the record may be lost once.
     pub(crate) vanishes: bool,
-    /// Whether a replica that stopped following may take over, once.
+    /// Whether one failover may promote a replica that has stopped replicating.
     pub(crate) fails_over: bool,
-    /// Whether the server may have no memory for the record of a release.
+    /// Whether the server may lack the memory to write a released record.
     pub(crate) is_cramped: bool,
-    /// Whether records expire; requests older than `life - lease` are then lost.
+    /// Whether records expire. Requests that are older than `ttl - lease` are then lost.
     pub(crate) expires: bool,
     pub(crate) fingerprints: [u8; 3],
-    /// By how much each worker's proposed fence lags behind.
+    /// How far each worker's clock, and therefore its proposed fencing token, lags behind.
     pub(crate) skew: [u8; 3],
-    /// By how much the proposed fences of two claims differ, skew aside.
+    /// The difference between the proposed fencing tokens of consecutive claims, without skew.
     pub(crate) pace: u8,
 }
 
@@ -91,12 +91,12 @@ impl World {
         pace: 1,
     };
 
-    /// The lease in milliseconds: the server grants two more, which makes whole ticks.
+    /// Returns the lease in milliseconds. The server adds two, which makes it a whole number of ticks.
     pub(crate) fn lease_millis(&self) -> u64 {
         u64::from(self.lease) * TICK - 2
     }
 
-    /// Whether it makes no difference which of two workers comes first.
+    /// Returns whether two workers are interchangeable, so that only one order of their claims needs exploring.
     pub(crate) fn are_alike(&self, one: u8, other: u8) -> bool {
         let of = |worker: u8| {
             let at = usize::from(worker);
@@ -128,12 +128,12 @@ pub(crate) const MISMATCHING: World = World { fingerprints: [0, 0, 1], ..THREE }
 pub(crate) const SKEWED: World = World { skew: [3, 3, 0], ..THREE };
 pub(crate) const CONCLUDING: World = World { concludes: true, completions: 2, ..World::LEAN };
 pub(crate) const REJECTING: World = World { rejects: true, ..MISMATCHING };
-/// Old copies of a claim and of a renewal are still on their way when its arguments are rejected.
+/// Copies of a claim and of a renewal are still in flight when the attempt is rejected.
 pub(crate) const REJECTING_REPEATING: World =
     World { rejects: true, claims: 2, renews: 1, fingerprints: [0, 1, 0], ..World::LEAN };
 pub(crate) const LIMITED: World = World { limits: [2, 1, 2], policies: [Rerun, Rerun, Refuse], ..THREE };
 
-// What is known to be unknown.
+// Worlds with unknown outcomes.
 pub(crate) const UNKNOWN_ENDS: World = World { unknown: true, renews: 1, releases: 2, completions: 2, ..World::LEAN };
 pub(crate) const REFUSING: World =
     World { policies: [Refuse; 3], resolutions: 1, claims: 2, releases: 1, ..UNKNOWN_ENDS };
@@ -146,7 +146,7 @@ pub(crate) const MIXED_RENEWING: World = World { renews: 1, renewers: 0b1, fails
 pub(crate) const MIXED_LIMITED: World = World { limits: [2, 2, 3], ..MIXED };
 pub(crate) const MIXED_REJECTING: World = World { rejects: true, fingerprints: [0, 1, 0], ..MIXED };
 
-// People.
+// Worlds with operators.
 pub(crate) const RESOLVING: World = World { resolutions: 1, letters: 2, claims: 2, ..World::LEAN };
 pub(crate) const THREE_RESOLVING: World = World { resolutions: 1, unknown: true, ..THREE };
 pub(crate) const FORGETTING: World = World { forgettings: 1, letters: 2, completions: 2, renews: 1, ..World::LEAN };
@@ -160,11 +160,11 @@ pub(crate) const TAKING_BACK: World =
     World { resolutions: 1, amendments: 2, unknown: true, crashes: false, ..World::LEAN };
 pub(crate) const FORCING: World = World { forces: true, ..FORGETTING };
 
-// Servers that lose something. Fences are microseconds: where the record goes, and its fence with it, claims are more
-// than one apart.
+// Worlds with data loss. Fencing tokens are microseconds, so the tokens of two claims with a loss between them differ
+// by more than one.
 pub(crate) const VANISHING: World = World { vanishes: true, renews: 1, completions: 2, pace: 4, ..World::LEAN };
 pub(crate) const THREE_VANISHING: World = World { vanishes: true, pace: 4, ..MISMATCHING };
-/// The last one's clock is far behind: after a loss it claims under a lower fence.
+/// The last worker's clock lags far behind, so after a loss it claims with a lower fencing token.
 pub(crate) const VANISHING_SKEWED: World = World {
     vanishes: true,
     unknown: true,
@@ -187,9 +187,9 @@ pub(crate) const FAILING_OVER: World = World { fails_over: true, renews: 1, comp
 pub(crate) const THREE_FAILING_OVER: World = World { fails_over: true, pace: 4, crashes: false, ..THREE };
 pub(crate) const MIXED_FAILING_OVER: World =
     World { fails_over: true, pace: 4, unknown: false, fails: false, crashes: false, ..MIXED };
-/// The last one's clock is far behind: after the failover it follows under a lower fence than was handed out before.
+/// The last worker's clock lags far behind, so after the failover it gets a lower fencing token than an earlier claim.
 pub(crate) const FAILING_OVER_SKEWED: World = World { skew: [0, 0, 6], fails: false, pace: 2, ..THREE_FAILING_OVER };
-/// A person forgets, and a replica may take over that has not heard of it.
+/// An operator forgets a record, and a failover may promote a replica that still has it.
 pub(crate) const FORGETTING_FAILING_OVER: World =
     World { forgettings: 1, forces: true, completions: 1, crashes: false, ..FAILING_OVER };
 pub(crate) const CRAMPED: World = World { is_cramped: true, claims: 2, renews: 1, pace: 4, ..World::LEAN };
