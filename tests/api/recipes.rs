@@ -6,6 +6,7 @@
 
 mod batch;
 mod daily;
+mod encrypted;
 mod exclusive;
 mod form;
 mod long_job;

@@ -1,0 +1,221 @@
+//! An encrypted result.
+
+use std::collections::HashMap;
+
+use idem::{Codec, idempotent};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::error::Unspecified;
+use ring::rand::{SecureRandom as _, SystemRandom};
+use serde::de::{self, DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
+
+#[idempotent(name = "tokens.issue", scope = user, key = request)]
+async fn issue_token(user: u64, request: &str) -> anyhow::Result<Encrypted<String>> {
+    let token = create_token(user).await?; // your code
+    Ok(Encrypted(token))
+}
+
+/// Serializes as ciphertext. It has no `Debug`, so that it cannot be logged by mistake.
+struct Encrypted<T>(T);
+
+impl<T: Serialize> Serialize for Encrypted<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let plain = Codec::Json.encode(&self.0, usize::MAX).map_err(ser::Error::custom)?;
+        let sealed = keyring().seal(plain); // your code provides `keyring`
+        sealed.map_err(|_| ser::Error::custom("cannot encrypt"))?.serialize(serializer)
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Encrypted<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let plain = keyring().open(Sealed::deserialize(deserializer)?);
+        let plain = plain.map_err(|_| de::Error::custom("cannot decrypt"))?;
+        Codec::Json.decode(&plain).map(Self).map_err(de::Error::custom)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Sealed {
+    key_id: u32,
+    nonce: [u8; NONCE_LEN],
+    ciphertext: Vec<u8>,
+}
+
+struct Keyring {
+    /// The ID of the key that encrypts. Every key can decrypt.
+    current: u32,
+    keys: HashMap<u32, [u8; 32]>,
+}
+
+impl Keyring {
+    fn key(&self, id: u32) -> Result<LessSafeKey, Unspecified> {
+        let bytes = self.keys.get(&id).ok_or(Unspecified)?;
+        // This type is "less safe" because its caller chooses the nonces.
+        UnboundKey::new(&AES_256_GCM, bytes).map(LessSafeKey::new)
+    }
+
+    fn seal(&self, mut bytes: Vec<u8>) -> Result<Sealed, Unspecified> {
+        let key = self.key(self.current)?;
+        let mut nonce = [0; NONCE_LEN];
+        SystemRandom::new().fill(&mut nonce)?;
+        let unique = Nonce::assume_unique_for_key(nonce);
+        key.seal_in_place_append_tag(unique, Aad::empty(), &mut bytes)?;
+        Ok(Sealed { key_id: self.current, nonce, ciphertext: bytes })
+    }
+
+    fn open(&self, mut sealed: Sealed) -> Result<Vec<u8>, Unspecified> {
+        let key = self.key(sealed.key_id)?;
+        let nonce = Nonce::assume_unique_for_key(sealed.nonce);
+        Ok(key.open_in_place(nonce, Aad::empty(), &mut sealed.ciphertext)?.to_vec())
+    }
+}
+
+// The rest tests the recipe.
+
+use std::cell::Cell;
+
+use idem::admin::{Expected, InspectReply, Key, State};
+use idem::store::record::Record;
+use idem::{Engine, Error, ErrorKind, Identity, MemoryStore, with_engine};
+use metrics_util::debugging::{DebugValue, DebuggingRecorder};
+
+thread_local! {
+    /// The current key's ID, and the IDs of all keys. Each test has a thread of its own.
+    static DEPLOYED: Cell<(u8, &'static [u8])> = const { Cell::new((1, &[1])) };
+    static RUNS: Cell<u32> = const { Cell::new(0) };
+}
+
+fn keyring() -> &'static Keyring {
+    let (current, ids) = DEPLOYED.get();
+    let keys = ids.iter().map(|&id| (id.into(), [id; 32])).collect();
+    Box::leak(Box::new(Keyring { current: current.into(), keys }))
+}
+
+async fn create_token(_user: u64) -> anyhow::Result<String> {
+    RUNS.set(RUNS.get() + 1);
+    Ok(format!("secret-{}", RUNS.get()))
+}
+
+async fn token(request: &str) -> Result<String, ErrorKind> {
+    match issue_token(7, request).await {
+        Ok(Encrypted(token)) => Ok(token),
+        Err(error) => Err(error.downcast::<Error>().expect("idem's error").kind()),
+    }
+}
+
+fn identity(request: &str) -> Identity {
+    Identity::new("tokens.issue", Some(&Key::of(&7).expect("a scope")), &Key::of(request).expect("a key"))
+}
+
+async fn record(request: &str) -> Record {
+    Engine::current().read(&identity(request)).await.expect("a reply").record.expect("a record")
+}
+
+async fn sealed(request: &str) -> Sealed {
+    let State::Completed(result) = record(request).await.state else { panic!("no result is stored") };
+    result.decode().expect("ciphertext")
+}
+
+/// Replaces a stored result, as an operator would.
+async fn replace(request: &str, result: &(impl Serialize + DeserializeOwned + Sync)) {
+    let engine = Engine::current();
+    let identity = identity(request);
+    let Ok(InspectReply::Known(known)) = engine.inspect(&identity).await else { panic!("there is no record") };
+    engine.amend(&identity, Expected::of(&known)).completed(result).await.expect("a reply");
+}
+
+#[tokio::test]
+async fn the_store_holds_only_ciphertext_and_a_duplicate_gets_the_plain_text() {
+    idem::test_engine!();
+    for _ in 0..2 {
+        assert_eq!(token("a").await.unwrap(), "secret-1");
+    }
+    let has_plain_text = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains("secret");
+    assert!(!has_plain_text(&record("a").await.to_bytes()));
+    // JSON writes bytes as numbers, which would hide plain text from the check above.
+    assert!(!has_plain_text(&sealed("a").await.ciphertext));
+
+    token("b").await.unwrap();
+    assert_ne!(sealed("a").await.nonce, sealed("b").await.nonce);
+}
+
+#[tokio::test]
+async fn the_check_for_lossy_results_raises_no_alarm() {
+    #[derive(Serialize, Deserialize)]
+    struct Lossy {
+        token: Encrypted<String>,
+        #[serde(skip_deserializing)]
+        id: u64,
+    }
+
+    let builder = || Engine::builder(MemoryStore::new());
+    for builder in [builder(), builder().refuse_lossy_results()] {
+        let recorder = DebuggingRecorder::new();
+        let _recording = metrics::set_default_local_recorder(&recorder);
+        let engine = builder.build().unwrap();
+        for request in (0..100).map(|number| format!("request-{number}")) {
+            let first = with_engine(engine.clone(), token(&request)).await.unwrap();
+            assert_eq!(with_engine(engine.clone(), token(&request)).await, Ok(first));
+        }
+        // This result is counted, which shows that the counter works.
+        let lossy = async |_| Ok::<_, Error>(Lossy { token: Encrypted(String::new()), id: 7 });
+        engine.operation("lossy").key("k").fingerprint(&()).run(lossy).await.unwrap();
+
+        let series = recorder.snapshotter().snapshot().into_vec();
+        let alarms: Vec<_> = series
+            .iter()
+            .filter(|(key, .., value)| {
+                key.key().name() == idem::metrics::LOSSY_RESULTS && *value != DebugValue::Counter(0)
+            })
+            .flat_map(|(key, ..)| key.key().labels().map(metrics::Label::value))
+            .collect();
+        assert_eq!(alarms, ["lossy"]);
+    }
+    assert_eq!(RUNS.get(), 200);
+}
+
+#[tokio::test]
+async fn consecutive_steps_of_a_rotation_replay_each_others_results() {
+    idem::test_engine!();
+    let steps: [(u8, &[u8]); 3] = [(1, &[1]), (1, &[1, 2]), (2, &[1, 2])];
+    for (writer, reader) in [(0, 1), (1, 0), (1, 2), (2, 1)] {
+        let request = format!("{writer}-{reader}");
+        DEPLOYED.set(steps[writer]);
+        let first = token(&request).await.unwrap();
+        assert_eq!(sealed(&request).await.key_id, u32::from(steps[writer].0));
+        DEPLOYED.set(steps[reader]);
+        assert_eq!(token(&request).await, Ok(first));
+    }
+
+    // Once the old key is removed, its results fail to decode, and their calls don't run again.
+    DEPLOYED.set((2, &[2]));
+    assert_eq!(token("2-1").await.unwrap(), "secret-4");
+    assert_eq!(token("1-2").await, Err(ErrorKind::Undecodable));
+    assert_eq!(RUNS.get(), 4);
+}
+
+#[tokio::test]
+async fn a_result_that_cannot_be_encrypted_reaches_only_its_first_caller() {
+    idem::test_engine!();
+    DEPLOYED.set((2, &[1]));
+    assert_eq!(token("a").await.unwrap(), "secret-1");
+    assert_eq!(token("a").await, Err(ErrorKind::ResultNotKept));
+    assert_eq!(RUNS.get(), 1);
+}
+
+#[tokio::test]
+async fn an_operator_must_store_an_intact_encrypted_result() {
+    idem::test_engine!();
+    token("a").await.unwrap();
+    let mut altered = sealed("a").await;
+    altered.ciphertext[1] ^= 1;
+    replace("a", &altered).await;
+    assert_eq!(token("a").await, Err(ErrorKind::Undecodable));
+
+    replace("a", &"plain".to_owned()).await;
+    assert_eq!(token("a").await, Err(ErrorKind::Undecodable));
+
+    replace("a", &Encrypted("corrected".to_owned())).await;
+    assert_eq!(token("a").await.unwrap(), "corrected");
+    assert_eq!(RUNS.get(), 1);
+}
