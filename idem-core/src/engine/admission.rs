@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use self::health::{Diagnosis, Failure, Health, Symptom};
+use self::health::{Diagnosis, FailedRequest, Health, Symptom};
 pub(crate) use self::priority::Priority;
 use self::queues::{QueueId, Queues};
 use self::window::{Flight, Window};
@@ -52,7 +52,7 @@ pub(super) struct Admission {
 }
 
 type Shards = BTreeMap<u64, Shard>;
-type Verdict<T = ()> = Result<T, StoreError>;
+type Admittance<T = ()> = Result<T, StoreError>;
 
 struct Shard {
     window: Window,
@@ -65,7 +65,7 @@ struct Shard {
 
 struct Waiter {
     instruments: Arc<Instruments>,
-    verdict: oneshot::Sender<Verdict<Slot>>,
+    verdict: oneshot::Sender<Admittance<Slot>>,
 }
 
 /// The right to have one request in flight.
@@ -99,7 +99,7 @@ impl Admission {
         shard_id: u64,
         priority: Priority,
         instruments: &Arc<Instruments>,
-    ) -> oneshot::Receiver<Verdict<Slot>> {
+    ) -> oneshot::Receiver<Admittance<Slot>> {
         let (verdict, receiver) = oneshot::channel();
         let now = Instant::now();
         let runtime = Handle::current().id();
@@ -169,7 +169,7 @@ impl Admission {
     }
 
     /// Decides about the first request of a queue. Returns `None` if there is none, or if it has to wait.
-    fn decide(&self, shard: &mut Shard, queue: QueueId, now: Instant, is_stalled: bool) -> Option<Verdict> {
+    fn decide(&self, shard: &mut Shard, queue: QueueId, now: Instant, is_stalled: bool) -> Option<Admittance> {
         let (arrived, first) = shard.queues.first(queue)?;
         let waited = now - *arrived;
         let is_cancelled = first.verdict.is_closed();
@@ -232,7 +232,7 @@ impl Slot {
         let may_be_local = error.kind() == StoreErrorKind::Ambiguous && is_runtime_backlogged();
         let mut shards = self.admission.lock();
         let shard = self.admission.shard(&mut shards, self.shard_id);
-        match shard.health.on_failure(Failure { sent, symptom, may_be_local }, now) {
+        match shard.health.on_failure(FailedRequest { sent, symptom, may_be_local }, now) {
             Diagnosis::Overload => {
                 shard.window.on_overload();
                 if self.flight.priority.precedes_claim() {

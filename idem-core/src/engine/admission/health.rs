@@ -44,7 +44,7 @@ pub(super) enum Symptom {
 
 /// A failed request.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Failure {
+pub(super) struct FailedRequest {
     pub(super) sent: Instant,
     pub(super) symptom: Symptom,
     /// Whether the client's own runtime may have caused the failure.
@@ -87,7 +87,7 @@ impl Health {
         }
     }
 
-    pub(super) fn on_failure(&mut self, failure: Failure, now: Instant) -> Diagnosis {
+    pub(super) fn on_failure(&mut self, failure: FailedRequest, now: Instant) -> Diagnosis {
         self.is_disconnected |= failure.symptom == Symptom::Disconnect;
         let failing_since = if failure.may_be_local { now } else { *self.failing_since.get_or_insert(now) };
         let serving_until = if failure.symptom == Symptom::Busy { self.last_reply } else { self.slow_until };
@@ -133,7 +133,7 @@ mod tests {
         }
 
         fn fail(&mut self, sent: u64, now: u64, symptom: Symptom) -> Diagnosis {
-            self.health.on_failure(Failure { sent: self.at(sent), symptom, may_be_local: false }, self.at(now))
+            self.health.on_failure(FailedRequest { sent: self.at(sent), symptom, may_be_local: false }, self.at(now))
         }
     }
 
@@ -149,7 +149,7 @@ mod tests {
     fn timeouts_that_the_runtime_may_have_caused_are_no_stall() {
         let mut shard = Timeline::new();
         for sent in [0, 500, 1000] {
-            let failure = Failure { sent: shard.at(sent), symptom: Symptom::Timeout, may_be_local: true };
+            let failure = FailedRequest { sent: shard.at(sent), symptom: Symptom::Timeout, may_be_local: true };
             assert_eq!(shard.health.on_failure(failure, shard.at(sent + 500)), Diagnosis::Outage);
         }
     }
