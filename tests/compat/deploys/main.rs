@@ -78,7 +78,7 @@ macro_rules! tests {
 
 /// Declares the scenarios that every release from 0060c40 on must pass beside the current code.
 macro_rules! beside {
-    ($(#[$attribute:meta])? $commit:expr) => {
+    ($commit:expr $(, #[$attribute:meta])?) => {
         tests! {
             $(#[$attribute])?
             both_releases_share_functions_on_redis: upgrade($commit, Function, Rename, Before);
@@ -114,19 +114,13 @@ tests! {
 mod release_99ffc32 {
     use super::*;
 
-    beside!(
-        #[ignore = "builds an older release"]
-        "99ffc32"
-    );
+    beside!("99ffc32", #[ignore = "builds an older release"]);
 }
 
 mod release_0060c40 {
     use super::*;
 
-    beside!(
-        #[ignore = "builds an older release"]
-        "0060c40"
-    );
+    beside!("0060c40", #[ignore = "builds an older release"]);
 }
 
 tests! {
