@@ -53,12 +53,12 @@ async fn a_duplicate_succeeds_even_if_its_response_was_too_large_to_store() {
 /// Erases every stored response, as an operator does for a customer.
 async fn erase_all(engine: &Engine) {
     let mut listing = engine.list(None);
-    while let Some(page) = listing.next_page().await.unwrap() {
+    while let Some(page) = listing.next_page().await.expect("a page") {
         for found in page {
             if let InspectReply::Known(known) = found.reply
                 && known.status == Status::Completed
             {
-                engine.amend(&found.identity, Expected::of(&known)).erase().await.unwrap();
+                engine.amend(&found.identity, Expected::of(&known)).erase().await.expect("an erasure");
             }
         }
     }
