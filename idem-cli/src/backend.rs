@@ -14,8 +14,6 @@ use crate::output::Output;
 
 /// Redis pipelines concurrent requests on one connection.
 const REDIS_CONCURRENCY: usize = 128;
-/// Each concurrent request needs a connection, and an operator's role may be limited to a few.
-const POSTGRES_CONCURRENCY: u8 = 3;
 
 #[derive(clap::Args)]
 #[command(next_help_heading = "Connection")]
@@ -105,9 +103,7 @@ impl Connection {
         if !url.contains("statement-cache-capacity=") {
             options = options.statement_cache_capacity(0);
         }
-        // The store reserves one connection for lease renewals, so the commands never open that one.
-        let pool = PgPoolOptions::new().max_connections(u32::from(POSTGRES_CONCURRENCY) + 1);
-        let pool = pool.connect_lazy_with(options.extra_float_digits(None));
+        let pool = PgPoolOptions::new().connect_lazy_with(options.extra_float_digits(None));
         let options = pool.connect_options();
         let host = options.get_socket().map_or_else(|| options.get_host().into(), |path| path.to_string_lossy());
         let port = options.get_port();
@@ -222,7 +218,8 @@ impl Backend {
 
     /// Returns how many requests may be in flight at once.
     pub(crate) fn concurrency(&self) -> usize {
-        if self.is_postgres() { POSTGRES_CONCURRENCY.into() } else { REDIS_CONCURRENCY }
+        // On Postgres, each request needs a connection, and an operator's role may be limited to a few.
+        if self.is_postgres() { 1 } else { REDIS_CONCURRENCY }
     }
 
     pub(crate) async fn warn_if_replica(&self, out: &Output) -> Result<(), Error> {
