@@ -209,7 +209,10 @@ async fn a_decoded_value_that_fails_or_panics_when_serialized_is_only_lossy() {
             Err(serde::ser::Error::custom(SECRET))
         }
     }
-    for (is_refusing, panics) in [(false, false), (false, true), (true, false), (true, true)] {
+    // With `arbitrary_precision`, decoding serializes the value too, and a panic there is not the comparison's.
+    let has_arbitrary_precision = "1.00".parse::<serde_json::Number>().unwrap().to_string().ends_with("00");
+    let cases = [(false, false), (false, true), (true, false), (true, true)];
+    for (is_refusing, panics) in cases.into_iter().filter(|(_, panics)| !(*panics && has_arbitrary_precision)) {
         let engine = engine(is_refusing);
         let call = async || {
             let call = engine.operation("create").key("k");
