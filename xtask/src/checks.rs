@@ -8,7 +8,7 @@ use rustix::process::nice;
 
 use crate::cargo::Outcome;
 use crate::error::Error;
-use crate::steps::Step;
+use crate::steps::{BACKGROUND, RELEASE, Step};
 use crate::{setup, skipped, suite};
 
 #[derive(clap::Args)]
@@ -51,11 +51,11 @@ pub(crate) fn run(args: &Args, defaults: &[Step], filter: Option<&str>) -> ExitC
     let selected = if args.only.is_empty() { defaults } else { &args.only };
     let steps = selected.iter().filter(|step| !args.skip.contains(step));
     let run_step = |step| run_step(step, filter);
-    // Selected steps run in order, because those that package the crates share their directories.
-    let is_background = |step: &&Step| args.only.is_empty() && **step == Step::Published;
+    // Some release checks package the crates in the same directory as a background step does.
+    let may_overlap = !selected.iter().any(|step| RELEASE.contains(step));
+    let is_background = |step: &&Step| may_overlap && BACKGROUND.contains(step);
     let (background, foreground): (Vec<Step>, Vec<Step>) = steps.partition(is_background);
     let reports = thread::scope(|scope| {
-        // Packaging has its own target directory, so it can use the CPU time that the other steps leave.
         let background = scope.spawn(|| {
             // On Linux this affects only the current thread and its child processes.
             let _ = nice(10);
@@ -80,8 +80,8 @@ fn run_step(step: Step, filter: Option<&str>) -> Report {
         eprintln!("xtask: {}: {error}", step.name());
         outcome_of(&error, step.is_required() || setup::is_set("CI"))
     });
-    // The background step runs no tests, and must not take those of another step.
-    let skipped_tests = if step == Step::Published { 0 } else { skipped::take().len() };
+    // A background step skips no tests, and must not take those of another step.
+    let skipped_tests = if BACKGROUND.contains(&step) { 0 } else { skipped::take().len() };
     Report { step, outcome, took: start.elapsed(), skipped_tests }
 }
 

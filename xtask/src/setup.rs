@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use rustix::process::geteuid;
 use test_support::{find_program, postgres, prometheus, redis_server};
@@ -94,6 +95,9 @@ fn find_or_install(
     package: &'static str,
     find: impl Fn() -> Option<PathBuf>,
 ) -> Result<PathBuf, Error> {
+    // Steps can run concurrently, and the first installer to finish would let the other one start its services.
+    static INSTALLING: Mutex<()> = Mutex::new(());
+    let _installing = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(found) = find() {
         return Ok(found);
     }

@@ -87,6 +87,10 @@ pub(crate) const CI: &[Step] = &[
     Step::Chaos,
 ];
 
+/// These steps only compute, and have no deadlines. They run at a low priority, concurrently with the others, whose
+/// tests often wait for a server.
+pub(crate) const BACKGROUND: &[Step] = &[Step::Published, Step::Payments, Step::Ui];
+
 /// The steps of `cargo xtask release-check`.
 pub(crate) const RELEASE: &[Step] = &[
     Step::Workflow,
