@@ -51,6 +51,7 @@ async fn play_payments(shop: &Shop) -> anyhow::Result<Customer<'_>> {
     println!("  the approval pays {paid} cents");
     order.pay("visa").await?;
     notify(shop, json!({ "type": "payment", "order": order.order })).await?;
+    notify(shop, json!({ "type": "payment", "order": "of-another-shop" })).await?;
     order.change_total(6000).await?;
 
     println!("A timeout after the charge, and the customer never returns");
@@ -102,8 +103,9 @@ impl<'a> Customer<'a> {
     }
 
     async fn pay(&self, card: &str) -> anyhow::Result<String> {
-        let response =
-            self.send(Method::POST, "checkout", json!({ "card": card })).await?;
+        let cents = self.shop.db.order(&self.order).await?.cents;
+        let purchase = json!({ "card": card, "cents": cents });
+        let response = self.send(Method::POST, "checkout", purchase).await?;
         println!("  pay with {card}: {response}");
         Ok(response)
     }

@@ -55,6 +55,8 @@ async fn main() -> anyhow::Result<()> {
         let listener = TcpListener::bind(address).await?;
         println!("listening on {}", listener.local_addr()?);
         tokio::spawn(settle_periodically(shop.clone()));
+        // `IdemUnresolved` needs this, and a metrics recorder, to report a stuck refund.
+        let _sampler = engine.sample(JOB_INTERVAL);
         let serving = axum::serve(listener, router(shop));
         serving.with_graceful_shutdown(idem::shutdown_signal()?).await?;
     } else {

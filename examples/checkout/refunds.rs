@@ -107,6 +107,7 @@ impl Shop {
             engine.resolve(id, fence).completed(&Requested::from(refund)).await?;
         } else {
             engine.resolve(id, fence).rejected().await?;
+            tracing::warn!("a refund was not made, and must be requested again");
         }
         Ok(())
     }

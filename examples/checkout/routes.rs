@@ -40,8 +40,10 @@ struct Amount {
 }
 
 #[derive(Deserialize)]
-struct Card {
+struct Purchase {
     card: String,
+    /// The total that the page shows.
+    cents: i64,
 }
 
 #[derive(Deserialize)]
@@ -77,9 +79,9 @@ async fn change_total(
 async fn checkout(
     State(shop): State<Shop>,
     Path(order): Path<String>,
-    Json(Card { card }): Json<Card>,
+    Json(Purchase { card, cents }): Json<Purchase>,
 ) -> Result<Json<Receipt>, ShopError> {
-    shop.checkout(&order, &card).await.map(Json)
+    shop.checkout(&order, &card, cents).await.map(Json)
 }
 
 /// The page to which the customer's bank sends them after a challenge.
@@ -115,9 +117,14 @@ async fn on_event(
     State(shop): State<Shop>,
     Json(event): Json<Event>,
 ) -> Result<(), ShopError> {
-    match event {
+    let result = match event {
         Event::Payment { order } => shop.settle(&order, HOLD).await,
         Event::Refund { payment } => shop.sync_refunds(&payment).await,
+    };
+    match result {
+        // Another application uses the same account at the provider.
+        Err(ShopError::NotFound) => Ok(()),
+        result => result,
     }
 }
 

@@ -1,3 +1,6 @@
+-- IF NOT EXISTS can still fail if two instances start at the same time.
+SELECT pg_advisory_xact_lock(hashtext('checkout_schema'));
+
 CREATE TABLE IF NOT EXISTS checkout_orders (
     id          text PRIMARY KEY,
     cents       bigint NOT NULL CHECK (cents >= 0),
@@ -10,6 +13,7 @@ CREATE TABLE IF NOT EXISTS checkout_orders (
 CREATE INDEX IF NOT EXISTS checkout_orders_unsettled ON checkout_orders (id)
     WHERE payment IS NOT NULL AND NOT is_mailed;
 
+-- Every product needs a row here, or `reserve` sets a payment without taking stock.
 CREATE TABLE IF NOT EXISTS checkout_stock (
     product text PRIMARY KEY,
     units   bigint NOT NULL CONSTRAINT in_stock CHECK (units >= 0)

@@ -59,7 +59,7 @@ impl Shop {
     #[idempotent(
         name = "orders.checkout",
         key = order,
-        skip(card), // a retry may use another card
+        skip(card, cents), // a retry may have another card, or another cart
         policy = REPEATABLE,
         retention = "30d",
         lease = "10s",
@@ -70,8 +70,9 @@ impl Shop {
         &self,
         order: &str,
         card: &str,
+        cents: i64, // the total that the customer has seen
     ) -> Result<Receipt, ShopError> {
-        let mut payment = self.prepare_payment(order).await?;
+        let mut payment = self.prepare_payment(order, cents).await?;
         if payment.is_open() {
             self.db.extend_hold(order).await?;
             payment = self.provider.confirm(&payment.id, card).await?;
@@ -89,8 +90,15 @@ impl Shop {
     }
 
     /// Returns the order's payment. Creates one and reserves the stock if necessary.
-    async fn prepare_payment(&self, order: &str) -> Result<Payment, ShopError> {
+    async fn prepare_payment(
+        &self,
+        order: &str,
+        cents: i64,
+    ) -> Result<Payment, ShopError> {
         let row = self.db.order(order).await?;
+        if row.cents != cents {
+            return Err(ShopError::Conflict);
+        }
         if let Some(id) = &row.payment {
             let payment = self.provider.payment(id).await?;
             if payment.status != Status::Cancelled {
@@ -99,7 +107,7 @@ impl Shop {
             self.db.release(order, id).await?;
         }
         // This moves no money, so a crash here only leaves an unused object.
-        let payment = self.provider.create_payment(order, row.cents).await?;
+        let payment = self.provider.create_payment(order, cents).await?;
         self.db.reserve(order, &payment).await?;
         Ok(payment)
     }

@@ -28,7 +28,7 @@ type Series = BTreeMap<String, Vec<f64>>;
 async fn order(shop: &Shop, engine: &Engine, cards: &[&str]) -> String {
     let order = shop.create_order(4200).await.expect("an order");
     for card in cards {
-        survive(engine, shop.checkout(&order, card)).await;
+        survive(engine, shop.checkout(&order, card, 4200)).await;
     }
     order
 }

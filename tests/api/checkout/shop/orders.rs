@@ -90,7 +90,7 @@ impl World for Orders {
             Event::Pay(card) => self.pay(card).await,
             Event::PayWithFault(..) | Event::PayWhileMailIsDown => self.pay("visa").await,
             Event::Hangup => {
-                hang_up(&self.engine, self.shop.checkout(&self.order, "visa")).await;
+                hang_up(&self.engine, self.shop.checkout(&self.order, "visa", self.row().await.cents)).await;
                 assert!(self.row().await.paid_cents.is_some() || self.is_processing(), "a hangup lost the checkout");
             }
             Event::Approve => self.approve(),
@@ -173,7 +173,7 @@ impl Orders {
 
     /// Sends one request, and compares its response with the provider's records.
     async fn pay(&mut self, card: &str) {
-        match survive(&self.engine, self.shop.checkout(&self.order, card)).await {
+        match survive(&self.engine, self.shop.checkout(&self.order, card, self.row().await.cents)).await {
             Some(Ok(_)) => assert!(self.row().await.paid_cents.is_some(), "a receipt for an unpaid order"),
             Some(Err(ShopError::Declined)) => assert_eq!(self.charges(), 0, "a decline after a charge"),
             Some(Err(ShopError::NeedsApproval(url))) => self.challenges.push(url),
@@ -193,7 +193,7 @@ impl Orders {
 
     /// Starts a checkout, and changes the cart after `delay`.
     async fn race(&self, card: &str, delay: Duration) {
-        let paying = survive(&self.engine, self.shop.checkout(&self.order, card));
+        let paying = survive(&self.engine, self.shop.checkout(&self.order, card, self.row().await.cents));
         let changing = async {
             sleep(delay).await;
             self.change_total().await;
@@ -275,10 +275,28 @@ async fn a_cart_that_changes_at_any_step_of_a_checkout_is_charged_its_own_total(
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_click_pays_a_total_that_the_customer_has_not_seen() {
+    for earlier in [&[][..], &[Event::Pay("declined")]] {
+        for delay in (0..100).step_by(10) {
+            let world: Orders = replay(earlier).await;
+            let click = || survive(&world.engine, world.shop.checkout(&world.order, "visa", 4200));
+            let changing = async {
+                sleep(Duration::from_millis(delay)).await;
+                world.change_total().await;
+            };
+            tokio::join!(click(), click(), changing);
+            click().await;
+            assert!(world.shop.provider.account().charges().all(|payment| payment.cents == 4200), "after {delay} ms");
+            world.finish(true).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_webhook_at_any_step_of_a_checkout_ships_and_mails_once() {
     for delay in (0..100).step_by(10) {
         let world = Orders::new().await;
-        let paying = survive(&world.engine, world.shop.checkout(&world.order, "visa"));
+        let paying = survive(&world.engine, world.shop.checkout(&world.order, "visa", 4200));
         let notifying = async {
             sleep(Duration::from_millis(delay)).await;
             world.deliver_webhook().await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::example::db::Db;
 use super::example::error::ShopError;
@@ -113,7 +113,9 @@ async fn each_write_to_the_in_memory_tables_applies_once() {
 #[tokio::test]
 async fn each_write_to_postgres_applies_once() {
     let Some(server) = test_support::Postgres::start_or_skip(&[]) else { return };
-    let db = Postgres::connect(&server.url()).await.unwrap();
+    let url = server.url();
+    let instances = try_join_all((0..CALLERS).map(|_| Postgres::connect(&url))).await;
+    let db = instances.expect("instances can start together").remove(0);
     check(&db).await.unwrap();
 
     server.psql("UPDATE checkout_orders SET reserved_at = now() - interval '61 minutes'").unwrap();
