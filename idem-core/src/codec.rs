@@ -56,6 +56,9 @@ pub(crate) use self::difference::Difference;
 /// - the wrong variant of an untagged enum that is nested in the result, if both variants serialize the same fields and
 ///   do not wrap different structs.
 ///
+/// It also reports a value that is equal but serializes differently, such as a `HashMap` that is first encoded as
+/// Base64, or a deadline that is written as the time that remains.
+///
 /// The comparison calls `Serialize` once more on each value. If it finds a difference, as it does for every random
 /// encoding, it calls `Serialize` another two times on each.
 ///

@@ -180,7 +180,7 @@ impl<'a, 'p> Serializer for Walker<'a, 'p> {
     }
 
     fn serialize_bytes(mut self, value: &[u8]) -> Result<(), Error> {
-        let content = if self.sums.parts.is_some() { unordered_hash(value) } else { hash(value) };
+        let content = if self.sums.parts.is_some() { unordered_hash(unsigned_zero(value)) } else { hash(value) };
         self.add(Kind::Text, content);
         Ok(())
     }
@@ -362,6 +362,14 @@ fn hash(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks();
     let state = words.iter().fold(bytes.len() as u64, |state, word| absorb(state, u64::from_le_bytes(*word)));
     absorb(state, rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)))
+}
+
+/// Removes the sign from the text of a negative zero, such as `-0.00`, which decimal types write but do not read back.
+fn unsigned_zero(text: &[u8]) -> &[u8] {
+    match text {
+        [b'-', digits @ ..] if digits.starts_with(b"0") && digits.iter().all(|byte| b"0.".contains(byte)) => digits,
+        _ => text,
+    }
 }
 
 fn unordered_hash(bytes: &[u8]) -> u64 {

@@ -218,6 +218,24 @@ async fn floats_and_json_values_raise_no_alarm() {
     is_exact(json!(0.1_f32)).await;
 }
 
+#[tokio::test]
+async fn a_decimal_may_lose_its_sign_only_if_it_is_zero() {
+    #[derive(Clone, Serialize, Deserialize)]
+    #[serde(from = "String")]
+    struct Unsigned(String);
+
+    impl From<String> for Unsigned {
+        fn from(text: String) -> Self {
+            Self(text.trim_start_matches('-').to_owned())
+        }
+    }
+
+    is_exact(Unsigned("-0".to_owned())).await;
+    is_exact(Unsigned("-0.00".to_owned())).await;
+    is_lossy(Unsigned("-0.01".to_owned()), None).await;
+    is_lossy(Unsigned("-".to_owned()), None).await;
+}
+
 #[cfg(feature = "messagepack")]
 #[tokio::test]
 async fn non_finite_floats_raise_no_alarm() {
