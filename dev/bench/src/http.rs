@@ -14,6 +14,7 @@ use crate::peer::{self, Peer};
 use crate::plan::Plan;
 use crate::route;
 
+/// One row per contender, starting with the named layer.
 #[derive(Serialize)]
 pub(crate) struct Layers(Vec<Row>);
 
@@ -30,16 +31,15 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Re
 
 impl fmt::Display for Layers {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(out, "| {CALLERS} callers | First requests/s | Ratio | Server CPU | Ratio | Replays/s | Ratio |")?;
+        let ratio = "idem's ratio";
+        write!(out, "| {CALLERS} callers | First requests/s | {ratio} ")?;
+        writeln!(out, "| Server CPU | {ratio} | Replays/s | {ratio} |")?;
         writeln!(out, "|---|--:|--:|--:|--:|--:|--:|")?;
-        let peer = self.0.iter().find(|row| row.name == peer::NAME);
-        for row @ Row { name, per_second, server_us, replays_per_second } in &self.0 {
-            let ratio = |figure: fn(&Row) -> f64| {
-                peer.map(|peer| format!("{:.2}", figure(row) / figure(peer))).unwrap_or_default()
-            };
-            write!(out, "| {name} | {per_second:.0} | {} ", ratio(|row| row.per_second))?;
-            write!(out, "| {server_us:.1} µs | {} ", ratio(|row| row.server_us))?;
-            writeln!(out, "| {replays_per_second:.0} | {} |", ratio(|row| row.replays_per_second))?;
+        let named = &self.0[0];
+        for Row { name, per_second, server_us, replays_per_second } in &self.0 {
+            write!(out, "| {name} | {per_second:.0} | {:.2} ", named.per_second / per_second)?;
+            write!(out, "| {server_us:.1} µs | {:.2} ", named.server_us / server_us)?;
+            writeln!(out, "| {replays_per_second:.0} | {:.2} |", named.replays_per_second / replays_per_second)?;
         }
         Ok(())
     }

@@ -40,8 +40,10 @@ enum Caller {
     UnnamedRoute,
 }
 
-const CALLERS: [(Caller, &str, Duration); 4] = [
+const CALLERS: [(Caller, &str, Duration); 5] = [
     (Caller::Function, "Function", Duration::from_secs(3)),
+    // With this deadline, callers give up during their bodies before the refusals begin.
+    (Caller::Function, "Function", Duration::from_millis(1500)),
     (Caller::Detached, "Function with `detach`", Duration::from_secs(2)),
     (Caller::NamedRoute, "Named route", Duration::from_secs(2)),
     (Caller::UnnamedRoute, "Unnamed route", Duration::from_secs(3)),
@@ -54,7 +56,7 @@ pub(crate) struct Sustained(Vec<Row>);
 #[derive(Serialize)]
 struct Row {
     caller: &'static str,
-    deadline_seconds: u64,
+    deadline_seconds: f64,
     capacity: f64,
     answered: f64,
     refused: f64,
@@ -185,7 +187,7 @@ async fn overload(
         .map(|kind| per_second(measured().filter(|(_, end)| *end == kind).count(), MEASURED));
     Ok(Row {
         caller: name,
-        deadline_seconds: deadline.as_secs(),
+        deadline_seconds: deadline.as_secs_f64(),
         capacity,
         answered,
         refused,
