@@ -24,6 +24,12 @@ fn first_key(id: &str) -> String {
     Identity::from_text(id).unwrap().downstream_key("stripe")
 }
 
+fn sorted_ids(records: &[Value]) -> Vec<&str> {
+    let mut ids: Vec<_> = records.iter().map(|record| record["id"].as_str().unwrap()).collect();
+    ids.sort_unstable();
+    ids
+}
+
 /// Returns a counter from `INFO`, whose name ends with its separator.
 fn statistic(server: &RedisServer, name: &str) -> u32 {
     let info = server.info("all");
@@ -31,7 +37,7 @@ fn statistic(server: &RedisServer, name: &str) -> u32 {
 }
 
 #[tokio::test]
-async fn each_record_is_listed_with_its_own_key_in_the_order_of_the_scan() {
+async fn each_record_is_listed_with_its_own_key() {
     on_every_store(async |shop, shell| {
         shop.pay("a").await.unwrap();
         pay_many(&shop.engine, 20).await;
@@ -41,12 +47,14 @@ async fn each_record_is_listed_with_its_own_key_in_the_order_of_the_scan() {
         let plain = shell.json("idem ls --operation pay");
         let listed = shell.json("idem ls --operation pay --downstream stripe");
         assert_eq!(listed.len(), 23);
-        for (record, plain) in listed.iter().zip(plain) {
-            let id = plain["id"].as_str().unwrap();
+        // Two scans need not return the records in the same order.
+        assert_eq!(sorted_ids(&listed), sorted_ids(&plain));
+        for record in &listed {
+            let id = record["id"].as_str().unwrap();
             let number = if id.contains("declined") { "-1" } else { "" };
             assert_eq!(record["downstream_key"], first_key(id) + number);
-            assert_eq!(plain.get("downstream_key"), None);
         }
+        assert!(plain.iter().all(|record| record.get("downstream_key").is_none()));
     })
     .await;
 }
