@@ -5,11 +5,14 @@ mod admission;
 mod connections;
 #[cfg(feature = "sqlx")]
 mod derived;
+mod group;
 mod list;
 mod locks;
 mod preflight;
+mod statement;
 mod swap;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use idem_core::preflight::Preflight;
@@ -63,6 +66,7 @@ use crate::transaction::CLAIM;
 /// New claims leave a quarter of the connections, and at least two, to running calls, so that those can still renew
 /// their leases and store their results. Further claims wait in the engine's queue for as long as Postgres keeps
 /// replying, up to 30 times `store_timeout`. If it stops replying, they fail after about one `store_timeout`.
+/// [`group_commit`](Self::group_commit) serves such a backlog several times faster.
 ///
 /// # Stalled commits
 ///
@@ -116,6 +120,44 @@ impl PostgresStore {
             ));
         }
         Ok(Self::from_pool(pool))
+    }
+
+    /// Lets requests that are waiting for a connection share one statement and one commit.
+    ///
+    /// Without this, each request takes a round trip and a commit of its own, so the number of connections limits the
+    /// throughput. Enable it if a process often has more concurrent calls than the store has connections. It needs no
+    /// other schema or grant, and processes with and without it can share a table.
+    ///
+    /// ```no_run
+    /// use idem::Engine;
+    /// use idem::postgres::PostgresStore;
+    ///
+    /// fn engine(pool: &sqlx::PgPool) -> Engine {
+    ///     Engine::new(PostgresStore::new(pool).group_commit())
+    /// }
+    /// ```
+    ///
+    /// There is no timer: a request that finds a free connection is sent at once. A batch has at most 30 requests and
+    /// 256 KiB, with one request per key, and a result above 32 KiB is sent alone. If Postgres rejects a batch, its
+    /// members are sent again one by one, so only the request that caused the error fails. Nothing is batched while
+    /// `idem_swap` is missing or the role may not execute it, and calls with `tx` are never batched.
+    ///
+    /// # What a service can notice
+    ///
+    /// These effects appear only while all connections are busy:
+    ///
+    /// - **A burst starts its bodies several times faster**, so your own pool or provider may time out. Limit the
+    ///   concurrency of your calls if they cannot take that load.
+    /// - A row that another session has locked delays the other members of its batch by 100 ms.
+    /// - A lost connection leaves the outcome of every member in doubt, and the engine retries each of them.
+    /// - When a synchronous standby disappears, a replay can share a batch with a write that waits for it. Replays can
+    ///   therefore fail with `Store(Ambiguous)` until the store [stops writing](Self#stalled-commits).
+    /// - Behind pgbouncer, or if the default isolation level is above `READ COMMITTED`, a batch runs in an explicit
+    ///   transaction. A process that freezes during it holds up to 30 keys for ten seconds.
+    #[must_use]
+    pub fn group_commit(mut self) -> Self {
+        self.connections.group = Some(Arc::default());
+        self
     }
 
     fn from_pool(pool: impl SqlxPool) -> Self {

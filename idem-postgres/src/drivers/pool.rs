@@ -3,6 +3,8 @@
 use std::fmt;
 use std::pin::Pin;
 
+use bytes::Bytes;
+
 use crate::error::PostgresError;
 
 pub(crate) type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, PostgresError>> + Send + 'a>>;
@@ -37,8 +39,15 @@ pub trait Pooled: Send {
     /// See [`Adapter::execute`](crate::Adapter::execute).
     fn run<'a>(&'a mut self, sql: &'a str) -> Pending<'a, ()>;
 
-    /// See [`Adapter::query`](crate::Adapter::query).
-    fn rows<'a>(&'a mut self, sql: &'static str, params: &'a [&'a [u8]], cached: bool) -> Pending<'a, Vec<Vec<u8>>>;
+    /// See [`Adapter::query`](crate::Adapter::query). Each of `arrays` is a `bytea[]` parameter, and they precede
+    /// `params`.
+    fn rows<'a>(
+        &'a mut self,
+        sql: &'static str,
+        arrays: &'a [Vec<Bytes>],
+        params: &'a [&'a [u8]],
+        cached: bool,
+    ) -> Pending<'a, Vec<Vec<u8>>>;
 
     /// Returns the connection to the pool, which pings it first. Dropping the future discards the connection.
     fn release(self: Box<Self>) -> Pending<'static, ()>;

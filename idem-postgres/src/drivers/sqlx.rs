@@ -1,5 +1,7 @@
 //! Transactions and pools of sqlx.
 
+use bytes::Bytes;
+
 use super::driver::pool::PoolConnection;
 use super::driver::{
     ConnectOptions, Connection, Error, Executor, PgConnection, PgPool, Postgres, Transaction, query_scalar,
@@ -19,7 +21,7 @@ impl Adapter<Sqlx> for PgConnection {
         // which leaks the statement and breaks behind pgbouncer. A connection does not reveal whether its cache is
         // enabled, so make the query persistent only if the cache already holds some of the application's statements.
         let cached = self.cached_statements_size() > 0;
-        fetch(self, sql, params, cached).await
+        fetch(self, sql, &[], params, cached).await
     }
 }
 
@@ -86,8 +88,14 @@ impl Pooled for PoolConnection<Postgres> {
         Box::pin(Adapter::execute(&mut **self, sql))
     }
 
-    fn rows<'a>(&'a mut self, sql: &'static str, params: &'a [&'a [u8]], cached: bool) -> Pending<'a, Vec<Vec<u8>>> {
-        Box::pin(fetch(self, sql, params, cached))
+    fn rows<'a>(
+        &'a mut self,
+        sql: &'static str,
+        arrays: &'a [Vec<Bytes>],
+        params: &'a [&'a [u8]],
+        cached: bool,
+    ) -> Pending<'a, Vec<Vec<u8>>> {
+        Box::pin(fetch(self, sql, arrays, params, cached))
     }
 
     fn release(mut self: Box<Self>) -> Pending<'static, ()> {
@@ -108,10 +116,14 @@ impl Pooled for PoolConnection<Postgres> {
 async fn fetch(
     connection: &mut PgConnection,
     sql: &'static str,
+    arrays: &[Vec<Bytes>],
     params: &[&[u8]],
     cached: bool,
 ) -> Result<Vec<Vec<u8>>, PostgresError> {
     let mut query = query_scalar(sql).persistent(cached);
+    for array in arrays {
+        query = query.bind(array.iter().map(AsRef::as_ref).collect::<Vec<&[u8]>>());
+    }
     for param in params {
         query = query.bind(*param);
     }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 /// One connection for each [`Priority`].
 pub(super) const MIN_CONNECTIONS: usize = 3;
 
 /// Determines how many of the connections a request may use.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
     /// A new claim may use three quarters of the connections, and always leaves at least two for other requests.
     Claim,
@@ -33,8 +33,13 @@ impl Admission {
     }
 
     /// Waits for the right to use one connection, which lasts until the permits are dropped. Returns `None` if a claim
-    /// is shed.
-    pub(super) async fn admit(&self, priority: Priority, store_timeout: Duration) -> Option<Vec<OwnedSemaphorePermit>> {
+    /// is shed, which depends on the time since `queued_at`.
+    pub(super) async fn admit(
+        &self,
+        priority: Priority,
+        queued_at: Instant,
+        store_timeout: Duration,
+    ) -> Option<Vec<OwnedSemaphorePermit>> {
         let queues = &self.0[priority as usize..];
         if priority != Priority::Claim {
             return Some(acquire_all(queues).await);
@@ -42,10 +47,10 @@ impl Admission {
         // The engine abandons a claim after half the store timeout, and must then send a release in case the claim was
         // written. Shed the claim earlier than that, so that the engine knows that nothing was sent and no release is
         // needed.
-        let admitted = timeout(store_timeout * 2 / 5, async {
+        let admitted = timeout_at(queued_at + store_timeout * 2 / 5, async {
             // Under overload, a claim reaches the front of the first queue just before it times out. Give that queue a
             // shorter timeout, so that a claim which gets through still has time to pass the remaining queues.
-            let mut permits = timeout(store_timeout / 3, acquire_all(&queues[..1])).await.ok()?;
+            let mut permits = timeout_at(queued_at + store_timeout / 3, acquire_all(&queues[..1])).await.ok()?;
             permits.extend(acquire_all(&queues[1..]).await);
             Some(permits)
         });

@@ -10,6 +10,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::abandoned::{Abandoned, Budget, RUNNING, Stalled};
 use super::admission::{Admission, Priority};
+use super::group::{Callers, Group, Returned, Turn};
+use super::statement::{Reply, Request, Statement, receive};
 use crate::drivers::pool::{Pooled, SqlxPool};
 use crate::error::PostgresError;
 
@@ -29,19 +31,6 @@ const MAX_RECONNECTS: u32 = 2;
 /// Without this, a server that takes longer than the timeout to accept a connection could never be reached.
 const CONNECT_GRACE: Duration = Duration::from_secs(5);
 
-type Reply = Result<Vec<Vec<u8>>, StoreError>;
-
-#[derive(Clone)]
-pub(super) struct Statement {
-    pub(super) sql: &'static str,
-    pub(super) params: Vec<Bytes>,
-    pub(super) priority: Priority,
-    /// Whether to wrap the statement in [`BEGIN`] and `COMMIT`.
-    pub(super) in_transaction: bool,
-    /// The advisory lock that a write holds, which is passed as its last parameter.
-    pub(super) tag: Option<String>,
-}
-
 #[derive(Debug, Clone)]
 pub(super) struct Connections {
     pub(super) pool: Arc<dyn SqlxPool>,
@@ -49,6 +38,8 @@ pub(super) struct Connections {
     /// The engine's store timeout.
     pub(super) timeout: Duration,
     pub(super) abandoned: Arc<Abandoned>,
+    /// `None` without group commit.
+    pub(super) group: Option<Arc<Group>>,
     admission: Arc<Admission>,
 }
 
@@ -58,6 +49,7 @@ impl Connections {
             caches_statements: pool.caches_statements(),
             timeout: Duration::from_secs(10),
             abandoned: Arc::new(Abandoned::new()),
+            group: None,
             admission: Arc::new(Admission::new(pool.capacity())),
             pool: Arc::new(pool),
         }
@@ -70,7 +62,7 @@ impl Connections {
 
     pub(super) async fn read_at(&self, priority: Priority, sql: &'static str, params: &[&str]) -> Reply {
         let params = params.iter().map(|param| Bytes::copy_from_slice(param.as_bytes())).collect();
-        let statement = Statement { sql, params, priority, in_transaction: true, tag: None };
+        let statement = Statement::new(sql, params, priority);
         match self.send(&statement).await {
             Err(StoreError::Ambiguous(_)) => self.send(&statement).await,
             reply => reply,
@@ -79,10 +71,20 @@ impl Connections {
 
     /// Runs a statement, retrying only where it certainly had no effect.
     pub(super) async fn send(&self, statement: &Statement) -> Reply {
+        self.send_with(statement, None).await
+    }
+
+    /// Like [`send`](Self::send), for a call of `idem_swap`, which may share its statement with others.
+    pub(super) async fn send_swap(&self, statement: &Statement) -> Reply {
+        self.send_with(statement, self.group.as_ref().filter(|_| Group::accepts(statement))).await
+    }
+
+    async fn send_with(&self, statement: &Statement, mut group: Option<&Arc<Group>>) -> Reply {
         let started = Instant::now();
         let mut reconnects = 0;
         loop {
-            let reply = self.send_once(statement.clone()).await;
+            // Only the first try may share, because a request that has failed alone would fail its batch too.
+            let reply = self.send_once(statement, group.take()).await;
             match reply.as_ref().err().and_then(sqlstate) {
                 Some(READ_ONLY) if reconnects < MAX_RECONNECTS => reconnects += 1,
                 // Wait without holding a connection.
@@ -92,15 +94,36 @@ impl Connections {
         }
     }
 
-    async fn send_once(&self, statement: Statement) -> Reply {
-        let Some(permits) = self.admission.admit(statement.priority, self.timeout).await else {
+    async fn send_once(&self, statement: &Statement, group: Option<&Arc<Group>>) -> Reply {
+        // A returned claim keeps its deadline, so that it is still shed before the engine abandons it.
+        let queued_at = Instant::now();
+        let admit = || self.admission.admit(statement.priority, queued_at, self.timeout);
+        if let Some(group) = group {
+            let reply = match group.wait(statement, admit()).await {
+                Turn::Own(permits) => self.send_admitted(statement, permits, Some(Arc::clone(group))).await,
+                Turn::Taken(reply) => receive(reply).await,
+            };
+            if !reply.as_ref().is_err_and(Returned::is_cause_of) {
+                return reply;
+            }
+        }
+        self.send_admitted(statement, admit().await, None).await
+    }
+
+    async fn send_admitted(
+        &self,
+        statement: &Statement,
+        permits: Option<Vec<OwnedSemaphorePermit>>,
+        group: Option<Arc<Group>>,
+    ) -> Reply {
+        let Some(permits) = permits else {
             return Err(StoreError::Unavailable(Busy("no Postgres connection became available in time").into()));
         };
         let permits = permits.into();
         if statement.tag.is_some() {
             self.check_budget(statement.priority, &permits).await?;
         }
-        self.dispatch(statement, permits).await
+        self.dispatch(statement.clone(), permits, group).await
     }
 
     /// Fails if too many abandoned writes are still running on the server.
@@ -115,9 +138,8 @@ impl Connections {
                         // the idle connections, so that the query below opens a new one and can reach the new primary.
                         self.pool.discard_idle();
                     }
-                    let params = vec![tags.join(",").into()];
-                    let query = Statement { sql: RUNNING, params, priority, in_transaction: true, tag: None };
-                    let running = match self.dispatch(query, Arc::clone(permits)).await {
+                    let query = Statement::new(RUNNING, vec![tags.join(",").into()], priority);
+                    let running = match self.dispatch(query, Arc::clone(permits), None).await {
                         // This role cannot read the system views, so assume that the abandoned writes have finished. If
                         // they stayed counted, the store would never write again.
                         Err(error) if sqlstate(&error) == Some(NO_PRIVILEGE) => {
@@ -134,40 +156,50 @@ impl Connections {
         }
     }
 
-    async fn dispatch(&self, statement: Statement, permits: Arc<[OwnedSemaphorePermit]>) -> Reply {
+    async fn dispatch(
+        &self,
+        statement: Statement,
+        permits: Arc<[OwnedSemaphorePermit]>,
+        group: Option<Arc<Group>>,
+    ) -> Reply {
         let (caller, reply) = oneshot::channel();
         let connections = self.clone();
-        // Run in a separate task, so that cancelling the caller does not discard a healthy connection.
+        // Run in a separate task, so that cancelling the caller neither discards a healthy connection nor abandons the
+        // other members of its batch.
         tokio::spawn(async move {
-            connections.serve(&statement, caller).await;
+            connections.serve(Request { statement, caller }, group).await;
             drop(permits);
         });
-        reply.await.unwrap_or_else(|closed| Err(StoreError::Ambiguous(closed.into())))
+        receive(reply).await
     }
 
-    async fn serve(&self, statement: &Statement, mut caller: oneshot::Sender<Reply>) {
-        let mut connection = match self.supervise(self.pool.checkout(), self.pool.has_idle(), &mut caller).await {
+    /// Runs `request` on a connection, together with the waiting requests that it can take from `group`.
+    async fn serve(&self, mut request: Request, group: Option<Arc<Group>>) {
+        let checkout = self.supervise(self.pool.checkout(), self.pool.has_idle(), request.caller.closed());
+        let mut connection = match checkout.await {
             Some(Ok(connection)) => connection,
-            Some(Err(error)) => return drop(caller.send(Err(error.unconnected()))),
+            Some(Err(error)) => return drop(request.caller.send(Err(error.unconnected()))),
             None => return,
         };
         // Skip the statement if the caller stopped waiting during the checkout, because the request's lease may have
         // expired by now.
-        if !caller.is_closed() {
-            match self.supervise(self.run(&mut *connection, statement), true, &mut caller).await {
+        if !request.caller.is_closed() {
+            let (statement, mut callers) = match group {
+                Some(group) => group.gather(request),
+                None => (request.statement, Callers::One(request.caller)),
+            };
+            match self.supervise(self.run(&mut *connection, &statement), true, callers.closed()).await {
                 Some(Err(error)) if is_disconnect(&error) || error.sqlstate() == Some(READ_ONLY) => {
                     // Discard the idle connections too, because they lead to the same server.
                     connection.discard();
                     self.pool.discard_idle();
-                    let error = if is_disconnect(&error) {
-                        self.abandoned.add(statement.tag.as_deref());
-                        StoreError::Ambiguous(error.into())
-                    } else {
-                        error.uncommitted()
-                    };
-                    return drop(caller.send(Err(error)));
+                    if !is_disconnect(&error) {
+                        return callers.reply(Err(error));
+                    }
+                    self.abandoned.add(statement.tag.as_deref());
+                    return callers.disconnect(&error);
                 }
-                Some(reply) => drop(caller.send(reply.map_err(PostgresError::uncommitted))),
+                Some(result) => callers.reply(result),
                 None => {
                     self.abandoned.add(statement.tag.as_deref());
                     return connection.discard();
@@ -177,7 +209,8 @@ impl Connections {
         let _ = timeout(self.timeout, connection.release()).await;
     }
 
-    /// Awaits `work`, or returns `None` once the timeout has elapsed and the caller has stopped waiting.
+    /// Awaits `work`, or returns `None` once the timeout has elapsed and the callers have stopped waiting,
+    /// which `closed` signals.
     ///
     /// `established` says whether `work` uses a connection that is already open. If such work is slow, the pool's idle
     /// connections may be unresponsive too. They are discarded just before the engine retries, so that the retry opens
@@ -186,7 +219,7 @@ impl Connections {
         &self,
         work: F,
         established: bool,
-        caller: &mut oneshot::Sender<Reply>,
+        closed: impl Future<Output = ()>,
     ) -> Option<F::Output> {
         let abandoned = async {
             sleep(self.timeout * 2 / 5).await;
@@ -196,7 +229,7 @@ impl Connections {
                 sleep(CONNECT_GRACE).await;
             }
             sleep(self.timeout * 3 / 5).await;
-            caller.closed().await;
+            closed.await;
         };
         tokio::select! {
             biased;
@@ -209,10 +242,10 @@ impl Connections {
         let tag = statement.tag.as_deref().map(str::as_bytes);
         let params: Vec<&[u8]> = statement.params.iter().map(AsRef::as_ref).chain(tag).collect();
         if !statement.in_transaction {
-            return connection.rows(statement.sql, &params, self.caches_statements).await;
+            return connection.rows(statement.sql, &statement.arrays, &params, self.caches_statements).await;
         }
         let rows = match connection.run(BEGIN).await {
-            Ok(()) => connection.rows(statement.sql, &params, self.caches_statements).await,
+            Ok(()) => connection.rows(statement.sql, &statement.arrays, &params, self.caches_statements).await,
             Err(error) => Err(error),
         };
         match &rows {

@@ -15,7 +15,8 @@ use idem_core::store::{StoreError, UpdateHint};
 
 use super::abandoned::Stalled;
 use super::admission::Priority;
-use super::connections::{Connections, Statement, sqlstate};
+use super::connections::{Connections, sqlstate};
+use super::statement::Statement;
 use crate::error::{warn_missing_swap_grant, warn_outdated_schema};
 use crate::row::{Fields, Row};
 
@@ -152,11 +153,11 @@ impl Swapper {
         let tag = Some(connections.abandoned.next_tag());
         // An uncached statement is prepared and executed in two round trips. Wrap it in a transaction, because
         // pgbouncer could otherwise send the two to different server connections.
-        let statement =
-            Statement { sql: FUNCTION, params, priority, in_transaction: !connections.caches_statements, tag };
+        let in_transaction = !connections.caches_statements;
+        let statement = Statement { in_transaction, tag, ..Statement::new(FUNCTION, params, priority) };
         let mut warning: Option<fn()> = None;
         if missing_at().is_none_or(|at| at.elapsed() > RECHECK_INTERVAL) {
-            let reply = connections.send(&statement).await;
+            let reply = connections.send_swap(&statement).await;
             match reply.as_ref().err().and_then(sqlstate) {
                 // The function does not exist.
                 Some("42883") => warning = Some(warn_outdated_schema),
