@@ -5,6 +5,8 @@
 //! earlier time or are damaged, by commands of the test.
 
 mod action;
+#[path = "../postgres/crowded.rs"]
+mod crowded;
 mod place;
 mod untimed;
 mod world;
@@ -20,9 +22,10 @@ use proptest::prelude::*;
 use proptest::test_runner::{RngSeed, TestRunner};
 use sqlx::PgPool;
 use test_support::{Cluster, Postgres, RedisServer};
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 
 use action::sequence;
+use crowded::Crowded;
 use place::{Place, PostgresRow, RedisKey};
 use world::World;
 
@@ -54,6 +57,19 @@ fn postgres_agrees_with_the_protocol_at_every_step() {
     let row_of = |identity: &str| PostgresRow { runtime: &runtime, pool: &pool, identity: identity.to_owned() };
     // Each step takes several statements.
     in_lockstep(cases() / 5, &runtime, &store, row_of);
+}
+
+#[test]
+fn postgres_batches_agree_with_the_protocol_at_every_step() {
+    let Some(server) = Postgres::start_or_skip(&[]) else { return };
+    server.psql(SCHEMA).expect("valid SQL");
+    let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let _context = runtime.enter();
+    let pool = runtime.block_on(PgPool::connect(&server.url())).expect("a connection");
+    let store = Crowded::new(&server.url());
+    let row_of = |identity: &str| PostgresRow { runtime: &runtime, pool: &pool, identity: identity.to_owned() };
+    in_lockstep(cases() / 10, &runtime, &store, row_of);
+    assert!(runtime.block_on(store.batches()) > 100);
 }
 
 fn builder(server: &RedisServer) -> RedisStoreBuilder {

@@ -1,5 +1,7 @@
 //! `PostgresStore` on a real server.
 
+mod crowded;
+
 use std::collections::HashSet;
 
 use idem_core::preflight::Fault;
@@ -28,6 +30,16 @@ async fn the_store_passes_the_conformance_suite() {
     conformance::all(&store).await;
     conformance::withdraw::all(&store).await;
     conformance::amend::all(&store).await;
+}
+
+#[tokio::test]
+async fn batches_pass_the_conformance_suite() {
+    let Some((server, _, _)) = start().await else { return };
+    let store = crowded::Crowded::new(&server.url());
+    conformance::all(&store).await;
+    conformance::withdraw::all(&store).await;
+    conformance::amend::all(&store).await;
+    assert!(store.batches().await > 100);
 }
 
 #[tokio::test]

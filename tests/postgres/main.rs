@@ -8,6 +8,7 @@ mod driver_suite;
 mod drivers;
 mod errors;
 mod fallback;
+mod group;
 mod keyless;
 mod migration;
 mod overload;

@@ -15,7 +15,7 @@ use crate::support::{Db, engine, eventually, pool, ship, ship_in, url};
 const LEASE: Duration = Duration::from_secs(3);
 
 /// Applies `load` for two leases while a body runs, and asserts that the body keeps its lease.
-async fn keeps_its_lease(engine: &Engine, load: impl Future) {
+pub(crate) async fn keeps_its_lease(engine: &Engine, load: impl Future) {
     eventually("the store is connected", async || ship(engine, "first").await.is_ok()).await;
     let call = engine.operation("reports.build").policy(Policy::new().lease(LEASE).cancel_on(Loss::Expired)).key("k");
     let body = async |_| {

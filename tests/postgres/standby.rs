@@ -9,9 +9,9 @@ use test_support::{Direction, Proxy};
 
 use crate::support::{Db, eventually, pool, ship, url};
 
-const WAITING: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+pub(crate) const WAITING: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
 
-async fn require_standby(db: &Db, name: &str) {
+pub(crate) async fn require_standby(db: &Db, name: &str) {
     db.run(&format!("ALTER SYSTEM SET synchronous_standby_names = '{name}'")).await;
     db.run("SELECT pg_reload_conf()").await;
 }

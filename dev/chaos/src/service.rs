@@ -195,9 +195,11 @@ fn classify(kind: &str, details: String) -> Reply {
 }
 
 /// Builds the engine, or one for each phase of a migration, and, for `tx`, the application's pool.
-fn connect(Args { setup, options, urls, .. }: &Args) -> Result<(Vec<Engine>, Option<PgPool>), axum::BoxError> {
+fn connect(Args { setup, options, worker, urls, .. }: &Args) -> Result<(Vec<Engine>, Option<PgPool>), axum::BoxError> {
     let pool = || PgPoolOptions::new().max_connections(POOL_SIZE.into()).connect_lazy(&urls[0]);
     let builder = match setup {
+        // Workers with and without group commit share the table.
+        Setup::Postgres if *worker > 0 => options.engine(*setup, PostgresStore::new(&pool()?).group_commit()),
         Setup::Postgres | Setup::Tx | Setup::Outbox => options.engine(*setup, PostgresStore::new(&pool()?)),
         Setup::Sentinel | Setup::SentinelReplicated => {
             options.engine(*setup, RedisStore::from_sentinels(urls, &format!("redis://{MASTER_NAME}"))?)

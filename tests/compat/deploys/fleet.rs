@@ -52,6 +52,7 @@ pub(crate) struct Fleet {
     redis: RedisServer,
     postgres: Option<Postgres>,
     pub(crate) checks_downstream_keys: bool,
+    pub(crate) group_commit: bool,
     pub(crate) ledger: Vec<Order>,
 }
 
@@ -69,6 +70,7 @@ impl Fleet {
             redis: RedisServer::start().unwrap(),
             postgres,
             checks_downstream_keys: true,
+            group_commit: false,
             ledger: Vec::new(),
         })
     }
@@ -89,7 +91,8 @@ impl Fleet {
         let mut child = Command::new(program).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut worker = Worker { reports: BufReader::new(child.stdout.take().unwrap()).lines(), child };
         let (redis, postgres) = (self.redis.url(), self.postgres.as_ref().map(Postgres::url));
-        worker.send(&Config { entry: self.entry, migration: self.migration, phase, redis, postgres });
+        let Self { entry, migration, group_commit, .. } = *self;
+        worker.send(&Config { entry, migration, phase, redis, postgres, group_commit });
         worker.report();
         worker
     }
@@ -173,6 +176,12 @@ impl Fleet {
             self.deliver(&mut [worker], &(start..start + BATCH), false);
         }
         self.assert_each_ran_once();
+    }
+
+    /// Returns whether any two records in Postgres were last written by the same transaction.
+    pub(crate) fn has_shared_commits(&self) -> bool {
+        let postgres = self.postgres.as_ref().expect("Postgres");
+        postgres.psql("SELECT count(DISTINCT xmin::text) < count(*) FROM idem_records").unwrap() == "t"
     }
 
     #[track_caller]

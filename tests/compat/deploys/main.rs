@@ -63,6 +63,16 @@ fn migrate(commit: &str, entry: Entry, migration: Migration) {
     fleet.replay(&mut fleet.current(Switched));
 }
 
+/// Runs a worker with group commit beside one of the previous release, which has none.
+fn share_a_table() {
+    let Some(mut fleet) = Fleet::start(Function, Move) else { return };
+    fleet.group_commit = true;
+    let mut old = fleet.previous(After);
+    fleet.side_by_side(&mut old, &mut fleet.current(After));
+    fleet.replay(&mut old);
+    assert!(fleet.has_shared_commits());
+}
+
 /// The control: without the overlap phase, the old worker repeats every order that reached the new one first.
 fn skip_overlap(entry: Entry, migration: Migration) {
     let Some(mut fleet) = Fleet::start(entry, migration) else { return };
@@ -104,6 +114,7 @@ macro_rules! beside {
 beside!(PREVIOUS);
 
 tests! {
+    batches_share_a_table_with_the_previous_release: share_a_table();
     a_rename_without_overlap_repeats_orders: skip_overlap(Function, Rename);
     a_move_without_overlap_repeats_orders: skip_overlap(Function, Move);
     a_tx_rename_without_overlap_repeats_orders: skip_overlap(Tx, Rename);

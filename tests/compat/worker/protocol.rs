@@ -48,6 +48,8 @@ pub(crate) struct Config {
     pub(crate) phase: Phase,
     pub(crate) redis: String,
     pub(crate) postgres: Option<String>,
+    /// Whether to use `PostgresStore::group_commit`, if the worker's release has it.
+    pub(crate) group_commit: bool,
 }
 
 /// Orders to handle concurrently.

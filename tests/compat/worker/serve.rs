@@ -12,12 +12,23 @@ use crate::orders::{self, REPORT};
 use crate::protocol::{Batch, Config, Entry, Migration, Phase};
 use crate::{http, streams};
 
+/// Stands in for the method in releases before 0.1.7. Where the inherent method exists, it takes precedence.
+#[allow(dead_code, reason = "only earlier releases use it")]
+trait WithoutGroupCommit: Sized {
+    fn group_commit(self) -> Self {
+        self
+    }
+}
+
+impl WithoutGroupCommit for PostgresStore {}
+
 fn engine(config: &Config, pool: Option<&PgPool>, overlap: fn(Fallback) -> Fallback) -> Engine {
     let redis = || RedisStore::from_url(&config.redis).expect("a URL");
     let builder = if config.entry == Entry::Tx {
         Engine::transactions_only()
     } else if config.migration == Migration::Move && config.phase != Phase::Before {
-        Engine::builder(PostgresStore::new(pool.expect("Postgres")))
+        let store = PostgresStore::new(pool.expect("Postgres"));
+        Engine::builder(if config.group_commit { store.group_commit() } else { store })
     } else {
         Engine::builder(redis())
     };

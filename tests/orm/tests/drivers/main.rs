@@ -56,6 +56,18 @@ async fn an_adapter_reports_the_sqlstate() {
 }
 
 #[tokio::test]
+async fn group_commit_runs_on_a_pool_of_sqlx_09() {
+    let Some(server) = Postgres::start_or_skip(&[]) else { return };
+    server.psql(SCHEMA).unwrap();
+    let store = PostgresStore::with_pool(PgPool::connect_lazy(&server.url()).unwrap()).unwrap().group_commit();
+    let engine = Engine::builder(store).store_timeout(std::time::Duration::from_secs(20)).build().unwrap();
+    let call = |order: u8| engine.operation("n").key(&order).run(async move |_| Ok::<u8, Error>(order));
+    let calls: tokio::task::JoinSet<_> = (0..60).map(call).collect();
+    assert_eq!(calls.join_all().await.into_iter().flatten().count(), 60);
+    assert_eq!(server.psql("SELECT count(DISTINCT xmin::text) < count(*) FROM idem_records").unwrap(), "t");
+}
+
+#[tokio::test]
 async fn the_store_runs_on_a_pool_of_sqlx_09() {
     let Some(server) = Postgres::start_or_skip(&[]) else { return };
     server.psql(SCHEMA).unwrap();
