@@ -73,6 +73,9 @@ struct Args {
     /// Act as the child process of the bursts section
     #[arg(long, hide = true, num_args = 2, value_names = ["URL", "CALLS"])]
     burst: Vec<String>,
+    /// Act as the child process of the postgres section
+    #[arg(long, hide = true, value_name = "JOB")]
+    postgres_burst: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -92,7 +95,7 @@ enum Section {
     Kafka,
     /// First calls at each durability level
     Durability,
-    /// The Postgres store under overload, and the latency of calls in a transaction
+    /// The Postgres store with and without group commit, compared with hand-written SQL, and the latency of calls in a transaction
     Postgres,
     /// Many calls at once
     Bursts,
@@ -119,6 +122,10 @@ fn run(args: &Args) -> Result<(), Failure> {
     if let [url, calls] = &args.burst[..] {
         install_recorder()?;
         return overload::burst::run(url, calls.parse()?);
+    }
+    if let Some(job) = &args.postgres_burst {
+        install_recorder()?;
+        return postgres::burst::run(job);
     }
     let plan = if args.quick { Plan::QUICK } else { Plan::FULL };
     let sections = if args.only.is_empty() { Section::value_variants() } else { &args.only };

@@ -12,11 +12,16 @@ use test_support::RedisServer;
 use crate::failure::Failure;
 
 /// How long deferred writes may take after the last call has returned.
-const SHUTDOWN: Duration = Duration::from_secs(30);
+pub(crate) const SHUTDOWN: Duration = Duration::from_secs(30);
 
-/// Counts the records that are in flight or look crashed.
 async fn blocked_keys(server: &RedisServer) -> Result<usize, Failure> {
-    let mut listing = Engine::new(RedisStore::from_url(&server.url())?).list(None);
+    let records = server.command(&["DBSIZE"])?.int().unwrap_or(0);
+    count_blocked(&Engine::new(RedisStore::from_url(&server.url())?), records).await
+}
+
+/// Counts the records that are in flight or look crashed, in a store that holds `records`.
+pub(crate) async fn count_blocked(engine: &Engine, records: i64) -> Result<usize, Failure> {
+    let mut listing = engine.list(None);
     let mut listed = 0;
     let mut blocked = 0;
     while let Some(page) = listing.next_page().await? {
@@ -26,9 +31,5 @@ async fn blocked_keys(server: &RedisServer) -> Result<usize, Failure> {
             blocked += usize::from(matches!(record.status, Status::InFlight { .. } | Status::Crashed));
         }
     }
-    if Some(listed) < server.command(&["DBSIZE"])?.int() {
-        Err("the listing is incomplete".into())
-    } else {
-        Ok(blocked)
-    }
+    if listed < records { Err("the listing is incomplete".into()) } else { Ok(blocked) }
 }

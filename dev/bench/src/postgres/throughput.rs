@@ -1,0 +1,147 @@
+//! The throughput of `PostgresStore` with and without group commit, and of hand-written SQL.
+
+use std::fmt;
+use std::time::Duration;
+
+use idem::Engine;
+use idem::postgres::PostgresStore;
+use serde::Serialize;
+use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
+use test_support::{Direction, Proxy};
+
+use super::{CLAIM, COMPLETE};
+use crate::effect;
+use crate::failure::Failure;
+use crate::load::{Round, Stop, drive};
+use crate::plan::Plan;
+use crate::stats::{Figures, Summary};
+
+const CALLERS: [usize; 4] = [1, 8, 32, 256];
+const DELAY: Duration = Duration::from_millis(2);
+
+#[derive(Serialize)]
+pub(super) struct Throughput(Vec<Row>);
+
+#[derive(Serialize)]
+struct Row {
+    is_far: bool,
+    is_replay: bool,
+    callers: usize,
+    plain: Summary,
+    group_commit: Summary,
+    by_hand: Summary,
+}
+
+/// Each has eight connections.
+#[derive(Clone)]
+enum Contender {
+    Idem(Engine),
+    ByHand(PgPool),
+}
+
+impl Contender {
+    fn all(url: &str) -> Result<[Self; 3], Failure> {
+        let pool = PgPoolOptions::new().max_connections(8).test_before_acquire(false).connect_lazy(url)?;
+        let plain = Engine::new(PostgresStore::new(&pool));
+        let group_commit = Engine::new(PostgresStore::new(&pool).group_commit());
+        Ok([Self::Idem(plain), Self::Idem(group_commit), Self::ByHand(pool)])
+    }
+
+    async fn call(&self, order: &str) -> Result<String, Failure> {
+        match self {
+            Self::Idem(engine) => {
+                let call = engine.operation("bench.store").key(order);
+                Ok(call.run(async |_| Ok::<_, idem::Error>(effect::effect(order).await)).await?)
+            }
+            Self::ByHand(pool) => {
+                if sqlx::query(CLAIM).bind(order).execute(pool).await?.rows_affected() == 0 {
+                    let read = sqlx::query_scalar("SELECT result FROM keys WHERE key = $1");
+                    return Ok(read.bind(order).fetch_one(pool).await?);
+                }
+                let receipt = effect::effect(order).await;
+                sqlx::query(COMPLETE).bind(order).bind(&receipt).execute(pool).await?;
+                Ok(receipt)
+            }
+        }
+    }
+
+    /// Runs one round, in which `key` gives the key for a caller and the number of its call.
+    async fn drive(
+        &self,
+        callers: usize,
+        stop: Stop,
+        key: impl Fn(usize, usize) -> String + Clone + Send + 'static,
+    ) -> Result<Round, Failure> {
+        let contender = self.clone();
+        let call = move |caller, number| {
+            let contender = contender.clone();
+            let order = key(caller, number);
+            async move {
+                let receipt = contender.call(&order).await?;
+                if effect::is_receipt(&receipt, &order) { Ok(()) } else { Err("a call returned a wrong result".into()) }
+            }
+        };
+        drive(callers, stop, call).await
+    }
+}
+
+/// `near` leads straight to the server, and `far` leads through `proxy`.
+pub(super) async fn measure(near: &str, proxy: &Proxy, far: &str, plan: Plan) -> Result<Throughput, Failure> {
+    proxy.delay(Direction::ToClient, DELAY);
+    let stored_key = |caller, _| effect::key(0, caller, 0);
+    let stop = Stop::After(3 * plan.round);
+    let mut round = 0;
+    let mut rows = Vec::new();
+    for (is_far, url) in [(false, near), (true, far)] {
+        let contenders = Contender::all(url)?;
+        for contender in &contenders {
+            // This opens the connections, and stores the results to replay.
+            contender.drive(256, stop, stored_key).await?;
+        }
+        for (is_replay, callers) in [false, true].into_iter().flat_map(|is_replay| CALLERS.map(|n| (is_replay, n))) {
+            eprintln!("  far: {is_far}, replays: {is_replay}, callers: {callers}");
+            let mut figures = [Figures::new(), Figures::new(), Figures::new()];
+            for at in (0..plan.rounds / 4).flat_map(|_| 0..contenders.len()) {
+                round += 1;
+                let measured = if is_replay {
+                    contenders[at].drive(callers, stop, stored_key).await?
+                } else {
+                    contenders[at]
+                        .drive(callers, stop, move |caller, number| effect::key(round, caller, number))
+                        .await?
+                };
+                figures[at].add(measured, 0.0);
+            }
+            let [plain, group_commit, by_hand] = figures.map(Figures::summary);
+            rows.push(Row { is_far, is_replay, callers, plain, group_commit, by_hand });
+        }
+    }
+    Ok(Throughput(rows))
+}
+
+impl fmt::Display for Throughput {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "| Call | Round trip | Callers | Plain/s | Group commit/s | Hand-written/s | Ratio to plain \
+             | Ratio to hand-written | p99 ratio to plain |"
+        )?;
+        writeln!(f, "|---|---|--:|--:|--:|--:|--:|--:|--:|")?;
+        for Row { is_far, is_replay, callers, plain, group_commit, by_hand } in &self.0 {
+            let call = if *is_replay { "Replay" } else { "First" };
+            let round_trip = if *is_far { format!("{DELAY:?}") } else { "Loopback".to_owned() };
+            let rate = group_commit.per_second;
+            writeln!(
+                f,
+                "| {call} | {round_trip} | {callers} | {} | {rate} | {} | {:.2} | {:.2} | {:.2} |",
+                plain.per_second,
+                by_hand.per_second,
+                rate / plain.per_second,
+                rate / by_hand.per_second,
+                group_commit.p99_us / plain.p99_us,
+            )?;
+        }
+        Ok(())
+    }
+}
