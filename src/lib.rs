@@ -105,6 +105,8 @@ pub use idem_macros::idempotent;
 pub use idem_queue as queue;
 #[cfg(feature = "redis")]
 pub use idem_redis::RedisStore;
+#[cfg(feature = "sqlite")]
+pub use idem_sqlite::{SqliteError, SqliteStore};
 #[cfg(feature = "testing")]
 #[doc(inline)]
 pub use idem_testing as testing;

@@ -81,6 +81,8 @@ impl fmt::Display for Grade {
 /// | `HostCrash` | Also `Fsynced`, or `appendfsync always` and `no-appendfsync-on-rewrite no` | Also `fsync` and `full_page_writes` |
 /// | `Failover` | `Replicated` to every replica | Synchronous replication, graded `Unknown` because idem cannot see which standby would be promoted |
 ///
+/// `SqliteStore` survives every fault except `Failover`, because its file has no replica.
+///
 /// Each grade is that of the worst server, at the weaker of the policy's claim and result durability levels. Every
 /// replica is taken into account unless it has `replica-priority 0`, including a retired replica until `SENTINEL RESET`
 /// or `CLUSTER FORGET` removes it. A denied `CONFIG GET`, an unreadable replica or a long AOF rewrite can make a grade

@@ -10,7 +10,7 @@ use crate::setup;
 pub(crate) const PORTABLE: &str = "idem-rs/cache,idem-rs/compression,idem-rs/messagepack,idem-rs/opentelemetry,\
     idem-rs/conformance,idem-rs/postgres,idem-rs/deadpool-postgres,idem-rs/tls-rustls,idem-rs/redis-credentials,\
     idem-rs/testing,idem-rs/outbox,idem-rs/redis-streams,idem-rs/chrono,idem-rs/jiff,idem-rs/time,idem-rs/ulid,\
-    idem-rs/uuid,idem-rs/axum,idem-rs/tonic,idem-rs/actix-web";
+    idem-rs/uuid,idem-rs/axum,idem-rs/tonic,idem-rs/actix-web,idem-rs/sqlite";
 
 /// The broker clients, with the features that the CLI enables on them. They stay the same when the CLI is built without
 /// [`CLI_BROKERS`], so that librdkafka is compiled once.

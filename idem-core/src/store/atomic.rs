@@ -230,8 +230,10 @@ impl<S: RecordStore> Store for S {
     }
 }
 
-/// Converts a corrupt record into the protocol step's own reply, because it is not a failure of the store.
-fn or_corrupt<R>(result: Result<R, StoreError>, reply: fn(Corrupt) -> R) -> Result<R, StoreError> {
+/// Converts a corrupt record into the protocol step's own reply, because it is not a failure of the store. Not
+/// public API.
+#[doc(hidden)]
+pub fn or_corrupt<R>(result: Result<R, StoreError>, reply: fn(Corrupt) -> R) -> Result<R, StoreError> {
     match result {
         Err(StoreError::Corrupt(corrupt)) => Ok(reply(corrupt)),
         result => result,
@@ -239,8 +241,9 @@ fn or_corrupt<R>(result: Result<R, StoreError>, reply: fn(Corrupt) -> R) -> Resu
 }
 
 /// Like `or_corrupt`, but replies with `newer` if the record has an unknown format version. This process cannot have
-/// written such a record, so a process with a newer release must have replaced the caller's claim.
-fn or_newer<R>(result: Result<R, StoreError>, newer: R, reply: fn(Corrupt) -> R) -> Result<R, StoreError> {
+/// written such a record, so a process with a newer release must have replaced the caller's claim. Not public API.
+#[doc(hidden)]
+pub fn or_newer<R>(result: Result<R, StoreError>, newer: R, reply: fn(Corrupt) -> R) -> Result<R, StoreError> {
     match result {
         Err(StoreError::Corrupt(Corrupt::UnknownVersion)) => Ok(newer),
         result => or_corrupt(result, reply),

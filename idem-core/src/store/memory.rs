@@ -132,7 +132,7 @@ impl RecordStore for MemoryStore {
     async fn preflight(&self, _: Durability) -> Result<Preflight, Cause> {
         let mut preflight = Preflight::new();
         for &fault in Fault::ALL {
-            preflight.report(fault, Grade::Loses, "records exist only in this process; use Redis or Postgres");
+            preflight.report(fault, Grade::Loses, "records exist only in this process; use a persistent store");
         }
         Ok(preflight)
     }

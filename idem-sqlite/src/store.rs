@@ -1,0 +1,197 @@
+//! [`SqliteStore`].
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use idem_core::preflight::{Fault, Grade, Preflight};
+use idem_core::protocol::{
+    self, Amend, AmendReply, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List,
+    Page, Reading, Release, ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Step, Stored, Write,
+};
+use idem_core::store::{Cause, StoreError, or_corrupt, or_newer};
+use idem_core::{Durability, Identity, Store};
+
+use crate::error::SqliteError;
+use crate::file::File;
+use crate::worker::Worker;
+
+/// A store that keeps records in a SQLite file of its own, and needs no server.
+///
+/// ```no_run
+/// use idem::{Engine, SqliteStore};
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// idem::install(Engine::new(SqliteStore::open("idem.db")?))?;
+/// # Ok(()) }
+/// ```
+///
+/// A few processes can share the file if they run on one host and it is on a local disk. Records expire by that host's
+/// wall clock, and each new record deletes up to two expired ones.
+///
+/// # Durability
+///
+/// A write is acknowledged only once it is on disk, so [`Durability::Fsynced`] is supported but adds nothing. A policy
+/// with [`Durability::Replicated`] is a configuration error.
+///
+/// Requests run on the store's own thread, where up to 64 share a commit, and never block the runtime. A paused tokio
+/// clock skips ahead while that thread works, which makes requests time out. Use the in-memory store in such tests.
+///
+/// # Failures
+///
+/// | Situation | New calls | Finished calls |
+/// |---|---|---|
+/// | The disk is full, or the clock is before 2026 | Fail with `Store` until that is corrected | Replay |
+/// | Another program has a transaction open | Wait for about `store_timeout`, or longer while replays succeed, and then fail with `Store` | Replay, unless its lock is exclusive |
+/// | The file or its directory is read-only, or the file was deleted | Fail with `Config` | Replay |
+/// | The file is damaged | Fail with `Config` if they touch the damage | The same |
+/// | The file was replaced, or has a newer format | Fail with `Config` | The same |
+///
+/// [`Engine::ready`](idem_core::Engine::ready) commits a write, so it reports these at startup, except for damage
+/// that it does not touch.
+#[derive(Debug)]
+pub struct SqliteStore {
+    path: PathBuf,
+    worker: Worker,
+}
+
+impl SqliteStore {
+    /// Opens the store at `path`, and creates it if the file is missing or empty. On Unix, a new file gets mode 0600.
+    ///
+    /// This needs no runtime. It blocks briefly, or for up to ten seconds if another program has locked the file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be created or read, is not an idem store, or has a newer format. An existing file is
+    /// then left as it is. `path` must not be a URL or `:memory:`, and its directory must exist.
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, SqliteError> {
+        Self::start(path.as_ref(), true)
+    }
+
+    /// Opens a store that already exists, as a tool or a migration's fallback should.
+    ///
+    /// # Errors
+    ///
+    /// Fails as [`open`](Self::open) does, and also if the file is missing or empty.
+    pub fn open_existing(path: impl AsRef<Path>) -> Result<Self, SqliteError> {
+        Self::start(path.as_ref(), false)
+    }
+
+    fn start(path: &Path, may_create: bool) -> Result<Self, SqliteError> {
+        let start = || {
+            let file = File::open(path, may_create)?;
+            let path = file.path.clone();
+            Ok(Self { path, worker: Worker::spawn(file).map_err(SqliteError::config)? })
+        };
+        start().map_err(|error: SqliteError| error.context(format_args!("cannot open {}", describe(path))))
+    }
+
+    /// Applies the protocol step `decide` to the record of `identity`.
+    async fn update<Q: Clone + Send + 'static, R: Send + 'static>(
+        &self,
+        identity: &Identity,
+        request: &Q,
+        decide: fn(Option<Stored<'_>>, &Q) -> Step<R>,
+    ) -> Result<R, StoreError> {
+        let identity = identity.clone();
+        let request = request.clone();
+        Ok(self.worker.run(move |table| table.update(&identity, |stored| decide(stored, &request))).await??)
+    }
+}
+
+impl Store for SqliteStore {
+    fn set_timeout(&mut self, timeout: Duration) {
+        self.worker.timeout = timeout;
+    }
+
+    async fn ready(&self) -> Result<(), Cause> {
+        self.worker.run(|table| table.touch()).await.map_err(|error| {
+            let cause = std::error::Error::source(&error).unwrap_or(&error);
+            format!("cannot write to {}: {cause}", describe(&self.path)).into()
+        })
+    }
+
+    fn location(&self) -> Option<String> {
+        Some(describe(&self.path))
+    }
+
+    async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
+        or_corrupt(self.update(&request.identity, request, protocol::claim).await, ClaimReply::Corrupt)
+    }
+
+    async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {
+        let reply = self.update(&request.identity, request, protocol::renew).await;
+        or_newer(reply, RenewReply::Lost, RenewReply::Corrupt)
+    }
+
+    async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
+        let reply = self.update(&request.identity, request, protocol::complete).await;
+        or_newer(reply, CompleteReply::Lost, CompleteReply::Corrupt)
+    }
+
+    async fn release(&self, request: &Release) -> Result<ReleaseReply, StoreError> {
+        let reply = self.update(&request.identity, request, protocol::release).await;
+        or_newer(reply, ReleaseReply::Unchanged, ReleaseReply::Corrupt)
+    }
+
+    async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
+        or_corrupt(self.update(&request.identity, request, protocol::resolve).await, ResolveReply::Corrupt)
+    }
+
+    async fn amend(&self, request: &Amend) -> Result<AmendReply, StoreError> {
+        or_corrupt(self.update(&request.identity, request, protocol::amend).await, AmendReply::Corrupt)
+    }
+
+    async fn read(&self, identity: &Identity) -> Result<Reading, StoreError> {
+        let reply = self.update(identity, &(), |stored, ()| unchanged(protocol::read(stored))).await;
+        or_corrupt(reply, Reading::from)
+    }
+
+    async fn inspect(&self, identity: &Identity) -> Result<InspectReply, StoreError> {
+        let reply = self.update(identity, &(), |stored, ()| unchanged(protocol::inspect(stored))).await;
+        or_corrupt(reply, InspectReply::Corrupt)
+    }
+
+    async fn list(&self, request: &List) -> Result<Page, StoreError> {
+        let request = request.clone();
+        self.worker.run(move |table| table.page(&request)).await
+    }
+
+    fn supports(&self, level: Durability) -> bool {
+        matches!(level, Durability::Acknowledged | Durability::Fsynced { .. })
+    }
+
+    async fn confirm(&self, request: &Confirm) -> Result<ConfirmReply, StoreError> {
+        let reply = self.update(&request.identity, request, |stored, request| {
+            let is_stored = stored.is_some_and(|stored| request.matches(stored.record));
+            unchanged(if is_stored { ConfirmReply::Durable } else { ConfirmReply::Changed })
+        });
+        or_corrupt(reply.await, |_| ConfirmReply::Changed)
+    }
+
+    async fn preflight(&self, _: Durability) -> Result<Preflight, Cause> {
+        let mut preflight = Preflight::new();
+        preflight.report(Fault::FullMemory, Grade::Survives, "SQLite does not evict records");
+        for fault in [Fault::ServerCrash, Fault::HostCrash] {
+            preflight.report(fault, Grade::Survives, "each commit is flushed to disk");
+        }
+        preflight.report(Fault::Failover, Grade::Loses, "the file is on one host; use Redis or Postgres for failover");
+        let has_wal_fix =
+            matches!(rusqlite::version_number(), 3_044_006..3_045_000 | 3_050_007..3_051_000 | 3_051_003..);
+        if self.worker.run(|table| table.uses_wal()).await? && !has_wal_fix {
+            preflight.warn(format!(
+                "the file is in WAL mode, in which SQLite {} can corrupt a file that has several connections; \
+                 upgrade to rusqlite 0.39, or run `PRAGMA journal_mode = DELETE`",
+                rusqlite::version()
+            ));
+        }
+        Ok(preflight)
+    }
+}
+
+fn unchanged<R>(reply: R) -> Step<R> {
+    Step { reply, write: Write::Nothing }
+}
+
+fn describe(path: &Path) -> String {
+    format!("SQLite at {}", path.to_string_lossy().escape_debug())
+}

@@ -1,0 +1,129 @@
+//! A disk that is full, stalled or broken, and a clock that was never set. These tests need Linux and `cc`.
+#![cfg(target_os = "linux")]
+
+use std::path::PathBuf;
+use std::pin::pin;
+use std::process::Command;
+use std::time::Duration;
+use std::{env, fs};
+
+use idem::store::protocol::ClaimReply;
+use idem::store::{Store, StoreError, StoreErrorKind};
+use idem::{Engine, ErrorKind, OnOutage, Policy};
+use tokio::time::timeout;
+
+use crate::support::{Db, LIMIT, assert_names, claim, replays, rerun, ship};
+
+const VARIABLE: &str = "IDEM_FAULTS";
+
+struct Faults(PathBuf);
+
+impl Faults {
+    /// Runs the calling test, which is `name`, again in a process with `disk.c` preloaded. Returns `Some` only there.
+    fn preloaded(name: &str) -> Option<Self> {
+        if let Some(dir) = env::var_os(VARIABLE) {
+            return Some(Self(dir.into()));
+        }
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("disk.c"), include_str!("disk.c")).unwrap();
+        let args = ["-shared", "-fPIC", "-o", "disk.so", "disk.c", "-ldl"];
+        assert!(Command::new("cc").args(args).current_dir(&dir).status().unwrap().success());
+        let mut test = rerun(&format!("disk::{name}"));
+        let output = test.env("LD_PRELOAD", dir.path().join("disk.so")).env(VARIABLE, dir.path()).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success() && text.contains("1 passed"), "{text}");
+        None
+    }
+
+    fn begin(&self, fault: &str) {
+        fs::write(self.0.join(fault), "").unwrap();
+    }
+
+    fn end(&self, fault: &str) {
+        fs::remove_file(self.0.join(fault)).unwrap();
+    }
+
+    /// Asserts that during `fault` new calls fail with `cause` and finished ones replay, and that calls then resume.
+    async fn assert_only_writes_fail(&self, fault: &str, cause: &str) {
+        let db = Db::new();
+        let engine = db.engine();
+        let policy = Policy::new().on_outage(OnOutage::RunUnprotected);
+        let tolerant = Engine::builder(db.store()).policy(policy).store_timeout(LIMIT).build().unwrap();
+        ship(&engine, "order").await.unwrap();
+
+        self.begin(fault);
+        let (new, is_replayed) = tokio::join!(biased; ship(&engine, "new"), replays(&engine, "order"));
+        let error = new.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Store(StoreErrorKind::Unavailable));
+        assert_names(&error, cause);
+        assert!(is_replayed && replays(&tolerant, "order").await);
+        assert!(engine.ready().await.unwrap_err().to_string().contains(cause));
+
+        self.end(fault);
+        engine.ready().await.unwrap();
+        assert!(!replays(&engine, "new").await);
+        assert!(replays(&engine, "order").await);
+    }
+}
+
+#[tokio::test]
+async fn a_full_disk_fails_only_writes() {
+    let Some(faults) = Faults::preloaded("a_full_disk_fails_only_writes") else { return };
+    faults.assert_only_writes_fail("full", "the disk is full").await;
+}
+
+#[tokio::test]
+async fn a_clock_that_was_never_set_fails_only_writes() {
+    let Some(faults) = Faults::preloaded("a_clock_that_was_never_set_fails_only_writes") else { return };
+    faults.assert_only_writes_fail("unset-clock", "the system clock is before 2026").await;
+}
+
+#[tokio::test]
+async fn a_result_is_stored_once_the_disk_has_room_again() {
+    let Some(faults) = Faults::preloaded("a_result_is_stored_once_the_disk_has_room_again") else { return };
+    let db = Db::new();
+    let engine = db.engine();
+    let mut call = pin!(engine.operation("orders.ship").key("order").run(async |_| {
+        faults.begin("full");
+        Ok::<_, idem::Error>("parcel of order".to_owned())
+    }));
+    while !faults.0.join("full").exists() {
+        assert!(timeout(Duration::from_millis(200), &mut call).await.is_err());
+    }
+    assert!(timeout(Duration::from_millis(200), &mut call).await.is_err());
+    faults.end("full");
+    call.await.unwrap();
+    assert!(replays(&engine, "order").await);
+}
+
+#[tokio::test]
+async fn no_reply_is_sent_before_the_commit_is_on_disk() {
+    let Some(faults) = Faults::preloaded("no_reply_is_sent_before_the_commit_is_on_disk") else { return };
+    let db = Db::new();
+    let store = db.store();
+    let claim = claim("order");
+    faults.begin("stalled");
+    let mut claimed = pin!(store.claim(&claim));
+    let mut read = pin!(store.read(&claim.identity));
+    tokio::select! {
+        biased;
+        reply = &mut claimed => panic!("{reply:?}"),
+        reply = &mut read => panic!("{reply:?}"),
+        () = tokio::time::sleep(Duration::from_millis(300)) => faults.end("stalled"),
+    }
+    assert!(matches!(claimed.await, Ok(ClaimReply::Acquired(_))));
+    assert!(read.await.unwrap().record.is_some());
+}
+
+#[tokio::test]
+async fn a_commit_whose_flush_fails_is_ambiguous() {
+    let Some(faults) = Faults::preloaded("a_commit_whose_flush_fails_is_ambiguous") else { return };
+    let db = Db::new();
+    let store = db.store();
+    let claim = claim("order");
+    faults.begin("broken");
+    let reply = store.claim(&claim).await;
+    assert!(matches!(reply, Err(StoreError::Ambiguous(_))), "{reply:?}");
+    faults.end("broken");
+    assert!(matches!(store.claim(&claim).await, Ok(ClaimReply::Acquired(_))));
+}
