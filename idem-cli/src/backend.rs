@@ -5,20 +5,22 @@ use std::time::Duration;
 
 use idem::postgres::PostgresStore;
 use idem::redis::RedisStoreBuilder;
-use idem::{Engine, Policy, RedisStore};
+use idem::{Engine, Policy, RedisStore, SqliteStore};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 
 use crate::error::{Error, Exit};
 use crate::input;
 use crate::output::Output;
 
-/// Redis pipelines concurrent requests on one connection.
-const REDIS_CONCURRENCY: usize = 128;
+/// Redis pipelines concurrent requests on one connection, and SQLite runs them in one transaction.
+const CONCURRENCY: usize = 128;
+
+const ONLY_REDIS: &str = "--prefix, --seeds, --sentinels, --tls-* and their environment variables only apply to Redis";
 
 #[derive(clap::Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
-    /// The store: a redis, rediss or postgres URL
+    /// The store: a redis, rediss or postgres URL, or sqlite:PATH
     ///
     /// For a cluster, name any node. Prefer the variable if the URL contains a password, because other users can see a
     /// process's arguments.
@@ -78,6 +80,10 @@ impl Connection {
         let (builder, location, warnings) = if url.starts_with("postgres://") || url.starts_with("postgresql://") {
             let (store, location) = self.postgres(url)?;
             (Engine::builder(store), location, Vec::new())
+        } else if let Some(path) = url.strip_prefix("sqlite:") {
+            (Engine::builder(self.sqlite(path)?), url.to_owned(), Vec::new())
+        } else if Path::new(url).is_file() {
+            return Err(Exit::Usage.because("--url: for a SQLite file, write sqlite:PATH"));
         } else {
             let store = self.redis.store(url)?;
             let warnings = store.warnings().to_vec();
@@ -89,12 +95,22 @@ impl Connection {
         Ok(Backend { engine, location, warnings })
     }
 
+    fn sqlite(&self, path: &str) -> Result<SqliteStore, Error> {
+        if self.redis != RedisOptions::default() {
+            return Err(Exit::Usage.because(ONLY_REDIS));
+        }
+        // sqlx and most other tools write sqlite://PATH.
+        let path = path.strip_prefix("//").unwrap_or(path);
+        if path.contains('?') && !Path::new(path).exists() {
+            return Err(Exit::Usage.because("--url: sqlite:PATH takes no parameters"));
+        }
+        Ok(SqliteStore::open_existing(path)?)
+    }
+
     fn postgres(&self, url: &str) -> Result<(PostgresStore, String), Error> {
         if self.redis != RedisOptions::default() {
-            return Err(Exit::Usage.because(
-                "--prefix, --seeds, --sentinels, --tls-* and their environment variables only apply to Redis; for TLS \
-                 with Postgres, add sslmode and sslrootcert to the URL",
-            ));
+            let advice = "for TLS with Postgres, add sslmode and sslrootcert to the URL";
+            return Err(Exit::Usage.because(format!("{ONLY_REDIS}; {advice}")));
         }
         check_url("--url", url)?;
         check_postgres_parameters(url)?;
@@ -219,7 +235,7 @@ impl Backend {
     /// Returns how many requests may be in flight at once.
     pub(crate) fn concurrency(&self) -> usize {
         // On Postgres, each request needs a connection, and an operator's role may be limited to a few.
-        if self.is_postgres() { 1 } else { REDIS_CONCURRENCY }
+        if self.is_postgres() { 1 } else { CONCURRENCY }
     }
 
     pub(crate) async fn warn_if_replica(&self, out: &Output) -> Result<(), Error> {

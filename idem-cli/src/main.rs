@@ -46,13 +46,16 @@ Exit codes:
   5  A requirement of `doctor --require` is not met
   6  The change was not confirmed"#;
 
-/// Inspect and resolve idem's records in Redis or Postgres, and redrive dead letters
+/// Inspect and resolve idem's records in Redis, Postgres or SQLite, and redrive dead letters
 ///
 /// There is no default store, so set `IDEM_URL` or pass --url. Records of `tx` calls are in Postgres even if the engine
 /// uses Redis.
 ///
 /// Postgres accepts none of the Redis options. It takes its settings from the URL, as in
 /// `?sslmode=verify-full&sslrootcert=ca.pem&options[search_path]=billing`, and unknown parameters are rejected.
+///
+/// For SQLite, pass `sqlite:PATH`, where the path is relative to the current directory unless it starts with `/`. The
+/// service can keep running, and the file is never created.
 ///
 /// A replica can be stale. The commands say so if they are connected to one, and fail rather than write to it or report
 /// a record as absent.

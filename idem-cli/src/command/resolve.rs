@@ -107,8 +107,8 @@ pub(crate) struct Args {
     retention: Option<Duration>,
     /// Wait until the change is durable: acknowledged, fsynced, or replicated:N for N replicas
     ///
-    /// The command waits for up to three seconds, and the change stays if the wait fails. This only works on Redis, and
-    /// cannot be combined with --run-again.
+    /// The command waits for up to three seconds, and the change stays if the wait fails. It cannot be combined with
+    /// --run-again, and is only useful on Redis: Postgres rejects it, and SQLite has already flushed every change.
     #[arg(long, value_name = "LEVEL", default_value = "acknowledged", value_parser = durability::parse)]
     #[arg(conflicts_with = "run_again")]
     durability: Durability,

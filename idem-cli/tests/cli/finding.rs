@@ -18,7 +18,8 @@ async fn raw_values_find_a_record() {
             assert_eq!(shop.pay(order).await, Ok(7));
         }
         let missing = shell.exits(3, "idem show pay::gid://shop/Order/17");
-        assert!(missing.contains("127.0.0.1") && missing.contains("saw 6 records, 6 of this operation"), "{missing}");
+        let place = shell.url.strip_prefix("sqlite:").unwrap_or("127.0.0.1");
+        assert!(missing.contains(place) && missing.contains("saw 6 records, 6 of this operation"), "{missing}");
         shell.prints(0, "idem ls --operation pay --key 17", "saw 6 records of this operation");
         shell.prints(0, "idem stats --operation py --json", "saw 6 records, 0 of this operation");
         shell.prints(0, "idem ls --key-prefix xxx", "Skipped 1 record with a hashed ID");

@@ -12,4 +12,5 @@ mod incident;
 mod mistakes;
 mod reading;
 mod redrive;
+mod sqlite;
 mod support;

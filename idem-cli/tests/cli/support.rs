@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use idem::call::{Errors, Keepable};
 use idem::postgres::{PostgresStore, SCHEMA};
-use idem::{Engine, Error, ErrorKind, IdempotencyKey, Policy, RedisStore};
+use idem::{Engine, Error, ErrorKind, IdempotencyKey, Policy, RedisStore, SqliteStore};
 use serde_json::Value;
 use sqlx::PgPool;
 use tempfile::TempDir;
@@ -95,6 +95,8 @@ pub(crate) fn engine(store: impl idem::store::Store) -> Engine {
 pub(crate) fn connect(url: &str) -> Engine {
     if url.starts_with("postgres") {
         engine(PostgresStore::new(&PgPool::connect_lazy(url).unwrap()))
+    } else if let Some(path) = url.strip_prefix("sqlite:") {
+        engine(SqliteStore::open(path).unwrap())
     } else {
         engine(RedisStore::from_url(url).unwrap())
     }
@@ -106,12 +108,14 @@ pub(crate) fn postgres() -> Option<Postgres> {
     Some(server)
 }
 
-/// Plays an incident on one Redis, a cluster and Postgres, and checks that it charges each order exactly once.
+/// Plays an incident on one Redis, a cluster, SQLite and Postgres, and checks that it charges each order exactly once.
 pub(crate) async fn on_every_store(incident: impl AsyncFn(&Shop, &Shell)) {
     let redis = RedisServer::start().unwrap();
     let cluster = Cluster::start(3, 0).unwrap();
     let postgres = postgres();
-    for url in [redis.url(), cluster.masters[0].url()].into_iter().chain(postgres.as_ref().map(Postgres::url)) {
+    let dir = TempDir::new().unwrap();
+    let sqlite = format!("sqlite:{}", dir.path().join("idem.db").display());
+    for url in [redis.url(), cluster.masters[0].url(), sqlite].into_iter().chain(postgres.as_ref().map(Postgres::url)) {
         println!("on {url}");
         let shop = Shop { engine: connect(&url), charges: RefCell::default() };
         incident(&shop, &Shell::new(url)).await;
