@@ -17,7 +17,7 @@ pub(crate) struct Args {
     #[arg(long)]
     seed: Option<u64>,
     /// The setups to run, separated by commas: redis, redis-aof, sentinel, sentinel-replicated, cluster,
-    /// cluster-replicated, postgres, tx, migration, outbox [default: all]
+    /// cluster-replicated, postgres, tx, migration, outbox, sqlite [default: all]
     #[arg(long, value_delimiter = ',')]
     setup: Vec<String>,
     /// Calls per second and setup, up to 1000 [default: 40]
@@ -80,7 +80,7 @@ fn configure(mut chaos: Command, args: &Args) -> Result<Command, Error> {
         }
     }
     let uses_postgres = |setup: &String| setup == "postgres" || setup == "tx";
-    if args.setup.is_empty() || !args.setup.iter().all(uses_postgres) {
+    if args.setup.is_empty() || !args.setup.iter().all(|setup| uses_postgres(setup) || setup == "sqlite") {
         chaos.env("IDEM_REDIS_SERVER", setup::redis_server()?);
     }
     if args.setup.is_empty() || args.setup.iter().any(|setup| uses_postgres(setup) || setup == "outbox") {

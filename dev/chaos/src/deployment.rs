@@ -6,6 +6,7 @@ pub(super) mod outbox;
 pub(super) mod postgres;
 pub(super) mod sentinel;
 pub(super) mod single;
+pub(super) mod sqlite;
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -32,6 +32,8 @@ pub(super) enum Kind {
     Reshard,
     FlushScripts,
     FullMemory,
+    /// Another program keeps a transaction open on the SQLite file.
+    LockedFile,
     /// Observed by a worker rather than injected.
     #[value(skip)]
     Stall,

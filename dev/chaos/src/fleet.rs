@@ -141,7 +141,10 @@ impl Fleet {
             _ => unreachable!("{kind:?} is not a worker fault"),
         };
         let end = now();
-        Ok(Fault { kind, reach: Reach::Worker(worker), harm, start, restored: end, end })
+        // A worker that is frozen during a transaction keeps the file locked.
+        let holds_lock = self.setup == Setup::Sqlite && kind == Kind::FreezeWorker;
+        let reach = if holds_lock { Reach::All } else { Reach::Worker(worker) };
+        Ok(Fault { kind, reach, harm, start, restored: end, end })
     }
 
     /// Stops the workers and returns the whole journal.

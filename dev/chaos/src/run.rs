@@ -15,6 +15,7 @@ use super::deployment::migration::Migration;
 use super::deployment::outbox::Outbox;
 use super::deployment::postgres::Postgres;
 use super::deployment::sentinel::Sentinel;
+use super::deployment::sqlite::Sqlite;
 use super::deployment::{Deployment, Round, single::Single};
 use super::fault::{Fault, Kind};
 use super::fleet::{Fleet, WORKERS};
@@ -111,6 +112,7 @@ impl Run<'_> {
             Setup::Postgres | Setup::Tx => Box::new(Postgres::start(self.setup == Setup::Tx)?),
             Setup::Migration => Box::new(Migration::start()?),
             Setup::Outbox => Box::new(Outbox::start()?),
+            Setup::Sqlite => Box::new(Sqlite::start()?),
         })
     }
 

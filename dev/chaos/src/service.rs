@@ -14,7 +14,7 @@ use axum::routing::post;
 use axum::{Extension, Json, Router};
 use idem::http::IdempotencyLayer;
 use idem::postgres::PostgresStore;
-use idem::{Attempt, Engine, OnUnrecorded, Outcome, RedisStore, idempotent};
+use idem::{Attempt, Engine, OnUnrecorded, Outcome, RedisStore, SqliteStore, idempotent};
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
@@ -204,6 +204,7 @@ fn connect(Args { setup, options, worker, urls, .. }: &Args) -> Result<(Vec<Engi
         Setup::Sentinel | Setup::SentinelReplicated => {
             options.engine(*setup, RedisStore::from_sentinels(urls, &format!("redis://{MASTER_NAME}"))?)
         }
+        Setup::Sqlite => options.engine(*setup, SqliteStore::open(&urls[0])?),
         Setup::Migration => return Ok((rollout::engines(&urls[0], &urls[urls.len() - 1], options)?, None)),
         _ => options.engine(*setup, RedisStore::from_url(&urls[0])?),
     };

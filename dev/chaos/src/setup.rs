@@ -20,6 +20,7 @@ pub(super) enum Setup {
     Tx,
     Migration,
     Outbox,
+    Sqlite,
 }
 
 impl Setup {
