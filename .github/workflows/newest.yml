@@ -16,7 +16,7 @@ env:
 
 jobs:
   readme:
-    name: README's program, metrics and test
+    name: README's program, metrics and test, and the newest rusqlite
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
@@ -26,7 +26,7 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: cargo xtask release-check --only install
+      - run: cargo xtask release-check --only install --only sqlite
 
   advisories:
     name: Security advisories, and yanked or unmaintained crates

@@ -6,6 +6,7 @@
 
 mod adoption;
 mod lowest;
+pub(crate) mod sqlite;
 mod versions;
 
 use std::path::{Path, PathBuf};
@@ -24,7 +25,7 @@ use versions::Versions;
 /// Each group is resolved separately, and the last has the integrations that raise the versions of shared dependencies.
 const APART: [&str; 5] = [
     "",
-    "http,queue,postgres-adapter,signal",
+    "http,queue,postgres-adapter,signal,sqlite",
     "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,tokio-postgres,outbox,axum,\
      tls-native-tls",
     "redis-streams,tls-rustls-webpki-roots",
@@ -91,6 +92,22 @@ fn empty_directory(name: &str) -> Result<PathBuf, Error> {
     }
     fs::create_dir_all(&directory).map_err(failed)?;
     Ok(directory)
+}
+
+/// Commits the working tree to a new repository and returns its URL, so that uncommitted changes are checked too.
+fn repository() -> Result<String, Error> {
+    let directory = empty_directory("idem.git")?;
+    let git = || {
+        let mut command = Command::new("git");
+        // The user's configuration could ask for signatures or run hooks.
+        command.env("GIT_CONFIG_GLOBAL", "/dev/null").env_remove("GIT_INDEX_FILE").env("GIT_DIR", &directory);
+        command.args(["-c", "user.name=xtask", "-c", "user.email=xtask@example.com"]).current_dir(workspace_root());
+        command
+    };
+    prepare(git().args(["init", "--quiet", "--bare"]))?;
+    prepare(git().args(["--work-tree", ".", "add", "--all"]))?;
+    prepare(git().args(["--work-tree", ".", "commit", "--quiet", "--message", "The working tree"]))?;
+    Ok(format!("file://{}", directory.display()))
 }
 
 /// An application's workspace. It stays for inspection until the next run, and all share one target directory.

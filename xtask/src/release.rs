@@ -39,7 +39,7 @@ pub(crate) fn semver() -> Result<Outcome, Error> {
 /// Builds the API documentation with all features.
 pub(crate) fn docs() -> Result<Outcome, Error> {
     let mut command = cargo(&["doc", "--no-deps", "--all-features", "--target-dir", "target/all-features"]);
-    command.args(LIBRARIES.iter().chain(&["idem-macros"]).flat_map(|name| ["--package", name]));
+    command.args(LIBRARIES.iter().chain(&["idem-macros", "idem-sqlite"]).flat_map(|name| ["--package", name]));
     check(command.env("RUSTDOCFLAGS", "-D warnings").envs(UNOPTIMIZED_C))
 }
 

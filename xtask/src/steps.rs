@@ -53,6 +53,8 @@ pub(crate) enum Step {
     Workflow,
     /// README's program, metrics and test, with the newest dependencies and a git dependency on the current commit
     Install,
+    /// The feature `sqlite` resolves beside other SQLite drivers, and runs on the oldest and the newest rusqlite
+    Sqlite,
     /// Every published package builds from its archive
     Archives,
     /// The built packages with their lowest dependency versions, for each group of features
@@ -97,6 +99,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Deny,
     Step::Msrv,
     Step::Install,
+    Step::Sqlite,
     Step::Archives,
     Step::Lowest,
     Step::AllDocs,
@@ -183,6 +186,7 @@ impl Step {
             Self::Msrv => release::msrv(),
             Self::Workflow => release::workflow(),
             Self::Install => release::install(),
+            Self::Sqlite => published::sqlite::check(),
         }
     }
 }

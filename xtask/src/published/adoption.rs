@@ -1,11 +1,10 @@
 //! Adds idem by git URL to an application with a year-old lock file, and runs README's program there.
 
 use std::fs;
-use std::process::Command;
 
 use super::versions::{self, Versions};
-use super::{APART, Application, empty_directory, failed, idem};
-use crate::cargo::{self, Outcome, prepare, workspace_root};
+use super::{APART, Application, failed, idem, repository};
+use crate::cargo::{self, Outcome};
 use crate::error::Error;
 use crate::readme;
 
@@ -38,20 +37,4 @@ pub(super) fn check(bounds: &Versions) -> Result<Outcome, Error> {
         return Err(failed(format!("adding idem updated the application's {updated:?}")));
     }
     readme::run_program(&mut application.cargo(&["run", "--quiet", "--locked", "--package", "readme"]))
-}
-
-/// Commits the working tree to a new repository and returns its URL, so that uncommitted changes are checked too.
-fn repository() -> Result<String, Error> {
-    let directory = empty_directory("idem.git")?;
-    let git = || {
-        let mut command = Command::new("git");
-        // The user's configuration could ask for signatures or run hooks.
-        command.env("GIT_CONFIG_GLOBAL", "/dev/null").env_remove("GIT_INDEX_FILE").env("GIT_DIR", &directory);
-        command.args(["-c", "user.name=xtask", "-c", "user.email=xtask@example.com"]).current_dir(workspace_root());
-        command
-    };
-    prepare(git().args(["init", "--quiet", "--bare"]))?;
-    prepare(git().args(["--work-tree", ".", "add", "--all"]))?;
-    prepare(git().args(["--work-tree", ".", "commit", "--quiet", "--message", "The working tree"]))?;
-    Ok(format!("file://{}", directory.display()))
 }

@@ -1,0 +1,80 @@
+//! Adds the feature `sqlite` to applications that already have a SQLite driver.
+//!
+//! A program can link only one version of libsqlite3-sys, so idem has to accept whichever the application's driver needs.
+
+use super::versions;
+use super::{Application, failed, idem, repository};
+use crate::cargo::{self, Outcome};
+use crate::error::Error;
+use crate::readme::write_package;
+
+/// The ends of idem's range. The second fails once rusqlite has a version above it.
+const ENDS: [&str; 2] = [r#"rusqlite = "=0.32.0""#, r#"rusqlite = "*""#];
+
+const OTHERS: [&str; 6] = [
+    r#"rusqlite = "0.37""#,
+    r#"sqlx = { version = "0.8", features = ["sqlite"] }"#,
+    r#"sqlx = { version = "0.9", features = ["sqlite"] }"#,
+    r#"diesel = { version = "2", features = ["sqlite"] }"#,
+    r#"sea-orm = { version = "1", features = ["sqlx-sqlite"] }"#,
+    r#"sea-orm = { version = "2", features = ["sqlx-sqlite"] }"#,
+];
+
+/// A driver that conflicts with the feature, and must still resolve without it.
+const TOO_OLD: &str = r#"rusqlite = "0.31""#;
+
+const PROGRAM: &str = r#"
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    for result in [1, 2] {
+        let engine = idem::Engine::new(idem::SqliteStore::open("idem.db")?);
+        engine.ready().await?;
+        let call = engine.operation("n").key("k").run(async |_| Ok::<u8, idem::Error>(result));
+        assert_eq!(call.await?, 1);
+    }
+    println!("ran on SQLite {}", rusqlite::version());
+    Ok(())
+}
+"#;
+const TOKIO: &str = r#"tokio = { version = "1", features = ["macros", "rt"] }"#;
+
+pub(crate) fn check() -> Result<Outcome, Error> {
+    let source = format!("git = {:?}", repository()?);
+    let with_feature = idem(&source, ["sqlite"].into_iter());
+    add(TOO_OLD, &idem(&source, ["default"].into_iter()))?;
+    for driver in OTHERS {
+        add(driver, &with_feature)?;
+    }
+    for driver in ENDS {
+        let application = add(driver, &with_feature)?;
+        let ran = cargo::check(&mut application.cargo(&["run", "--quiet", "--locked"]))?;
+        if ran != Outcome::Passed {
+            return Ok(ran);
+        }
+    }
+    Ok(Outcome::Passed)
+}
+
+/// Adds `idem` to an application that has `driver`, both without a lock file and with one, whose versions must stay.
+fn add(driver: &str, idem: &str) -> Result<Application, Error> {
+    eprintln!("\nxtask: sqlite: adding idem beside {driver}");
+    let application = Application::new("sqlite", "")?;
+    let write = |idem: &str| {
+        let manifest =
+            format!("[package]\nname = \"service\"\nedition = \"2024\"\n[dependencies]\n{TOKIO}\n{driver}\n{idem}");
+        write_package(&application.member("service"), &manifest, PROGRAM).map_err(failed)
+    };
+    write(idem)?;
+    application.resolve(&[])?;
+
+    write("")?;
+    let before = versions::locked(&application.resolve(&[])?);
+    write(idem)?;
+    let added = cargo::check(&mut application.cargo(&["update", "--quiet", "--workspace"]))?;
+    let after = versions::locked(&application.lock()?);
+    let rusqlites = after.iter().filter(|(name, _)| name == "rusqlite").count();
+    if added != Outcome::Passed || !before.is_subset(&after) || rusqlites > 1 {
+        return Err(failed(format!("idem does not accept the SQLite of `{driver}`; widen its range of rusqlite")));
+    }
+    Ok(application)
+}
