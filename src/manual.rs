@@ -31,6 +31,7 @@ page!(payments, "payments.md");
 page!(recipes, "recipes.md");
 page!(http, "http.md", features: ["axum"]);
 page!(postgres, "postgres.md", features: ["postgres"]);
+page!(sqlite, "sqlite.md", features: ["sqlite"]);
 page!(queues, "queues.md", features: ["outbox", "redis-streams"]);
 page!(testing, "testing.md", features: ["axum", "postgres", "testing"]);
 page!(production, "production.md");
