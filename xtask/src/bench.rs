@@ -22,8 +22,8 @@ pub(crate) struct Args {
     /// Use fewer and shorter rounds, as a smoke test
     #[arg(long)]
     quick: bool,
-    /// Run only this section (overhead, alternatives, http, compression, durability, postgres, queues, bursts,
-    /// overload, isolation), or kafka, which runs only on request; can be repeated
+    /// Run only this section (overhead, alternatives, http, compression, durability, postgres, sqlite, queues,
+    /// bursts, overload, isolation), or kafka, which runs only on request; can be repeated
     #[arg(long, value_name = "SECTION")]
     only: Vec<String>,
     /// Use this server from conda-forge instead of the installed Redis

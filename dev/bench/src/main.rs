@@ -35,6 +35,7 @@ mod report;
 mod resident;
 mod route;
 mod side;
+mod sqlite;
 mod stats;
 mod throughput;
 mod with_idem;
@@ -97,6 +98,8 @@ enum Section {
     Durability,
     /// The Postgres store with and without group commit, compared with hand-written SQL, and the latency of calls in a transaction
     Postgres,
+    /// The SQLite store, compared with hand-written rusqlite code
+    Sqlite,
     /// Many calls at once
     Bursts,
     /// A sustained load of 1.5 times the capacity, from callers with deadlines
@@ -144,6 +147,10 @@ fn run(args: &Args) -> Result<(), Failure> {
             Section::Durability => render(&durability::measure(&runtime, plan)?),
             Section::Compression => render(&compression::measure(&runtime, plan)?),
             Section::Postgres => render(&postgres::measure(&runtime, plan)?),
+            Section::Sqlite => {
+                let records = if args.quick { many_keys::QUICK_MANY } else { many_keys::MANY };
+                render(&sqlite::measure(&runtime, records, plan)?)
+            }
             Section::Queues => render(&queues::measure(&runtime, plan)?),
             Section::Bursts => render(&overload::burst::measure(&runtime, if args.quick { 1 } else { 5 })?),
             Section::Overload => render(&overload::sustained::measure(&runtime)?),
