@@ -28,8 +28,8 @@ impl Faults {
         fs::write(dir.path().join("disk.c"), include_str!("disk.c")).unwrap();
         let args = ["-shared", "-fPIC", "-o", "disk.so", "disk.c", "-ldl"];
         assert!(Command::new("cc").args(args).current_dir(&dir).status().unwrap().success());
-        let mut test = rerun(&format!("disk::{name}"));
-        let output = test.env("LD_PRELOAD", dir.path().join("disk.so")).env(VARIABLE, dir.path()).output().unwrap();
+        let mut child = rerun(&format!("disk::{name}"));
+        let output = child.env("LD_PRELOAD", dir.path().join("disk.so")).env(VARIABLE, dir.path()).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success() && text.contains("1 passed"), "{text}");
         None

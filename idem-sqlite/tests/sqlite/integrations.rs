@@ -56,14 +56,14 @@ async fn a_consumer_handles_a_duplicate_once_across_restarts() {
         let source = RedisStreams::new(connect().await, "users", "mailer").await.unwrap();
         RedisStreamsPublisher::new(connect().await).publish("users", &[Message::new("7")]).await.unwrap();
         let engine = db.engine();
-        let handled = Notify::new();
+        let finished = Notify::new();
         let handler = async |user: u64| {
             let result = with_engine(engine.clone(), send_welcome(&sent, user)).await;
-            handled.notify_one();
+            finished.notify_one();
             assert_eq!(result, Ok(0));
             result
         };
-        Consumer::new(source).run(json(handler), handled.notified()).await.unwrap();
+        Consumer::new(source).run(json(handler), finished.notified()).await.unwrap();
     }
     assert_eq!(sent.load(SeqCst), 1);
 }

@@ -113,8 +113,8 @@ pub(super) async fn measure(near: &str, proxy: &Proxy, far: &str, plan: Plan) ->
                 };
                 figures[at].add(measured, 0.0);
             }
-            let [plain, group_commit, by_hand] = figures.map(Figures::summary);
-            rows.push(Row { is_far, is_replay, callers, plain, group_commit, by_hand });
+            let [unbatched, group_commit, by_hand] = figures.map(Figures::summary);
+            rows.push(Row { is_far, is_replay, callers, plain: unbatched, group_commit, by_hand });
         }
     }
     Ok(Throughput(rows))

@@ -65,7 +65,7 @@ mod tests {
     fn a_leader_takes_the_29_oldest_requests() {
         let keys = keys();
         let chosen = followers(&request("leader", 100), keys.iter().map(|key| request(key, 100)));
-        assert_eq!(chosen, Vec::from_iter(0..29));
+        assert_eq!(chosen, (0..29).collect::<Vec<_>>());
     }
 
     #[test]
@@ -78,7 +78,7 @@ mod tests {
     fn a_batch_has_at_most_256_kib_including_its_leader() {
         let keys = keys();
         let chosen = followers(&request("leader", 32 << 10), keys.iter().map(|key| request(key, 32 << 10)));
-        assert_eq!(chosen, Vec::from_iter(0..7));
+        assert_eq!(chosen, (0..7).collect::<Vec<_>>());
     }
 
     #[test]
