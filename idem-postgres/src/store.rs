@@ -125,8 +125,9 @@ impl PostgresStore {
     /// Lets requests that are waiting for a connection share one statement and one commit.
     ///
     /// Without this, each request takes a round trip and a commit of its own, so the number of connections limits the
-    /// throughput. Enable it if a process often has more concurrent calls than the store has connections. It needs no
-    /// other schema or grant, and processes with and without it can share a table.
+    /// throughput. Enable it if calls start in bursts, or faster than the connections can serve them. It does not help
+    /// with large results or with duplicates of a single key. It needs no other schema or grant, and processes with and
+    /// without it can share a table.
     ///
     /// ```no_run
     /// use idem::Engine;
@@ -144,16 +145,19 @@ impl PostgresStore {
     ///
     /// # What a service can notice
     ///
-    /// These effects appear only while all connections are busy:
+    /// These effects appear only while requests are waiting for connections:
     ///
     /// - **A burst starts its bodies several times faster**, so your own pool or provider may time out. Limit the
     ///   concurrency of your calls if they cannot take that load.
+    /// - **A crash leaves more claims behind.** Up to 30 per connection can be in flight instead of one. They look like
+    ///   crashed calls although their bodies never started, so `at_most_once` blocks their keys.
     /// - A row that another session has locked delays the other members of its batch by 100 ms.
     /// - A lost connection leaves the outcome of every member in doubt, and the engine retries each of them.
-    /// - When a synchronous standby disappears, a replay can share a batch with a write that waits for it. Replays can
-    ///   therefore fail with `Store(Ambiguous)` until the store [stops writing](Self#stalled-commits).
+    /// - Each [stalled commit](Self#stalled-commits) can hold 30 claims, which cannot be withdrawn until it finishes. If
+    ///   the standby stays away for a lease, or the process exits first, those claims look crashed too. More replays
+    ///   fail meanwhile, because they share the first stalled batches and then compete with the withdrawals.
     /// - Behind pgbouncer, or if the default isolation level is above `READ COMMITTED`, a batch runs in an explicit
-    ///   transaction. A process that freezes during it holds up to 30 keys for ten seconds.
+    ///   transaction. A process that freezes then holds up to 30 keys per connection for ten seconds.
     #[must_use]
     pub fn group_commit(mut self) -> Self {
         self.connections.group = Some(Arc::default());
