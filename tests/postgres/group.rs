@@ -18,6 +18,13 @@ use sqlx::{PgPool, Postgres, Transaction};
 
 use crate::support::{Db, eventually};
 
+/// Starts a server on which a batch never reaches its time limit, so that a busy machine cannot split it.
+async fn start(settings: &[&str]) -> Option<Db> {
+    let db = Db::start(&[settings, &["search_path=public,pg_catalog"]].concat()).await?;
+    db.run("CREATE FUNCTION statement_timestamp() RETURNS timestamptz RETURN 'infinity'::timestamptz").await;
+    Some(db)
+}
+
 fn small_pool(url: &str) -> PgPool {
     PgPoolOptions::new().max_connections(3).test_before_acquire(false).connect_lazy(url).expect("a valid URL")
 }
@@ -32,6 +39,10 @@ fn claim(key: &str) -> Claim {
     claim.lease = 300_000;
     claim.ttl = 600_000;
     claim
+}
+
+fn intent(claim: &Claim) -> Intent {
+    Intent { identity: claim.identity.clone(), fingerprint: claim.fingerprint }
 }
 
 /// Returns claims of the keys `prefix-000`, `prefix-001` and so on.
@@ -61,8 +72,7 @@ fn result(claim: &Claim, bytes: usize) -> String {
 }
 
 async fn complete(store: &PostgresStore, claim: &Claim, grant: Grant, bytes: usize) {
-    let intent = Intent { identity: claim.identity.clone(), fingerprint: claim.fingerprint };
-    let reply = store.complete(&intent.complete(claim, grant, result(claim, bytes), false)).await;
+    let reply = store.complete(&intent(claim).complete(claim, grant, result(claim, bytes), false)).await;
     assert_eq!(reply.expect("a reply"), CompleteReply::Completed);
 }
 

@@ -12,7 +12,9 @@ use sqlx::Executor;
 use test_support::{Direction, Proxy};
 use tokio::time::{sleep, timeout};
 
-use super::{Gate, acquire_all, claim, claim_all, claims, commits, finish_all, granted, replay_all, small_pool, store};
+use super::{
+    Gate, acquire_all, claim, claim_all, claims, commits, finish_all, granted, replay_all, small_pool, start, store,
+};
 use crate::standby::{WAITING, require_standby};
 use crate::support::{Db, eventually, url};
 
@@ -25,7 +27,7 @@ fn assert_all_ambiguous(replies: &[Result<ClaimReply, StoreError>]) {
 
 #[tokio::test]
 async fn a_locked_row_fails_no_other_member() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let store = store(&db.server.url());
     let mut tx = db.pool.begin().await.unwrap();
     tx.execute("INSERT INTO idem_records VALUES ('conformance::order-010', '', now())").await.unwrap();
@@ -42,7 +44,7 @@ async fn a_locked_row_fails_no_other_member() {
 
 #[tokio::test]
 async fn a_key_that_the_database_cannot_represent_fails_no_other_member() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     db.run("CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0").await;
     let url = format!("postgres://postgres@127.0.0.1:{}/latin", db.server.port());
     small_pool(&url).execute(SCHEMA).await.unwrap();
@@ -67,7 +69,7 @@ async fn a_slow_batch_stops_early_and_the_other_members_follow_alone() {
 
 #[tokio::test]
 async fn a_read_only_server_gives_each_member_its_error() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let store = store(&format!("{}?options[default_transaction_read_only]=on", db.server.url()));
     for reply in claim_all(&store, &claims("order", 4)).await {
         let error = reply.unwrap_err();
@@ -77,7 +79,7 @@ async fn a_read_only_server_gives_each_member_its_error() {
 
 #[tokio::test]
 async fn a_lost_reply_is_ambiguous_for_every_member() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let gate = Gate::close(&db).await;
     let proxy = Proxy::start(db.server.port()).unwrap();
     let store = store(&url(proxy.port()));
@@ -98,7 +100,7 @@ async fn a_lost_reply_is_ambiguous_for_every_member() {
 
 #[tokio::test]
 async fn a_terminated_backend_is_ambiguous_for_every_member() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let gate = Gate::close(&db).await;
     let store = store(&db.server.url());
     let claims = claims("order", 10);
@@ -110,7 +112,7 @@ async fn a_terminated_backend_is_ambiguous_for_every_member() {
 /// The engine does not withdraw a claim that was shed, so one that is written would block its key.
 #[tokio::test]
 async fn only_claims_that_no_batch_has_taken_are_shed() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let gate = Gate::close(&db).await;
     let mut store = store(&db.server.url());
     store.set_timeout(Duration::from_secs(6));
@@ -127,7 +129,7 @@ async fn only_claims_that_no_batch_has_taken_are_shed() {
 
 #[tokio::test]
 async fn a_request_that_is_cancelled_while_it_waits_is_not_sent() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let store = store(&db.server.url());
     let claims = claims("order", 10);
     let mut kept = pin!(acquire_all(&store, &claims[..5]));
@@ -139,7 +141,7 @@ async fn a_request_that_is_cancelled_while_it_waits_is_not_sent() {
 
 #[tokio::test]
 async fn a_cancelled_leader_abandons_no_other_member() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let gate = Gate::close(&db).await;
     let mut store = store(&db.server.url());
     store.set_timeout(Duration::from_secs(3));
@@ -161,7 +163,7 @@ async fn a_cancelled_leader_abandons_no_other_member() {
 
 #[tokio::test]
 async fn a_batch_that_waits_for_an_absent_standby_counts_as_one_stalled_commit() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let stored = claims("stored", 20);
     finish_all(&store(&db.server.url()), &stored, 0).await;
     let mut store = store(&db.server.url());

@@ -2,12 +2,12 @@
 
 use test_support::postgres::PgBouncer;
 
-use super::{acquire_all, claims, commits, finish_all, logged_batches, replay_all, store};
-use crate::support::{Db, eventually, url};
+use super::{acquire_all, claims, commits, finish_all, logged_batches, replay_all, start, store};
+use crate::support::{eventually, url};
 
 #[tokio::test]
 async fn a_batch_commits_synchronously_whatever_the_default() {
-    let Some(db) = Db::start(&["synchronous_commit=off"]).await else { return };
+    let Some(db) = start(&["synchronous_commit=off"]).await else { return };
     // A deferred trigger sees the setting that applies to the commit.
     db.run(
         "CREATE FUNCTION check_mode() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
@@ -19,28 +19,26 @@ async fn a_batch_commits_synchronously_whatever_the_default() {
     )
     .await;
     acquire_all(&store(&db.server.url()), &claims("order", 10)).await;
-    assert!(commits(&db, "order").await < 10);
+    assert_eq!(commits(&db, "order").await, 1);
 }
 
 #[tokio::test]
 async fn a_batch_runs_under_read_committed_whatever_the_default() {
-    let Some(db) = Db::start(&["default_transaction_isolation=serializable"]).await else { return };
+    let Some(db) = start(&["default_transaction_isolation=serializable"]).await else { return };
     db.run("ALTER TABLE idem_records ADD level text DEFAULT current_setting('transaction_isolation')").await;
     let store = store(&db.server.url());
     // The first batch only finds out the default.
     acquire_all(&store, &claims("first", 10)).await;
     assert_eq!(commits(&db, "first").await, 10);
     acquire_all(&store, &claims("order", 10)).await;
-    assert!(commits(&db, "order").await < 10);
-    assert!(
-        db.number("SELECT count(*) FROM idem_records WHERE identity ~ 'order' AND level = 'read committed'").await > 1
-    );
+    assert_eq!(commits(&db, "order").await, 1);
+    assert_eq!(db.number("SELECT count(*) FROM idem_records WHERE level = 'read committed'").await, 10);
 }
 
 #[tokio::test]
 async fn batching_pauses_while_idem_swap_is_missing_or_forbidden() {
     for is_first_schema in [false, true] {
-        let Some(db) = Db::start(&["log_statement=all"]).await else { return };
+        let Some(db) = start(&["log_statement=all"]).await else { return };
         if is_first_schema {
             db.use_first_schema().await;
         } else {
@@ -61,20 +59,22 @@ async fn batching_pauses_while_idem_swap_is_missing_or_forbidden() {
 
 #[tokio::test]
 async fn batches_work_through_pgbouncer() {
-    let Some(db) = Db::start(&["log_statement=all"]).await else { return };
+    let Some(db) = start(&["log_statement=all"]).await else { return };
     let Some(bouncer) = PgBouncer::start_or_skip(&db.server) else { return };
     let store = store(&format!("{}?statement-cache-capacity=0", url(bouncer.port())));
     let claims = claims("order", 60);
     finish_all(&store, &claims, 0).await;
     replay_all(&store, &claims, 0).await;
     assert!(logged_batches(&db) >= 5);
-    assert!(!db.server.log().unwrap().contains("ERROR"));
+    // Outside a transaction, pgbouncer could prepare a statement on one server connection and run it on another.
+    let log = db.server.log().unwrap();
+    assert_eq!(log.matches("statement: BEGIN").count(), log.matches("LOG:  execute").count());
 }
 
 /// A plan that was cached while the table was empty would read all of it.
 #[tokio::test]
 async fn no_batch_reads_the_whole_table() {
-    let Some(db) = Db::start(&["autovacuum=off"]).await else { return };
+    let Some(db) = start(&["autovacuum=off"]).await else { return };
     db.run("ANALYZE idem_records").await;
     let store = store(&db.server.url());
     for round in 0..10 {

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use idem::postgres::PostgresStore;
 use idem::store::Store;
-use idem::store::conformance::Intent;
-use idem::store::protocol::{ClaimReply, ReleaseReply, RenewReply};
+use idem::store::protocol::{Claim, ClaimReply, Grant, ReleaseReply, RenewReply};
 use idem::{Engine, Error, ErrorKind};
 use tokio::sync::Barrier;
 
 use super::{
-    Gate, acquire_all, claim, claim_all, claims, commits, finish_all, granted, logged_batches, replay_all, small_pool,
-    store,
+    Gate, acquire_all, claim, claim_all, claims, commits, complete, finish_all, granted, intent, logged_batches,
+    replay_all, small_pool, start, store,
 };
 use crate::support::{Db, LIMIT, engine, ship_in};
 
@@ -38,7 +37,7 @@ async fn transactions(db: &Db, condition: &str) -> i64 {
 
 #[tokio::test]
 async fn up_to_thirty_waiting_claims_share_a_commit() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let store = store(&db.server.url());
     acquire_all(&store, &claims("order", 30)).await;
     assert_eq!(commits(&db, "order").await, 1);
@@ -48,17 +47,17 @@ async fn up_to_thirty_waiting_claims_share_a_commit() {
 
 #[tokio::test]
 async fn nothing_is_batched_without_the_option_or_while_a_connection_is_free() {
-    let Some(db) = Db::start(&["log_statement=all"]).await else { return };
+    let Some(db) = start(&["log_statement=all"]).await else { return };
     let plain = PostgresStore::with_pool(small_pool(&db.server.url())).unwrap();
     finish_all(&plain, &claims("plain", 30), 0).await;
-    finish_all(&PostgresStore::new(&db.pool).group_commit(), &claims("idle", 6), 0).await;
+    acquire_all(&PostgresStore::new(&db.pool).group_commit(), &claims("idle", 6)).await;
     assert_eq!(commits(&db, "").await, 36);
     assert_eq!(logged_batches(&db), 0);
 }
 
 #[tokio::test]
 async fn each_member_gets_the_reply_for_its_own_key() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let store = store(&db.server.url());
     let mut claims = claims("order", 30);
     claims.reverse();
@@ -70,7 +69,7 @@ async fn each_member_gets_the_reply_for_its_own_key() {
 
 #[tokio::test]
 async fn duplicates_of_one_key_in_one_burst_run_once() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     record_writes(&db).await;
     let engine = Engine::builder(store(&db.server.url())).store_timeout(LIMIT).build().unwrap();
     let runs: Vec<_> = (0..40).map(|_| Cell::new(0)).collect();
@@ -92,12 +91,13 @@ async fn duplicates_of_one_key_in_one_burst_run_once() {
 /// Two writes in one transaction would have the same version, which a stale swap could then match.
 #[tokio::test]
 async fn a_batch_writes_each_key_at_most_once() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let store = store(&db.server.url());
     let claims = claims("order", 5);
     let grants = acquire_all(&store, &claims).await;
     record_writes(&db).await;
-    let renewals: Vec<_> = (0..40).map(|at| Intent::new().renew(&claims[at % 5], grants[at % 5], false)).collect();
+    let renewals: Vec<_> =
+        (0..40).map(|at| intent(&claims[at % 5]).renew(&claims[at % 5], grants[at % 5], false)).collect();
     for reply in join_all(renewals.iter().map(|renewal| store.renew(renewal))).await {
         assert_eq!(reply.unwrap(), RenewReply::Renewed);
     }
@@ -107,7 +107,7 @@ async fn a_batch_writes_each_key_at_most_once() {
 
 #[tokio::test]
 async fn two_stores_lock_the_same_keys_in_the_same_order() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     record_writes(&db).await;
     let stores = [store(&db.server.url()), store(&db.server.url())];
     for round in 0..5 {
@@ -126,19 +126,29 @@ async fn two_stores_lock_the_same_keys_in_the_same_order() {
 }
 
 #[tokio::test]
-async fn releases_share_a_commit_but_not_with_claims() {
-    let Some(db) = Db::start(&[]).await else { return };
+async fn releases_share_a_commit() {
+    let Some(db) = start(&[]).await else { return };
     let store = store(&db.server.url());
-    let running = claims("running", 30);
-    let grants = acquire_all(&store, &running).await;
-    record_writes(&db).await;
-    let release = async |at: usize| {
-        let intent = Intent { identity: running[at].identity.clone(), fingerprint: running[at].fingerprint };
-        let reply = store.release(&intent.release(&running[at], Some(grants[at]))).await;
+    let claims = claims("order", 30);
+    let grants = acquire_all(&store, &claims).await;
+    let release = async |(claim, grant): (&Claim, Grant)| {
+        let reply = store.release(&intent(claim).release(claim, Some(grant))).await;
         assert_eq!(reply.unwrap(), ReleaseReply::Released);
     };
+    join_all(claims.iter().zip(grants).map(release)).await;
+    assert!(commits(&db, "order").await < 30);
+}
+
+#[tokio::test]
+async fn completions_do_not_share_with_claims() {
+    let Some(db) = start(&[]).await else { return };
+    let store = store(&db.server.url());
+    let running = claims("running", 20);
+    let grants = acquire_all(&store, &running).await;
+    record_writes(&db).await;
+    let completions = running.iter().zip(grants).map(|(claim, grant)| complete(&store, claim, grant, 0));
     let new = claims("new", 20);
-    tokio::join!(acquire_all(&store, &new), join_all((0..30).map(release)));
+    tokio::join!(acquire_all(&store, &new), join_all(completions));
     assert!(transactions(&db, "count(*) FILTER (WHERE operation = 'UPDATE') > 1").await > 0);
     assert_eq!(transactions(&db, "count(DISTINCT operation) > 1").await, 0);
 }
@@ -146,7 +156,7 @@ async fn releases_share_a_commit_but_not_with_claims() {
 /// A batch runs on its leader's runtime, so a blocked runtime would otherwise stall the others.
 #[tokio::test]
 async fn requests_of_different_runtimes_do_not_share() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     record_writes(&db).await;
     let store = Arc::new(store(&db.server.url()));
     let barrier = Arc::new(Barrier::new(2));
@@ -173,7 +183,7 @@ async fn requests_of_different_runtimes_do_not_share() {
 
 #[tokio::test]
 async fn large_results_are_stored_alone_and_end_a_batch_of_replays() {
-    let Some(db) = Db::start(&["log_statement=all", "log_parameter_max_length=0"]).await else { return };
+    let Some(db) = start(&["log_statement=all", "log_parameter_max_length=0"]).await else { return };
     let store = store(&db.server.url());
     let claims = claims("order", 10);
     finish_all(&store, &claims, 300 << 10).await;
@@ -188,7 +198,7 @@ async fn large_results_are_stored_alone_and_end_a_batch_of_replays() {
 
 #[tokio::test]
 async fn a_key_that_a_transaction_holds_delays_no_other_member() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     let mut tx = db.pool.begin().await.unwrap();
     ship_in(&engine(&db.pool), &mut tx, "held").await.unwrap();
     let mut claims = claims("order", 20);
@@ -202,7 +212,7 @@ async fn a_key_that_a_transaction_holds_delays_no_other_member() {
 
 #[tokio::test]
 async fn an_open_batch_locks_only_the_keys_that_it_writes() {
-    let Some(db) = Db::start(&[]).await else { return };
+    let Some(db) = start(&[]).await else { return };
     db.run("INSERT INTO idem_records VALUES ('orders.ship::expired', '', now())").await;
     let gate = Gate::close(&db).await;
     let store = store(&db.server.url());
