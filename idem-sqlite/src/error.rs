@@ -3,9 +3,8 @@
 use std::fmt;
 
 use idem_core::store::{Busy, StoreError};
-use rusqlite::{ErrorCode, ffi};
+use rusqlite::ErrorCode;
 
-pub(crate) const MOVED: &str = "the file was deleted or replaced while it was open; restart the process";
 const LOCKED: &str = "another connection keeps the SQLite file locked";
 
 /// The reason why a [`SqliteStore`](crate::SqliteStore) cannot open its file or serve a request.
@@ -42,17 +41,15 @@ impl SqliteError {
     /// Converts an error of the driver. A `From` impl would make the driver's version part of the public API.
     #[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
     pub(crate) fn from_driver(error: rusqlite::Error) -> Self {
-        let code = error.sqlite_error().map(|error| (error.code, error.extended_code));
-        match code {
-            Some((ErrorCode::DatabaseBusy, _)) => Self { kind: Kind::Busy, message: LOCKED.to_owned() },
-            Some((ErrorCode::DiskFull, _)) => Self::unavailable("the disk is full"),
-            Some((ErrorCode::NotADatabase, _)) => Self::config("the file is not a SQLite database, or is damaged"),
-            Some((ErrorCode::DatabaseCorrupt, _)) => Self::config("the file is damaged; restore it from a backup"),
-            Some((_, ffi::SQLITE_READONLY_DBMOVED)) => Self::config(MOVED),
-            Some((ErrorCode::ReadOnly, _)) => {
+        match error.sqlite_error_code() {
+            Some(ErrorCode::DatabaseBusy) => Self { kind: Kind::Busy, message: LOCKED.to_owned() },
+            Some(ErrorCode::DiskFull) => Self::unavailable("the disk is full"),
+            Some(ErrorCode::NotADatabase) => Self::config("the file is not a SQLite database, or is damaged"),
+            Some(ErrorCode::DatabaseCorrupt) => Self::config("the file is damaged; restore it from a backup"),
+            Some(ErrorCode::ReadOnly) => {
                 Self::config("this process needs permission to write to the file and to its directory")
             }
-            Some((ErrorCode::CannotOpen, _)) => Self::unavailable(
+            Some(ErrorCode::CannotOpen) => Self::unavailable(
                 "SQLite cannot open the file or its journal; check their permissions and the limit on open files",
             ),
             _ => Self { kind: Kind::Io, message: format!("SQLite failed: {error}") },

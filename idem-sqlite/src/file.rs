@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rusqlite::{Connection, OpenFlags, Transaction, TransactionBehavior};
 
-use crate::error::{MOVED, SqliteError};
+use crate::error::SqliteError;
 use crate::table::{FORMAT, SCHEMA};
 use crate::turns::retry_while_busy;
 
@@ -23,6 +23,8 @@ const SETTINGS: &str = "PRAGMA synchronous = EXTRA; PRAGMA fullfsync = ON; PRAGM
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a commit waits at least for readers, because a process that polls for the lock briefly is one.
 const MIN_COMMIT_WAIT: Duration = Duration::from_millis(20);
+
+const MOVED: &str = "the file was deleted or replaced while it was open; restart the process";
 
 pub(crate) struct File {
     connection: Connection,
