@@ -114,6 +114,7 @@ pub(crate) fn warn_outdated_schema() {
 }
 
 /// Warns, once per process, that the store's role may not execute `idem_swap`.
+#[cfg(any(feature = "sqlx", feature = "sqlx-09"))]
 pub(crate) fn warn_missing_swap_grant() {
     static WARNED: std::sync::Once = std::sync::Once::new();
     WARNED.call_once(|| {
