@@ -28,7 +28,7 @@ pub(crate) struct Connection {
     url: Option<String>,
     /// The time limit for each request
     ///
-    /// `idem doctor` also has fixed overall limits.
+    /// `idem doctor` also has fixed overall limits, and opening a locked SQLite file waits for up to ten seconds.
     #[arg(long, global = true, default_value = "10s", value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub(crate) timeout: Duration,
     #[command(flatten)]
@@ -82,8 +82,10 @@ impl Connection {
             (Engine::builder(store), location, Vec::new())
         } else if let Some(path) = url.strip_prefix("sqlite:") {
             (Engine::builder(self.sqlite(path)?), url.to_owned(), Vec::new())
-        } else if Path::new(url).is_file() {
-            return Err(Exit::Usage.because("--url: for a SQLite file, write sqlite:PATH"));
+        } else if !url.contains(":/") {
+            return Err(
+                Exit::Usage.because("--url: expected a URL such as redis://HOST or postgres://HOST/DB, or sqlite:PATH")
+            );
         } else {
             let store = self.redis.store(url)?;
             let warnings = store.warnings().to_vec();

@@ -47,7 +47,7 @@ impl SqliteError {
             Some(ErrorCode::NotADatabase) => Self::config("the file is not a SQLite database, or is damaged"),
             Some(ErrorCode::DatabaseCorrupt) => Self::config("the file is damaged; restore it from a backup"),
             Some(ErrorCode::ReadOnly) => {
-                Self::config("this process needs permission to write to the file and to its directory")
+                Self::config("the file or its directory is read-only for this process; correct that and restart")
             }
             Some(ErrorCode::CannotOpen) => Self::unavailable(
                 "SQLite cannot open the file or its journal; check their permissions and the limit on open files",

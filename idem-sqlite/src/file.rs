@@ -21,8 +21,6 @@ const SETTINGS: &str = "PRAGMA synchronous = EXTRA; PRAGMA fullfsync = ON; PRAGM
 
 /// How long opening waits for other connections.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a commit waits at least for readers, because a process that polls for the lock briefly is one.
-const MIN_COMMIT_WAIT: Duration = Duration::from_millis(20);
 
 const MOVED: &str = "the file was deleted or replaced while it was open; restart the process";
 
@@ -99,9 +97,8 @@ impl File {
         Ok(transaction)
     }
 
-    /// Waits until the readers have finished, and then until the transaction is on disk.
+    /// Waits until `deadline` for the readers to finish, and then for the transaction to reach the disk.
     pub(crate) fn commit(&self, deadline: Instant) -> Result<(), SqliteError> {
-        let deadline = deadline.max(Instant::now() + MIN_COMMIT_WAIT);
         retry_while_busy(deadline, || self.execute("COMMIT")).map_err(SqliteError::at_commit)
     }
 

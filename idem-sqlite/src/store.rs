@@ -15,6 +15,9 @@ use crate::error::SqliteError;
 use crate::file::File;
 use crate::worker::Worker;
 
+/// How long the checks at startup wait for a lock, such as that of a backup. The engine gives them ten seconds.
+const READY_WAIT: Duration = Duration::from_secs(9);
+
 /// A store that keeps records in a SQLite file of its own, and needs no server.
 ///
 /// ```no_run
@@ -41,13 +44,17 @@ use crate::worker::Worker;
 /// | Situation | New calls | Finished calls |
 /// |---|---|---|
 /// | The disk is full, or the clock is before 2026 | Fail with `Store` until that is corrected | Replay |
-/// | Another program has a transaction open | Wait for about `store_timeout`, or longer while replays succeed, and then fail with `Store` | Replay, unless its lock is exclusive |
+/// | Another program has a transaction open | Fail with `Store` after about `store_timeout`, or up to 30 times that while replays succeed | Replay |
+/// | Another program holds an exclusive lock, as one that is stopped during its commit does | Fail with `Store` | The same |
 /// | The file or its directory is read-only, or the file was deleted | Fail with `Config` | Replay |
 /// | The file is damaged | Fail with `Config` if they touch the damage | The same |
 /// | The file was replaced, or has a newer format | Fail with `Config` | The same |
 ///
-/// [`Engine::ready`](idem_core::Engine::ready) commits a write, so it reports these at startup, except for damage
-/// that it does not touch.
+/// A call whose body finishes meanwhile behaves as in any outage. It retries its write for up to a lease before it
+/// returns, and then continues in the background.
+///
+/// [`Engine::ready`](idem_core::Engine::ready) commits a small write, so it detects these situations unless they affect
+/// only large results or other parts of the file. It waits up to nine seconds for a lock.
 #[derive(Debug)]
 pub struct SqliteStore {
     path: PathBuf,
@@ -104,7 +111,7 @@ impl Store for SqliteStore {
     }
 
     async fn ready(&self) -> Result<(), Cause> {
-        self.worker.run(|table| table.touch()).await.map_err(|error| {
+        self.worker.run_within(READY_WAIT, |table| table.touch()).await.map_err(|error| {
             let cause = std::error::Error::source(&error).unwrap_or(&error);
             format!("cannot write to {}: {cause}", describe(&self.path)).into()
         })
@@ -175,14 +182,12 @@ impl Store for SqliteStore {
             preflight.report(fault, Grade::Survives, "each commit is flushed to disk");
         }
         preflight.report(Fault::Failover, Grade::Loses, "the file is on one host; use Redis or Postgres for failover");
-        let has_wal_fix =
-            matches!(rusqlite::version_number(), 3_044_006..3_045_000 | 3_050_007..3_051_000 | 3_051_003..);
-        if self.worker.run(|table| table.uses_wal()).await? && !has_wal_fix {
-            preflight.warn(format!(
-                "the file is in WAL mode, in which SQLite {} can corrupt a file that has several connections; \
-                 upgrade to rusqlite 0.39, or run `PRAGMA journal_mode = DELETE`",
-                rusqlite::version()
-            ));
+        // This does not depend on our own version, because any process that shares the file may have an older one.
+        if self.worker.run_within(READY_WAIT, |table| table.uses_wal()).await? {
+            preflight.warn(
+                "the file is in WAL mode, so every program that opens it needs SQLite 3.51.3 (rusqlite 0.39) or later; \
+                 earlier versions can corrupt it",
+            );
         }
         Ok(preflight)
     }

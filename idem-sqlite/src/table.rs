@@ -45,6 +45,7 @@ pub(crate) struct Table<'a> {
     write_error: Option<SqliteError>,
     /// The bytes of the records that the transaction has read, written or deleted.
     bytes: usize,
+    has_written: bool,
 }
 
 struct Entry {
@@ -67,16 +68,20 @@ impl Entry {
 
 impl<'a> Table<'a> {
     pub(crate) fn new(connection: &'a Connection) -> Self {
-        Self { connection, write_error: None, bytes: 0 }
+        Self { connection, write_error: None, bytes: 0, has_written: false }
     }
 
     /// Creates a table on which every write fails with `error`.
     pub(crate) fn read_only(connection: &'a Connection, error: SqliteError) -> Self {
-        Self { connection, write_error: Some(error), bytes: 0 }
+        Self { write_error: Some(error), ..Self::new(connection) }
     }
 
     pub(crate) fn is_full(&self) -> bool {
         self.bytes >= MAX_BYTES
+    }
+
+    pub(crate) fn has_written(&self) -> bool {
+        self.has_written
     }
 
     /// Applies a protocol step. A corrupt record is not an error here, because it must not fail other requests.
@@ -149,9 +154,13 @@ impl<'a> Table<'a> {
         Ok(Page { found, next: None })
     }
 
-    /// Makes a write that changes nothing, so that the transaction fails wherever a claim would.
-    pub(crate) fn touch(&self) -> Result<(), SqliteError> {
-        self.write(&format!("PRAGMA user_version = {FORMAT}"), [], now())
+    /// Inserts a row and deletes it again, so that the transaction fails wherever a claim would.
+    pub(crate) fn touch(&mut self) -> Result<(), SqliteError> {
+        let now = now();
+        self.sweep(now)?;
+        // No identity is empty.
+        self.write(INSERT, ("", now, [0_u8; 128]), now)?;
+        self.write(DELETE, [self.connection.last_insert_rowid()], now)
     }
 
     pub(crate) fn uses_wal(&self) -> Result<bool, SqliteError> {
@@ -169,13 +178,14 @@ impl<'a> Table<'a> {
         found.optional().map_err(SqliteError::from_driver)
     }
 
-    fn write(&self, sql: &str, params: impl Params, now: i64) -> Result<(), SqliteError> {
+    fn write(&mut self, sql: &str, params: impl Params, now: i64) -> Result<(), SqliteError> {
         if let Some(error) = &self.write_error {
             return Err(error.clone());
         }
         if now < EARLIEST_TIME {
             return Err(SqliteError::unavailable("the system clock is before 2026; wait until it has been set"));
         }
+        self.has_written = true;
         let written = self.connection.prepare_cached(sql).and_then(|mut statement| statement.execute(params));
         written.map(drop).map_err(SqliteError::from_driver)
     }

@@ -8,6 +8,9 @@ use std::time::{Duration, Instant};
 
 use crate::error::SqliteError;
 
+/// How long the store waits for a lock at a time. In between, it releases its own and serves the requests that only read.
+pub(crate) const LOCK_WAIT: Duration = Duration::from_millis(20);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const PAUSE: Duration = Duration::from_millis(3);
 /// How long a process works between pauses if it seems to be alone. A newcomer waits at most about this long.
@@ -44,18 +47,14 @@ impl Turns {
     }
 
     /// Pauses if the store's turn is over, and then takes the lock with `attempt`.
-    pub(crate) fn lock<T>(
-        &mut self,
-        deadline: Instant,
-        mut attempt: impl FnMut() -> Result<T, SqliteError>,
-    ) -> Result<T, SqliteError> {
+    pub(crate) fn lock<T>(&mut self, mut attempt: impl FnMut() -> Result<T, SqliteError>) -> Result<T, SqliteError> {
         let turn = if Instant::now() < self.contended_until { SHORT_TURN } else { LONG_TURN };
         let idle = self.unlocked_at.elapsed();
         if idle >= PAUSE || self.began_at.elapsed() >= turn {
             thread::sleep(PAUSE.saturating_sub(idle));
             self.began_at = Instant::now();
         }
-        retry_while_busy(deadline, || {
+        retry_while_busy(Instant::now() + LOCK_WAIT, || {
             let result = attempt();
             if result.as_ref().is_err_and(SqliteError::is_busy) {
                 self.began_at = Instant::now();
@@ -65,7 +64,11 @@ impl Turns {
         })
     }
 
-    pub(crate) fn on_unlock(&mut self) {
+    /// Notes the end of a transaction. `was_busy` says whether the lock of another connection has made it fail.
+    pub(crate) fn on_unlock(&mut self, was_busy: bool) {
         self.unlocked_at = Instant::now();
+        if was_busy {
+            self.contended_until = self.unlocked_at + CONTENTION_MEMORY;
+        }
     }
 }

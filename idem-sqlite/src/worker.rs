@@ -1,15 +1,16 @@
 //! The store's thread, on which waiting requests share a transaction.
 
 use std::time::{Duration, Instant};
-use std::{io, thread};
+use std::{io, mem, thread};
 
 use idem_core::store::StoreError;
+use rusqlite::Connection;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::SqliteError;
 use crate::file::File;
 use crate::table::Table;
-use crate::turns::{Turns, retry_while_busy};
+use crate::turns::{LOCK_WAIT, Turns, retry_while_busy};
 
 const MAX_BATCH: usize = 64;
 /// Limits the cancelled requests that pile up behind a stuck disk. Further requests wait in their callers.
@@ -27,12 +28,13 @@ pub(crate) struct Worker {
 impl Worker {
     pub(crate) fn spawn(file: File) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel(QUEUE_CAPACITY);
-        thread::Builder::new().name("idem-sqlite".to_owned()).spawn(move || serve(&file, queue))?;
+        let server = Server { queue, jobs: Vec::new(), has_warned: false };
+        thread::Builder::new().name("idem-sqlite".to_owned()).spawn(move || server.serve(&file))?;
         Ok(Self { jobs, timeout: Duration::from_secs(10) })
     }
 
     /// Runs `work` in a transaction, and returns its output once that is on disk. If the transaction fails, `work` runs
-    /// again on a read-only table.
+    /// again, possibly on a read-only table.
     ///
     /// # Cancellation
     ///
@@ -41,15 +43,20 @@ impl Worker {
         &self,
         work: impl Fn(&mut Table<'_>) -> Result<R, SqliteError> + Send + 'static,
     ) -> Result<R, StoreError> {
+        // The engine abandons a claim after half of the timeout, and must then assume that it was written.
+        self.run_within(self.timeout / 3, work).await
+    }
+
+    /// Like [`run`](Self::run), but waits up to `limit` for the locks of other connections.
+    pub(crate) async fn run_within<R: Send + 'static>(
+        &self,
+        limit: Duration,
+        work: impl Fn(&mut Table<'_>) -> Result<R, SqliteError> + Send + 'static,
+    ) -> Result<R, StoreError> {
         const STOPPED: &str = "the SQLite store's thread has stopped";
         let (caller, reply) = oneshot::channel();
-        let now = Instant::now();
-        // The engine abandons a claim after half of the timeout, and must then assume that it was written.
-        let job = Job {
-            request: Box::new(Typed { work, output: None, caller }),
-            write_deadline: now + self.timeout / 3,
-            read_deadline: now + self.timeout * 2 / 5,
-        };
+        let request = Box::new(Typed { work, output: None, caller });
+        let job = Job { request, deadline: Instant::now() + limit, timeout: self.timeout, needs_write: false };
         self.jobs.send(job).await.map_err(|_| StoreError::Unavailable(STOPPED.into()))?;
         reply.await.map_err(|_| StoreError::Ambiguous(STOPPED.into()))?.map_err(SqliteError::into_store_error)
     }
@@ -57,10 +64,12 @@ impl Worker {
 
 struct Job {
     request: Box<dyn Request>,
-    /// How long to wait for the write lock.
-    write_deadline: Instant,
-    /// How long to wait for a read lock if the write has failed.
-    read_deadline: Instant,
+    /// When to stop waiting for the locks of other connections.
+    deadline: Instant,
+    /// The engine's store timeout.
+    timeout: Duration,
+    /// Whether the job has already failed on a read-only table.
+    needs_write: bool,
 }
 
 /// A [`Typed`] request without its type parameters.
@@ -94,45 +103,93 @@ impl<F: Fn(&mut Table<'_>) -> Result<R, SqliteError> + Send, R: Send> Request fo
     }
 }
 
-fn serve(file: &File, mut queue: mpsc::Receiver<Job>) {
-    let mut turns = Turns::new();
-    while let Some(first) = queue.blocking_recv() {
-        let mut batch = vec![first];
-        let written = write(file, &mut turns, &mut batch, &mut queue);
-        turns.on_unlock();
-        // Even a read gets its reply only now, because it may have seen a write of the same transaction.
-        for mut job in batch {
-            let result = written.clone().or_else(|error| read(file, &mut job, error));
-            job.request.reply(result);
+/// The state of the thread.
+struct Server {
+    queue: mpsc::Receiver<Job>,
+    /// The jobs that have left the queue but have no reply yet, oldest first.
+    jobs: Vec<Job>,
+    has_warned: bool,
+}
+
+impl Server {
+    fn serve(mut self, file: &File) {
+        let mut turns = Turns::new();
+        loop {
+            if self.jobs.is_empty() {
+                let Some(job) = self.queue.blocking_recv() else { return };
+                self.jobs.push(job);
+            }
+            let written = turns.lock(|| file.begin_write()).and_then(|transaction| self.write(file, &transaction));
+            turns.on_unlock(written.as_ref().is_err_and(SqliteError::is_busy));
+            match written {
+                // Even a read gets its reply only now, because it may have seen a write of the same transaction.
+                Ok(count) => self.jobs.drain(..count).for_each(|job| job.request.reply(Ok(()))),
+                Err(error) => self.recover(file, &error),
+            }
         }
     }
-}
 
-/// Runs the one job in `batch` and commits it, together with the waiting jobs that it adds to `batch`.
-fn write(
-    file: &File,
-    turns: &mut Turns,
-    batch: &mut Vec<Job>,
-    queue: &mut mpsc::Receiver<Job>,
-) -> Result<(), SqliteError> {
-    let deadline = batch[0].write_deadline;
-    let transaction = turns.lock(deadline, || file.begin_write())?;
-    let mut table = Table::new(&transaction);
-    batch[0].request.run(&mut table)?;
-    while batch.len() < MAX_BATCH
-        && !table.is_full()
-        && let Ok(mut job) = queue.try_recv()
-    {
-        let result = job.request.run(&mut table);
-        batch.push(job);
-        result?;
+    /// Runs the oldest jobs in the open transaction and commits it. Returns how many it has run.
+    fn write(&mut self, file: &File, connection: &Connection) -> Result<usize, SqliteError> {
+        let mut table = Table::new(connection);
+        let mut count = 0;
+        while count < MAX_BATCH && !table.is_full() && (count < self.jobs.len() || self.take_job()) {
+            self.jobs[count].request.run(&mut table)?;
+            count += 1;
+        }
+        // Even an empty commit would wait for readers, and lock out other processes meanwhile.
+        if table.has_written() {
+            let began = Instant::now();
+            file.commit(began + LOCK_WAIT)?;
+            self.warn_if_slow(began.elapsed());
+        }
+        Ok(count)
     }
-    file.commit(deadline)
-}
 
-/// Runs a job of a failed transaction again without writing, so that finished calls still replay.
-fn read(file: &File, job: &mut Job, write_error: SqliteError) -> Result<(), SqliteError> {
-    // Only the first error says whether the job may have been written.
-    let Ok(transaction) = retry_while_busy(job.read_deadline, || file.begin_read()) else { return Err(write_error) };
-    job.request.run(&mut Table::read_only(&transaction, write_error.clone())).map_err(|_| write_error)
+    /// Ends the jobs of a failed transaction. If a lock was the cause, they stay for another try until their deadlines.
+    fn recover(&mut self, file: &File, error: &SqliteError) {
+        if error.is_busy() {
+            // Replays must not wait behind the writes.
+            while self.jobs.len() < QUEUE_CAPACITY && self.take_job() {}
+        }
+        self.read(file, error);
+        let now = Instant::now();
+        for job in self.jobs.extract_if(.., |job| !error.is_busy() || job.deadline <= now) {
+            job.request.reply(Err(error.clone()));
+        }
+    }
+
+    /// Finishes the jobs that need no write, so that finished calls replay while writes fail with `error`.
+    fn read(&mut self, file: &File, error: &SqliteError) {
+        if self.jobs.iter().all(|job| job.needs_write) {
+            return;
+        }
+        let Ok(transaction) = retry_while_busy(Instant::now() + LOCK_WAIT, || file.begin_read()) else { return };
+        let mut table = Table::read_only(&transaction, error.clone());
+        for mut job in mem::take(&mut self.jobs) {
+            if !job.needs_write && job.request.run(&mut table).is_ok() {
+                job.request.reply(Ok(()));
+            } else {
+                self.jobs.push(Job { needs_write: true, ..job });
+            }
+        }
+    }
+
+    /// Moves a job from the queue to `jobs`. Returns `false` if there is none.
+    fn take_job(&mut self) -> bool {
+        let Ok(job) = self.queue.try_recv() else { return false };
+        self.jobs.push(job);
+        true
+    }
+
+    /// A claim must finish within half of the timeout, and waits for the previous commit as well as its own.
+    fn warn_if_slow(&mut self, commit: Duration) {
+        if commit > self.jobs[0].timeout / 5 && !mem::replace(&mut self.has_warned, true) {
+            tracing::warn!(
+                "a SQLite commit took {} ms, so calls may time out; if that is usual for this disk, raise \
+                 `store_timeout` to ten times as much",
+                commit.as_millis()
+            );
+        }
+    }
 }

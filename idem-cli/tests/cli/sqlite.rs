@@ -27,7 +27,7 @@ async fn options_are_honored_or_rejected() {
     }
     shell.prints(2, "idem ls --prefix app", "only apply to Redis");
     shell.prints(2, r#"idem ls --url "$IDEM_URL?mode=rwc""#, "takes no parameters");
-    shell.prints(2, "idem ls --url 'my store.db'", "write sqlite:PATH");
+    shell.prints(2, "idem ls --url 'my store.db'", "or sqlite:PATH");
     shell.prints(1, "idem ls --url sqlite::memory:", "expected the path of a file");
 
     shell.exits(0, "idem doctor --require full_memory,server_crash,host_crash --durability fsynced");

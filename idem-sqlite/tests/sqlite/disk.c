@@ -28,6 +28,7 @@ ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
 int fsync(int file) {
     (void)file;
     while (is_active("stalled")) usleep(5000);
+    if (is_active("slow")) usleep(30000);
     return is_active("broken") ? fail(EIO) : 0;
 }
 

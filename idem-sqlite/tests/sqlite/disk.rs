@@ -1,4 +1,4 @@
-//! A disk that is full, stalled or broken, and a clock that was never set. These tests need Linux and `cc`.
+//! A disk that is full, slow, stalled or broken, and a clock that was never set. These tests need Linux and `cc`.
 #![cfg(target_os = "linux")]
 
 use std::path::PathBuf;
@@ -126,4 +126,19 @@ async fn a_commit_whose_flush_fails_is_ambiguous() {
     assert!(matches!(reply, Err(StoreError::Ambiguous(_))), "{reply:?}");
     faults.end("broken");
     assert!(matches!(store.claim(&claim).await, Ok(ClaimReply::Acquired(_))));
+}
+
+#[tokio::test]
+async fn slow_commits_cause_one_warning() {
+    let Some(faults) = Faults::preloaded("slow_commits_cause_one_warning") else { return };
+    let log = tempfile::NamedTempFile::new().unwrap();
+    tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).init();
+    let db = Db::new();
+    let mut store = db.store();
+    store.set_timeout(Duration::from_millis(100));
+    faults.begin("slow");
+    for key in ["first", "second"] {
+        store.claim(&claim(key)).await.unwrap();
+    }
+    assert_eq!(fs::read_to_string(log.path()).unwrap().matches("raise `store_timeout`").count(), 1);
 }

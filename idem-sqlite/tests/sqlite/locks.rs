@@ -3,16 +3,28 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use futures_util::poll;
-use idem::store::protocol::ClaimReply;
+use idem::store::protocol::{Claim, ClaimReply};
 use idem::store::{Store, StoreError};
+use idem::{Engine, Identity};
+use tokio::time::timeout;
 
 use crate::support::{Db, LIMIT, claim, ship};
 
 /// Returns the change counter in the file's header.
 fn commits(db: &Db) -> u32 {
     u32::from_be_bytes(db.bytes()[24..28].try_into().unwrap())
+}
+
+/// Stores a result, and returns the claim of a duplicate.
+async fn finish(db: &Db) -> Claim {
+    let engine = db.engine();
+    ship(&engine, "order").await.unwrap();
+    let mut duplicate = claim("order");
+    duplicate.identity = Identity::from_text("orders.ship::order").unwrap();
+    duplicate.fingerprint = engine.read(&duplicate.identity).await.unwrap().record.unwrap().fingerprint.unwrap();
+    duplicate
 }
 
 #[tokio::test]
@@ -52,12 +64,9 @@ async fn a_request_that_is_cancelled_while_it_waits_is_skipped() {
 async fn while_another_program_reads_or_writes_new_calls_fail_and_finished_ones_replay() {
     for lock in ["BEGIN IMMEDIATE", "BEGIN; SELECT count(*) FROM idem_records"] {
         let db = Db::new();
-        ship(&db.engine(), "order").await.unwrap();
+        let duplicate = finish(&db).await;
         let mut store = db.store();
         store.set_timeout(Duration::from_millis(300));
-        let mut duplicate = claim("order");
-        duplicate.identity = idem::Identity::from_text("orders.ship::order").unwrap();
-        duplicate.fingerprint = store.read(&duplicate.identity).await.unwrap().record.unwrap().fingerprint.unwrap();
         let new = claim("new");
 
         let other = db.connect();
@@ -74,17 +83,45 @@ async fn while_another_program_reads_or_writes_new_calls_fail_and_finished_ones_
     }
 }
 
+/// The writes here would wait for longer than the test's limit, so a replay that waited with them would fail it.
 #[tokio::test]
-async fn a_commit_waits_for_a_short_read() {
-    let db = Db::new();
-    let engine = db.engine();
-    let other = db.connect();
-    other.execute_batch("BEGIN; SELECT count(*) FROM idem_records").unwrap();
-    let read = async {
-        while !db.dir.path().join("idem.db-journal").exists() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+async fn writes_that_wait_for_another_program_hold_up_no_replay_of_any_store() {
+    for lock in ["BEGIN IMMEDIATE", "BEGIN; SELECT count(*) FROM idem_records"] {
+        let db = Db::new();
+        let mut stores = [(); 3].map(|()| db.store());
+        for store in &mut stores {
+            store.set_timeout(10 * LIMIT);
         }
-        other.execute_batch("ROLLBACK").unwrap();
+        let duplicate = finish(&db).await;
+        let other = db.connect();
+        other.execute_batch(lock).unwrap();
+
+        // The third store has no writes, as the CLI usually has none.
+        let claims: Vec<_> = (0..200).map(|key| claim(&key.to_string())).collect();
+        let writes = join_all(claims.iter().zip(stores[..2].iter().cycle()).map(|(claim, store)| store.claim(claim)));
+        let replays = async {
+            for store in stores.iter().cycle().take(9) {
+                assert!(matches!(store.claim(&duplicate).await, Ok(ClaimReply::Replay(_))));
+            }
+            other.execute_batch("ROLLBACK").unwrap();
+        };
+        let (replies, ()) = timeout(LIMIT, join(writes, replays)).await.unwrap();
+        assert!(replies.iter().all(|reply| matches!(reply, Ok(ClaimReply::Acquired(_)))), "{replies:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_checks_at_startup_outwait_the_store_timeout() {
+    let db = Db::new();
+    let engine = Engine::builder(db.store()).store_timeout(Duration::from_millis(100)).build().unwrap();
+    let backup = db.connect();
+    backup.execute_batch("BEGIN; SELECT count(*) FROM idem_records").unwrap();
+    let end_backup = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        backup.execute_batch("ROLLBACK").unwrap();
     };
-    assert!(tokio::join!(ship(&engine, "order"), read).0.unwrap().is_recorded());
+    let (ready, preflight, ()) = tokio::join!(engine.ready(), engine.preflight(), end_backup);
+    ready.unwrap();
+    preflight.unwrap();
+    assert_eq!(db.rows(), 0);
 }

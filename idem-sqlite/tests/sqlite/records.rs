@@ -154,10 +154,12 @@ async fn fsynced_is_supported_and_replicated_is_refused() {
 }
 
 #[tokio::test]
-async fn preflight_grades_every_fault() {
+async fn preflight_grades_every_fault_and_warns_about_wal_mode() {
     let db = Db::new();
     let preflight = db.engine().preflight().await.unwrap();
     let grades: Vec<_> = Fault::ALL.iter().map(|&fault| preflight.grade(fault)).collect();
     assert_eq!(grades, [Grade::Survives, Grade::Survives, Grade::Survives, Grade::Loses]);
     assert_eq!(preflight.warnings(), [""; 0]);
+    db.run("PRAGMA journal_mode = WAL");
+    assert!(db.engine().preflight().await.unwrap().warnings()[0].contains("WAL mode"));
 }
