@@ -19,7 +19,8 @@ const QUEUE_CAPACITY: usize = 1024;
 /// The handle of the thread, which ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Worker {
-    /// One queue for all requests, so that a withdrawal never overtakes its claim.
+    /// One queue for all requests, so that a claim is never written after its withdrawal. While writes wait for a lock,
+    /// a withdrawal can get its reply first, but its claim has been cancelled by then and is skipped.
     jobs: mpsc::Sender<Job>,
     /// The engine's store timeout.
     pub(crate) timeout: Duration,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use futures_util::poll;
-use idem::store::protocol::{Claim, ClaimReply};
+use idem::store::protocol::{Claim, ClaimReply, Release, ReleaseReply};
 use idem::store::{Store, StoreError};
 use idem::{Engine, Identity};
 use tokio::time::timeout;
@@ -57,6 +57,29 @@ async fn a_request_that_is_cancelled_while_it_waits_is_skipped() {
     other.execute_batch("ROLLBACK").unwrap();
     store.claim(&claim("kept")).await.unwrap();
     assert_eq!(db.rows(), 1);
+}
+
+/// Behind a reader, the claim has already run once, in a transaction that could not commit.
+#[tokio::test]
+async fn a_waiting_claim_is_not_written_after_its_withdrawal() {
+    for lock in ["BEGIN IMMEDIATE", "BEGIN; SELECT count(*) FROM idem_records"] {
+        let db = Db::new();
+        let mut store = db.store();
+        store.set_timeout(LIMIT);
+        let other = db.connect();
+        other.execute_batch(lock).unwrap();
+        let withdrawn = claim("withdrawn");
+        let mut waiting = Box::pin(store.claim(&withdrawn));
+        assert!(poll!(&mut waiting).is_pending());
+        // This is behind the claim in the queue, so its reply shows that the claim has been tried.
+        store.read(&withdrawn.identity).await.unwrap();
+        drop(waiting);
+
+        assert_eq!(store.release(&Release::unused(&withdrawn)).await.unwrap(), ReleaseReply::Unchanged);
+        other.execute_batch("ROLLBACK").unwrap();
+        store.claim(&claim("kept")).await.unwrap();
+        assert_eq!(db.rows(), 1);
+    }
 }
 
 /// A backup is such a reader.
