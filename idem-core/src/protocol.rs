@@ -19,7 +19,7 @@ mod resolve;
 pub use amend::{Amend, AmendReply, Amendment, Expected, amend};
 pub use claim::{Claim, ClaimReply, Grant, OnCrash, Replay, claim, recognise};
 pub use complete::{Complete, CompleteReply, complete};
-pub use confirm::{Confirm, ConfirmReply, Written};
+pub use confirm::{Confirm, ConfirmReply, Written, confirm};
 pub use inspect::{Cursor, Found, InspectReply, Inspection, List, Page, Status, inspect};
 pub use read::{Reading, read};
 pub use release::{GivenUp, Release, ReleaseReply, release, release_without_memory};
@@ -83,7 +83,8 @@ pub enum Write {
 }
 
 impl<R> Step<R> {
-    pub(crate) fn unchanged(reply: R) -> Self {
+    /// Creates a step that replies without writing.
+    pub fn unchanged(reply: R) -> Self {
         Self { reply, write: Write::Nothing }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use idem_core::preflight::{Fault, Grade, Preflight};
 use idem_core::protocol::{
     self, Amend, AmendReply, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List,
-    Page, Reading, Release, ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Step, Stored, Write,
+    Page, Reading, Release, ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Step, Stored,
 };
 use idem_core::store::{Cause, StoreError, or_corrupt, or_newer};
 use idem_core::{Durability, Identity, Store};
@@ -110,6 +110,7 @@ impl Store for SqliteStore {
         self.worker.timeout = timeout;
     }
 
+    #[expect(clippy::redundant_closure_for_method_calls, reason = "`Table::touch` is tied to one lifetime")]
     async fn ready(&self) -> Result<(), Cause> {
         self.worker.run_within(READY_WAIT, |table| table.touch()).await.map_err(|error| {
             let cause = std::error::Error::source(&error).unwrap_or(&error);
@@ -149,12 +150,12 @@ impl Store for SqliteStore {
     }
 
     async fn read(&self, identity: &Identity) -> Result<Reading, StoreError> {
-        let reply = self.update(identity, &(), |stored, ()| unchanged(protocol::read(stored))).await;
+        let reply = self.update(identity, &(), |stored, ()| Step::unchanged(protocol::read(stored))).await;
         or_corrupt(reply, Reading::from)
     }
 
     async fn inspect(&self, identity: &Identity) -> Result<InspectReply, StoreError> {
-        let reply = self.update(identity, &(), |stored, ()| unchanged(protocol::inspect(stored))).await;
+        let reply = self.update(identity, &(), |stored, ()| Step::unchanged(protocol::inspect(stored))).await;
         or_corrupt(reply, InspectReply::Corrupt)
     }
 
@@ -168,11 +169,7 @@ impl Store for SqliteStore {
     }
 
     async fn confirm(&self, request: &Confirm) -> Result<ConfirmReply, StoreError> {
-        let reply = self.update(&request.identity, request, |stored, request| {
-            let is_stored = stored.is_some_and(|stored| request.matches(stored.record));
-            unchanged(if is_stored { ConfirmReply::Durable } else { ConfirmReply::Changed })
-        });
-        or_corrupt(reply.await, |_| ConfirmReply::Changed)
+        or_corrupt(self.update(&request.identity, request, protocol::confirm).await, |_| ConfirmReply::Changed)
     }
 
     async fn preflight(&self, _: Durability) -> Result<Preflight, Cause> {
@@ -191,10 +188,6 @@ impl Store for SqliteStore {
         }
         Ok(preflight)
     }
-}
-
-fn unchanged<R>(reply: R) -> Step<R> {
-    Step { reply, write: Write::Nothing }
 }
 
 fn describe(path: &Path) -> String {

@@ -1,5 +1,6 @@
 //! `confirm`: wait until an earlier write is durable. In Lua: `confirm.lua`.
 
+use super::{Step, Stored};
 use crate::durability::Durability;
 use crate::identity::Identity;
 use crate::record::{Fence, Record, State, Token};
@@ -63,4 +64,11 @@ impl Confirm {
                 _ => false,
             }
     }
+}
+
+/// Replies to `request` for a store that has nothing to wait for, because its writes are durable once acknowledged.
+#[must_use]
+pub fn confirm(stored: Option<Stored<'_>>, request: &Confirm) -> Step<ConfirmReply> {
+    let is_stored = stored.is_some_and(|stored| request.matches(stored.record));
+    Step::unchanged(if is_stored { ConfirmReply::Durable } else { ConfirmReply::Changed })
 }

@@ -122,11 +122,7 @@ impl RecordStore for MemoryStore {
     }
 
     async fn confirm(&self, request: &Confirm) -> Result<ConfirmReply, StoreError> {
-        let decide = |stored: Option<Stored<'_>>| {
-            let matches = stored.is_some_and(|stored| request.matches(stored.record));
-            Step::unchanged(if matches { ConfirmReply::Durable } else { ConfirmReply::Changed })
-        };
-        self.update(&request.identity, decide).await
+        self.update(&request.identity, |stored| protocol::confirm(stored, request)).await
     }
 
     async fn preflight(&self, _: Durability) -> Result<Preflight, Cause> {
