@@ -11,7 +11,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{error, fmt};
 
-use idem_core::store::StoreError;
 use tokio::time::Instant;
 
 /// The number of abandoned writes at which the store stops writing. Writes that are already in flight can exceed it, by
@@ -93,12 +92,6 @@ impl Abandoned {
 /// A write was not sent because the budget is used up.
 #[derive(Debug)]
 pub(super) struct Stalled;
-
-impl Stalled {
-    pub(super) fn is_cause_of(error: &StoreError) -> bool {
-        matches!(error, StoreError::Unavailable(cause) if cause.is::<Self>())
-    }
-}
 
 impl fmt::Display for Stalled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

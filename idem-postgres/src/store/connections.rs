@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::abandoned::{Abandoned, Budget, RUNNING, Stalled};
 use super::admission::{Admission, Priority};
 use super::group::{Callers, Group, Returned, Turn};
-use super::statement::{Reply, Request, Statement, receive};
+use super::statement::{Reply, Request, Statement, is_caused_by, receive};
 use crate::drivers::pool::{Pooled, SqlxPool};
 use crate::error::PostgresError;
 
@@ -103,7 +103,7 @@ impl Connections {
                 Turn::Own(permits) => self.send_admitted(statement, permits, Some(Arc::clone(group))).await,
                 Turn::Taken(reply) => receive(reply).await,
             };
-            if !reply.as_ref().is_err_and(Returned::is_cause_of) {
+            if !reply.as_ref().is_err_and(is_caused_by::<Returned>) {
                 return reply;
             }
         }
@@ -189,15 +189,14 @@ impl Connections {
                 None => (request.statement, Callers::One(request.caller)),
             };
             match self.supervise(self.run(&mut *connection, &statement), true, callers.closed()).await {
-                Some(Err(error)) if is_disconnect(&error) || error.sqlstate() == Some(READ_ONLY) => {
-                    // Discard the idle connections too, because they lead to the same server.
-                    connection.discard();
-                    self.pool.discard_idle();
-                    if !is_disconnect(&error) {
-                        return callers.reply(Err(error));
-                    }
+                Some(Err(error)) if is_disconnect(&error) => {
+                    self.discard_with_idle(connection);
                     self.abandoned.add(statement.tag.as_deref());
                     return callers.disconnect(&error);
+                }
+                Some(Err(error)) if error.sqlstate() == Some(READ_ONLY) => {
+                    self.discard_with_idle(connection);
+                    return callers.reply(Err(error));
                 }
                 Some(result) => callers.reply(result),
                 None => {
@@ -207,6 +206,12 @@ impl Connections {
             }
         }
         let _ = timeout(self.timeout, connection.release()).await;
+    }
+
+    /// Discards `connection`, and the idle connections too, because they lead to the same server.
+    fn discard_with_idle(&self, connection: Box<dyn Pooled>) {
+        connection.discard();
+        self.pool.discard_idle();
     }
 
     /// Awaits `work`, or returns `None` once the timeout has elapsed and the callers have stopped waiting,

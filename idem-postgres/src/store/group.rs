@@ -232,12 +232,6 @@ impl Callers {
 #[derive(Debug)]
 pub(super) struct Returned;
 
-impl Returned {
-    pub(super) fn is_cause_of(error: &StoreError) -> bool {
-        matches!(error, StoreError::Unavailable(cause) if cause.is::<Self>())
-    }
-}
-
 impl fmt::Display for Returned {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a group commit did not apply the request")

@@ -1,5 +1,7 @@
 //! A statement of the store, and the request that carries it to a connection.
 
+use std::error::Error;
+
 use bytes::Bytes;
 use idem_core::store::StoreError;
 use tokio::sync::oneshot;
@@ -27,7 +29,7 @@ pub(super) struct Statement {
 }
 
 impl Statement {
-    /// Creates a read-only statement.
+    /// Creates a statement that runs in a transaction and has no tag.
     pub(super) fn new(sql: &'static str, params: Vec<Bytes>, priority: Priority) -> Self {
         Self { sql, arrays: Vec::new(), params, priority, in_transaction: true, tag: None }
     }
@@ -42,4 +44,9 @@ pub(super) struct Request {
 /// Waits for the reply to a [`Request`]. If the task that serves it ends early, the statement may have been sent.
 pub(super) async fn receive(reply: oneshot::Receiver<Reply>) -> Reply {
     reply.await.unwrap_or_else(|closed| Err(StoreError::Ambiguous(closed.into())))
+}
+
+/// Returns whether a request had no effect for the reason `C`.
+pub(super) fn is_caused_by<C: Error + 'static>(error: &StoreError) -> bool {
+    matches!(error, StoreError::Unavailable(cause) if cause.is::<C>())
 }

@@ -16,7 +16,7 @@ use idem_core::store::{StoreError, UpdateHint};
 use super::abandoned::Stalled;
 use super::admission::Priority;
 use super::connections::{Connections, sqlstate};
-use super::statement::Statement;
+use super::statement::{Statement, is_caused_by};
 use crate::error::{warn_missing_swap_grant, warn_outdated_schema};
 use crate::row::{Fields, Row};
 
@@ -114,7 +114,7 @@ impl Swapper {
             let mut fields = match self.swap(connections, params, priority).await {
                 // Writes are stalled, but the request may not need one, as in a replay. Read the actual row to find
                 // out.
-                Err(error) if expected.is_assumed && Stalled::is_cause_of(&error) => {
+                Err(error) if expected.is_assumed && is_caused_by::<Stalled>(&error) => {
                     let rows = connections.read_at(priority, READ, &[identity.text()]).await?;
                     expected = Expected::found(Fields::first(rows))?;
                     continue;
