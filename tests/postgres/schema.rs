@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::support::{Db, FIRST_SCHEMA, LIMIT, capture, engine, eventually, pool, ship};
 
-const PARTITION: &str = r#"
+pub(crate) const PARTITION: &str = r#"
     DROP TABLE idem_records;
     CREATE TABLE idem_records (identity text COLLATE "C" PRIMARY KEY, record bytea NOT NULL, expires_at timestamptz NOT NULL)
         PARTITION BY HASH (identity);

@@ -3,6 +3,7 @@
 use test_support::postgres::PgBouncer;
 
 use super::{acquire_all, claims, commits, finish_all, logged_batches, replay_all, start, store};
+use crate::schema::PARTITION;
 use crate::support::{eventually, url};
 
 #[tokio::test]
@@ -55,6 +56,18 @@ async fn batching_pauses_while_idem_swap_is_missing_or_forbidden() {
         replay_all(&store, &claims("order", 10), 0).await;
         assert_eq!(mentions(), before);
     }
+}
+
+#[tokio::test]
+async fn a_batch_spans_the_partitions_of_a_table() {
+    let Some(db) = start(&[]).await else { return };
+    db.run(PARTITION).await;
+    let store = store(&db.server.url());
+    let claims = claims("order", 20);
+    finish_all(&store, &claims, 0).await;
+    replay_all(&store, &claims, 0).await;
+    assert_eq!(db.number("SELECT count(DISTINCT tableoid) FROM idem_records WHERE identity ~ 'order'").await, 2);
+    assert!(commits(&db, "order").await <= 3);
 }
 
 #[tokio::test]
