@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use self::by_hand::ByHand;
 use crate::effect;
 use crate::failure::Failure;
-use crate::load::{Round, Stop, drive};
+use crate::load::{Deduplicate, Stop};
 use crate::memory::each;
 use crate::plan::Plan;
 use crate::stats::{Figures, Summary, median};
@@ -58,7 +58,9 @@ impl Contender {
     fn idem(path: &Path) -> Result<Self, Failure> {
         Ok(Self::Idem(Engine::new(SqliteStore::open(path)?)))
     }
+}
 
+impl Deduplicate for Contender {
     async fn call(&self, order: &str) -> Result<String, Failure> {
         match self {
             Self::Idem(engine) => {
@@ -68,21 +70,15 @@ impl Contender {
             Self::ByHand(by_hand) => by_hand.call(order).await,
         }
     }
+}
 
-    /// Runs one round. New keys are random, as UUIDs are, so each one changes another page of the index.
-    async fn drive(&self, callers: usize, stop: Stop, is_replay: bool) -> Result<Round, Failure> {
-        let contender = self.clone();
-        let call = move |caller, _| {
-            let contender = contender.clone();
-            let order =
-                if is_replay { effect::key(0, caller, 0) } else { format!("{:032x}-key", rand::random::<u128>()) };
-            async move {
-                let receipt = contender.call(&order).await?;
-                if effect::is_receipt(&receipt, &order) { Ok(()) } else { Err("a call returned a wrong result".into()) }
-            }
-        };
-        drive(callers, stop, call).await
-    }
+/// Returns a random key. Like a UUID, each one changes another page of the index.
+fn new_key(_caller: usize, _number: usize) -> String {
+    format!("{:032x}-key", rand::random::<u128>())
+}
+
+fn stored_key(caller: usize, _number: usize) -> String {
+    effect::key(0, caller, 0)
 }
 
 pub(crate) fn measure(runtime: &Runtime, many_records: usize, plan: Plan) -> Result<Report, Failure> {
@@ -91,7 +87,7 @@ pub(crate) fn measure(runtime: &Runtime, many_records: usize, plan: Plan) -> Res
     let dir = dir.path();
     runtime.block_on(async {
         let sized = dir.join("size.db");
-        Contender::idem(&sized)?.drive(64, Stop::Calls(FEW), false).await?;
+        Contender::idem(&sized)?.drive(64, Stop::Calls(FEW), new_key).await?;
         Ok(Report {
             bytes_per_record: each(fs::metadata(&sized)?.len().try_into()?, FEW),
             rows: compare(dir, plan).await?,
@@ -106,13 +102,14 @@ async fn compare(dir: &Path, plan: Plan) -> Result<Vec<Row>, Failure> {
     let contenders = [Contender::idem(&dir.join("idem.db"))?, Contender::ByHand(ByHand::open(&dir.join("hand.db"))?)];
     for contender in &contenders {
         // This stores the results to replay.
-        contender.drive(64, Stop::Calls(64), true).await?;
+        contender.drive(64, Stop::Calls(64), stored_key).await?;
     }
     let mut rows = Vec::new();
     for (is_replay, callers) in [false, true].into_iter().flat_map(|is_replay| CALLERS.map(|n| (is_replay, n))) {
+        let key = if is_replay { stored_key } else { new_key };
         let mut figures = [Figures::new(), Figures::new()];
         for at in (0..plan.rounds / 2).flat_map(|_| 0..contenders.len()) {
-            figures[at].add(contenders[at].drive(callers, Stop::After(3 * plan.round), is_replay).await?, 0.0);
+            figures[at].add(contenders[at].drive(callers, Stop::After(3 * plan.round), key).await?, 0.0);
         }
         let [idem, by_hand] = figures.map(Figures::summary);
         rows.push(Row { is_replay, callers, idem, by_hand });
@@ -144,7 +141,7 @@ impl Filled {
     async fn create(dir: &Path, records: usize) -> Result<Self, Failure> {
         let path = dir.join(format!("{records}.db"));
         let contender = Contender::idem(&path)?;
-        contender.drive(1, Stop::Calls(1), false).await?;
+        contender.drive(1, Stop::Calls(1), new_key).await?;
         Connection::open(&path)?.execute_batch(&format!(
             "PRAGMA cache_size = -400000;
              WITH RECURSIVE copies(n) AS (SELECT 2 UNION ALL SELECT n + 1 FROM copies WHERE n < {records})
@@ -156,7 +153,7 @@ impl Filled {
 
     /// Returns the rate of first calls, whose records are deleted again.
     async fn round(&self, callers: usize, duration: Duration) -> Result<f64, Failure> {
-        let round = self.contender.drive(callers, Stop::After(duration), false).await?;
+        let round = self.contender.drive(callers, Stop::After(duration), new_key).await?;
         Connection::open(&self.path)?
             .execute_batch(&format!("DELETE FROM idem_records WHERE id > {}", self.records))?;
         Ok(round.per_second)
@@ -166,7 +163,7 @@ impl Filled {
 /// The stores lock the file as separate processes would.
 async fn share(path: &Path, duration: Duration) -> Result<Sharing, Failure> {
     let stores = (0..4).map(|_| Contender::idem(path)).collect::<Result<Vec<_>, _>>()?;
-    let rounds = try_join_all(stores.iter().map(|store| store.drive(64, Stop::After(duration), false))).await?;
+    let rounds = try_join_all(stores.iter().map(|store| store.drive(64, Stop::After(duration), new_key))).await?;
     let slowest = rounds.iter().flat_map(|round| &round.took).copied().fold(0.0, f32::max);
     Ok(Sharing { per_second: rounds.iter().map(|round| round.per_second).collect(), slowest_call_ms: slowest / 1e3 })
 }

@@ -13,7 +13,7 @@ use test_support::{Direction, Proxy};
 use super::{CLAIM, COMPLETE};
 use crate::effect;
 use crate::failure::Failure;
-use crate::load::{Round, Stop, drive};
+use crate::load::{Deduplicate, Stop};
 use crate::plan::Plan;
 use crate::stats::{Figures, Summary};
 
@@ -47,7 +47,9 @@ impl Contender {
         let group_commit = Engine::new(PostgresStore::new(&pool).group_commit());
         Ok([Self::Idem(plain), Self::Idem(group_commit), Self::ByHand(pool)])
     }
+}
 
+impl Deduplicate for Contender {
     async fn call(&self, order: &str) -> Result<String, Failure> {
         match self {
             Self::Idem(engine) => {
@@ -64,25 +66,6 @@ impl Contender {
                 Ok(receipt)
             }
         }
-    }
-
-    /// Runs one round, in which `key` gives the key for a caller and the number of its call.
-    async fn drive(
-        &self,
-        callers: usize,
-        stop: Stop,
-        key: impl Fn(usize, usize) -> String + Clone + Send + 'static,
-    ) -> Result<Round, Failure> {
-        let contender = self.clone();
-        let call = move |caller, number| {
-            let contender = contender.clone();
-            let order = key(caller, number);
-            async move {
-                let receipt = contender.call(&order).await?;
-                if effect::is_receipt(&receipt, &order) { Ok(()) } else { Err("a call returned a wrong result".into()) }
-            }
-        };
-        drive(callers, stop, call).await
     }
 }
 
