@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-use crate::effect;
 use crate::failure::Failure;
 
 /// When the callers stop.
@@ -53,31 +52,6 @@ where
         took.extend(done??);
     }
     Ok(Round { per_second: per_second(took.len(), start.elapsed()), took })
-}
-
-/// An implementation of deduplication around [`effect`](effect::effect).
-pub(crate) trait Deduplicate: Clone + Send + Sync + 'static {
-    /// Returns the receipt for `order`.
-    fn call(&self, order: &str) -> impl Future<Output = Result<String, Failure>> + Send;
-
-    /// Runs one round and checks its receipts. `key` gives the key for a caller and the number of its call.
-    async fn drive(
-        &self,
-        callers: usize,
-        stop: Stop,
-        key: impl Fn(usize, usize) -> String + Clone + Send + 'static,
-    ) -> Result<Round, Failure> {
-        let contender = self.clone();
-        let call = move |caller, number| {
-            let contender = contender.clone();
-            let order = key(caller, number);
-            async move {
-                let receipt = contender.call(&order).await?;
-                if effect::is_receipt(&receipt, &order) { Ok(()) } else { Err("a call returned a wrong result".into()) }
-            }
-        };
-        drive(callers, stop, call).await
-    }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "nobody makes 2^52 calls")]

@@ -11,6 +11,7 @@ mod batch;
 mod commands;
 mod compression;
 mod contenders;
+mod deduplicate;
 mod durability;
 mod effect;
 mod failure;

@@ -13,9 +13,10 @@ use serde::Serialize;
 use tokio::runtime::Runtime;
 
 use self::by_hand::ByHand;
+use crate::deduplicate::Deduplicate;
 use crate::effect;
 use crate::failure::Failure;
-use crate::load::{Deduplicate, Stop};
+use crate::load::Stop;
 use crate::memory::each;
 use crate::plan::Plan;
 use crate::stats::{Figures, Summary, median};

@@ -11,9 +11,10 @@ use sqlx::postgres::PgPoolOptions;
 use test_support::{Direction, Proxy};
 
 use super::{CLAIM, COMPLETE};
+use crate::deduplicate::Deduplicate;
 use crate::effect;
 use crate::failure::Failure;
-use crate::load::{Deduplicate, Stop};
+use crate::load::Stop;
 use crate::plan::Plan;
 use crate::stats::{Figures, Summary};
 
