@@ -86,8 +86,7 @@ impl<C: ClientContext + 'static> Kafka<C> {
         let (caller, _caller_guard) = oneshot::channel();
         let finished = run_on_thread(move || {
             let inspector = Inspector::new(&config, &context, Some(&route.redrive_group()));
-            let inspector =
-                inspector.map_err(|error| QueueError::client(error).with_resource("topic", &route.dead_topic))?;
+            let inspector = inspector.map_err(|error| name_resource(error, &route))?;
             // A copy waits for the previous one with its key, so lingering would only add latency.
             config.remove("queue.buffering.max.ms").set("linger.ms", "0");
             let writer = Writer::new(&config, &context)?;
@@ -273,12 +272,17 @@ impl<C: ClientContext + 'static> Run<C> {
         Ok(list)
     }
 
-    /// Adds the name of the redrive group or the dead-letter topic to an error from reading the dead letters.
     fn add_context(&self, error: KafkaError) -> QueueError {
-        if error.rdkafka_error_code() == Some(RDKafkaErrorCode::GroupAuthorizationFailed) {
-            QueueError::client(error).with_resource("group", &self.route.redrive_group())
-        } else {
-            QueueError::client(error).with_resource("topic", &self.route.dead_topic)
-        }
+        name_resource(error, &self.route)
+    }
+}
+
+/// Adds the name of the redrive group or the dead-letter topic to an error of the inspector. Its client looks up the
+/// group as soon as it is created, so the refusal of the group can arrive at any step.
+fn name_resource(error: KafkaError, route: &Route) -> QueueError {
+    if error.rdkafka_error_code() == Some(RDKafkaErrorCode::GroupAuthorizationFailed) {
+        QueueError::client(error).with_resource("group", &route.redrive_group())
+    } else {
+        QueueError::client(error).with_resource("topic", &route.dead_topic)
     }
 }
