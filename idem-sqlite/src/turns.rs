@@ -72,3 +72,28 @@ impl Turns {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns how long a store with a backlog leaves the lock free after holding it for `held`.
+    fn gap_after(held: Duration, was_busy: bool) -> Duration {
+        let mut turns = Turns::new();
+        turns.lock(|| Ok(())).unwrap();
+        thread::sleep(held);
+        let unlocked_at = Instant::now();
+        turns.on_unlock(was_busy);
+        turns.lock(|| Ok(unlocked_at.elapsed())).unwrap()
+    }
+
+    #[test]
+    fn after_its_turn_a_store_pauses_for_longer_than_the_others_poll() {
+        assert!(gap_after(LONG_TURN, false) > 2 * POLL_INTERVAL);
+    }
+
+    #[test]
+    fn a_store_that_has_met_another_takes_short_turns() {
+        assert!(gap_after(SHORT_TURN, true) > 2 * POLL_INTERVAL);
+    }
+}
