@@ -4,7 +4,7 @@ use futures_util::future::{join, join_all};
 use idem::Identity;
 use idem::postgres::PostgresStore;
 use idem::store::conformance::Intent;
-use idem::store::protocol::{List, Page, Step, Stored, Write};
+use idem::store::protocol::{List, Page, Step, Stored};
 use idem::store::{RecordStore, StoreError};
 use idem_core::store::UpdateHint;
 use sqlx::PgPool;
@@ -63,7 +63,7 @@ impl RecordStore for Crowded {
                 UpdateHint::Renew(record) => UpdateHint::Renew(record),
                 _ => UpdateHint::Release,
             };
-            reads.push(self.store.update_hinted(other, same_priority, unchanged));
+            reads.push(self.store.update_hinted(other, same_priority, |_| Step::unchanged(())));
         }
         let (reads, reply) = join(join_all(reads), self.store.update_hinted(identity, hint, decide)).await;
         reads.into_iter().collect::<Result<(), _>>()?;
@@ -73,8 +73,4 @@ impl RecordStore for Crowded {
     async fn page(&self, request: &List) -> Result<Page, StoreError> {
         self.store.page(request).await
     }
-}
-
-fn unchanged(_: Option<Stored<'_>>) -> Step<()> {
-    Step { reply: (), write: Write::Nothing }
 }
