@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags, Transaction, TransactionBehavior};
 
 use crate::error::SqliteError;
@@ -52,6 +53,9 @@ impl File {
         connection.busy_timeout(Duration::ZERO).map_err(SqliteError::from_driver)?;
 
         let file = Self { connection, path, id: file_id(&metadata) };
+        // If the file turns out to be another program's, closing it must not merge the WAL that its owner has left.
+        // A WAL that our own connection creates is empty, and should be deleted as usual.
+        file.keep_wal_on_close(file.has_wal())?;
         let deadline = Instant::now() + OPEN_TIMEOUT;
         // This also rolls back the commit of a process that crashed, which can leave the file empty again.
         retry_while_busy(deadline, || file.execute(SETTINGS))?;
@@ -59,7 +63,19 @@ impl File {
             file.initialize(deadline)?;
         }
         retry_while_busy(deadline, || file.begin_read().map(drop))?;
+        file.keep_wal_on_close(false)?;
         Ok(file)
+    }
+
+    fn has_wal(&self) -> bool {
+        let mut wal = self.path.clone().into_os_string();
+        wal.push("-wal");
+        Path::new(&wal).exists()
+    }
+
+    fn keep_wal_on_close(&self, keep: bool) -> Result<(), SqliteError> {
+        let result = self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, keep);
+        result.map(drop).map_err(SqliteError::from_driver)
     }
 
     fn initialize(&self, deadline: Instant) -> Result<(), SqliteError> {
@@ -149,6 +165,7 @@ fn create(path: &Path) -> Result<(), SqliteError> {
     match options.open(path).map(drop) {
         Ok(()) => Ok(()),
         Err(_) if path.exists() => Ok(()),
+        Err(_) if path.is_symlink() => Err(SqliteError::config("it is a link to a file that does not exist")),
         Err(error) if error.kind() == ErrorKind::NotFound => Err(SqliteError::config("its directory does not exist")),
         Err(error) => Err(SqliteError::config(format_args!("cannot create the file: {error}"))),
     }

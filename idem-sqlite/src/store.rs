@@ -47,7 +47,7 @@ const READY_WAIT: Duration = Duration::from_secs(9);
 /// | Another program has a transaction open | Fail with `Store` after about `store_timeout`, or up to 30 times that while replays succeed | Replay |
 /// | Another program holds an exclusive lock, as one that is stopped during its commit does | Fail with `Store` | The same |
 /// | The file or its directory is read-only, or the file was deleted | Fail with `Config` | Replay |
-/// | The file is damaged | Fail with `Config` if they touch the damage | The same |
+/// | The file is damaged | Fail with `Config` if their commit meets the damage, which all do once a damaged record has expired | Replay if their record can be read |
 /// | The file was replaced, or has a newer format | Fail with `Config` | The same |
 ///
 /// A call whose body finishes meanwhile behaves as in any outage. It retries its write for up to a lease before it
@@ -69,7 +69,8 @@ impl SqliteStore {
     /// # Errors
     ///
     /// Fails if the file cannot be created or read, is not an idem store, or has a newer format. An existing file is
-    /// then left as it is. `path` must not be a URL or `:memory:`, and its directory must exist.
+    /// then left as it is, except that SQLite rolls back a commit that a crash has interrupted. `path` must not be a URL
+    /// or `:memory:`, and its directory must exist.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, SqliteError> {
         Self::start(path.as_ref(), true)
     }

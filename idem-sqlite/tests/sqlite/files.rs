@@ -7,6 +7,7 @@ use std::sync::Barrier;
 use std::thread;
 
 use idem::{Engine, ErrorKind, OnOutage, Policy, SqliteStore};
+use rusqlite::config::DbConfig;
 
 use crate::support::{Db, assert_names, engine, replays, ship};
 
@@ -53,6 +54,9 @@ fn an_unusable_path_is_explained() {
     }
     assert_refused(db.dir.path().join("missing/idem.db"), "missing/idem.db: its directory does not exist");
     assert_refused(&db.dir, "not a regular file");
+    let link = db.dir.path().join("link.db");
+    symlink(&db.path, &link).unwrap();
+    assert_refused(link, "a link to a file that does not exist");
     fs::write(&db.path, "").unwrap();
     assert_refused(db.path.join("idem.db"), "Not a directory");
     assert_refused(db.dir.path().join("line\nbreak/idem.db"), r"line\nbreak");
@@ -105,6 +109,19 @@ fn another_programs_file_is_left_alone() {
         fs::write(&db.path, content).unwrap();
         assert_untouched(&db, cause);
     }
+}
+
+#[test]
+fn the_wal_of_another_program_that_did_not_close_its_file_is_left_alone() {
+    let db = Db::new();
+    let other = rusqlite::Connection::open(&db.path).unwrap();
+    other.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true).unwrap();
+    other.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE users (name TEXT)").unwrap();
+    drop(other);
+    let files = || (db.bytes(), fs::read(format!("{}-wal", db.path.display())).unwrap());
+    let before = files();
+    assert_refused(&db.path, "not an idem store");
+    assert!(files() == before, "the files have changed");
 }
 
 #[tokio::test]
