@@ -139,9 +139,9 @@ impl PostgresStore {
     /// ```
     ///
     /// There is no timer: a request that finds a free connection is sent at once. A batch has at most 30 requests and
-    /// 256 KiB, with one request per key, and a result above 32 KiB is sent alone. If Postgres rejects a batch, its
-    /// members are sent again one by one, so only the request that caused the error fails. Nothing is batched while
-    /// `idem_swap` is missing or the role may not execute it, and calls with `tx` are never batched.
+    /// 32 KiB, with one request per key, and a larger result is sent alone. If Postgres rejects a batch, its members are
+    /// sent again one by one, so only the request that caused the error fails. Nothing is batched while `idem_swap` is
+    /// missing or the role may not execute it, and calls with `tx` are never batched.
     ///
     /// # What a service can notice
     ///

@@ -29,9 +29,9 @@ use crate::error::PostgresError;
 /// Calls `idem_swap` for each position of the five arrays, and returns one row per call. `$6` is the
 /// [tag](Statement::tag).
 ///
-/// The recursion fixes the order of the calls. It stops early after 256 KiB of replies or 50 ms, because `lock_timeout`
-/// limits only a single wait. Above `READ COMMITTED`, where one serialization failure would undo every call, it does
-/// not start.
+/// The recursion fixes the order of the calls. It stops early after 32 KiB of replies, and after 50 ms because
+/// `lock_timeout` limits only a single wait. Above `READ COMMITTED`, where one serialization failure would undo every
+/// call, it does not start.
 const BATCH: &str = "
     WITH RECURSIVE step(n, reply, bytes) AS (
         SELECT 0, ''::bytea, 0 FROM pg_try_advisory_xact_lock_shared(encode($6, 'escape')::bigint)
@@ -39,7 +39,7 @@ const BATCH: &str = "
         UNION ALL
         SELECT n + 1, idem_swap(($1::bytea[])[n + 1], ($2::bytea[])[n + 1], ($3::bytea[])[n + 1],
             ($4::bytea[])[n + 1], ($5::bytea[])[n + 1]), bytes + length(reply)
-        FROM step WHERE n < cardinality($1::bytea[]) AND bytes + length(reply) < 262144
+        FROM step WHERE n < cardinality($1::bytea[]) AND bytes + length(reply) < 32768
             AND (n = 0 OR clock_timestamp() < statement_timestamp() + interval '50 ms'))
     SELECT reply FROM step WHERE n > 0 ORDER BY n";
 

@@ -35,6 +35,10 @@ async fn transactions(db: &Db, condition: &str) -> i64 {
     db.number(&format!("SELECT count(*) FROM (SELECT FROM writes GROUP BY tx HAVING {condition}) AS found")).await
 }
 
+fn logged_statements(db: &Db) -> usize {
+    db.server.log().expect("a log").matches("LOG:  execute").count()
+}
+
 #[tokio::test]
 async fn up_to_thirty_waiting_claims_share_a_commit() {
     let Some(db) = start(&[]).await else { return };
@@ -182,6 +186,21 @@ async fn requests_of_different_runtimes_do_not_share() {
 }
 
 #[tokio::test]
+async fn a_batch_carries_about_32_kib_in_each_direction() {
+    let Some(db) = start(&["log_statement=all", "log_parameter_max_length=0"]).await else { return };
+    let store = store(&db.server.url());
+    let claims = claims("order", 9);
+    finish_all(&store, &claims, 10 << 10).await;
+    let largest_batch = "SELECT count(*) FROM idem_records GROUP BY xmin::text ORDER BY 1 DESC LIMIT 1";
+    assert_eq!(db.number(largest_batch).await, 3);
+
+    let before = logged_statements(&db);
+    replay_all(&store, &claims, 10 << 10).await;
+    // The fourth result ends the batch, and the other five are then read alone.
+    assert_eq!(logged_statements(&db) - before, 6);
+}
+
+#[tokio::test]
 async fn large_results_are_stored_alone_and_end_a_batch_of_replays() {
     let Some(db) = start(&["log_statement=all", "log_parameter_max_length=0"]).await else { return };
     let store = store(&db.server.url());
@@ -189,11 +208,10 @@ async fn large_results_are_stored_alone_and_end_a_batch_of_replays() {
     finish_all(&store, &claims, 300 << 10).await;
     assert_eq!(commits(&db, "order").await, 10);
 
-    let statements = || db.server.log().unwrap().matches("LOG:  execute").count();
-    let before = (statements(), logged_batches(&db));
+    let before = (logged_statements(&db), logged_batches(&db));
     replay_all(&store, &claims, 300 << 10).await;
     // The batch returns one result, and the other nine are then read alone.
-    assert_eq!((statements() - before.0, logged_batches(&db) - before.1), (10, 1));
+    assert_eq!((logged_statements(&db) - before.0, logged_batches(&db) - before.1), (10, 1));
 }
 
 #[tokio::test]

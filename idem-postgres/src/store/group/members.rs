@@ -2,8 +2,8 @@
 
 /// A batch of 30 claims holds 61 advisory locks, which is within the 64 that Postgres budgets per connection by default.
 const MAX_MEMBERS: usize = 30;
-const MAX_BATCH_BYTES: usize = 256 << 10;
-const MAX_MEMBER_BYTES: usize = 32 << 10;
+/// Small enough that the batches of all connections together cross a slow link within the store timeout.
+const MAX_BYTES: usize = 32 << 10;
 
 /// What the choice depends on. `R` identifies a tokio runtime.
 pub(super) struct Candidate<'a, R> {
@@ -12,9 +12,9 @@ pub(super) struct Candidate<'a, R> {
     pub(super) runtime: R,
 }
 
-/// Returns whether a request of `bytes` may be a member. A large one would only delay the others.
+/// Returns whether a request of `bytes` fits in a batch.
 pub(super) fn may_share(bytes: usize) -> bool {
-    bytes <= MAX_MEMBER_BYTES
+    bytes <= MAX_BYTES
 }
 
 /// Returns the tickets of the followers of `leader`. `waiting` has the requests of the leader's priority, oldest first.
@@ -36,7 +36,7 @@ pub(super) fn choose<'a, T, R: PartialEq>(
             continue;
         }
         bytes += candidate.bytes;
-        if keys.len() == MAX_MEMBERS || bytes > MAX_BATCH_BYTES {
+        if keys.len() == MAX_MEMBERS || bytes > MAX_BYTES {
             break;
         }
         keys.push(candidate.key);
@@ -75,9 +75,9 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_has_at_most_256_kib_including_its_leader() {
+    fn a_batch_has_at_most_32_kib_including_its_leader() {
         let keys = keys();
-        let chosen = followers(&request("leader", 32 << 10), keys.iter().map(|key| request(key, 32 << 10)));
+        let chosen = followers(&request("leader", 4 << 10), keys.iter().map(|key| request(key, 4 << 10)));
         assert_eq!(chosen, (0..7).collect::<Vec<_>>());
     }
 
