@@ -180,6 +180,16 @@ fn save(directory: &Path, name: &str, fixtures: &[Fixture]) {
     std::fs::write(directory.join(name), lines).expect("a writable directory");
 }
 
+/// Writes the rows of each state, and leaves `idem.db` with those of the last calls.
+async fn write_sqlite(out: &Path) {
+    let path = out.join("idem.db");
+    let store = || idem::SqliteStore::open(&path).expect("a writable directory");
+    let engine = engine(store(), Codec::Json);
+    let file = rusqlite::Connection::open(&path).expect("a database");
+    save(out, "sqlite-states.jsonl", &play(&file, store, histories()).await);
+    save(out, "sqlite-file.jsonl", &[record(&file, "file", async || compat::sqlite::call_all(&engine).await).await]);
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let out = PathBuf::from(std::env::args_os().nth(1).expect("usage: write_fixtures NEW_DIRECTORY"));
@@ -247,4 +257,6 @@ async fn main() {
     sqlx::raw_sql(idem::queue::outbox::SCHEMA).execute(&pool).await.expect("a valid schema");
     write("outbox.sql", idem::queue::outbox::SCHEMA);
     write("outbox.json", &(compat::queue::write_outbox(&pool).await + "\n"));
+
+    write_sqlite(&out).await;
 }

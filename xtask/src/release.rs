@@ -10,9 +10,9 @@ use crate::features::PORTABLE;
 use crate::{conda, readme};
 
 /// The latest release, and its libraries.
-const BASELINE: &str = "be8586a";
-const LIBRARIES: [&str; 7] =
-    ["idem-core", "idem-http", "idem-postgres", "idem-queue", "idem-redis", "idem-rs", "idem-testing"];
+const BASELINE: &str = "2922253";
+const LIBRARIES: [&str; 8] =
+    ["idem-core", "idem-http", "idem-postgres", "idem-queue", "idem-redis", "idem-rs", "idem-sqlite", "idem-testing"];
 
 pub(crate) fn semver() -> Result<Outcome, Error> {
     let installed = workspace_root().join("target/tools/bin/cargo-semver-checks");

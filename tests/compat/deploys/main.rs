@@ -63,11 +63,11 @@ fn migrate(commit: &str, entry: Entry, migration: Migration) {
     fleet.replay(&mut fleet.current(Switched));
 }
 
-/// Runs a worker with group commit beside one of the previous release, which has none.
+/// Runs a worker with group commit beside one of the previous release without it.
 fn share_a_table() {
     let Some(mut fleet) = Fleet::start(Function, Move) else { return };
-    fleet.group_commit = true;
     let mut old = fleet.previous(After);
+    fleet.group_commit = true;
     fleet.side_by_side(&mut old, &mut fleet.current(After));
     fleet.replay(&mut old);
     assert!(fleet.has_shared_commits());
@@ -121,6 +121,12 @@ tests! {
 }
 
 // Each older release takes a build of its own, so only `cargo xtask release-check` runs the tests below.
+
+mod release_be8586a {
+    use super::*;
+
+    beside!("be8586a", #[ignore = "builds an older release"]);
+}
 
 mod release_99ffc32 {
     use super::*;

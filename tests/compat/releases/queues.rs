@@ -126,6 +126,11 @@ async fn stream_entries_of_be8586a_are_retried_delivered_and_redriven() {
 }
 
 #[tokio::test]
+async fn stream_entries_of_2922253_are_retried_delivered_and_redriven() {
+    check_stream_entries("2922253").await;
+}
+
+#[tokio::test]
 async fn stream_keys_and_fields_of_3193f33_are_still_written() {
     check_stream_fields("3193f33").await;
 }
@@ -151,6 +156,11 @@ async fn stream_keys_and_fields_of_be8586a_are_still_written() {
 }
 
 #[tokio::test]
+async fn stream_keys_and_fields_of_2922253_are_still_written() {
+    check_stream_fields("2922253").await;
+}
+
+#[tokio::test]
 async fn the_outbox_of_3193f33_works_before_and_after_the_schema_upgrade() {
     check_outbox("3193f33").await;
 }
@@ -173,4 +183,9 @@ async fn the_outbox_of_99ffc32_works_before_and_after_the_schema_upgrade() {
 #[tokio::test]
 async fn the_outbox_of_be8586a_works_before_and_after_the_schema_upgrade() {
     check_outbox("be8586a").await;
+}
+
+#[tokio::test]
+async fn the_outbox_of_2922253_works_before_and_after_the_schema_upgrade() {
+    check_outbox("2922253").await;
 }

@@ -1,6 +1,7 @@
 //! Loads each release's records into a real server, and expects the results that the release itself gave.
 
 mod be8586a;
+mod release_2922253;
 
 use std::time::{Duration, SystemTime};
 

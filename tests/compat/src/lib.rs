@@ -18,6 +18,7 @@ pub mod postgres;
 pub mod provider_keys;
 pub mod queue;
 pub mod redrive;
+pub mod sqlite;
 mod stack;
 pub mod states;
 pub mod tombstones;

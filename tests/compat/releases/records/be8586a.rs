@@ -5,7 +5,7 @@ use compat::provider_keys::findings;
 use super::*;
 
 /// Also checks that the current code writes the same findings and counters, which the release must be able to read.
-async fn check_findings(server: &impl Server, engine: &Engine, file: &str) {
+pub(super) async fn check_findings(server: &impl Server, engine: &Engine, file: &str) {
     let describe = |row: &Row| {
         let record = Record::from_bytes(&row.bytes().into()).expect(&row.value);
         let State::Completed(kept) = record.state else { panic!("the record is not completed") };
