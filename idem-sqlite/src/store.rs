@@ -13,7 +13,7 @@ use idem_core::{Durability, Identity, Store};
 
 use crate::error::SqliteError;
 use crate::file::File;
-use crate::worker::Worker;
+use crate::worker::WorkerHandle;
 
 /// How long the checks at startup wait for a lock, such as that of a backup. The engine gives them ten seconds.
 const READY_WAIT: Duration = Duration::from_secs(9);
@@ -47,8 +47,10 @@ const READY_WAIT: Duration = Duration::from_secs(9);
 /// | Another program has a transaction open | Fail with `Store` after about `store_timeout`, or up to 30 times that while replays succeed | Replay |
 /// | Another program holds an exclusive lock, as one that is stopped during its commit does | Fail with `Store` | The same |
 /// | The file or its directory is read-only, or the file was deleted | Fail with `Config` | Replay |
-/// | The file is damaged | Fail with `Config` if their commit meets the damage, which all do once a damaged record has expired | Replay if their record can be read |
+/// | The file is damaged | Fail with `Config` if their commit touches the damaged part | Replay if their record can be read |
 /// | The file was replaced, or has a newer format | Fail with `Config` | The same |
+///
+/// Each insert also deletes expired records, so one record that is both damaged and expired makes every new call fail.
 ///
 /// A call whose body finishes meanwhile behaves as in any outage. It retries its write for up to a lease before it
 /// returns, and then continues in the background.
@@ -58,7 +60,7 @@ const READY_WAIT: Duration = Duration::from_secs(9);
 #[derive(Debug)]
 pub struct SqliteStore {
     path: PathBuf,
-    worker: Worker,
+    worker: WorkerHandle,
 }
 
 impl SqliteStore {
@@ -88,7 +90,7 @@ impl SqliteStore {
         let start = || {
             let file = File::open(path, may_create)?;
             let path = file.path.clone();
-            Ok(Self { path, worker: Worker::spawn(file).map_err(SqliteError::config)? })
+            Ok(Self { path, worker: WorkerHandle::spawn(file).map_err(SqliteError::config)? })
         };
         start().map_err(|error: SqliteError| error.context(format_args!("cannot open {}", describe(path))))
     }

@@ -33,6 +33,8 @@ const LIST: &str = "SELECT id, expires_at, CAST(record AS BLOB), identity FROM i
 
 /// How many expired records each insert deletes. More than one, so that a backlog shrinks.
 const SWEPT_PER_INSERT: usize = 2;
+/// The most deletions that can be put off, so that catching up with small records takes no long commit.
+const MAX_SWEEP_DEBT: usize = 256;
 /// The bytes of records after which a transaction takes no further request, and a page of a listing ends.
 const MAX_BYTES: usize = 1 << 20;
 const MAX_PAGE_ROWS: usize = 1000;
@@ -43,8 +45,12 @@ pub(crate) struct Table<'a> {
     connection: &'a Connection,
     /// In a read-only transaction, the error of the write that it replaces.
     write_error: Option<SqliteError>,
-    /// The bytes of the records that the transaction has read, written or deleted.
+    /// The bytes of the records that the transaction has read or written.
     bytes: usize,
+    /// The bytes of the expired records that it has deleted.
+    swept_bytes: usize,
+    /// How many expired records are still to be deleted for earlier inserts.
+    pub(crate) sweep_debt: usize,
     has_written: bool,
 }
 
@@ -67,13 +73,13 @@ impl Entry {
 }
 
 impl<'a> Table<'a> {
-    pub(crate) fn new(connection: &'a Connection) -> Self {
-        Self { connection, write_error: None, bytes: 0, has_written: false }
+    pub(crate) fn new(connection: &'a Connection, sweep_debt: usize) -> Self {
+        Self { connection, write_error: None, bytes: 0, swept_bytes: 0, sweep_debt, has_written: false }
     }
 
     /// Creates a table on which every write fails with `error`.
     pub(crate) fn read_only(connection: &'a Connection, error: SqliteError) -> Self {
-        Self { write_error: Some(error), ..Self::new(connection) }
+        Self { write_error: Some(error), ..Self::new(connection, 0) }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -107,8 +113,10 @@ impl<'a> Table<'a> {
                 self.bytes += bytes.len();
                 if let Some(id) = id {
                     self.write(REPLACE, (id, expiry(ttl), &*bytes), now)?;
+                    // Not before the write, because the replaced record may have expired.
+                    self.sweep(0, now)?;
                 } else {
-                    self.sweep(now)?;
+                    self.sweep(SWEPT_PER_INSERT, now)?;
                     self.write(INSERT, (identity.text(), expiry(ttl), &*bytes), now)?;
                 }
             }
@@ -118,12 +126,20 @@ impl<'a> Table<'a> {
         Ok(Ok(reply))
     }
 
-    /// Deletes the oldest expired records, whose pages the next insert can then reuse.
-    fn sweep(&mut self, now: i64) -> Result<(), SqliteError> {
-        for _ in 0..SWEPT_PER_INSERT {
+    /// Deletes the `count` oldest expired records, and any that were put off. Later writes can reuse their pages.
+    ///
+    /// Deleting a record takes as long as writing it, so a transaction puts off the rest once it has freed `MAX_BYTES`
+    /// more than it can have used. Either way, the file does not grow while records expire as fast as they arrive.
+    fn sweep(&mut self, count: usize, now: i64) -> Result<(), SqliteError> {
+        self.sweep_debt = (self.sweep_debt + count).min(MAX_SWEEP_DEBT);
+        while self.sweep_debt > 0 && self.swept_bytes < self.bytes + MAX_BYTES {
             let expired = self.find(FIND_EXPIRED, [now], |row| Ok((row.get::<_, i64>(0)?, row.get::<_, u32>(1)?)))?;
-            let Some((id, bytes)) = expired else { break };
-            self.bytes += bytes as usize;
+            let Some((id, bytes)) = expired else {
+                self.sweep_debt = 0;
+                break;
+            };
+            self.sweep_debt -= 1;
+            self.swept_bytes += bytes as usize;
             self.write(DELETE, [id], now)?;
         }
         Ok(())
@@ -157,7 +173,7 @@ impl<'a> Table<'a> {
     /// Inserts a row and deletes it again, so that the transaction fails wherever a claim would.
     pub(crate) fn touch(&mut self) -> Result<(), SqliteError> {
         let now = now();
-        self.sweep(now)?;
+        self.sweep(SWEPT_PER_INSERT, now)?;
         // No identity is empty.
         self.write(INSERT, ("", now, [0_u8; 128]), now)?;
         self.write(DELETE, [self.connection.last_insert_rowid()], now)

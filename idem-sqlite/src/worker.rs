@@ -18,7 +18,7 @@ const QUEUE_CAPACITY: usize = 1024;
 
 /// The handle of the thread, which ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Worker {
+pub(crate) struct WorkerHandle {
     /// One queue for all requests, so that a claim is never written after its withdrawal. While writes wait for a lock,
     /// a withdrawal can get its reply first, but its claim has been cancelled by then and is skipped.
     jobs: mpsc::Sender<Job>,
@@ -26,11 +26,11 @@ pub(crate) struct Worker {
     pub(crate) timeout: Duration,
 }
 
-impl Worker {
+impl WorkerHandle {
     pub(crate) fn spawn(file: File) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel(QUEUE_CAPACITY);
-        let server = Server { queue, jobs: Vec::new(), has_warned: false };
-        thread::Builder::new().name("idem-sqlite".to_owned()).spawn(move || server.serve(&file))?;
+        let worker = Worker { queue, jobs: Vec::new(), sweep_debt: 0, has_warned: false };
+        thread::Builder::new().name("idem-sqlite".to_owned()).spawn(move || worker.serve(&file))?;
         Ok(Self { jobs, timeout: Duration::from_secs(10) })
     }
 
@@ -105,14 +105,16 @@ impl<F: Fn(&mut Table<'_>) -> Result<R, SqliteError> + Send, R: Send> Request fo
 }
 
 /// The state of the thread.
-struct Server {
+struct Worker {
     queue: mpsc::Receiver<Job>,
     /// The jobs that have left the queue but have no reply yet, oldest first.
     jobs: Vec<Job>,
+    /// The [`Table::sweep_debt`] of the last transaction. A failed one leaves none, because sweeping may be the cause.
+    sweep_debt: usize,
     has_warned: bool,
 }
 
-impl Server {
+impl Worker {
     fn serve(mut self, file: &File) {
         let mut turns = Turns::new();
         loop {
@@ -125,14 +127,14 @@ impl Server {
             match written {
                 // Even a read gets its reply only now, because it may have seen a write of the same transaction.
                 Ok(count) => self.jobs.drain(..count).for_each(|job| job.request.reply(Ok(()))),
-                Err(error) => self.recover(file, &error),
+                Err(error) => self.end_failed_jobs(file, &error),
             }
         }
     }
 
     /// Runs the oldest jobs in the open transaction and commits it. Returns how many it has run.
     fn write(&mut self, file: &File, connection: &Connection) -> Result<usize, SqliteError> {
-        let mut table = Table::new(connection);
+        let mut table = Table::new(connection, mem::take(&mut self.sweep_debt));
         let mut count = 0;
         while count < MAX_BATCH && !table.is_full() && (count < self.jobs.len() || self.take_job()) {
             self.jobs[count].request.run(&mut table)?;
@@ -144,11 +146,12 @@ impl Server {
             file.commit(began + LOCK_WAIT)?;
             self.warn_if_slow(began.elapsed());
         }
+        self.sweep_debt = table.sweep_debt;
         Ok(count)
     }
 
     /// Ends the jobs of a failed transaction. If a lock was the cause, they stay for another try until their deadlines.
-    fn recover(&mut self, file: &File, error: &SqliteError) {
+    fn end_failed_jobs(&mut self, file: &File, error: &SqliteError) {
         if error.is_busy() {
             // Replays must not wait behind the writes.
             while self.jobs.len() < QUEUE_CAPACITY && self.take_job() {}

@@ -47,6 +47,27 @@ async fn up_to_64_waiting_requests_share_a_commit_and_do_not_block_the_runtime()
 }
 
 #[tokio::test]
+async fn claims_share_a_short_commit_although_large_results_have_expired() {
+    let db = Db::new();
+    let mut store = db.store();
+    store.set_timeout(LIMIT);
+    let other = db.connect();
+    for id in 0..10 {
+        other.execute("INSERT INTO idem_records VALUES (?1, ?1, 0, zeroblob(1000000))", [id]).unwrap();
+    }
+    let before = commits(&db);
+    other.execute_batch("BEGIN IMMEDIATE").unwrap();
+    let claims: Vec<_> = (0..64).map(|key| claim(&key.to_string())).collect();
+    let mut replies = pin!(tokio::task::unconstrained(join_all(claims.iter().map(|claim| store.claim(claim)))));
+    assert!(poll!(&mut replies).is_pending());
+    other.execute_batch("ROLLBACK").unwrap();
+
+    assert!(replies.await.iter().all(Result::is_ok));
+    assert_eq!(commits(&db) - before, 1);
+    assert_eq!(db.rows(), 64 + 8);
+}
+
+#[tokio::test]
 async fn a_request_that_is_cancelled_while_it_waits_is_skipped() {
     let db = Db::new();
     let mut store = db.store();

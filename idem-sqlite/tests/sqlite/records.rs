@@ -85,6 +85,23 @@ async fn the_file_stops_growing_once_records_expire() {
 }
 
 #[tokio::test]
+async fn the_file_stops_growing_if_small_claims_become_large_results() {
+    let db = Db::new();
+    let engine = db.engine();
+    let mut pages = Vec::new();
+    for round in 0..5 {
+        db.run("UPDATE idem_records SET expires_at = 0");
+        let calls = (0..64).map(|order| {
+            let bytes = if order % 4 == 0 { 500_000 } else { 10 };
+            engine.operation("reports.build").key(&(round, order)).run(async move |_| Ok::<_, Error>("-".repeat(bytes)))
+        });
+        assert!(join_all(calls).await.iter().all(Result::is_ok));
+        pages.push(db.number("PRAGMA page_count"));
+    }
+    assert!(pages[4] < pages[0] * 5 / 4, "{pages:?}");
+}
+
+#[tokio::test]
 async fn each_new_record_deletes_two_expired_ones() {
     let db = Db::new();
     let engine = db.engine();
