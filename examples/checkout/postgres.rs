@@ -57,6 +57,7 @@ impl Db for Postgres {
             WITH reserved AS (
                 UPDATE checkout_orders SET payment = $2, reserved_at = now()
                 WHERE id = $1 AND payment IS NULL AND cents = $3
+                    AND EXISTS (SELECT FROM checkout_stock WHERE product = 'kettle')
                 RETURNING id
             )
             UPDATE checkout_stock SET units = units - 1

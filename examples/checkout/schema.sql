@@ -13,7 +13,7 @@ CREATE TABLE IF NOT EXISTS checkout_orders (
 CREATE INDEX IF NOT EXISTS checkout_orders_unsettled ON checkout_orders (id)
     WHERE payment IS NOT NULL AND NOT is_mailed;
 
--- Every product needs a row here, or `reserve` sets a payment without taking stock.
+-- A product without a row here cannot be reserved.
 CREATE TABLE IF NOT EXISTS checkout_stock (
     product text PRIMARY KEY,
     units   bigint NOT NULL CONSTRAINT in_stock CHECK (units >= 0)

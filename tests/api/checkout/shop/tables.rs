@@ -128,6 +128,16 @@ async fn each_write_to_postgres_applies_once() {
     assert_eq!(numbers.lines().collect::<Vec<_>>(), ["0", "2", "5", "6", "7", "8"], "doubled and failed refunds");
 }
 
+#[tokio::test]
+async fn a_product_without_a_stock_row_is_not_reserved() {
+    let Some(server) = test_support::Postgres::start_or_skip(&[]) else { return };
+    let db = Postgres::connect(&server.url()).await.unwrap();
+    server.psql("DELETE FROM checkout_stock").unwrap();
+    db.insert_order("order", 4200).await.unwrap();
+    assert!(matches!(db.reserve("order", &payment("first", 4200)).await, Err(ShopError::Conflict)));
+    assert_eq!(db.order("order").await.unwrap().payment, None, "the next click would confirm this payment");
+}
+
 #[test]
 fn the_payments_page_quotes_the_examples_sql() {
     let normalized = |sql: &str| sql.split_whitespace().collect::<String>();
