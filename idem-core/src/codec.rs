@@ -52,6 +52,7 @@ pub(crate) use self::difference::Difference;
 ///
 /// - data that `Serialize` omits or rounds, such as a `#[serde(skip)]` field, which is replayed as its default;
 /// - a change in the order of elements, because sets and maps have no fixed order;
+/// - a string whose characters change places, such as a date that is written day first and read month first;
 /// - a change in a field whose encoding is random, such as an encrypted one;
 /// - the wrong variant of an untagged enum that is nested in the result, if both variants serialize the same fields and
 ///   do not wrap different structs.
@@ -62,10 +63,16 @@ pub(crate) use self::difference::Difference;
 /// The comparison calls `Serialize` once more on each value. If it finds a difference, as it does for every random
 /// encoding, it calls `Serialize` another two times on each.
 ///
+/// It runs once the store has acknowledged the result, and is skipped if the call ends before that. A `Serialize` impl
+/// that panics on the decoded value counts as a difference. If your process aborts or exits on a panic, it does so once
+/// for each key, and the retry gets the stored result. With `tx` or `refuse_lossy_results`, the comparison precedes the
+/// write, so such an exit is a crash of the call.
+///
 /// # `arbitrary_precision`
 ///
 /// If any crate in your build enables this feature of `serde_json`, then `12.0` in a tagged enum or a flattened field
-/// can be replayed as `12`.
+/// can be replayed as `12`. Decoding then also serializes the decoded value, before the write and on each replay, so
+/// `Serialize` must not panic on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Codec {

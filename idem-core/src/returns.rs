@@ -6,7 +6,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use crate::codec::{Codec, DecodeError, EncodeError};
+use crate::codec::{Codec, DecodeError, Difference, EncodeError};
 use crate::error::Error;
 use crate::outcome::{Answered, Encoded, Keepable};
 use crate::protocol::GivenUp;
@@ -110,10 +110,16 @@ pub struct Errors<E> {
     reject: Option<fn(&E) -> bool>,
 }
 
-/// The `keep` predicate, with the functions that encode and decode the errors that it selects.
+/// See [`Keepable::encode_with_copy`].
+type Encode<T> = fn(&T, Codec, usize) -> (Encoded, Option<T>);
+/// See [`Keepable::difference_from_copy`].
+type Compare<T> = fn(&T, &T) -> Option<Box<Difference>>;
+
+/// The `keep` predicate, with the functions that encode, compare and decode the errors that it selects.
 struct Keep<E> {
     which: fn(&E) -> bool,
-    encode: fn(&E, Codec, usize) -> Encoded,
+    encode: Encode<E>,
+    compare: Compare<E>,
     decode: fn(Codec, &[u8]) -> Result<E, DecodeError>,
 }
 
@@ -152,7 +158,8 @@ impl<E> Errors<E> {
     where
         E: Keepable,
     {
-        self.keep = Some(Keep { which, encode: E::encode_verified, decode: E::decode });
+        self.keep =
+            Some(Keep { which, encode: E::encode_with_copy, compare: E::difference_from_copy, decode: E::decode });
         self
     }
 
@@ -167,20 +174,20 @@ impl<E> Errors<E> {
         self
     }
 
-    fn verdict(&self, error: &E, codec: Codec, max: usize) -> Verdict {
+    fn verdict(&self, error: &E, codec: Codec, max: usize) -> (Verdict, Option<E>) {
         if self.unknown.is_some_and(|which| which(error)) {
-            return Verdict::GivenUp(GivenUp::Unknown);
+            return (Verdict::GivenUp(GivenUp::Unknown), None);
         }
         if let Some(keep) = self.keep.as_ref().filter(|keep| (keep.which)(error)) {
             match (keep.encode)(error, codec, max) {
                 // A `#[serde(skip)]` variant, such as one that wraps idem's own error, fails to serialize and is not
                 // stored.
-                Err(EncodeError::Serialize) => {}
-                encoded => return Verdict::Finished(Ending::Failed, encoded),
+                (Err(EncodeError::Serialize), _) => {}
+                (encoded, copy) => return (Verdict::Finished(Ending::Failed, encoded), copy),
             }
         }
         let rejected = self.reject.is_some_and(|which| which(error));
-        Verdict::GivenUp(if rejected { GivenUp::Rejected } else { GivenUp::Released })
+        (Verdict::GivenUp(if rejected { GivenUp::Rejected } else { GivenUp::Released }), None)
     }
 }
 
@@ -196,7 +203,8 @@ pub(crate) enum Verdict {
 pub struct Returns<R, E> {
     map_err: fn(Error) -> E,
     pub(crate) answered: fn(R, Answered) -> R,
-    encode: fn(&R, Codec, usize) -> Result<Encoded, &E>,
+    judge: Judge<R, E>,
+    compare: fn(&Errors<E>, &R, &R) -> Option<Box<Difference>>,
     decode: fn(Codec, &[u8]) -> Result<R, DecodeError>,
     from_error: fn(E) -> R,
     pub(crate) is_error: fn(&R) -> bool,
@@ -207,6 +215,9 @@ pub struct Returns<R, E> {
     pub is_exhaustive: bool,
 }
 
+/// See [`Returns::verdict`].
+type Judge<R, E> = fn(&Errors<E>, &R, Codec, usize) -> (Verdict, Option<R>);
+
 /// Creates the `Returns` for `R`. No other function that the attribute's expansion calls has the bound `R: Reply`, so
 /// the compiler reports an unsuitable return type once instead of once per function.
 #[must_use]
@@ -214,7 +225,11 @@ pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
     Returns {
         map_err: R::Error::carry,
         answered: |reply, answered| R::from_result(reply.into_result().map(|value| value.answered(answered))),
-        encode: |reply, codec, max| reply.as_result().map(|value| value.encode_verified(codec, max)),
+        judge: |errors, reply, codec, max| {
+            let (verdict, copy) = judge(errors, reply.as_result(), codec, max);
+            (verdict, copy.map(R::from_result))
+        },
+        compare: |errors, reply, copy| compare(errors, reply.as_result(), copy.as_result()),
         decode: |codec, payload| R::Value::decode(codec, payload).map(|value| R::from_result(Ok(value))),
         from_error: |error| R::from_result(Err(error)),
         is_error: |reply| reply.as_result().is_err(),
@@ -229,12 +244,39 @@ pub const fn returns_mapped<T: Keepable, E>(map_err: fn(Error) -> E) -> Returns<
     Returns {
         map_err,
         answered: |reply, answered| reply.map(|value| value.answered(answered)),
-        encode: |reply, codec, max| reply.as_ref().map(|value| value.encode_verified(codec, max)),
+        judge: |errors, reply, codec, max| judge(errors, reply.as_ref(), codec, max),
+        compare: |errors, reply, copy| compare(errors, reply.as_ref(), copy.as_ref()),
         decode: |codec, payload| T::decode(codec, payload).map(Ok),
         from_error: Err,
         is_error: Result::is_err,
         errors: Errors::new(),
         is_exhaustive: false,
+    }
+}
+
+fn judge<T: Keepable, E>(
+    errors: &Errors<E>,
+    reply: Result<&T, &E>,
+    codec: Codec,
+    max: usize,
+) -> (Verdict, Option<Result<T, E>>) {
+    match reply {
+        Ok(value) => {
+            let (encoded, copy) = value.encode_with_copy(codec, max);
+            (Verdict::Finished(Ending::Completed, encoded), copy.map(Ok))
+        }
+        Err(error) => {
+            let (verdict, copy) = errors.verdict(error, codec, max);
+            (verdict, copy.map(Err))
+        }
+    }
+}
+
+fn compare<T: Keepable, E>(errors: &Errors<E>, reply: Result<&T, &E>, copy: Result<&T, &E>) -> Option<Box<Difference>> {
+    match (reply, copy, &errors.keep) {
+        (Ok(value), Ok(copy), _) => T::difference_from_copy(value, copy),
+        (Err(error), Err(copy), Some(keep)) => (keep.compare)(error, copy),
+        _ => None,
     }
 }
 
@@ -255,12 +297,15 @@ impl<R, E> Returns<R, E> {
         self.errors.unknown.is_some()
     }
 
-    /// Decides how the attempt that returned `reply` ends, and encodes any result to store.
-    pub(crate) fn verdict(&self, reply: &R, codec: Codec, max: usize) -> Verdict {
-        match (self.encode)(reply, codec, max) {
-            Ok(encoded) => Verdict::Finished(Ending::Completed, encoded),
-            Err(error) => self.errors.verdict(error, codec, max),
-        }
+    /// Decides how the attempt that returned `reply` ends, and encodes any result to store. Also returns the decoded
+    /// copy of that result.
+    pub(crate) fn verdict(&self, reply: &R, codec: Codec, max: usize) -> (Verdict, Option<R>) {
+        (self.judge)(&self.errors, reply, codec, max)
+    }
+
+    /// Returns how `reply` differs from its decoded copy, if there is one.
+    pub(crate) fn difference(&self, reply: &R, copy: Option<R>) -> Option<Box<Difference>> {
+        (self.compare)(&self.errors, reply, &copy?)
     }
 
     /// Decodes a stored result as the function's return value. A stored error fails to decode unless the operation uses

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::run::Run;
 use crate::clock::Instant;
+use crate::codec::Difference;
 use crate::engine::pending::{Reply, Write};
 use crate::error::{Error, Failure};
 use crate::lease::Loss;
@@ -42,9 +43,11 @@ impl Run {
         if !self.claim.is_protected() {
             return (returns.answered)(reply, self.unprotected());
         }
-        match returns.verdict(&reply, self.claim.engine.settings().codec, self.claim.policy.max_result) {
+        let (verdict, copy) = self.judge(returns, &reply);
+        match verdict {
             Verdict::Finished(ending, encoded) => match self.complete(ending, encoded).await {
                 Ok(stored) => {
+                    self.compare_stored(returns, &reply, copy, stored);
                     self.span.end(if ending == Ending::Completed { "executed" } else { "failed" });
                     (returns.answered)(reply, self.answered(false, stored))
                 }
@@ -62,7 +65,7 @@ impl Run {
 
     /// Stores the result of `recover`, or marks the outcome as unknown if `recover` failed.
     pub(super) async fn record_recovered<R, E>(mut self: Box<Self>, returns: &Returns<R, E>, reply: R) -> R {
-        let verdict = returns.verdict(&reply, self.claim.engine.settings().codec, self.claim.policy.max_result);
+        let (verdict, copy) = self.judge(returns, &reply);
         let Verdict::Finished(Ending::Completed, encoded) = verdict else {
             if self.claim.policy.max_attempts.is_some() {
                 // The body did not run, so the claim must not count toward `max_attempts`.
@@ -73,11 +76,42 @@ impl Run {
         };
         match self.complete(Ending::Completed, encoded).await {
             Ok(stored) => {
+                self.compare_stored(returns, &reply, copy, stored);
                 self.span.end("recovered");
                 (returns.answered)(reply, self.answered(true, stored))
             }
             Err(error) => returns.refuse(error),
         }
+    }
+
+    /// Classifies and encodes `reply`. Also returns its decoded copy, if the two are to be compared after the write.
+    ///
+    /// The comparison serializes the copy, which can panic on a field that decoding has lost, and so end the process.
+    /// It comes first only if it decides what is stored, or if a rollback would undo the side effect.
+    pub(super) fn judge<R, E>(&self, returns: &Returns<R, E>, reply: &R) -> (Verdict, Option<R>) {
+        let settings = self.claim.engine.settings();
+        let (mut verdict, mut copy) = returns.verdict(reply, settings.codec, self.claim.policy.max_result);
+        let compares_first = self.claim.is_protected() && (settings.refuses_lossy_results || self.claim.in_tx);
+        if compares_first
+            && let Verdict::Finished(_, encoded) = &mut verdict
+            && !self.accept(returns.difference(reply, copy.take()))
+        {
+            *encoded = Ok(Kept::nothing());
+        }
+        (verdict, copy)
+    }
+
+    /// Reports a lossy result, unless its write has yet to be acknowledged.
+    fn compare_stored<R, E>(&self, returns: &Returns<R, E>, reply: &R, copy: Option<R>, stored: Recorded) {
+        if stored != Recorded::No {
+            self.accept(returns.difference(reply, copy));
+        }
+    }
+
+    /// Reports any `difference`, and returns whether its result may be stored.
+    fn accept(&self, difference: Option<Box<Difference>>) -> bool {
+        let Some(difference) = difference else { return true };
+        self.claim.engine.accept_lossy(&difference, &self.claim.instruments, self.span.tracing_span())
     }
 
     fn send(&mut self, outcome: Write) -> impl Future<Output = Result<Reply, StoreError>> {
@@ -121,12 +155,6 @@ impl Run {
     }
 
     pub(super) fn kept(&self, encoded: Encoded) -> Kept {
-        if let Ok((_, Some(difference))) = &encoded
-            && !self.claim.engine.accept_lossy(difference, &self.claim.instruments, self.span.tracing_span())
-        {
-            return Kept::nothing();
-        }
-        let encoded = encoded.map(|(kept, _)| kept);
         #[cfg(feature = "compression")]
         let encoded = encoded.map(|kept| kept.compressed_above(self.claim.policy.compress_above));
         let mut kept = encoded.unwrap_or_else(|error| {

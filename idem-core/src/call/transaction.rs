@@ -87,7 +87,7 @@ impl Run {
         if !self.claim.is_protected() && !self.is_guarded {
             return (returns.answered)(reply, self.unprotected());
         }
-        let verdict = returns.verdict(&reply, self.claim.engine.settings().codec, self.claim.policy.max_result);
+        let (verdict, _) = self.judge(returns, &reply);
         if !self.claim.is_protected() {
             if matches!(verdict, Verdict::GivenUp(_)) {
                 self.undo_in(tx).await;

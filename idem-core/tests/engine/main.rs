@@ -18,6 +18,7 @@ mod followed;
 mod identities;
 mod inheritance;
 mod isolation;
+mod lossy;
 mod observe;
 mod outage;
 mod overload;

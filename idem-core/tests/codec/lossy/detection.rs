@@ -315,3 +315,39 @@ async fn a_lost_field_with_a_random_default_is_lossy() {
     }
     is_lossy(Row { id: 7 }, Some("Row.id")).await;
 }
+
+#[tokio::test]
+async fn a_nested_variant_that_is_read_as_another_is_lossy() {
+    #[derive(Clone, Serialize, Deserialize)]
+    enum Status {
+        #[serde(alias = "Sent")]
+        Paid,
+        #[serde(skip_deserializing)]
+        Sent,
+    }
+    is_exact(Holder { held: Status::Paid }).await;
+    is_lossy(Holder { held: Status::Sent }, Some("Holder.held")).await;
+}
+
+/// A string that is read in upper case.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Currency(String);
+
+impl<'de> Deserialize<'de> for Currency {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer).map(|code| Self(code.to_uppercase()))
+    }
+}
+
+#[tokio::test]
+async fn a_string_that_changes_but_keeps_its_length_is_lossy() {
+    is_exact(Holder { held: Currency("EUR".into()) }).await;
+    is_lossy(Holder { held: Currency("eur".into()) }, Some("Holder.held")).await;
+}
+
+#[tokio::test]
+async fn a_map_whose_key_changes_is_lossy() {
+    let totals = |code: &str| Holder { held: BTreeMap::from([(Currency(code.into()), 5)]) };
+    is_exact(totals("EUR")).await;
+    is_lossy(totals("eur"), Some("Holder.held")).await;
+}
