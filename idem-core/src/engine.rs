@@ -2,6 +2,7 @@
 
 mod admin;
 pub(crate) mod admission;
+mod backoff;
 pub(crate) mod builder;
 mod confirm;
 pub(crate) mod fallback;

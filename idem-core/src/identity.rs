@@ -7,6 +7,9 @@ use std::sync::Arc;
 use crate::key::{self, Key, SEPARATOR};
 use crate::record::digits::ALPHABET;
 
+/// The operation name of the counters and findings behind provider keys.
+pub(crate) const PROVIDER_KEYS: &str = "idem.provider_key";
+
 /// Identifies a record by operation name, optional scope and key.
 ///
 /// The text form is `<name>:<scope>:<key>` and is unambiguous. If it would exceed [`Identity::MAX_TEXT`] bytes, a

@@ -389,11 +389,8 @@ impl Policy {
         self.max_result == 0
     }
 
-    /// Returns the [`max_result`](Self::max_result) setting.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn largest_result(&self) -> usize {
-        self.max_result
+    pub(crate) const fn fails_open(&self) -> bool {
+        matches!(self.on_outage, OnOutage::RunUnprotected)
     }
 
     pub(crate) const fn confirms_writes(&self) -> bool {

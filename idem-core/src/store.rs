@@ -13,6 +13,7 @@ mod erased;
 mod error;
 pub(crate) mod memory;
 pub(crate) mod none;
+mod thread;
 pub(crate) mod transaction;
 
 use std::fmt;
@@ -36,6 +37,7 @@ pub use compat::*;
 pub(crate) use erased::{AnyStore, BoxReply};
 pub(crate) use error::Overloaded;
 pub use error::{Busy, Cause, NotReady, StoreError, StoreErrorKind};
+pub use thread::shared_runtime;
 pub use transaction::Transaction;
 
 /// A storage backend with one method per protocol step.
@@ -50,6 +52,10 @@ pub use transaction::Transaction;
 /// # Errors
 ///
 /// Each method returns [`StoreError`] if the request fails or its outcome is uncertain.
+///
+/// For a record that cannot be parsed, return the step's own reply, such as [`ClaimReply::Corrupt`]. If its format
+/// version is unknown, a newer release has replaced the caller's claim. `renew` and `complete` then reply `Lost`, and
+/// `release` replies `Unchanged`.
 pub trait Store: fmt::Debug + Send + Sync + 'static {
     /// Receives the engine's [`store_timeout`](crate::EngineBuilder::store_timeout) when the engine is built.
     ///

@@ -7,7 +7,7 @@ mod waiting;
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -26,12 +26,12 @@ use crate::engine::nesting::Nesting;
 use crate::engine::owned::OwnedClaim;
 use crate::engine::pending::Pending;
 use crate::engine::renewer;
-use crate::engine::request::Progress;
+use crate::engine::request::{Progress, Terms};
 use crate::error::{Error, Failure};
 use crate::identity::Identity;
 use crate::lease::Lease;
 use crate::metrics;
-use crate::policy::{OnOutage, Policy};
+use crate::policy::Policy;
 use crate::protocol::locate::Finding;
 use crate::protocol::{Claim, ClaimReply, Grant, InspectReply, OnCrash, Replay};
 use crate::record::{Fence, Origin, Token};
@@ -219,6 +219,7 @@ impl Claiming {
             span: span.tracing_span().id(),
             is_ending: AtomicBool::new(false),
             found_nothing: AtomicBool::new(false),
+            requests: AtomicUsize::new(0),
             nesting,
         };
         Ok(Box::new(Run::new(owned, span, pending, running)))
@@ -276,7 +277,7 @@ impl Claiming {
     fn tolerates(&self, failure: &Failure) -> bool {
         match failure {
             Failure::Store(error) if !error.is_outage() => false,
-            Failure::Store(_) | Failure::TooLate => self.policy.on_outage == OnOutage::RunUnprotected,
+            Failure::Store(_) | Failure::TooLate => self.policy.fails_open(),
             _ => false,
         }
     }
@@ -326,7 +327,7 @@ impl Claiming {
         // A call with several locations has already passed admission control for its lookups, so its claim goes ahead
         // of new calls.
         let priority = if self.several_locations().is_some() { Priority::Begun } else { self.nesting.priority() };
-        let reply = pending.claim(claim, priority, self.policy.max_result).await;
+        let reply = pending.claim(claim, priority, &self.policy).await;
         let (sent, reply) = reply.map_err(|error| self.failure("claim", error))?;
         if reply != ClaimReply::Stale {
             self.note_finding(Finding::of_claim_reply(&reply));
@@ -370,16 +371,18 @@ impl Claiming {
     }
 
     async fn inspect(&self, engine: &Engine, identity: &Identity, priority: Priority) -> Result<InspectReply, Failure> {
-        let limit = engine.store().timeout();
-        let reply =
-            engine.request(identity, identity, priority, limit, self.span.instruments(), &mut Progress::Unsent).await;
+        let terms = Terms { priority, limit: engine.store().timeout(), fails_open: self.policy.fails_open() };
+        let reply = engine.request(identity, identity, terms, self.span.instruments(), &mut Progress::Unsent).await;
         reply.map_err(|error| self.failure("inspect", error))
     }
 
-    /// Converts the error of a request that went through admission control, and counts it unless a shutdown caused it.
+    /// Converts the error of a request that went through admission control, and counts it if the store has failed.
     fn failure(&self, op: &'static str, error: StoreError) -> Failure {
         if matches!(error.overload(), Some(Overloaded::ShutDown)) {
             return Failure::ShutDown;
+        }
+        if let StoreError::Corrupt(corrupt) = error {
+            return Failure::Corrupt(corrupt);
         }
         self.span.instruments().store_error(op, error.kind().as_str());
         Failure::Store(error)

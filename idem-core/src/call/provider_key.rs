@@ -87,8 +87,9 @@ impl Attempt {
     /// implement `read` and `amend`.
     ///
     /// Such an error is the body's own, so under `at_most_once` it blocks the key. The store requests therefore go
-    /// ahead of new calls, and after overload or an outage they are retried for three times `store_timeout`. A call in
-    /// a [transaction](crate::Call::run_in) neither waits nor retries.
+    /// ahead of new calls, up to 256 for each body. They are retried for three times `store_timeout` during an outage,
+    /// and for up to 30 times while an overloaded store makes progress. A call in a
+    /// [transaction](crate::Call::run_in) neither waits nor retries.
     pub async fn with_provider_key<T, E, F>(
         &self,
         label: &str,
@@ -187,6 +188,6 @@ impl Attempt {
     }
 
     fn route(&self) -> Route {
-        if self.0.in_tx { Route::Direct } else { Route::Admitted }
+        if self.0.in_tx { Route::Direct } else { Route::Admitted(self.0.next_priority()) }
     }
 }

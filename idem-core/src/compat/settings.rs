@@ -21,6 +21,11 @@ pub enum OnLoss {
 
 #[doc(hidden)]
 impl Policy {
+    #[must_use]
+    pub const fn largest_result(&self) -> usize {
+        self.max_result
+    }
+
     #[deprecated(since = "0.1.2", note = "use `valid`, or handle the error of `EngineBuilder::build`")]
     pub const fn validate(&self) -> Result<(), ConfigError> {
         self.check()

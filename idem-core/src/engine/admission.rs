@@ -34,9 +34,9 @@ pub(super) const MAX_WAIT: u32 = 30;
 const LONG_QUEUE_DIVISOR: u32 = 5;
 /// A waiting request can be refused once it has waited for `store_timeout` divided by this.
 const LONG_WAIT_DIVISOR: u32 = 3;
-/// Every `store_timeout` divided by this, a dispatch also visits the queues that are not next, because their requests
-/// may have to be refused.
-const SWEEP_DIVISOR: u32 = 100;
+/// A sweep visits the queues that are not next, because their requests may have to be refused. The pause between two
+/// sweeps is `store_timeout` divided by this.
+const SWEEP_DIVISOR: u32 = 10;
 /// A request that fails unsent after `store_timeout` divided by this has timed out in the store's client.
 const CONNECT_TIMEOUT_DIVISOR: u32 = 3;
 /// The memory for deferred writes, in bytes. Beyond it, claims fail.
@@ -135,10 +135,6 @@ impl Admission {
             return;
         }
         let now = Instant::now();
-        let is_sweep_due = shard.next_sweep <= Some(now);
-        if is_sweep_due {
-            shard.next_sweep = Some(now + self.timeout / SWEEP_DIVISOR);
-        }
         let mut decided = Vec::new();
         // Returns whether any request has left the queue.
         let mut serve = |shard: &mut Shard, queue: QueueId| {
@@ -153,10 +149,12 @@ impl Admission {
             }
             decided.len() > earlier
         };
-        if is_sweep_due {
+        if shard.next_sweep <= Some(now) {
             for queue in shard.queues.all() {
                 serve(shard, queue);
             }
+            // Counted from the end, or a sweep that outlasts the pause would be repeated by every dispatch.
+            shard.next_sweep = Some(Instant::now() + self.timeout / SWEEP_DIVISOR);
         }
         // Serving a queue changes the order, so start over until no queue moves.
         while shard.queues.order().any(|queue| serve(shard, queue)) {}
@@ -235,7 +233,8 @@ impl Slot {
         match shard.health.on_failure(FailedRequest { sent, symptom, may_be_local }, now) {
             Diagnosis::Overload => {
                 shard.window.on_overload();
-                if self.flight.priority.precedes_claim() {
+                // The timeout of an outcome stays one, because its next try gets more time.
+                if self.flight.priority.precedes_claim() || symptom == Symptom::Busy {
                     return error.into_overload();
                 }
             }
@@ -263,6 +262,11 @@ impl Slot {
         }
     }
 
+    /// Returns whether the shard's requests have kept failing for a whole `store_timeout`.
+    pub(super) fn is_in_long_outage(&self) -> bool {
+        self.admission.lock().get(&self.shard_id).is_some_and(|shard| shard.health.is_in_long_outage())
+    }
+
     /// Returns whether a connection to the shard has been refused or lost since its last reply.
     pub(super) fn is_disconnected(&self) -> bool {
         self.admission.lock().get(&self.shard_id).is_some_and(|shard| shard.health.is_disconnected())
@@ -285,4 +289,26 @@ impl Drop for Slot {
 /// the back of the global queue, where those of the store's client can wait for seconds behind a burst.
 pub(super) fn is_runtime_backlogged() -> bool {
     Handle::current().metrics().global_queue_depth() > RUNTIME_BACKLOG
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::engine::Engine;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_steady_stream_of_arrivals_causes_ten_sweeps_per_timeout() {
+        let instruments = Engine::in_memory().instrumentation().for_operation("charge".into());
+        let admission = Admission::new(Duration::from_secs(1));
+        let mut waiters = Vec::new();
+        let mut sweeps = BTreeSet::new();
+        for _ in 0..1000 {
+            waiters.push(admission.enqueue(0, Priority::New, &instruments));
+            sweeps.insert(admission.lock()[&0].next_sweep);
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+        assert_eq!(sweeps.len(), 10);
+    }
 }

@@ -10,7 +10,7 @@ use crate::outcome::Answered;
 
 /// How many of the calls inside a call, at any depth, go ahead of new calls. A request should finish within this limit.
 /// Without it, a job that runs a batch of nested calls would starve every other operation until it ends.
-const MAX_PRIORITIZED_CALLS: usize = 256;
+pub(super) const MAX_PRIORITIZED_CALLS: usize = 256;
 
 /// A callback that is notified when a call ends.
 pub(crate) type Listener = Arc<dyn Fn(Option<Answered>) + Send + Sync>;

@@ -1,13 +1,14 @@
 //! The state of an owned claim, shared by the body, the renewer and the write that records the outcome.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tracing::Id;
 
 use super::Engine;
-use super::nesting::Nesting;
+use super::admission::Priority;
+use super::nesting::{MAX_PRIORITIZED_CALLS, Nesting};
 use crate::clock::{Instant, Moment};
 use crate::identity::Identity;
 use crate::lease::Lease;
@@ -41,6 +42,8 @@ pub(crate) struct OwnedClaim {
     pub(crate) is_ending: AtomicBool,
     /// Whether `recover` has found that the earlier attempts had no side effect.
     pub(crate) found_nothing: AtomicBool,
+    /// Counts the body's requests about provider keys.
+    pub(crate) requests: AtomicUsize,
     pub(crate) nesting: Nesting,
 }
 
@@ -52,6 +55,14 @@ impl OwnedClaim {
 
     pub(crate) fn is_ending(&self) -> bool {
         self.is_ending.load(Ordering::Acquire)
+    }
+
+    /// Counts a request about a provider key, and returns its priority. As with nested calls, only the first ones go
+    /// ahead of new calls. Each body has its own count, so that an item of a batch never waits behind the later items
+    /// while it holds its key.
+    pub(crate) fn next_priority(&self) -> Priority {
+        let earlier = self.requests.fetch_add(1, Ordering::Relaxed);
+        if earlier < MAX_PRIORITIZED_CALLS { Priority::Owner } else { Priority::Batch }
     }
 
     /// Sends one renewal. After `max_run` has elapsed, the renewal checks ownership but no longer extends the lease.

@@ -21,7 +21,7 @@ use super::Engine;
 use super::admission::Priority;
 use super::owned::OwnedClaim;
 use super::renewer::Renewal;
-use super::request::Progress;
+use super::request::{Progress, Terms};
 use crate::clock::{Instant, Moment};
 use crate::metrics::UNRECORDED;
 use crate::policy::Policy;
@@ -76,17 +76,17 @@ impl Pending {
         }
     }
 
-    /// Sends the claim, whose reply may carry a result of up to `max_result` bytes. Also returns the time at which it
-    /// was first sent.
+    /// Sends the claim. Also returns the time at which it was first sent.
     pub(crate) async fn claim(
         &mut self,
         claim: &Claim,
         priority: Priority,
-        max_result: usize,
+        policy: &Policy,
     ) -> Result<(Moment, ClaimReply), StoreError> {
         let reply = {
-            let limit = self.engine.store().timeout_for(max_result);
-            self.engine.request(claim, &claim.identity, priority, limit, &self.instruments, &mut self.progress)
+            let limit = self.engine.store().timeout_for(policy.max_result);
+            let terms = Terms { priority, limit, fails_open: policy.fails_open() };
+            self.engine.request(claim, &claim.identity, terms, &self.instruments, &mut self.progress)
         };
         let reply = reply.await;
         let is_sent = !matches!(mem::take(&mut self.progress), Progress::Unsent);
@@ -176,10 +176,8 @@ impl Pending {
             } else {
                 let limit = self.write.limit(self.engine.store(), timeouts);
                 let identity = self.write.identity();
-                let priority = self.write.priority(tries);
-                self.engine
-                    .request(&self.write, identity, priority, limit, &self.instruments, &mut Progress::Unsent)
-                    .await
+                let terms = Terms { priority: self.write.priority(tries), limit, fails_open: false };
+                self.engine.request(&self.write, identity, terms, &self.instruments, &mut Progress::Unsent).await
             };
             let reply = result.as_ref().map_or_else(Reply::from_error, |reply| *reply);
             let state = self.advance(reply);

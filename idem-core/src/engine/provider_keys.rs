@@ -9,18 +9,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Engine;
-use super::request::Read;
+use super::admission::Priority;
+use super::request::{Read, Single};
 use crate::clock;
 use crate::codec::Codec;
 use crate::error::{Error, Failure};
-use crate::identity::Identity;
+use crate::identity::{Identity, PROVIDER_KEYS};
 use crate::key::Key;
 use crate::protocol::{Amend, AmendReply, Amendment, Expected, InspectReply};
 use crate::record::{Ending, Fence, Kept};
 use crate::telemetry::instruments::Instruments;
-
-/// The operation name of counters and findings.
-const NAME: &str = "idem.provider_key";
 
 /// The value of a counter or a finding, ordered by `number` first. This format is stored, and therefore frozen.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -35,20 +33,20 @@ pub(crate) struct Generation {
 #[derive(Clone, Copy)]
 pub(crate) enum Route {
     /// Through admission control, with retries. This is for a body whose failure could block its key.
-    Admitted,
+    Admitted(Priority),
     /// At once, with one retry after a lost reply. This is for operators, and for a body that holds a transaction open.
     Direct,
 }
 
 /// Returns the identity of the counter for the keys that start with `base_key`.
 pub(crate) fn counter(base_key: &str) -> Identity {
-    Identity::new(NAME, None, &Key::of(base_key).expect("a downstream key is not blank"))
+    Identity::new(PROVIDER_KEYS, None, &Key::of(base_key).expect("a downstream key is not blank"))
 }
 
 /// Returns the identity of the finding about the call `identity`.
 pub(crate) fn finding(identity: &Identity) -> Identity {
-    let key = Key::of(&("finding", identity.downstream_key(NAME)));
-    Identity::new(NAME, None, &key.expect("the key is not blank"))
+    let key = Key::of(&("finding", identity.downstream_key(PROVIDER_KEYS)));
+    Identity::new(PROVIDER_KEYS, None, &key.expect("the key is not blank"))
 }
 
 /// Returns the key with the given `number` among those that start with `base_key`.
@@ -91,14 +89,7 @@ impl Engine {
         route: Route,
         instruments: &Arc<Instruments>,
     ) -> Result<(Expected, Generation), Failure> {
-        let reading = match route {
-            Route::Admitted => self.request_as_owner("inspect", &Read(identity.clone()), identity, instruments).await?,
-            Route::Direct => {
-                let store = self.store();
-                let reading = store.request("inspect", 2, store.timeout(), instruments, |store| store.read(identity));
-                reading.await.map_err(Failure::NoAnswer)?
-            }
-        };
+        let reading = self.send_by(route, &Read(identity.clone()), instruments).await?;
         let known = match reading.reply {
             InspectReply::Absent => return Ok((Expected::Absent, Generation::default())),
             InspectReply::Known(known) => known,
@@ -124,17 +115,25 @@ impl Engine {
         let payload = Codec::Json.encode(&generation, usize::MAX).expect("two integers are serializable");
         let amendment = Amendment::Finished(Ending::Completed, Kept::new(Codec::Json, payload));
         let request = Amend::new(identity.clone(), expected, amendment, clock::proposed_fence(), ttl);
-        let reply = match route {
-            Route::Admitted => self.request_as_owner("resolve", &request, identity, instruments).await?,
-            Route::Direct => {
-                let store = self.store();
-                let reply = store.request("resolve", 2, store.timeout(), instruments, |store| store.amend(&request));
-                reply.await.map_err(Failure::NoAnswer)?
-            }
-        };
-        Ok(match reply {
+        Ok(match self.send_by(route, &request, instruments).await? {
             AmendReply::Amended(fence) => Some(fence),
             _ => None,
         })
+    }
+
+    async fn send_by<R: Single>(
+        &self,
+        route: Route,
+        request: &R,
+        instruments: &Arc<Instruments>,
+    ) -> Result<R::Reply, Failure> {
+        match route {
+            Route::Admitted(priority) => self.request_as_owner(request, priority, instruments).await,
+            Route::Direct => {
+                let store = self.store();
+                let reply = store.request(R::OP, 2, store.timeout(), instruments, |store| request.start(store));
+                reply.await.map_err(Failure::NoAnswer)
+            }
+        }
     }
 }

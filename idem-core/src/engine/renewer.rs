@@ -3,7 +3,7 @@
 //! Each claim needs only a slab entry, instead of its own task or timer. The renewer scans the slab when a deadline is
 //! due.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use slab::Slab;
@@ -18,6 +18,7 @@ use crate::metrics::RENEWER_LAG_SECONDS;
 use crate::metrics::facade::histogram;
 use crate::metrics::oldest::Running;
 use crate::protocol::{RenewReply, Written};
+use crate::store::shared_runtime;
 
 /// A handle to a renewer. It is cheap to clone.
 #[derive(Clone)]
@@ -58,25 +59,12 @@ pub(crate) struct Renewal {
 /// therefore share one dedicated thread for their renewers. A current-thread runtime runs its own renewer, so that a
 /// paused clock or a thread-local metrics recorder applies to both the calls and the renewer.
 pub(crate) fn background() -> Handle {
-    static THREAD: OnceLock<Option<Handle>> = OnceLock::new();
     let current = Handle::current();
     match current.runtime_flavor() {
         RuntimeFlavor::CurrentThread => current,
         // If the thread cannot be spawned, renewing on the caller's runtime is better than not renewing.
-        _ => THREAD.get_or_init(start_thread).clone().unwrap_or(current),
+        _ => shared_runtime().unwrap_or(current),
     }
-}
-
-fn start_thread() -> Option<Handle> {
-    let (sender, receiver) = std::sync::mpsc::sync_channel(1);
-    let thread = std::thread::Builder::new().name("idem-renewer".to_owned());
-    let run = move || {
-        let runtime = runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        sender.send(runtime.handle().clone()).ok()?;
-        runtime.block_on(std::future::pending::<Option<()>>())
-    };
-    thread.spawn(run).ok()?;
-    receiver.recv().ok()
 }
 
 impl Renewer {

@@ -1,24 +1,34 @@
 //! Sends the requests of calls through admission control.
 
+mod claim;
+mod schedule;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::AcqRel};
 use std::time::Duration;
 
 use futures_util::future::{Either, FutureExt as _};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 use tracing::Instrument as _;
 
 use super::Engine;
-use super::admission::{MAX_WAIT, Priority, Slot, is_runtime_backlogged};
-use crate::clock::{Instant, Moment};
+use super::admission::{Priority, Slot};
+use crate::clock::Instant;
 use crate::identity::Identity;
-use crate::protocol::{Amend, AmendReply, Claim, ClaimReply, InspectReply, Reading, Replay};
+use crate::protocol::{Amend, AmendReply, Claim, InspectReply, Reading, Replay};
 use crate::store::client::Client;
-use crate::store::{AnyStore, BoxReply, Overloaded, StoreError, StoreErrorKind};
+use crate::store::{AnyStore, BoxReply, Overloaded, StoreError};
 use crate::telemetry::instruments::Instruments;
 
-pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(5);
-pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// How a request waits for its slot and its reply.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms {
+    pub(crate) priority: Priority,
+    /// About how long to wait for the reply, once the request has a slot.
+    pub(crate) limit: Duration,
+    /// Whether the call runs unprotected during an outage.
+    pub(crate) fails_open: bool,
+}
 
 /// A request that needs a slot.
 pub(crate) trait Request: Clone + Send + Sync + 'static {
@@ -35,13 +45,23 @@ pub(crate) trait Request: Clone + Send + Sync + 'static {
 
 /// The store, as an admitted request sees it.
 pub(crate) struct Admitted<'a> {
-    pub(super) client: &'a Client,
-    instruments: &'a Instruments,
+    engine: &'a Engine,
+    instruments: &'a Arc<Instruments>,
     /// `None` for a request that the store answers from its cache.
     slot: Option<Slot>,
+    /// See [`Terms::fails_open`].
+    fails_open: bool,
 }
 
 impl Admitted<'_> {
+    pub(super) fn client(&self) -> &Client {
+        self.engine.store()
+    }
+
+    pub(super) fn store(&self) -> &dyn AnyStore {
+        self.client().backend()
+    }
+
     /// Waits up to `limit` for the reply to one try, which is `sent` now.
     pub(super) fn reply<R>(
         &self,
@@ -66,6 +86,13 @@ impl Admitted<'_> {
         }
     }
 
+    /// Returns whether the store has shed a try that is worth repeating. That outlasts a brief stall, but in a long
+    /// outage it would only delay a call that is going to run unprotected.
+    fn retries_shed(&self, error: &StoreError) -> bool {
+        let is_hopeless = || error.is_outage() && self.slot.as_ref().is_some_and(Slot::is_in_long_outage);
+        error.is_busy() && !(self.fails_open && is_hopeless())
+    }
+
     /// Returns the error of a claim whose `first` try has no reply, and whose `latest` try has failed too.
     ///
     /// Only a reply can show what happened to the first try, so the error stays ambiguous. The latest try still decides
@@ -82,47 +109,46 @@ impl Engine {
         &'a self,
         request: &'a R,
         identity: &Identity,
-        priority: Priority,
-        limit: Duration,
+        terms: Terms,
         instruments: &'a Arc<Instruments>,
         progress: &'a mut Progress<R::Reply>,
     ) -> impl Future<Output = Result<R::Reply, StoreError>> + use<'a, R> {
-        let client = self.store();
-        let shard = client.backend().shard(identity);
-        let slot = self.0.admission.try_enter(shard, priority);
-        if slot.is_some() || request.is_cached(client.backend()) {
+        let Terms { priority, limit, fails_open } = terms;
+        let store = self.store().backend();
+        let slot = self.0.admission.try_enter(store.shard(identity), priority);
+        if slot.is_some() || request.is_cached(store) {
             *progress = Progress::Sent;
-            return Either::Left(request.send(Admitted { client, instruments, slot }, limit));
+            return Either::Left(request.send(Admitted { engine: self, instruments, slot, fails_open }, limit));
         }
-        let has_left = Arc::new(AtomicBool::new(false));
-        let task = self.queue(request.clone(), shard, priority, limit, Arc::clone(instruments), Arc::clone(&has_left));
-        Either::Right(Queued { task: Some(task), has_left, progress }.reply())
+        Either::Right(self.queue(request.clone(), identity, terms, Arc::clone(instruments), progress))
     }
 
     /// Queues `request`, and spawns the task that sends it. In the caller's future, it would block the queue whenever
     /// that future is not polled, as in a buffered stream.
-    fn queue<R: Request>(
+    pub(super) fn queue<'a, R: Request>(
         &self,
         request: R,
-        shard: u64,
-        priority: Priority,
-        limit: Duration,
+        identity: &Identity,
+        terms: Terms,
         instruments: Arc<Instruments>,
-        has_left: Arc<AtomicBool>,
-    ) -> Task<R::Reply> {
-        let verdict = self.0.admission.enqueue(shard, priority, &instruments);
+        progress: &'a mut Progress<R::Reply>,
+    ) -> impl Future<Output = Result<R::Reply, StoreError>> + use<'a, R> {
+        let Terms { priority, limit, fails_open } = terms;
+        let verdict = self.0.admission.enqueue(self.store().backend().shard(identity), priority, &instruments);
         let engine = self.clone();
+        let has_left = Arc::new(AtomicBool::new(false));
+        let leaving = Arc::clone(&has_left);
         let send = async move {
             let slot = verdict.await.expect("the engine keeps each waiter until it has a verdict")?;
             let is_shut_down = priority == Priority::New && engine.is_closed();
             // The request may also have been cancelled, in which case nobody sees the error.
-            if is_shut_down || has_left.swap(true, AcqRel) {
+            if is_shut_down || leaving.swap(true, AcqRel) {
                 return Err(Overloaded::ShutDown.into());
             }
-            let via = Admitted { client: engine.store(), instruments: &instruments, slot: Some(slot) };
+            let via = Admitted { engine: &engine, instruments: &instruments, slot: Some(slot), fails_open };
             Box::pin(request.send(via, limit)).await
         };
-        tokio::spawn(send.in_current_span())
+        Queued { task: Some(tokio::spawn(send.in_current_span())), has_left, progress }.reply()
     }
 }
 
@@ -151,8 +177,13 @@ struct Queued<'a, T> {
 impl<T> Queued<'_, T> {
     async fn reply(mut self) -> Result<T, StoreError> {
         let task = self.task.as_mut().expect("only the drop takes the task");
-        task.await.unwrap_or_else(|_| Err(StoreError::Ambiguous("the request's task has ended".into())))
+        task.await.map_err(task_ended)?
     }
+}
+
+/// Returns the error of a request whose task has panicked or lost its runtime.
+fn task_ended(_: JoinError) -> StoreError {
+    StoreError::Ambiguous("the request's task has ended".into())
 }
 
 impl<T> Drop for Queued<'_, T> {
@@ -166,70 +197,6 @@ impl<T> Drop for Queued<'_, T> {
     }
 }
 
-/// A claim is repeated with the same token while its reply is missing. The reply comes with the start of the lease.
-impl Request for Claim {
-    type Reply = (Moment, ClaimReply);
-
-    async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Self::Reply, StoreError> {
-        let mut sent = Instant::now();
-        let give_up_at = sent + via.client.timeout() * MAX_WAIT;
-        // Noted before the request, because the host may be suspended until the reply arrives.
-        let mut began = Moment::cached(sent);
-        let mut until = sent + limit;
-        let mut pause = FIRST_PAUSE;
-        let mut missing: Option<StoreError> = None;
-        let mut has_timed_out = false;
-        loop {
-            // Leave time for one retry after a timeout. Further, shorter tries would only add load to a slow link.
-            let wait = match missing {
-                None => limit / 2,
-                Some(_) => until.saturating_duration_since(sent) / if has_timed_out { 1 } else { 2 },
-            };
-            let error = match via.reply("claim", sent, wait, via.client.backend().claim(self)).await {
-                Ok(reply) => return Ok((began, reply)),
-                // Nothing was sent, so the claim waits for its turn in the store. Its time starts again if the store is
-                // making progress. Otherwise, this try counts as its first timeout.
-                Err(error) if missing.is_none() && error.is_busy() && sent < give_up_at => {
-                    sent = Instant::now();
-                    began = Moment::cached(sent);
-                    has_timed_out = error.is_outage();
-                    if !has_timed_out {
-                        until = sent + limit;
-                    } else if sent >= until {
-                        return Err(error);
-                    }
-                    continue;
-                }
-                Err(error) if missing.is_none() && error.kind() == StoreErrorKind::Unavailable => return Err(error),
-                Err(error) => error,
-            };
-            if sent.elapsed() >= wait && is_runtime_backlogged() && sent < give_up_at {
-                has_timed_out = false;
-                until = Instant::now() + limit;
-            } else if sent.elapsed() >= wait && !has_timed_out {
-                // A busy runtime may have noticed the timeout late, which must not cost the retry its time.
-                has_timed_out = true;
-                until = Instant::now() + wait;
-            }
-            let error = match missing.take() {
-                Some(first) => via.combine(first, error),
-                None => error,
-            };
-            if Instant::now() + pause >= until {
-                return Err(error);
-            }
-            missing = Some(error);
-            tokio::time::sleep(rand::random_range(pause / 2..=pause)).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
-            sent = Instant::now();
-        }
-    }
-
-    fn is_cached(&self, store: &dyn AnyStore) -> bool {
-        store.has_cached_result(self)
-    }
-}
-
 /// Looks up a record. Tries once more if the reply is missing, and for up to `limit` while the store sheds the request.
 impl Request for Identity {
     type Reply = InspectReply;
@@ -238,8 +205,8 @@ impl Request for Identity {
         let until = Instant::now() + limit;
         let mut is_retry = false;
         loop {
-            match via.reply("inspect", Instant::now(), limit / 2, via.client.backend().inspect(self)).await {
-                Err(error) if error.is_busy() && Instant::now() < until => {}
+            match via.reply("inspect", Instant::now(), limit / 2, via.store().inspect(self)).await {
+                Err(error) if via.retries_shed(&error) && Instant::now() < until => {}
                 Err(StoreError::Ambiguous(_)) if !is_retry => is_retry = true,
                 reply => return reply,
             }
@@ -255,8 +222,27 @@ impl Request for Peek {
     type Reply = Option<Replay>;
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Option<Replay>, StoreError> {
-        let Some(reply) = via.client.backend().peek(&self.0) else { return Ok(None) };
+        let Some(reply) = via.store().peek(&self.0) else { return Ok(None) };
         via.reply("inspect", Instant::now(), limit / 2, reply).await
+    }
+}
+
+/// A request that is a single step of the store.
+pub(crate) trait Single: Clone + Send + Sync + 'static {
+    type Reply: Send + 'static;
+    /// The `op` label of the request's metrics.
+    const OP: &'static str;
+
+    fn identity(&self) -> &Identity;
+
+    fn start<'a>(&'a self, store: &'a dyn AnyStore) -> BoxReply<'a, Self::Reply>;
+}
+
+impl<S: Single> Request for S {
+    type Reply = S::Reply;
+
+    async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<S::Reply, StoreError> {
+        via.reply(S::OP, Instant::now(), limit, self.start(via.store())).await
     }
 }
 
@@ -264,18 +250,28 @@ impl Request for Peek {
 #[derive(Clone)]
 pub(super) struct Read(pub(super) Identity);
 
-impl Request for Read {
+impl Single for Read {
     type Reply = Reading;
+    const OP: &'static str = "inspect";
 
-    async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Reading, StoreError> {
-        via.reply("inspect", Instant::now(), limit, via.client.backend().read(&self.0)).await
+    fn identity(&self) -> &Identity {
+        &self.0
+    }
+
+    fn start<'a>(&'a self, store: &'a dyn AnyStore) -> BoxReply<'a, Reading> {
+        store.read(&self.0)
     }
 }
 
-impl Request for Amend {
+impl Single for Amend {
     type Reply = AmendReply;
+    const OP: &'static str = "resolve";
 
-    async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<AmendReply, StoreError> {
-        via.reply("resolve", Instant::now(), limit, via.client.backend().amend(self)).await
+    fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    fn start<'a>(&'a self, store: &'a dyn AnyStore) -> BoxReply<'a, AmendReply> {
+        store.amend(self)
     }
 }

@@ -5,61 +5,77 @@
 use std::sync::Arc;
 
 use super::Engine;
-use super::admission::Priority;
-use super::request::{FIRST_PAUSE, LONGEST_PAUSE, Progress, Request};
+use super::admission::{MAX_WAIT, Priority};
+use super::backoff::Backoff;
+use super::request::{Progress, Single, Terms};
 use crate::clock::Instant;
 use crate::error::Failure;
-use crate::identity::Identity;
 use crate::store::StoreError;
 use crate::telemetry::instruments::Instruments;
 
-/// A request is retried for this many store timeouts after its first failure.
+/// A request is retried for this many store timeouts after its first failure, or after the store last made progress.
 const PATIENCE: u32 = 3;
 
 impl Engine {
-    /// Sends a body's `request` through admission control, and retries it. A failure is counted under the label `op`.
-    pub(super) async fn request_as_owner<R: Request>(
+    /// Sends a body's `request` through admission control, and retries it. `priority` is that of the first try.
+    pub(super) async fn request_as_owner<R: Single>(
         &self,
-        op: &'static str,
         request: &R,
-        identity: &Identity,
+        priority: Priority,
         instruments: &Arc<Instruments>,
     ) -> Result<R::Reply, Failure> {
-        let limit = self.store().timeout();
-        let send = |priority| async move {
-            let reply = self.request(request, identity, priority, limit, instruments, &mut Progress::Unsent).await;
+        let identity = request.identity();
+        let terms = Terms { priority, limit: self.store().timeout(), fails_open: false };
+        let send = |is_retry: bool| async move {
+            let progress = &mut Progress::Unsent;
+            let reply = if is_retry {
+                // The queue's task sends the retry, in case the first try timed out because the body is rarely polled.
+                let terms = Terms { priority: Priority::Retry, ..terms };
+                self.queue(request.clone(), identity, terms, Arc::clone(instruments), progress).await
+            } else {
+                self.request(request, identity, terms, instruments, progress).await
+            };
             reply.map_err(Failure::NoAnswer)
         };
         let reply = self.retry(send).await;
         if let Err(Failure::NoAnswer(error)) = &reply {
-            instruments.store_error(op, error.kind().as_str());
+            instruments.store_error(R::OP, error.kind().as_str());
         }
         reply
     }
 
-    /// Repeats `send` after overload or an outage. It receives the priority of each try, and holds no slot in between.
-    pub(crate) async fn retry<T, F>(&self, send: impl Fn(Priority) -> F) -> Result<T, Failure>
+    /// Repeats `send` after overload or an outage, and holds no slot in between. Its argument is `true` for a retry.
+    pub(crate) async fn retry<T, F>(&self, send: impl Fn(bool) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        let mut reply = send(Priority::Owner).await;
+        let patience = self.store().timeout() * PATIENCE;
+        let latest = Instant::now() + self.store().timeout() * MAX_WAIT;
+        let mut reply = send(false).await;
         // The first try may have waited long for its slot, which says nothing about how long an outage has lasted.
-        let give_up_at = Instant::now() + self.store().timeout() * PATIENCE;
-        let mut pause = FIRST_PAUSE;
-        while reply.as_ref().is_err_and(is_transient) && Instant::now() < give_up_at {
-            tokio::time::sleep(rand::random_range(pause / 2..=pause)).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
-            reply = send(Priority::Retry).await;
+        let mut give_up_at = Instant::now() + patience;
+        let mut backoff = Backoff::new();
+        while let Some(is_overload) = transient_error(&reply).map(|error| error.overload().is_some()) {
+            let now = Instant::now();
+            if is_overload {
+                give_up_at = give_up_at.max(latest.min(now + patience));
+            }
+            if now >= give_up_at {
+                break;
+            }
+            backoff.pause().await;
+            reply = send(true).await;
         }
         reply
     }
 }
 
-fn is_transient(failure: &Failure) -> bool {
-    let error = match failure {
-        Failure::NoAnswer(error) => Some(error),
-        Failure::NotDurable(cause) => cause.downcast_ref::<StoreError>(),
+/// Returns the store's error if it is due to overload or an outage.
+fn transient_error<T>(reply: &Result<T, Failure>) -> Option<&StoreError> {
+    let error = match reply {
+        Err(Failure::NoAnswer(error)) => Some(error),
+        Err(Failure::NotDurable(cause)) => cause.downcast_ref::<StoreError>(),
         _ => None,
     };
-    error.is_some_and(|error| error.is_outage() || error.overload().is_some())
+    error.filter(|error| error.is_outage() || error.overload().is_some())
 }

@@ -16,7 +16,8 @@ pub enum StoreError {
     /// The step may have been applied, but the reply was lost or invalid.
     #[error("no valid reply from the store")]
     Ambiguous(#[source] Cause),
-    /// A [`RecordStore`](crate::store::RecordStore) could not parse the record, so the step was not applied.
+    /// The store could not parse the record, so the step was not applied. This is not an outage, so the body never runs
+    /// [unprotected](crate::OnOutage::RunUnprotected).
     #[error(transparent)]
     Corrupt(#[from] Corrupt),
     /// The request had no effect, and retrying cannot help until the setup is corrected. The cause says how. The call
@@ -115,16 +116,15 @@ impl StoreError {
     }
 
     /// Returns whether the outage policy applies. It does not if the store is misconfigured, denies access, is
-    /// overloaded or is a full `MemoryStore`.
+    /// overloaded, has found a corrupt record or is a full `MemoryStore`.
     pub(crate) fn is_outage(&self) -> bool {
         match self {
-            Self::Config(_) | Self::Denied(_) => false,
+            Self::Config(_) | Self::Denied(_) | Self::Corrupt(_) => false,
             _ if self.overload().is_some() => false,
             // If a reply was lost and the retry then failed for a reason other than an outage, the engine wraps the
             // retry's error in `Ambiguous`. In that case the wrapped error decides.
             Self::Ambiguous(cause) => cause.downcast_ref().is_none_or(Self::is_outage),
             Self::Unavailable(cause) => !cause.is::<Full>(),
-            Self::Corrupt(_) => true,
         }
     }
 }

@@ -6,7 +6,8 @@ use idem_core::{Engine, ErrorKind, Fallback, MemoryStore, Policy, StoreErrorKind
 use tokio::time::{Instant, sleep};
 
 use crate::support::scripted::Scripted;
-use crate::support::server::{FAILS_OPEN, SECOND, burst, ran_once, results};
+use crate::support::server::{FAILS_OPEN, SECOND, burst, call, ran_once, results};
+use crate::support::watched::{Trouble, Watched, trouble};
 
 /// Returns an engine on `store`, or one that is moving away from it.
 fn engine(store: &Scripted, policy: Policy, is_moving: bool) -> Engine {
@@ -48,5 +49,62 @@ async fn a_hung_store_fails_a_burst_in_about_one_timeout() {
         let unsent = ErrorKind::Store(StoreErrorKind::Unavailable);
         assert!(results.iter().all(|result| result.as_ref().is_err_and(|error| error.kind() == unsent)));
         assert!((SECOND..SECOND * 11 / 10).contains(&began.elapsed()), "{:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_calls_that_run_unprotected_stop_retrying_in_a_long_outage() {
+    for (policy, expected) in [(FAILS_OPEN, [3, 1, 1, 1]), (Policy::new(), [3; 4])] {
+        for is_moving in [false, true] {
+            let store = Scripted::default();
+            let engine = engine(&store, policy, is_moving);
+            store.stall(3600 * SECOND);
+            let mut tries = Vec::new();
+            for key in 0..4 {
+                let began = Instant::now();
+                assert_eq!(call(engine.clone(), key, Duration::ZERO).await.is_ok(), policy == FAILS_OPEN);
+                tries.push(began.elapsed().as_millis() / 333);
+            }
+            assert_eq!(tries, expected, "{is_moving}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_an_idle_hour_ago_does_not_make_a_stall_a_long_outage() {
+    let store = Scripted::default();
+    let engine = engine(&store, FAILS_OPEN, false);
+    call(engine.clone(), 0, Duration::ZERO).await.unwrap();
+    store.stall(2 * SECOND);
+    assert!(!ran_once(&call(engine.clone(), 1, Duration::ZERO).await));
+    sleep(3600 * SECOND).await;
+
+    store.stall(SECOND * 6 / 10);
+    let duplicates = (0..100).flat_map(|_| burst(&engine, 0..1, Duration::ZERO)).collect();
+    assert!(results(duplicates).await.into_iter().all(|outcome| outcome.unwrap().is_replayed()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_whose_reply_is_lost_is_withdrawn_although_its_retries_are_shed() {
+    let store = Watched::new();
+    let engine = Engine::new(store.clone());
+    trouble(&store.0.claims, &[&[Trouble::AnsweredLate(SECOND)], &[Trouble::Shed; 100][..]].concat());
+    let error = call(engine.clone(), 0, Duration::ZERO).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Store(StoreErrorKind::Ambiguous));
+
+    trouble(&store.0.claims, &[]);
+    sleep(SECOND).await;
+    assert!(ran_once(&call(engine, 0, Duration::ZERO).await));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_record_in_a_custom_store_is_no_outage() {
+    let after_lost_reply = [&[Trouble::Unheard], &[Trouble::Corrupt; 500][..]].concat();
+    for (troubles, expected) in
+        [(vec![Trouble::Corrupt], ErrorKind::Corrupt), (after_lost_reply, ErrorKind::Store(StoreErrorKind::Ambiguous))]
+    {
+        let store = Watched::new();
+        trouble(&store.0.claims, &troubles);
+        assert_eq!(call(store.engine(FAILS_OPEN), 0, Duration::ZERO).await.unwrap_err().kind(), expected);
     }
 }

@@ -10,7 +10,7 @@ use crate::call::locations::{Location, Locations};
 use crate::clock::Instant;
 use crate::engine::Engine;
 use crate::engine::admission::Priority;
-use crate::engine::request::{Peek, Progress};
+use crate::engine::request::{Peek, Progress, Terms};
 use crate::error::{Error, Failure};
 use crate::metrics;
 use crate::policy::OnOutage;
@@ -152,10 +152,9 @@ impl Claiming {
     async fn peek(&self, home: &Location) -> Option<Result<Replay, Failure>> {
         let Target { engine, identity, .. } = self.target(home, &Lookup::ABSENT);
         let request = Peek(Claim { identity: identity.clone(), ..self.claim });
-        let priority = self.nesting.priority();
         let limit = engine.store().timeout_for(self.policy.max_result);
-        match engine.request(&request, identity, priority, limit, self.span.instruments(), &mut Progress::Unsent).await
-        {
+        let terms = Terms { priority: self.nesting.priority(), limit, fails_open: self.policy.fails_open() };
+        match engine.request(&request, identity, terms, self.span.instruments(), &mut Progress::Unsent).await {
             Err(error) if error.overload().is_some_and(|cause| !matches!(cause, Overloaded::Slow(_))) => {
                 Some(Err(self.failure("inspect", error)))
             }

@@ -25,8 +25,9 @@ pub(super) struct Health {
     last_reply: Option<Instant>,
     /// A timeout of a request that was sent before this time is overload.
     slow_until: Option<Instant>,
-    /// When the first request failed since the last reply.
+    /// When the first request failed since the last reply, or since the shard was last idle for `timeout`.
     failing_since: Option<Instant>,
+    last_failure: Option<Instant>,
     /// Whether a connection has been refused or lost since the last reply. Overload does not explain that.
     is_disconnected: bool,
 }
@@ -62,12 +63,24 @@ pub(super) enum Diagnosis {
 
 impl Health {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { timeout, last_reply: None, slow_until: None, failing_since: None, is_disconnected: false }
+        Self {
+            timeout,
+            last_reply: None,
+            slow_until: None,
+            failing_since: None,
+            last_failure: None,
+            is_disconnected: false,
+        }
     }
 
     /// Returns whether a request has failed since the last reply.
     pub(super) fn is_failing(&self) -> bool {
         self.failing_since.is_some()
+    }
+
+    /// Returns whether requests have kept failing for a whole `store_timeout`.
+    pub(super) fn is_in_long_outage(&self) -> bool {
+        self.failing_since.is_some_and(|since| self.last_failure >= Some(since + self.timeout))
     }
 
     pub(super) fn is_disconnected(&self) -> bool {
@@ -89,6 +102,10 @@ impl Health {
 
     pub(super) fn on_failure(&mut self, failure: FailedRequest, now: Instant) -> Diagnosis {
         self.is_disconnected |= failure.symptom == Symptom::Disconnect;
+        // The store may have recovered while nothing was sent to it.
+        if self.last_failure.replace(now).is_some_and(|last| failure.sent > last + self.timeout) {
+            self.failing_since = None;
+        }
         let failing_since = if failure.may_be_local { now } else { *self.failing_since.get_or_insert(now) };
         let serving_until = if failure.symptom == Symptom::Busy { self.last_reply } else { self.slow_until };
         if !self.is_disconnected && serving_until > Some(failure.sent) {

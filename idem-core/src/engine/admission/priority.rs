@@ -13,7 +13,7 @@ pub(crate) enum Priority {
     Retry,
     /// An enclosing call holds a claim, or the call's lookups were admitted.
     Begun,
-    /// An enclosing call holds a claim, but has made so many nested calls that they no longer go first.
+    /// An enclosing call holds a claim, but has made so many nested calls or provider keys that they no longer go first.
     Batch,
     /// The enclosing calls hold no claim, so overload may refuse this one.
     Nested,

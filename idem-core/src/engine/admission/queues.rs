@@ -42,7 +42,7 @@ struct RuntimeQueues<T> {
     /// The queues that have waiters or hold slots.
     queues: BTreeMap<(Priority, usize), Queue<T>>,
     /// The queues that have waiters.
-    lanes: BTreeMap<Lane, BTreeSet<Turn>>,
+    lanes: BTreeMap<Lane, BTreeSet<Position>>,
     /// The sums of the queues' `in_use`, by priority.
     in_use: [u16; Priority::COUNT],
     /// The number of waiters in all queues.
@@ -69,7 +69,7 @@ struct Lane {
 
 /// The place of a queue in its lane.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Turn {
+struct Position {
     /// When the queue's first waiter arrived.
     arrived: Instant,
     operation: usize,
@@ -158,9 +158,9 @@ impl<T> Queues<T> {
     fn sorted(&self, per_lane: usize) -> impl Iterator<Item = QueueId> + use<T> {
         let mut order = Vec::new();
         for runtime in &self.0 {
-            for (&Lane { priority, has_share, .. }, turns) in &runtime.lanes {
+            for (&Lane { priority, has_share, .. }, positions) in &runtime.lanes {
                 let in_use = runtime.in_use_at(priority.rank());
-                for &Turn { arrived, operation } in turns.iter().take(per_lane) {
+                for &Position { arrived, operation } in positions.iter().take(per_lane) {
                     let place = (priority.rank(), in_use, has_share, arrived);
                     order.push((place, QueueId { runtime: runtime.runtime, priority, operation }));
                 }
@@ -215,21 +215,21 @@ impl<T> RuntimeQueues<T> {
         result
     }
 
-    fn change_lanes(&mut self, from: Option<(Lane, Turn)>, to: Option<(Lane, Turn)>) {
-        if let Some((lane, turn)) = to {
-            self.lanes.entry(lane).or_default().insert(turn);
+    fn change_lanes(&mut self, from: Option<(Lane, Position)>, to: Option<(Lane, Position)>) {
+        if let Some((lane, position)) = to {
+            self.lanes.entry(lane).or_default().insert(position);
         }
-        if let Some((lane, turn)) = from {
-            let turns = self.lanes.get_mut(&lane).expect("a queue with waiters is in its lane");
-            turns.remove(&turn);
-            if turns.is_empty() {
+        if let Some((lane, position)) = from {
+            let positions = self.lanes.get_mut(&lane).expect("a queue with waiters is in its lane");
+            positions.remove(&position);
+            if positions.is_empty() {
                 self.lanes.remove(&lane);
             }
         }
     }
 
     fn oldest(&self) -> Option<Instant> {
-        self.lanes.values().filter_map(BTreeSet::first).map(|turn| turn.arrived).min()
+        self.lanes.values().filter_map(BTreeSet::first).map(|position| position.arrived).min()
     }
 
     fn in_use_at(&self, rank: Priority) -> u16 {
@@ -249,11 +249,11 @@ impl<T> Queue<T> {
     }
 
     /// Returns where the queue belongs, or `None` if it has no waiters.
-    fn place(&self, id: QueueId) -> Option<(Lane, Turn)> {
+    fn place(&self, id: QueueId) -> Option<(Lane, Position)> {
         let (arrived, _) = self.waiters.front()?;
         let has_share = self.in_use >= OPERATION_SLOTS;
         let lane = Lane { priority: id.priority, has_share, has_follow_ups: self.has_follow_ups };
-        Some((lane, Turn { arrived: *arrived, operation: id.operation }))
+        Some((lane, Position { arrived: *arrived, operation: id.operation }))
     }
 }
 

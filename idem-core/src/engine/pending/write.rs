@@ -178,7 +178,7 @@ impl Request for Write {
                 let (restore, limit) =
                     if lease_left.is_zero() { (false, limit) } else { (true, limit.min(lease_left)) };
                 let request = Complete { restore, is_retry: *is_retry, ..claim.complete(*ending, kept.clone()) };
-                Ok(match via.reply("complete", sent, limit, via.client.backend().complete(&request)).await? {
+                Ok(match via.reply("complete", sent, limit, via.store().complete(&request)).await? {
                     CompleteReply::Completed | CompleteReply::Already => Reply::Accepted,
                     CompleteReply::Restored => {
                         claim.note_lost_record();
@@ -193,7 +193,7 @@ impl Request for Write {
 }
 
 async fn release(via: &Admitted<'_>, request: &Release, limit: Duration) -> Result<Reply, StoreError> {
-    Ok(match via.reply("release", Instant::now(), limit, via.client.backend().release(request)).await? {
+    Ok(match via.reply("release", Instant::now(), limit, via.store().release(request)).await? {
         ReleaseReply::Released | ReleaseReply::Unknown => Reply::Accepted,
         ReleaseReply::Unchanged | ReleaseReply::Corrupt(_) => Reply::Refused,
     })
@@ -211,7 +211,7 @@ async fn release_or_restore(
     if reply == Reply::Accepted || given_up != GivenUp::Unknown {
         return Ok(reply);
     }
-    match claim.renew(via.client, Moment::now(), limit, true).await {
+    match claim.renew(via.client(), Moment::now(), limit, true).await {
         // `Renewed` means that the background renewer has already restored the record.
         Some(RenewReply::Restored | RenewReply::Renewed) => release(&via, &request, limit).await,
         Some(_) => Ok(reply),

@@ -4,12 +4,12 @@ use std::iter::repeat_n;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use idem_core::protocol::{self, Claim, ClaimReply, Complete, CompleteReply};
 use idem_core::store::{StoreError, Transaction};
 use idem_core::{Engine, Error, ErrorKind, Policy, StoreErrorKind};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{LABEL, PayError, decline, identity, key, payment, reject, send, sent, time_out};
 use crate::support::confirming::{Confirming, LEVEL, Wait};
@@ -40,6 +40,63 @@ async fn a_burst_of_provider_keys_blocks_no_key() {
     server.0.sheds.store(true, SeqCst);
     let refunds = refunds(&server.engine(Policy::new()), 500, Instant::now() + 6 * SECOND);
     assert_eq!(failures(refunds).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shed_read_is_retried_for_thirty_timeouts_under_overload_and_three_in_an_outage() {
+    // Other calls succeed for the given number of seconds.
+    for (progress, seconds) in [(0, 3..=4), (10, 12..=14), (100, 30..=31)] {
+        let store = Scripted::default();
+        store.script([Fault::Shed; 1000]);
+        let engine = Engine::new(store);
+        let began = Instant::now();
+        let refunds = refunds(&engine, 1, began);
+        let others = stream::iter(0..progress * 10).then(move |key| call(engine.clone(), key, SECOND / 10));
+        tokio::spawn(others.count());
+        assert_eq!(failures(refunds).await, 1);
+        assert!(seconds.contains(&began.elapsed().as_secs()), "{progress}: {:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_with_many_provider_keys_does_not_starve_other_calls() {
+    for is_nested in [false, true] {
+        let engine = Server::new(4, 5).engine(Policy::new());
+        let pay = async |attempt: idem_core::Attempt, seller: u32| {
+            attempt.with_provider_key(&seller.to_string(), |_| async { Ok::<_, Error>(()) }, |_| false).await
+        };
+        let job = engine.operation("payouts").key(&1).run(async |attempt| {
+            let payouts = stream::iter(0..3000).map(async |seller| {
+                if is_nested {
+                    engine.operation("payout").key(&seller).run(|attempt| pay(attempt, seller)).await
+                } else {
+                    pay(attempt.clone(), seller).await
+                }
+            });
+            Ok::<_, Error>(payouts.buffer_unordered(200).all(async |paid| paid.is_ok()).await)
+        });
+        let others = async {
+            sleep(SECOND).await;
+            let calls =
+                (0..100).map(|key| tokio::spawn(timeout(3 * SECOND, call(engine.clone(), key, Duration::ZERO))));
+            results(calls.collect()).await.into_iter().flatten().flatten().count()
+        };
+        assert_eq!(tokio::join!(job, others), (Ok(true), 100), "{is_nested}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_that_is_rarely_polled_gets_its_provider_key() {
+    let store = Scripted::default();
+    store.script([Fault::TwoSteps; 100]);
+    let engine = Engine::new(store);
+    let mut payment = Box::pin(decline(&engine));
+    loop {
+        match payment.as_mut().now_or_never() {
+            Some(sent) => break assert_eq!(sent, Ok(key(0))),
+            None => sleep(2 * SECOND).await,
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -20,6 +20,10 @@ pub(crate) enum Fault {
     LostReply,
     /// It is applied after this time.
     Delayed(Duration),
+    /// It is shed after a third of a second.
+    Shed,
+    /// It takes two round trips.
+    TwoSteps,
     Denied,
     Config,
 }
@@ -83,6 +87,14 @@ impl RecordStore for Scripted {
         match self.next_fault(identity) {
             Fault::None => {}
             Fault::Delayed(time) => sleep(time).await,
+            Fault::Shed => {
+                sleep(SECOND / 3).await;
+                return Err(StoreError::Unavailable(Busy("no connection").into()));
+            }
+            Fault::TwoSteps => {
+                sleep(SECOND / 1000).await;
+                sleep(SECOND / 1000).await;
+            }
             Fault::Refused => return Err(StoreError::Unavailable("refused".into())),
             Fault::Denied => return Err(StoreError::Denied("denied".into())),
             Fault::Config => return Err(StoreError::Config("misconfigured".into())),

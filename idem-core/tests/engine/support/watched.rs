@@ -34,6 +34,10 @@ pub(crate) enum Trouble {
     Refused,
     /// It is not done, and the client is not told.
     Unheard,
+    /// It is shed from the store's own queue.
+    Shed,
+    /// It fails with `StoreError::Corrupt`, instead of the step's own reply.
+    Corrupt,
 }
 
 /// A memory store that can be troubled, and remembers when it was asked to renew and to release.
@@ -103,6 +107,11 @@ async fn troubled<R>(
             step.await
         }
         Some(Trouble::Refused) => Err(StoreError::Unavailable("refused".into())),
+        Some(Trouble::Shed) => {
+            sleep(Duration::from_millis(100)).await;
+            Err(StoreError::Unavailable(idem_core::store::Busy("no connection").into()))
+        }
+        Some(Trouble::Corrupt) => Err(idem_core::record::Corrupt::UnknownVersion.into()),
         Some(Trouble::Unheard) => std::future::pending().await,
     }
 }

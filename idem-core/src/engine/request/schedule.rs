@@ -1,0 +1,63 @@
+//! Decides how long a claim keeps trying, without clocks or I/O.
+
+use std::time::Duration;
+
+use crate::clock::Instant;
+
+/// The deadlines of one claim. Its `limit` has room for one timeout and one retry.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Schedule {
+    limit: Duration,
+    /// When the claim fails, unless its time starts again.
+    until: Instant,
+    /// A try that is sent after this cannot start the time again.
+    give_up_at: Instant,
+    has_timed_out: bool,
+}
+
+impl Schedule {
+    pub(super) fn new(now: Instant, limit: Duration, max_wait: Duration) -> Self {
+        Self { limit, until: now + limit, give_up_at: now + max_wait, has_timed_out: false }
+    }
+
+    /// Returns the timeout of a try while no earlier one has reached the store.
+    pub(super) fn first_wait(&self) -> Duration {
+        self.limit / 2
+    }
+
+    /// Returns the timeout of a retry. After one timeout, it gets all the remaining time, because further, shorter
+    /// tries would only add load to a slow link.
+    pub(super) fn retry_wait(&self, now: Instant) -> Duration {
+        self.until.saturating_duration_since(now) / if self.has_timed_out { 1 } else { 2 }
+    }
+
+    /// Notes that the store has shed a try, and returns whether to try again. The time starts again if the store is
+    /// making progress. In an outage, the try counts as the first timeout.
+    pub(super) fn on_shed(&mut self, sent: Instant, now: Instant, is_outage: bool) -> bool {
+        self.has_timed_out = is_outage;
+        if !is_outage {
+            self.until = now + self.limit;
+        }
+        sent < self.give_up_at && now < self.until
+    }
+
+    /// Notes that a try with the timeout `wait` has failed. A timeout on a backlogged runtime starts the time again.
+    pub(super) fn on_failure(&mut self, sent: Instant, wait: Duration, now: Instant, is_backlogged: bool) {
+        if now - sent < wait {
+            return;
+        }
+        if is_backlogged && sent < self.give_up_at {
+            self.has_timed_out = false;
+            self.until = now + self.limit;
+        } else if !self.has_timed_out {
+            // The caller may have noticed the timeout late, which must not cost the retry its time.
+            self.has_timed_out = true;
+            self.until = now + wait;
+        }
+    }
+
+    /// Returns whether a retry at the given time would have any time left.
+    pub(super) fn allows_retry_at(&self, at: Instant) -> bool {
+        at < self.until
+    }
+}
