@@ -31,6 +31,9 @@ const PGBOUNCER_REJECTIONS: [&str; 5] =
 pub struct PostgresError {
     sqlstate: Option<Box<str>>,
     message: String,
+    /// Whether the severity is `PANIC`. The server then restarts, and may recover the commit that failed.
+    #[cfg_attr(not(any(feature = "sqlx", feature = "sqlx-09")), expect(dead_code, reason = "only the store commits"))]
+    pub(crate) is_panic: bool,
 }
 
 impl PostgresError {
@@ -43,7 +46,7 @@ impl PostgresError {
             Some("22P05") => "the database encoding cannot represent the key".to_owned(),
             _ => message.to_string(),
         };
-        Self { sqlstate: sqlstate.map(Into::into), message }
+        Self { sqlstate: sqlstate.map(Into::into), message, is_panic: false }
     }
 
     /// Finds a `PostgresError` in `error` or its chain of sources.

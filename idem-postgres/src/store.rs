@@ -9,6 +9,7 @@ mod group;
 mod list;
 mod locks;
 mod preflight;
+mod runtimes;
 mod statement;
 mod swap;
 
@@ -56,6 +57,10 @@ use crate::transaction::CLAIM;
 /// It replaces connections that are silent, terminated or read-only. After a failover, calls therefore resume as soon
 /// as the address leads to a writable server. Opening a connection may take five seconds longer than the engine's
 /// `store_timeout`. The call that needed it has failed by then, but later calls can use it.
+///
+/// Several runtimes can share a store, as actix-web's workers do. From the second runtime's first request on, those with
+/// a single thread send their statements from idem's own thread, so that a blocked one holds up no other. A multi-thread
+/// runtime sends its own, and must keep a worker running.
 ///
 /// Behind pgbouncer, give the store a database entry of its own, and follow the steps for
 /// [sqlx](crate::Adapter#pgbouncer). In a shared pool, open transactions can hold every server connection. Renewals

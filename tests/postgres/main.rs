@@ -4,6 +4,7 @@ mod accidents;
 mod atomicity;
 mod connections;
 mod cost;
+mod disk;
 mod driver_suite;
 mod drivers;
 mod errors;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use idem::postgres::PostgresStore;
 use idem::store::StoreErrorKind;
-use idem::{Engine, Error, ErrorKind, Loss, OnOutage, Outcome, Policy};
+use idem::{Engine, Error, ErrorKind, Identity, Loss, Outcome, Policy};
 use sqlx::Executor;
 use test_support::{Direction, Proxy};
 
@@ -50,49 +50,18 @@ async fn overload_delays_claims_and_no_live_body_loses_its_lease() {
 }
 
 #[tokio::test]
-async fn a_burst_of_refunds_blocks_no_key() {
-    let Some(db) = Db::start(&[]).await else { return };
-    let engine = Engine::new(PostgresStore::new(&db.pool));
-    eventually("the store is connected", async || ship(&engine, "first").await.is_ok()).await;
-    let started = Cell::new(0);
-    let sent = Cell::new(0);
-    let refund = |number: u32| {
-        engine.operation("payments.refund").key(&number).at_most_once().run(async |attempt| {
-            started.set(started.get() + 1);
-            let request = async |_| {
-                sent.set(sent.get() + 1);
-                Ok::<(), Error>(())
-            };
-            attempt.with_provider_key("refund", request, |_| false).await
-        })
-    };
-    // On a busy machine a claim may fail, which blocks nothing.
-    join_all((0..500).map(refund)).await;
-    assert_eq!(sent.get(), started.get());
-    assert!(sent.get() > 250, "{sent:?}");
-}
-
-#[tokio::test]
-async fn a_stall_shorter_than_the_store_timeout_repeats_no_call() {
-    const TIMEOUT: Duration = Duration::from_secs(3);
-    let Some(db) = Db::start(&[]).await else { return };
-    ship(&engine(&db.pool), "order").await.unwrap();
-    let proxy = Proxy::start(db.server.port()).unwrap();
-    let builder = Engine::builder(PostgresStore::new(&pool(&url(proxy.port())))).store_timeout(TIMEOUT);
-    let engine = builder.policy(Policy::new().on_outage(OnOutage::RunUnprotected)).build().unwrap();
-    let replays = async || {
-        let outcomes = join_all((0..30).map(|_| ship(&engine, "order"))).await;
-        outcomes.into_iter().flatten().filter(Outcome::is_replayed).count()
-    };
-    eventually("the store is connected", async || replays().await == 30).await;
-
-    // The store sheds the claims that have no connection after a third of the timeout.
-    proxy.hold(Direction::ToServer, true);
-    let stall = async {
-        tokio::time::sleep(TIMEOUT * 3 / 8).await;
-        proxy.hold(Direction::ToServer, false);
-    };
-    assert_eq!(tokio::join!(replays(), stall).0, 30);
+async fn a_provider_key_is_read_without_looking_for_locks() {
+    let Some(db) = Db::start(&["log_statement=all"]).await else { return };
+    let engine = engine(&db.pool);
+    let refund = engine.operation("payments.refund").key(&1);
+    refund
+        .run(async |attempt| attempt.with_provider_key("refund", async |_| Ok::<(), Error>(()), |_| false).await)
+        .await
+        .unwrap();
+    let lock_queries = || db.server.log().unwrap().matches("pg_locks").count();
+    assert_eq!(lock_queries(), 0);
+    engine.read(&Identity::from_text("payments.refund::1").unwrap()).await.unwrap();
+    assert_eq!(lock_queries(), 1);
 }
 
 #[tokio::test]

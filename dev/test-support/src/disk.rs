@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
@@ -16,12 +17,7 @@ impl Disk {
     /// Compiles the library that observes the server.
     pub fn new() -> Result<Self, Error> {
         let dir = TempDir::with_prefix("idem-disk-")?;
-        fs::write(dir.path().join("disk.c"), include_str!("disk.c"))?;
-        let args = ["-shared", "-fPIC", "-o", "disk.so", "disk.c", "-ldl"];
-        let compiled = Command::new("cc").args(args).current_dir(&dir).output()?;
-        if !compiled.status.success() {
-            return Err(io::Error::other(String::from_utf8_lossy(&compiled.stderr)).into());
-        }
+        compile(include_str!("disk.c"), dir.path())?;
         Ok(Self(dir))
     }
 
@@ -50,4 +46,15 @@ impl Disk {
         }
         server.restart()
     }
+}
+
+/// Compiles `source` into `disk.so` in `dir`, and returns that library's path.
+pub(crate) fn compile(source: &str, dir: &Path) -> Result<PathBuf, Error> {
+    fs::write(dir.join("disk.c"), source)?;
+    let args = ["-shared", "-fPIC", "-o", "disk.so", "disk.c", "-ldl"];
+    let compiled = Command::new("cc").args(args).current_dir(dir).output()?;
+    if !compiled.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&compiled.stderr)).into());
+    }
+    Ok(dir.join("disk.so"))
 }

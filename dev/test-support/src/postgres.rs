@@ -48,28 +48,47 @@ pub struct Postgres {
 impl Postgres {
     /// Starts a server with these settings, such as `max_connections=60`, and waits until it is ready.
     pub fn start(settings: &[&str]) -> Result<Self, Error> {
+        Self::run(Self::init()?, settings, None)
+    }
+
+    /// Starts a server on which [`fail_next_flush`](Self::fail_next_flush) works. Requires Linux and `cc`.
+    pub fn start_on_failing_disk() -> Result<Self, Error> {
+        let dir = Self::init()?;
+        let library = crate::disk::compile(include_str!("failing_disk.c"), dir.path())?;
+        // The delay leaves the flushes to the sessions that commit.
+        Self::run(dir, &["fsync=on", "wal_writer_delay=10s"], Some(&library))
+    }
+
+    /// Makes the next flush of the write-ahead log report an error, although its data is written.
+    pub fn fail_next_flush(&self) -> io::Result<()> {
+        fs::write(self.dir.path().join("fail-next-flush"), "")
+    }
+
+    /// Creates a directory that has a new data directory in it.
+    fn init() -> Result<TempDir, Error> {
         let program = find().ok_or(Error::Missing(PROGRAM))?;
         let dir = private_dir()?;
         let initdb = || fill(dir.path(), "initdb", &["-A", "trust", "-E", "UTF8", "--locale=C"]);
         template::copy_or_create(&program, &dir.path().join("data"), initdb)?;
-        Self::run(dir, settings)
+        Ok(dir)
     }
 
     /// Starts a streaming replica of this server. `SELECT pg_promote()` promotes it.
     pub fn replica(&self) -> Result<Self, Error> {
         let dir = private_dir()?;
         fill(dir.path(), "pg_basebackup", &["-d", &self.url(), "--write-recovery-conf", "--checkpoint=fast"])?;
-        Self::run(dir, &[])
+        Self::run(dir, &[], None)
     }
 
     /// Starts a server on the data directory in `dir`.
-    fn run(dir: TempDir, settings: &[&str]) -> Result<Self, Error> {
+    fn run(dir: TempDir, settings: &[&str], preload: Option<&Path>) -> Result<Self, Error> {
         let program = find().ok_or(Error::Missing(PROGRAM))?;
         let command = |port: u16| {
             let mut command = as_user(&program, dir.path())?;
             let port = port.to_string();
             command.args(["-D", "data", "-h", "127.0.0.1", "-p", &port, "-c", "fsync=off", "-k"]).arg(dir.path());
             command.args(settings.iter().flat_map(|setting| ["-c", setting]));
+            command.envs(preload.map(|library| ("LD_PRELOAD", library)));
             Ok(command)
         };
         // Its last line says how far the server is, to Postgres' own tools as well.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::driver::pool::PoolConnection;
+use super::driver::postgres::{PgDatabaseError, PgSeverity};
 use super::driver::{
     ConnectOptions, Connection, Error, Executor, PgConnection, PgPool, Postgres, Transaction, query_scalar,
 };
@@ -131,8 +132,8 @@ async fn fetch(
 }
 
 fn convert(error: Error) -> PostgresError {
-    match error {
-        Error::Database(error) => PostgresError::new(error.code().as_deref(), error.message()),
-        error => PostgresError::new(None, error),
-    }
+    let Error::Database(error) = error else { return PostgresError::new(None, error) };
+    let mut converted = PostgresError::new(error.code().as_deref(), error.message());
+    converted.is_panic = error.try_downcast_ref().map(PgDatabaseError::severity) == Some(PgSeverity::Panic);
+    converted
 }

@@ -9,6 +9,9 @@ use tokio::time::{Instant, timeout_at};
 /// One connection for each [`Priority`].
 pub(super) const MIN_CONNECTIONS: usize = 3;
 
+/// The right to use one connection, until it is dropped.
+pub(super) type Permits = Vec<OwnedSemaphorePermit>;
+
 /// Determines how many of the connections a request may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
@@ -32,14 +35,20 @@ impl Admission {
         Self([claims, connections - 1, connections].map(|permits| Arc::new(Semaphore::new(permits))))
     }
 
-    /// Waits for the right to use one connection, which lasts until the permits are dropped. Returns `None` if a claim
-    /// is shed, which depends on the time since `queued_at`.
+    /// Returns the permits if the request does not have to wait.
+    pub(super) fn try_admit(&self, priority: Priority) -> Option<Permits> {
+        self.0[priority as usize..].iter().map(|queue| Arc::clone(queue).try_acquire_owned().ok()).collect()
+    }
+
+    /// Waits for the permits. Returns `None` if a claim is shed, which depends on the time since `queued_at`.
+    ///
+    /// Await this in a task of its own, because a semaphore also assigns permits to a future that nobody polls.
     pub(super) async fn admit(
         &self,
         priority: Priority,
         queued_at: Instant,
         store_timeout: Duration,
-    ) -> Option<Vec<OwnedSemaphorePermit>> {
+    ) -> Option<Permits> {
         let queues = &self.0[priority as usize..];
         if priority != Priority::Claim {
             return Some(acquire_all(queues).await);
@@ -58,7 +67,7 @@ impl Admission {
     }
 }
 
-async fn acquire_all(queues: &[Arc<Semaphore>]) -> Vec<OwnedSemaphorePermit> {
+async fn acquire_all(queues: &[Arc<Semaphore>]) -> Permits {
     let mut permits = Vec::new();
     for queue in queues {
         permits.push(Arc::clone(queue).acquire_owned().await.expect("the semaphore is never closed"));

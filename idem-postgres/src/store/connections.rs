@@ -1,17 +1,20 @@
 //! Runs the store's statements, and replaces connections that are silent, terminated or read-only.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use idem_core::store::{Busy, StoreError};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::abandoned::{Abandoned, Budget, RUNNING, Stalled};
-use super::admission::{Admission, Priority};
-use super::group::{Callers, Group, Returned, Turn};
-use super::statement::{Reply, Request, Statement, is_caused_by, receive};
+use super::admission::{Admission, Permits, Priority};
+use super::group::Group;
+use super::runtimes::Runtimes;
+use super::statement::{Callers, Reply, Request, Returned, Statement, is_caused_by, receive};
 use crate::drivers::pool::{Pooled, SqlxPool};
 use crate::error::PostgresError;
 
@@ -41,6 +44,7 @@ pub(super) struct Connections {
     /// `None` without group commit.
     pub(super) group: Option<Arc<Group>>,
     admission: Arc<Admission>,
+    runtimes: Arc<Runtimes>,
 }
 
 impl Connections {
@@ -51,6 +55,7 @@ impl Connections {
             abandoned: Arc::new(Abandoned::new()),
             group: None,
             admission: Arc::new(Admission::new(pool.capacity())),
+            runtimes: Arc::default(),
             pool: Arc::new(pool),
         }
     }
@@ -97,37 +102,72 @@ impl Connections {
     async fn send_once(&self, statement: &Statement, group: Option<&Arc<Group>>) -> Reply {
         // A returned claim keeps its deadline, so that it is still shed before the engine abandons it.
         let queued_at = Instant::now();
-        let admit = || self.admission.admit(statement.priority, queued_at, self.timeout);
+        let reply = self.dispatch(statement, queued_at, group).await;
+        if reply.as_ref().is_err_and(is_caused_by::<Returned>) {
+            return self.dispatch(statement, queued_at, None).await;
+        }
+        reply
+    }
+
+    /// Hands `statement` to a task, and waits for its reply. Dropping the future cancels it at once, unless it has been
+    /// sent.
+    async fn dispatch(&self, statement: &Statement, queued_at: Instant, group: Option<&Arc<Group>>) -> Reply {
+        let (caller, reply) = oneshot::channel();
+        let mut request = Request { statement: statement.clone(), caller, runtime: Handle::current().id() };
+        let priority = statement.priority;
+        if let Some(permits) = self.admission.try_admit(priority) {
+            self.spawn(ready(Some((request, Some(permits)))), group);
+            return receive(reply).await;
+        }
+
+        let admission = Arc::clone(&self.admission);
+        let timeout = self.timeout;
+        let admit = async move { admission.admit(priority, queued_at, timeout).await };
         if let Some(group) = group {
-            let reply = match group.wait(statement, admit()).await {
-                Turn::Own(permits) => self.send_admitted(statement, permits, Some(Arc::clone(group))).await,
-                Turn::Taken(reply) => receive(reply).await,
-            };
-            if !reply.as_ref().is_err_and(is_caused_by::<Returned>) {
-                return reply;
+            let (_listed, wait) = group.list(request, admit);
+            self.spawn(wait, Some(group));
+            return receive(reply).await;
+        }
+        let wait = async move {
+            tokio::select! {
+                permits = admit => Some((request, permits)),
+                () = request.caller.closed() => None,
             }
-        }
-        self.send_admitted(statement, admit().await, None).await
-    }
-
-    async fn send_admitted(
-        &self,
-        statement: &Statement,
-        permits: Option<Vec<OwnedSemaphorePermit>>,
-        group: Option<Arc<Group>>,
-    ) -> Reply {
-        let Some(permits) = permits else {
-            return Err(StoreError::Unavailable(Busy("no Postgres connection became available in time").into()));
         };
-        let permits = permits.into();
-        if statement.tag.is_some() {
-            self.check_budget(statement.priority, &permits).await?;
-        }
-        self.dispatch(statement.clone(), permits, group).await
+        self.spawn(wait, None);
+        receive(reply).await
     }
 
-    /// Fails if too many abandoned writes are still running on the server.
-    async fn check_budget(&self, priority: Priority, permits: &Arc<[OwnedSemaphorePermit]>) -> Result<(), StoreError> {
+    /// Spawns the task that serves the request from `wait`, or sheds it if it has no permits.
+    ///
+    /// Because of the task, a caller that is not polled holds no connection, and one that is cancelled neither discards
+    /// a healthy connection nor abandons the other members of its batch.
+    fn spawn(
+        &self,
+        wait: impl Future<Output = Option<(Request, Option<Permits>)>> + Send + 'static,
+        group: Option<&Arc<Group>>,
+    ) {
+        let connections = self.clone();
+        let group = group.cloned();
+        self.runtimes.choose(Handle::current()).spawn(async move {
+            let Some((mut request, permits)) = wait.await else { return };
+            let allowed = match permits {
+                Some(_) => connections.check_budget(&mut request).await,
+                None => Err(StoreError::Unavailable(Busy("no Postgres connection became available in time").into())),
+            };
+            match allowed {
+                Ok(()) => connections.serve(request, group.as_deref()).await,
+                Err(error) => drop(request.caller.send(Err(error))),
+            }
+            drop(permits);
+        });
+    }
+
+    /// Fails a write if too many abandoned ones are still running on the server.
+    async fn check_budget(&self, request: &mut Request) -> Result<(), StoreError> {
+        if request.statement.tag.is_none() {
+            return Ok(());
+        }
         loop {
             match self.abandoned.budget() {
                 Budget::Available => return Ok(()),
@@ -138,8 +178,8 @@ impl Connections {
                         // the idle connections, so that the query below opens a new one and can reach the new primary.
                         self.pool.discard_idle();
                     }
-                    let query = Statement::new(RUNNING, vec![tags.join(",").into()], priority);
-                    let running = match self.dispatch(query, Arc::clone(permits), None).await {
+                    let query = Statement::new(RUNNING, vec![tags.join(",").into()], request.statement.priority);
+                    let running = match Box::pin(self.serve_ahead_of(request, query)).await {
                         // This role cannot read the system views, so assume that the abandoned writes have finished. If
                         // they stayed counted, the store would never write again.
                         Err(error) if sqlstate(&error) == Some(NO_PRIVILEGE) => {
@@ -156,25 +196,21 @@ impl Connections {
         }
     }
 
-    async fn dispatch(
-        &self,
-        statement: Statement,
-        permits: Arc<[OwnedSemaphorePermit]>,
-        group: Option<Arc<Group>>,
-    ) -> Reply {
+    /// Runs `statement` with the permits of `request`, for as long as that request's caller waits.
+    async fn serve_ahead_of(&self, request: &mut Request, statement: Statement) -> Reply {
         let (caller, reply) = oneshot::channel();
-        let connections = self.clone();
-        // Run in a separate task, so that cancelling the caller neither discards a healthy connection nor abandons the
-        // other members of its batch.
-        tokio::spawn(async move {
-            connections.serve(Request { statement, caller }, group).await;
-            drop(permits);
-        });
-        receive(reply).await
+        let serve = self.serve(Request { statement, caller, runtime: request.runtime }, None);
+        let reply = async {
+            tokio::select! {
+                reply = receive(reply) => reply,
+                () = request.caller.closed() => Err(StoreError::Unavailable("the request was cancelled".into())),
+            }
+        };
+        tokio::join!(serve, reply).1
     }
 
     /// Runs `request` on a connection, together with the waiting requests that it can take from `group`.
-    async fn serve(&self, mut request: Request, group: Option<Arc<Group>>) {
+    async fn serve(&self, mut request: Request, group: Option<&Group>) {
         let checkout = self.supervise(self.pool.checkout(), self.pool.has_idle(), request.caller.closed());
         let mut connection = match checkout.await {
             Some(Ok(connection)) => connection,
@@ -198,7 +234,12 @@ impl Connections {
                     self.discard_with_idle(connection);
                     return callers.reply(Err(error));
                 }
-                Some(result) => callers.reply(result),
+                Some(result) => {
+                    if let (Some(group), Ok(rows)) = (group, &result) {
+                        group.on_reply(rows);
+                    }
+                    callers.reply(result);
+                }
                 None => {
                     self.abandoned.add(statement.tag.as_deref());
                     return connection.discard();
@@ -270,5 +311,6 @@ pub(super) fn sqlstate(error: &StoreError) -> Option<&str> {
 
 /// Returns whether the session has ended. Its last statement may have committed first.
 fn is_disconnect(error: &PostgresError) -> bool {
-    error.sqlstate().is_none_or(|code| ["08", "57P", "25P03", "25P04"].iter().any(|class| code.starts_with(class)))
+    let ends_session = |code: &str| ["08", "57P", "25P03", "25P04"].iter().any(|class| code.starts_with(class));
+    error.is_panic || error.sqlstate().is_none_or(ends_session)
 }

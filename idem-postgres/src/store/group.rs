@@ -4,27 +4,23 @@
 //! *leader*, and takes listed requests along as its *followers*. There is no timer, so a request that finds a free
 //! connection and nobody waiting is sent exactly as without group commit.
 //!
-//! A member that a batch has certainly not applied is [`Returned`], and is then sent alone. Each error of the server
-//! therefore reaches only the request that causes it.
+//! A member that a batch has certainly not applied is [`Returned`](super::statement::Returned), and is then sent alone.
+//! Each error of the server therefore reaches only the request that causes it.
 
 mod members;
 
 use std::collections::BTreeMap;
-use std::future::ready;
-use std::pin::pin;
+use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::{error, fmt};
 
 use bytes::Bytes;
-use idem_core::store::StoreError;
-use tokio::runtime::{self, Handle};
+use tokio::runtime;
 use tokio::sync::oneshot;
 
 use self::members::Candidate;
 use super::admission::Priority;
-use super::statement::{Caller, Reply, Request, Statement};
-use crate::error::PostgresError;
+use super::statement::{Callers, Request, Statement};
 
 /// Calls `idem_swap` for each position of the five arrays, and returns one row per call. `$6` is the
 /// [tag](Statement::tag).
@@ -57,17 +53,8 @@ pub(super) struct Group {
 
 struct Waiter {
     request: Request,
-    runtime: runtime::Id,
-    /// Dropping this tells the request that a leader has taken it, so that it stops waiting for permits.
+    /// Dropping this tells the request's task to stop waiting for permits.
     _listed: oneshot::Sender<()>,
-}
-
-/// How the wait of a request has ended.
-pub(super) enum Turn<T> {
-    /// No batch has the request, and it holds the result of its own admission.
-    Own(T),
-    /// A leader has taken the request, and will send this reply.
-    Taken(oneshot::Receiver<Reply>),
 }
 
 impl Group {
@@ -76,42 +63,42 @@ impl Group {
         members::may_share(size(statement))
     }
 
-    /// Waits until `admit` finishes, or until a leader has taken `statement`.
-    ///
-    /// # Cancellation
-    ///
-    /// Dropping the future unlists the request. If a leader has already taken it, it may still be applied.
-    pub(super) async fn wait<F: Future>(&self, statement: &Statement, admit: F) -> Turn<F::Output> {
-        let mut admit = pin!(admit);
-        tokio::select! {
-            biased;
-            admitted = &mut admit => return Turn::Own(admitted),
-            () = ready(()) => {}
-        }
-
-        let (caller, reply) = oneshot::channel();
-        let (listed, taken) = oneshot::channel();
-        let request = Request { statement: statement.clone(), caller };
-        let listing = self.list(Waiter { request, runtime: Handle::current().id(), _listed: listed });
-        let admitted = tokio::select! {
-            biased;
-            _ = taken => None,
-            admitted = &mut admit => Some(admitted),
+    /// Lists `request` until the guard is dropped. The future returns it together with the output of `admit`, or `None`
+    /// if a leader has taken it or the guard has cancelled it.
+    pub(super) fn list<F: Future>(
+        self: &Arc<Self>,
+        request: Request,
+        admit: F,
+    ) -> (Listed<'_>, impl Future<Output = Option<(Request, F::Output)>> + use<F>) {
+        let ticket = (request.statement.priority, self.next_ticket.fetch_add(1, Ordering::Relaxed));
+        let (listed, unlisted) = oneshot::channel();
+        self.waiting().insert(ticket, Waiter { request, _listed: listed });
+        let group = Arc::clone(self);
+        let wait = async move {
+            let admitted = tokio::select! {
+                biased;
+                _ = unlisted => return None,
+                admitted = admit => admitted,
+            };
+            // The list decides if both happen at once. In particular, a claim that a leader has taken is never shed,
+            // because the engine would then assume that it was not sent.
+            let waiter = group.waiting().remove(&ticket)?;
+            Some((waiter.request, admitted))
         };
-        // The list decides if both happen at once. In particular, a claim that a leader has taken is never shed,
-        // because the engine would then assume that it was not sent.
-        if let Some(admitted) = admitted
-            && listing.remove()
-        {
-            return Turn::Own(admitted);
+        (Listed { group: self, ticket }, wait)
+    }
+
+    /// Notes the `rows` of a statement from [`gather`](Self::gather). There are none only if a batch did not start.
+    pub(super) fn on_reply(&self, rows: &[Vec<u8>]) {
+        if rows.is_empty() {
+            self.needs_transaction.store(true, Ordering::Relaxed);
         }
-        Turn::Taken(reply)
     }
 
     /// Returns the statement for `leader` and the followers that it can take. Call this with a connection in hand, so
     /// that requests can be shed or cancelled until they are sent.
-    pub(super) fn gather(self: Arc<Self>, leader: Request) -> (Statement, Callers) {
-        let mut members = self.take_followers(&leader.statement);
+    pub(super) fn gather(&self, leader: Request) -> (Statement, Callers) {
+        let mut members = self.take_followers(&leader);
         if members.is_empty() {
             return (leader.statement, Callers::One(leader.caller));
         }
@@ -124,28 +111,22 @@ impl Group {
         // All processes lock rows in this order, so their batches cannot deadlock.
         members.sort_unstable_by(|a, b| key(&a.statement).cmp(key(&b.statement)));
         let mut callers = Vec::new();
-        for Request { statement, caller } in members {
+        for Request { statement, caller, .. } in members {
             for (array, param) in batch.arrays.iter_mut().zip(statement.params) {
                 array.push(param);
             }
             callers.push(caller);
         }
-        (batch, Callers::Many(callers, self))
+        (batch, Callers::Many(callers))
     }
 
-    fn take_followers(&self, leader: &Statement) -> Vec<Request> {
+    fn take_followers(&self, leader: &Request) -> Vec<Request> {
         let mut waiting = self.waiting();
-        let same_priority = waiting.range((leader.priority, 0)..=(leader.priority, u64::MAX));
-        let candidates =
-            same_priority.map(|(ticket, waiter)| (*ticket, candidate(&waiter.request.statement, waiter.runtime)));
-        let chosen = members::choose(&candidate(leader, Handle::current().id()), candidates);
+        let priority = leader.statement.priority;
+        let same_priority = waiting.range((priority, 0)..=(priority, u64::MAX));
+        let candidates = same_priority.map(|(ticket, waiter)| (*ticket, candidate(&waiter.request)));
+        let chosen = members::choose(&candidate(leader), candidates);
         chosen.iter().filter_map(|ticket| waiting.remove(ticket)).map(|waiter| waiter.request).collect()
-    }
-
-    fn list(&self, waiter: Waiter) -> Listing<'_> {
-        let ticket = (waiter.request.statement.priority, self.next_ticket.fetch_add(1, Ordering::Relaxed));
-        self.waiting().insert(ticket, waiter);
-        Listing { group: self, ticket }
     }
 
     fn waiting(&self) -> MutexGuard<'_, BTreeMap<Ticket, Waiter>> {
@@ -160,88 +141,20 @@ impl fmt::Debug for Group {
     }
 }
 
-/// Unlists a request when it is dropped.
-struct Listing<'a> {
+/// Cancels a listed request when it is dropped. If a leader has already taken the request, it may still be applied.
+pub(super) struct Listed<'a> {
     group: &'a Group,
     ticket: Ticket,
 }
 
-impl Listing<'_> {
-    /// Unlists the request. Returns `false` if a leader has taken it.
-    fn remove(&self) -> bool {
-        self.group.waiting().remove(&self.ticket).is_some()
-    }
-}
-
-impl Drop for Listing<'_> {
+impl Drop for Listed<'_> {
     fn drop(&mut self) {
-        self.remove();
+        self.group.waiting().remove(&self.ticket);
     }
 }
 
-/// The callers that wait for one statement.
-pub(super) enum Callers {
-    One(Caller),
-    /// The members of a batch, in the order of its rows.
-    Many(Vec<Caller>, Arc<Group>),
-}
-
-impl Callers {
-    /// Waits until every caller has stopped waiting.
-    pub(super) async fn closed(&mut self) {
-        match self {
-            Self::One(caller) => caller.closed().await,
-            Self::Many(callers, _) => {
-                for caller in callers {
-                    caller.closed().await;
-                }
-            }
-        }
-    }
-
-    /// Delivers the rows of a statement that has committed, or the error of one that has rolled back.
-    pub(super) fn reply(self, result: Result<Vec<Vec<u8>>, PostgresError>) {
-        let (callers, group) = match self {
-            Self::One(caller) => return drop(caller.send(result.map_err(PostgresError::uncommitted))),
-            Self::Many(callers, group) => (callers, group),
-        };
-        if result.as_ref().is_ok_and(Vec::is_empty) {
-            group.needs_transaction.store(true, Ordering::Relaxed);
-        }
-        let mut rows = result.unwrap_or_default().into_iter();
-        for caller in callers {
-            let reply = rows.next().map(|row| vec![row]).ok_or_else(|| StoreError::Unavailable(Returned.into()));
-            drop(caller.send(reply));
-        }
-    }
-
-    /// Reports a lost connection. The statement may have committed, so no member is sent again: a later "not sent"
-    /// would keep the engine from withdrawing its claim.
-    pub(super) fn disconnect(self, error: &PostgresError) {
-        let callers = match self {
-            Self::One(caller) => vec![caller],
-            Self::Many(callers, _) => callers,
-        };
-        for caller in callers {
-            drop(caller.send(Err(StoreError::Ambiguous(error.clone().into()))));
-        }
-    }
-}
-
-/// A batch has rolled back, or has ended before it reached this member.
-#[derive(Debug)]
-pub(super) struct Returned;
-
-impl fmt::Display for Returned {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a group commit did not apply the request")
-    }
-}
-
-impl error::Error for Returned {}
-
-fn candidate(statement: &Statement, runtime: runtime::Id) -> Candidate<'_, runtime::Id> {
-    Candidate { key: key(statement), bytes: size(statement), runtime }
+fn candidate(request: &Request) -> Candidate<'_, runtime::Id> {
+    Candidate { key: key(&request.statement), bytes: size(&request.statement), runtime: request.runtime }
 }
 
 /// Returns the identity, which is the first argument of `idem_swap`.

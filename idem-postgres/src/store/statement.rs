@@ -1,12 +1,15 @@
 //! A statement of the store, and the request that carries it to a connection.
 
 use std::error::Error;
+use std::fmt;
 
 use bytes::Bytes;
 use idem_core::store::StoreError;
+use tokio::runtime;
 use tokio::sync::oneshot;
 
 use super::admission::Priority;
+use crate::error::PostgresError;
 
 /// The rows of a statement.
 pub(super) type Reply = Result<Vec<Vec<u8>>, StoreError>;
@@ -39,7 +42,67 @@ impl Statement {
 pub(super) struct Request {
     pub(super) statement: Statement,
     pub(super) caller: Caller,
+    /// The caller's runtime.
+    pub(super) runtime: runtime::Id,
 }
+
+/// The callers that wait for one statement.
+pub(super) enum Callers {
+    One(Caller),
+    /// The members of a batch, in the order of its rows.
+    Many(Vec<Caller>),
+}
+
+impl Callers {
+    /// Waits until every caller has stopped waiting.
+    pub(super) async fn closed(&mut self) {
+        match self {
+            Self::One(caller) => caller.closed().await,
+            Self::Many(callers) => {
+                for caller in callers {
+                    caller.closed().await;
+                }
+            }
+        }
+    }
+
+    /// Delivers the rows of a statement that has committed, or the error of one that has rolled back.
+    pub(super) fn reply(self, result: Result<Vec<Vec<u8>>, PostgresError>) {
+        let callers = match self {
+            Self::One(caller) => return drop(caller.send(result.map_err(PostgresError::uncommitted))),
+            Self::Many(callers) => callers,
+        };
+        let mut rows = result.unwrap_or_default().into_iter();
+        for caller in callers {
+            let reply = rows.next().map(|row| vec![row]).ok_or_else(|| StoreError::Unavailable(Returned.into()));
+            drop(caller.send(reply));
+        }
+    }
+
+    /// Reports a lost connection. The statement may have committed, so no member is sent again: a later "not sent"
+    /// would keep the engine from withdrawing its claim.
+    pub(super) fn disconnect(self, error: &PostgresError) {
+        let callers = match self {
+            Self::One(caller) => vec![caller],
+            Self::Many(callers) => callers,
+        };
+        for caller in callers {
+            drop(caller.send(Err(StoreError::Ambiguous(error.clone().into()))));
+        }
+    }
+}
+
+/// A batch has rolled back, or has ended before it reached this member.
+#[derive(Debug)]
+pub(super) struct Returned;
+
+impl fmt::Display for Returned {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a group commit did not apply the request")
+    }
+}
+
+impl Error for Returned {}
 
 /// Waits for the reply to a [`Request`]. If the task that serves it ends early, the statement may have been sent.
 pub(super) async fn receive(reply: oneshot::Receiver<Reply>) -> Reply {
