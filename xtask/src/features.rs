@@ -12,6 +12,9 @@ pub(crate) const PORTABLE: &str = "idem-rs/cache,idem-rs/compression,idem-rs/mes
     idem-rs/testing,idem-rs/outbox,idem-rs/redis-streams,idem-rs/chrono,idem-rs/jiff,idem-rs/time,idem-rs/ulid,\
     idem-rs/uuid,idem-rs/axum,idem-rs/tonic,idem-rs/actix-web,idem-rs/sqlite";
 
+/// Runs the suite of callers on the stores of those features too.
+const CALLERS: &str = "callers/all-stores";
+
 /// The broker clients, with the features that the CLI enables on them. They stay the same when the CLI is built without
 /// [`CLI_BROKERS`], so that librdkafka is compiled once.
 const BROKERS: &str = "idem-rs/lapin,idem-rs/rdkafka,bench/kafka,test-support/openssl,\
@@ -62,7 +65,7 @@ impl Features {
 
     /// Returns the value of `--features` that builds the CLI as a plain `cargo install` does, and nothing else anew.
     pub(crate) fn with_plain_cli(&self) -> String {
-        let features: Vec<_> = [PORTABLE].into_iter().chain(self.optional()).collect();
+        let features: Vec<_> = [PORTABLE, CALLERS].into_iter().chain(self.optional()).collect();
         features.join(",")
     }
 
@@ -102,7 +105,7 @@ mod tests {
     #[test]
     fn a_part_that_cannot_be_built_is_left_out_and_says_why() {
         let features = Features { brokers: Err("no compiler".to_owned()), drivers: Ok(()) };
-        assert_eq!(features.all(), format!("{PORTABLE},{DRIVERS}"));
+        assert_eq!(features.all(), format!("{PORTABLE},{CALLERS},{DRIVERS}"));
         assert_eq!(features.require_brokers().unwrap_err().to_string(), "no compiler");
         assert!(features.require_drivers().is_ok());
     }

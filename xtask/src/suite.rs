@@ -12,10 +12,10 @@ use crate::error::Error;
 use crate::features::Features;
 use crate::{setup, skipped};
 
-/// What a default build of idem contains. `hygiene` tests the macros.
-const DEFAULT_PACKAGES: [&str; 5] = ["idem-rs", "idem-core", "idem-macros", "idem-redis", "hygiene"];
+/// What a default build of idem contains. `hygiene` tests the macros, and `callers` the stores.
+const DEFAULT_PACKAGES: [&str; 6] = ["idem-rs", "idem-core", "idem-macros", "idem-redis", "hygiene", "callers"];
 /// The integration tests of those packages that are quick to build and run.
-const QUICK: [&str; 4] = ["allocations", "codec", "engine", "redis"];
+const QUICK: [&str; 5] = ["allocations", "callers", "codec", "engine", "redis"];
 /// Modules of the quick tests that simulate tens of thousands of calls each, and so run only if a filter selects them.
 const SIMULATIONS: [&str; 2] = ["refusal::", "workloads::"];
 

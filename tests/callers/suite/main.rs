@@ -1,0 +1,48 @@
+//! Runs the same callers on every store.
+//!
+//! A scenario is the ordinary code of a service, and ends with [`shop::Shop::check`]. To add a store, write a function
+//! in `stores.rs` and list it below.
+
+mod faults;
+mod load;
+mod polling;
+mod runtimes;
+mod shop;
+mod stores;
+
+macro_rules! on_stores {
+    ($($store:ident),*) => {$(
+        mod $store {
+            scenarios! {
+                $store:
+                polling::a_loop_over_a_buffered_stream_makes_calls,
+                polling::a_slow_loop_over_a_buffered_stream_retries_declined_orders,
+                polling::the_other_branch_of_a_select_makes_calls,
+                load::a_job_runs_a_wide_batch_beside_other_calls,
+                load::a_burst_of_refunds_blocks_no_key,
+                load::callers_with_short_deadlines_leave_no_claim,
+                load::a_shutdown_finishes_the_calls_in_flight,
+                runtimes::a_blocked_runtime_does_not_hold_up_a_healthy_one,
+                runtimes::a_runtime_sleeps_between_its_calls,
+                runtimes::sleeping_runtimes_take_turns,
+                faults::a_stall_shorter_than_the_store_timeout_repeats_no_call,
+                faults::calls_run_unprotected_throughout_a_long_outage,
+            }
+        }
+    )*};
+}
+
+macro_rules! scenarios {
+    ($store:ident: $($module:ident::$scenario:ident,)*) => {$(
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn $scenario() {
+            // A store whose server may be missing returns an `Option`.
+            let Some(backend) = Option::from(crate::stores::$store()) else { return };
+            crate::$module::$scenario(&backend).await;
+        }
+    )*};
+}
+
+on_stores!(memory, redis, redis_pool);
+#[cfg(feature = "all-stores")]
+on_stores!(cached_redis, postgres, postgres_group_commit, sqlite);
