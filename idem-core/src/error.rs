@@ -369,6 +369,7 @@ impl fmt::Display for Error {
     }
 }
 
+/// Includes the message of the root cause, because `unwrap` and `main` print an error with `Debug`.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = f.debug_struct("Error");
@@ -376,7 +377,11 @@ impl fmt::Debug for Error {
         if let Some(location) = self.location() {
             fields.field("store", &location);
         }
-        fields.finish()
+        let mut cause: &dyn StdError = &self.0.failure;
+        while let Some(source) = cause.source() {
+            cause = source;
+        }
+        fields.field("cause", &cause.to_string()).finish()
     }
 }
 

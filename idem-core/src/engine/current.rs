@@ -1,5 +1,6 @@
 //! Finds the engine for a call that does not name one: the task's engine, then the test's, then the installed one.
 
+use std::fmt;
 use std::future::Future;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -115,9 +116,16 @@ fn current_test_engine() -> Option<Engine> {
 }
 
 /// The error returned by [`install`] if an engine is already installed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an engine is already installed")]
 pub struct AlreadyInstalled;
+
+/// Includes the message, because `unwrap` and `main` print an error with `Debug`.
+impl fmt::Debug for AlreadyInstalled {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "AlreadyInstalled: {self}; call `idem::install` only once, and use `idem::test_engine!()` in tests")
+    }
+}
 
 /// Wraps `future` so that it keeps the current task's engine when it is spawned as another task.
 pub fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {

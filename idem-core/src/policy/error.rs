@@ -1,7 +1,9 @@
 //! The error for invalid settings.
 
+use std::fmt;
+
 /// An invalid [`Policy`](crate::Policy) or [`EngineBuilder`](crate::EngineBuilder) setting.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.as_str())]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -32,6 +34,27 @@ pub enum ConfigError {
     /// An [`at_most_once`](crate::Policy::at_most_once) call runs in a transaction, or has a policy that allows a
     /// repeat.
     AtMostOnce,
+}
+
+/// Includes the message, because `unwrap` and `main` print an error with `Debug`.
+impl fmt::Debug for ConfigError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = match self {
+            Self::Lease => "Lease",
+            Self::Retention => "Retention",
+            Self::MaxRun => "MaxRun",
+            Self::Wait => "Wait",
+            Self::NoRecover => "NoRecover",
+            Self::Transaction => "Transaction",
+            Self::StoreTimeout => "StoreTimeout",
+            Self::Fallback => "Fallback",
+            Self::Durability => "Durability",
+            Self::UnsupportedDurability => "UnsupportedDurability",
+            Self::Overlap => "Overlap",
+            Self::AtMostOnce => "AtMostOnce",
+        };
+        write!(f, "{name}: {self}")
+    }
 }
 
 impl ConfigError {
