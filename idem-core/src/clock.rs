@@ -4,7 +4,7 @@ mod suspension;
 
 use std::time::{Duration, SystemTime};
 
-use crate::record::Fence;
+use crate::record::{Fence, Token};
 
 /// The monotonic clock. It is tokio's, so that tests can pause it. On Linux it stops while the host is suspended; see
 /// [`Moment`].
@@ -23,7 +23,16 @@ pub(crate) fn unix_time() -> Duration {
 /// tokens increasing even after a record has expired and its token is gone. While the record exists, the store also
 /// ensures that a new token exceeds the stored one.
 pub(crate) fn proposed_fence() -> Fence {
+    fence_at(unix_time())
+}
+
+/// Returns the owner token and the [proposed fencing token](proposed_fence) of a new claim, and reads the clock once.
+pub(crate) fn new_tokens() -> (Token, Fence) {
     let now = unix_time();
+    (Token::random_at(now), fence_at(now))
+}
+
+fn fence_at(now: Duration) -> Fence {
     suspension::refresh_once_per_second(now.as_secs());
     Fence::new(u64::try_from(now.as_micros()).unwrap_or(u64::MAX - 1).max(1))
 }

@@ -112,6 +112,7 @@ impl Engine {
     /// Connects to the store and checks that it can serve calls.
     ///
     /// The check times out after ten seconds, regardless of [`store_timeout`](crate::EngineBuilder::store_timeout).
+    /// Within that time, a connection to Redis that times out is tried once more, whereas a refused one fails at once.
     /// Settings that could lose records only produce a warning. A custom store is checked only if it implements
     /// `Store::ready` or `RecordStore::check_ready`.
     ///

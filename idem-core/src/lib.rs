@@ -36,6 +36,7 @@ mod returns;
 mod site;
 pub mod store;
 mod telemetry;
+mod unique;
 
 pub use call::attempt::Attempt;
 pub use call::mapped::Mapped;

@@ -9,11 +9,13 @@ mod trace;
 mod wire;
 
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::codec::Codec;
 use crate::fingerprint::Fingerprint;
+use crate::unique::{unique_id, unique_id_at};
 
 pub use trace::TraceContext;
 
@@ -239,10 +241,18 @@ impl fmt::Display for Fence {
 }
 
 impl Token {
-    /// Generates a random token.
+    /// The token of a claim that is never sent as it is.
+    pub(crate) const PLACEHOLDER: Self = Self(0);
+
+    /// Generates a token that no other process has, even one that was cloned from the same snapshot.
     #[must_use]
     pub fn random() -> Self {
-        Self(rand::random())
+        Self(unique_id())
+    }
+
+    /// Like [`random`](Self::random), for a caller that has just read the Unix time `now`.
+    pub(crate) fn random_at(now: Duration) -> Self {
+        Self(unique_id_at(now))
     }
 
     /// Returns the fixed-width text form that records store.

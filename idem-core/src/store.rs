@@ -31,6 +31,7 @@ use crate::protocol::{Amend, AmendReply, Confirm, ConfirmReply, List, Reading, R
 pub use crate::protocol::{
     Claim, ClaimReply, Complete, CompleteReply, InspectReply, Page, Release, ReleaseReply, Renew, RenewReply, Replay,
 };
+pub use crate::unique::unique_id;
 pub use atomic::{RecordStore, UpdateHint, or_corrupt, or_newer};
 #[doc(hidden)]
 pub use compat::*;

@@ -173,7 +173,7 @@ impl RedisStore {
     }
 
     async fn pool_warning(&self) -> Option<&'static str> {
-        let key = self.keyspace.key_with_tag(&format!("ready-{}", rand::random::<u64>()));
+        let key = self.keyspace.key_with_tag(&format!("ready-{}", idem_core::store::unique_id()));
         pool::check_database(self.topology.known_primaries().first()?, &key).await
     }
 }

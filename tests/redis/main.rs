@@ -3,6 +3,7 @@
 mod actors;
 mod answers;
 mod arguments;
+mod clones;
 mod closing;
 mod cluster;
 mod commands;

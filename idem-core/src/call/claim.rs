@@ -34,7 +34,7 @@ use crate::metrics;
 use crate::policy::Policy;
 use crate::protocol::locate::Finding;
 use crate::protocol::{Claim, ClaimReply, Grant, InspectReply, OnCrash, Replay};
-use crate::record::{Fence, Origin, Token};
+use crate::record::{Fence, Origin};
 use crate::store::{Overloaded, StoreError};
 
 /// A valid call.
@@ -316,8 +316,9 @@ impl Claiming {
 
     /// Returns the claim for one try, with new tokens.
     fn request(&self, target: Target<'_>, adjust: impl FnOnce(&mut Claim)) -> Box<GuardedClaim> {
-        let proposed = target.follows.unwrap_or_else(clock::proposed_fence);
-        let mut claim = Claim { identity: target.identity.clone(), token: Token::random(), proposed, ..self.claim };
+        let (token, fence) = clock::new_tokens();
+        let proposed = target.follows.unwrap_or(fence);
+        let mut claim = Claim { identity: target.identity.clone(), token, proposed, ..self.claim };
         adjust(&mut claim);
         self.guard(target.engine, claim)
     }

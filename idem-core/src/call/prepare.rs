@@ -11,6 +11,7 @@ use crate::key::{InvalidKey, Key};
 use crate::policy::{ConfigError, Policy, millis};
 use crate::protocol::{Claim, OnCrash};
 use crate::record::{Fence, Token};
+use crate::unique::unique_id;
 
 impl Call {
     pub(super) fn validate(mut self, may_be_unknown: bool, in_tx: bool) -> Result<Box<Claiming>, Error> {
@@ -30,7 +31,7 @@ impl Call {
         let policy = self.effective_policy(engine, in_tx).map_err(Failure::Policy)?;
         let has_key = !(policy.runs_without_key && self.key == Err(InvalidKey::Missing));
         // A keyless call gets a random key, so that such calls do not share a downstream key.
-        let key = if has_key { self.key } else { Key::of(&rand::random::<u128>()) }.map_err(Failure::InvalidKey)?;
+        let key = if has_key { self.key } else { Key::of(&unique_id()) }.map_err(Failure::InvalidKey)?;
         let scope = self.operation.scope.transpose().map_err(Failure::InvalidKey)?;
         let fingerprint = match self.arguments {
             Arguments::Listed(listed) => listed.finish(),
@@ -39,8 +40,8 @@ impl Call {
         let claim = Claim {
             identity: Identity::new(self.operation.name, scope.as_ref(), &key),
             fingerprint: fingerprint.map_err(Failure::InvalidArguments)?,
-            token: Token::random(),
-            // Each try proposes its own fencing token.
+            // Each try has its own tokens.
+            token: Token::PLACEHOLDER,
             proposed: Fence::new(0),
             lease: millis(policy.lease),
             ttl: policy.unfinished_ttl(may_be_unknown || policy.on_crash != OnCrash::Rerun),

@@ -5,12 +5,11 @@
 //! number, its *tag*. Once `BUDGET` writes have been abandoned, the store writes again only after the server reports
 //! that some of their locks are gone. A new primary has none of those locks, so writes resume after a failover.
 
-use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{error, fmt};
 
+use idem_core::store::unique_id;
 use tokio::time::Instant;
 
 /// The number of abandoned writes at which the store stops writing. Writes that are already in flight can exceed it, by
@@ -28,10 +27,14 @@ pub(super) const RUNNING: &str = "
         SELECT (classid::bigint << 32) | objid::bigint FROM pg_locks LEFT JOIN pg_stat_activity USING (pid)
         WHERE locktype = 'advisory' AND wait_event_type IS DISTINCT FROM 'Client')";
 
+/// Returns a tag that fits in a `bigint`.
+pub(super) fn new_tag() -> String {
+    (unique_id() % (1 << 63)).to_string()
+}
+
 /// The writes that got no reply and may still occupy a backend.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Abandoned {
-    next_tag: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -53,15 +56,6 @@ pub(super) enum Budget {
 }
 
 impl Abandoned {
-    pub(super) fn new() -> Self {
-        // A random start keeps the tags of different stores apart, and the shift keeps them within a `bigint`.
-        Self { next_tag: AtomicU64::new(RandomState::new().hash_one(0_u8) >> 2), state: Mutex::default() }
-    }
-
-    pub(super) fn next_tag(&self) -> String {
-        self.next_tag.fetch_add(1, Ordering::Relaxed).to_string()
-    }
-
     pub(super) fn add(&self, tag: Option<&str>) {
         self.state().tags.extend(tag.map(str::to_owned));
     }

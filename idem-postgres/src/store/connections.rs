@@ -52,7 +52,7 @@ impl Connections {
         Self {
             caches_statements: pool.caches_statements(),
             timeout: Duration::from_secs(10),
-            abandoned: Arc::new(Abandoned::new()),
+            abandoned: Arc::default(),
             group: None,
             admission: Arc::new(Admission::new(pool.capacity())),
             runtimes: Arc::default(),

@@ -13,7 +13,7 @@ use idem_core::protocol::{Step, Stored, Write};
 use idem_core::record::Record;
 use idem_core::store::{StoreError, UpdateHint};
 
-use super::abandoned::Stalled;
+use super::abandoned::{Stalled, new_tag};
 use super::admission::Priority;
 use super::connections::{Connections, sqlstate};
 use super::statement::{Statement, is_caused_by};
@@ -150,7 +150,7 @@ impl Swapper {
         priority: Priority,
     ) -> Result<Vec<Vec<u8>>, StoreError> {
         let missing_at = || self.missing_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let tag = Some(connections.abandoned.next_tag());
+        let tag = Some(new_tag());
         // An uncached statement is prepared and executed in two round trips. Wrap it in a transaction, because
         // pgbouncer could otherwise send the two to different server connections.
         let in_transaction = !connections.caches_statements;

@@ -15,7 +15,7 @@ use crate::lease::Lease;
 use crate::policy::{ConfigError, OnConflict, OnOutage, Policy, millis};
 use crate::protocol::locate::Finding;
 use crate::protocol::{Claim, ClaimReply};
-use crate::record::Origin;
+use crate::record::{Origin, Token};
 use crate::store::Transaction;
 use crate::store::transaction::depth;
 
@@ -142,7 +142,7 @@ impl Claiming {
     }
 
     fn request_at(&self, location: &Location) -> Claim {
-        Claim { identity: location.identity.clone(), ..self.claim.clone() }
+        Claim { identity: location.identity.clone(), token: Token::random(), ..self.claim.clone() }
     }
 
     async fn enter<Via, X: Transaction<Via> + ?Sized>(
@@ -152,7 +152,7 @@ impl Claiming {
         follows_crash: bool,
     ) -> Result<Decision, Failure> {
         // The fencing token doubles as the attempt's start time, so take a new one in case the call has been waiting.
-        claim.proposed = clock::proposed_fence();
+        (claim.token, claim.proposed) = clock::new_tokens();
         let mut grant = match tx.enter_call(&claim, depth()).await.map_err(Failure::CannotCommit)? {
             ClaimReply::Acquired(grant) => grant,
             reply => return Decision::without_claim(reply, claim.lease),
