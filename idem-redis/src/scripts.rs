@@ -26,13 +26,34 @@ pub(crate) use release::release;
 pub(crate) use renew::renew;
 pub(crate) use resolve::resolve;
 
-/// The script of a protocol step.
+/// The comment that stands for the contents of `record.lua`.
+const INCLUDE: &str = "-- include record.lua";
+
+/// The script of a protocol step that parses a record. Without its include, it would fail only for some records, so
+/// that is a compile error.
 macro_rules! script {
-    ($step:literal) => {
-        std::sync::LazyLock::new(|| $crate::scripts::Script::new(include_str!(concat!("../../lua/", $step, ".lua"))))
-    };
+    ($step:literal) => {{
+        const SOURCE: &str = include_str!(concat!("../../lua/", $step, ".lua"));
+        const _: () = assert!($crate::scripts::has_include(SOURCE), "the script must include record.lua");
+        std::sync::LazyLock::new(|| $crate::scripts::Script::new(SOURCE))
+    }};
 }
 use script;
+
+/// `source.contains(INCLUDE)`, which is not available in a constant.
+const fn has_include(source: &str) -> bool {
+    let mut start = 0;
+    let mut matched = 0;
+    while matched < INCLUDE.len() && start + matched < source.len() {
+        if source.as_bytes()[start + matched] == INCLUDE.as_bytes()[matched] {
+            matched += 1;
+        } else {
+            start += 1;
+            matched = 0;
+        }
+    }
+    matched == INCLUDE.len()
+}
 
 struct Script {
     source: String,
@@ -41,7 +62,9 @@ struct Script {
 
 impl Script {
     fn new(source: &str) -> Self {
-        let source = source.replace("-- include record.lua\n", include_str!("../lua/record.lua"));
+        let source = source.replace(INCLUDE, include_str!("../lua/record.lua").trim_end());
+        // The digest should not depend on how the source was checked out.
+        let source = source.replace("\r\n", "\n");
         Self { digest: redis::Script::new(&source).get_hash().to_owned(), source }
     }
 
@@ -119,4 +142,25 @@ fn corrupt(reply: (&str, Option<&Value>)) -> Result<Corrupt, RequestError> {
 /// Returns the TTL of an unknown outcome in milliseconds, given the `ttl` of an ordinary record.
 fn unknown_ttl(ttl: u64) -> u64 {
     ttl.max(UNKNOWN_TTL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLAIM: &str = include_str!("../lua/claim.lua");
+
+    #[test]
+    fn a_script_is_the_same_with_either_line_ending() {
+        let lines: Vec<_> = CLAIM.lines().collect();
+        let [unix, windows] = ["\n", "\r\n"].map(|ending| Script::new(&lines.join(ending)).source);
+        assert_eq!(unix, windows);
+        assert!(include_str!("../lua/record.lua").lines().all(|line| windows.contains(line)));
+    }
+
+    #[test]
+    fn a_misspelled_include_is_detected() {
+        assert!(has_include(CLAIM));
+        assert!(!has_include(&CLAIM.replace(INCLUDE, "--include record.lua")));
+    }
 }
