@@ -6,6 +6,7 @@ use std::time::Duration;
 use idem::postgres::PostgresStore;
 use idem::redis::RedisStoreBuilder;
 use idem::{Engine, Policy, RedisStore, SqliteStore};
+use redis::{ConnectionAddr, ConnectionInfo};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 
 use crate::error::{Error, Exit};
@@ -88,7 +89,8 @@ impl Connection {
             );
         } else {
             let store = self.redis.store(url)?;
-            let warnings = store.warnings().to_vec();
+            let others = self.redis.seeds.iter().chain(&self.redis.sentinels).map(String::as_str);
+            let warnings = redis_warnings(&store, others.chain([url]));
             (Engine::builder(store), self.redis.location(url), warnings)
         };
         // Input is limited when it is read.
@@ -129,6 +131,18 @@ impl Connection {
         let settings = options.get_options().map(|settings| format!(" ({settings})")).unwrap_or_default();
         Ok((PostgresStore::new(&pool), format!("postgres://{host}:{port}/{database}{settings}")))
     }
+}
+
+/// Returns the warnings about a store and its `urls`. A service opts into `#insecure` when it is compiled, whereas this
+/// command always honors it, so only the command warns about it.
+pub(crate) fn redis_warnings<'a>(store: &RedisStore, urls: impl IntoIterator<Item = &'a str>) -> Vec<&'static str> {
+    const INSECURE: &str = "a Redis URL ends in #insecure, so the server's certificate is not verified";
+    let is_insecure = |info: ConnectionInfo| matches!(info.addr(), ConnectionAddr::TcpTls { insecure: true, .. });
+    let mut warnings = store.warnings().to_vec();
+    if urls.into_iter().any(|url| url.parse().is_ok_and(is_insecure)) {
+        warnings.push(INSECURE);
+    }
+    warnings
 }
 
 /// An unescaped delimiter would turn part of a password into a host or a database name, which errors do show.

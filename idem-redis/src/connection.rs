@@ -16,6 +16,7 @@ mod settings;
 mod waits;
 mod window;
 
+pub(crate) use backoff::MAX_BACKOFF;
 pub(crate) use connector::Deployment;
 pub(crate) use endpoint::Endpoint;
 pub(crate) use multiplexed::Connection;

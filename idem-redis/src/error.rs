@@ -12,7 +12,7 @@ use redis::{ErrorKind, RedisError, ServerErrorKind};
 use crate::mistakes::{NO_SUCH_DATABASE, ONLY_DATABASE_0};
 
 /// An invalid [`RedisStore`](crate::RedisStore) configuration.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
     /// The prefix is empty, or contains a brace, whitespace or a control character.
@@ -64,6 +64,30 @@ pub enum BuildError {
     /// A URL's host is `0.0.0.0` or `::`.
     #[error("the URL's host is a wildcard address, which is only for listening; use the server's name or address")]
     Wildcard,
+}
+
+/// Includes the message, because `unwrap` and `main` print an error with `Debug`.
+impl fmt::Debug for BuildError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = match self {
+            Self::Prefix => "Prefix",
+            Self::Url => "Url",
+            Self::Tls => "Tls",
+            Self::Seeds => "Seeds",
+            Self::Pool => "Pool",
+            Self::Plaintext => "Plaintext",
+            Self::Certificate => "Certificate",
+            Self::ServerName => "ServerName",
+            Self::Keepalive => "Keepalive",
+            Self::Credentials => "Credentials",
+            Self::NoPool => "NoPool",
+            Self::Quoted => "Quoted",
+            Self::Unescaped => "Unescaped",
+            Self::List => "List",
+            Self::Wildcard => "Wildcard",
+        };
+        write!(f, "{name}: {self}")
+    }
 }
 
 /// The cause of a Redis store error. It includes the server's error code but not its message, which may quote a key.
@@ -151,6 +175,9 @@ fn advice(code: &str) -> &'static str {
 const NO_CRYPTO_PROVIDER: &str = "rustls has no crypto provider; install one when the program starts, \
     as by rustls::crypto::ring::default_provider().install_default()";
 
+const NO_INSECURE_MODE: &str = "#insecure needs the feature tls-rustls-insecure of the redis crate; enable it in your \
+    Cargo.toml, or remove #insecure and trust the server's certificate with root_certificates";
+
 /// The messages that Redis 7.0 and later use instead of `NOPERM` when a script runs a denied command.
 const SCRIPT_DENIAL_MESSAGES: [&str; 2] = ["The user executing the script can't", "ACL failure in script"];
 
@@ -206,6 +233,11 @@ impl RequestError {
         Self::Unconnected(RedisCause::Connection(io::ErrorKind::TimedOut))
     }
 
+    /// Whether connecting has timed out. The errors of several seeds or sentinels are combined as text.
+    pub(crate) fn is_connect_timeout(&self) -> bool {
+        matches!(self, Self::Unconnected(cause) if cause.to_string().contains(&io::ErrorKind::TimedOut.to_string()))
+    }
+
     /// Creates an error with a description, for a problem that was found before any write. It counts as an outage.
     pub(crate) fn setup(problem: impl Into<String>) -> Self {
         Self::Unconnected(RedisCause::Setup(problem.into()))
@@ -256,6 +288,9 @@ impl RequestError {
                 detail if detail.contains("permissions") => Self::Code("NOPERM").with_command("SELECT"),
                 _ => Self::setup("the server refused to select the database in the URL"),
             };
+        }
+        if error.to_string().contains("tls-rustls-insecure") {
+            return Self::Unconnected(RedisCause::Client(NO_INSECURE_MODE.into()));
         }
         match (Self::from_send(error).into_unsent(), error.source()) {
             (Self::Unconnected(RedisCause::Connection(io::ErrorKind::Other)), Some(reason)) => {
@@ -372,6 +407,23 @@ fn io_kind(error: &RedisError) -> io::ErrorKind {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The CLI enables this feature, so no connection in the workspace's build can fail this way.
+    #[test]
+    fn a_missing_insecure_mode_names_its_feature() {
+        let error =
+            (ErrorKind::InvalidClientConfig, "Cannot create insecure client without tls-rustls-insecure feature");
+        let message = RedisCause::from(RequestError::from_connect(&error.into())).to_string();
+        assert!(message.contains("#insecure needs the feature tls-rustls-insecure"), "{message}");
+    }
+
+    #[test]
+    fn a_refused_connection_is_no_timeout() {
+        assert!(RequestError::connect_timeout().is_connect_timeout());
+        assert!(
+            !RequestError::Unconnected(RedisCause::Connection(io::ErrorKind::ConnectionRefused)).is_connect_timeout()
+        );
+    }
 
     #[test]
     fn the_error_code_is_found_anywhere_in_the_message() {

@@ -1,9 +1,12 @@
 //! Checks that every primary accepts every command that calls need.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use redis::Script;
+use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::connection::{Connection, Node, Purpose};
+use crate::connection::{Connection, MAX_BACKOFF, Node, Purpose};
 use crate::error::{RedisCause, RequestError};
 use crate::info::{Info, text};
 use crate::keyspace::Keyspace;
@@ -18,10 +21,19 @@ pub(crate) const SCRATCH_TTL: &str = "10000";
 /// owns a single slot.
 const CANDIDATES: u32 = 1 << 18;
 
+/// When a retry gives up. The engine waits ten seconds, and its own error would not name the server.
+const RETRY_LIMIT: Duration = Duration::from_millis(9500);
+
 pub(crate) async fn check(topology: &Topology, keyspace: &Keyspace) -> Result<(), RequestError> {
+    let deadline = Instant::now() + RETRY_LIMIT;
     match check_all(topology, keyspace).await {
         // Retry once, because existing connections may have been closed while they were idle.
         Err(RequestError::Ambiguous(_)) => check_all(topology, keyspace).await,
+        // A single lost DNS query takes five seconds. Until its backoff ends, a node would only repeat the error.
+        Err(error) if error.is_connect_timeout() => {
+            sleep(MAX_BACKOFF).await;
+            timeout_at(deadline, check_all(topology, keyspace)).await.unwrap_or(Err(error))
+        }
         checked => checked,
     }
 }

@@ -1,6 +1,7 @@
 //! What `Engine::ready` says of a server that can't serve calls.
 
 use std::net::TcpListener;
+use std::time::Duration;
 
 use idem::{Engine, Error, Outcome, RedisStore};
 use test_support::RedisServer;
@@ -137,4 +138,28 @@ async fn a_server_that_may_evict_records_is_ready_with_a_warning() {
     let server = server.expect("a private redis-server");
     Engine::new(RedisStore::from_url(&server.url()).expect("a URL")).ready().await.expect("ready");
     assert!(log.text().contains("set maxmemory-policy to noeviction"));
+}
+
+#[tokio::test]
+async fn an_error_that_main_returns_has_its_name_and_a_remedy() {
+    #[idem::idempotent(key = order)]
+    async fn charge(order: u32) -> Result<u32, Error> {
+        Ok(order)
+    }
+    let server = RedisServer::builder().option("requirepass", "secret").start().expect("a private redis-server");
+    let engine = Engine::builder(RedisStore::from_url(&server.url()).expect("a URL"));
+    let engine = engine.store_timeout(Duration::from_secs(30)).build().expect("an engine");
+    let hasty = Engine::builder(idem::MemoryStore::new()).store_timeout(Duration::ZERO);
+    let errors: [(Box<dyn std::error::Error>, _); 5] = [
+        (RedisStore::from_url("secret.internal:6379").unwrap_err().into(), ["Url", "expected the form redis://"]),
+        (hasty.build().unwrap_err().into(), ["StoreTimeout", "between 10 ms and one hour"]),
+        (idem::AlreadyInstalled.into(), ["AlreadyInstalled", "only once"]),
+        (charge(1).await.unwrap_err().into(), ["NoEngine", "call `idem::install`"]),
+        (idem::with_engine(engine, charge(1)).await.unwrap_err().into(), ["Denied", "check the user and the password"]),
+    ];
+    for (error, expected) in errors {
+        let printed = format!("{error:?}");
+        assert!(expected.iter().all(|text| printed.contains(text)) && !printed.contains("secret"), "{printed}");
+    }
+    assert_eq!(format!("{:?}", idem::ErrorKind::NoEngine), "NoEngine");
 }

@@ -113,15 +113,32 @@ async fn finds_a_prefix_through_sentinels() {
     assert_ne!(failover("replicated:1"), failover("acknowledged"));
 }
 
-#[test]
-fn connects_with_mutual_tls() {
+/// Returns a server that requires a client certificate, its `rediss://` URL, and its self-signed certificate and key.
+fn tls_server() -> (RedisServer, String, [String; 2]) {
     let [certificate, key] =
         ["certificate", "key"].map(|name| format!("{}/../tests/redis/tls/{name}.pem", env!("CARGO_MANIFEST_DIR")));
     let server = RedisServer::builder().option("tls-cert-file", &certificate).option("tls-key-file", &key);
     let server = server.option("tls-ca-cert-file", &certificate).start().unwrap();
     let mut free_ports = (0..20).map(|_| TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port());
     let port = free_ports.find(|port| server.accepts(&["CONFIG", "SET", "tls-port", &port.to_string()]).is_ok());
-    let shell = Shell::new(format!("rediss://127.0.0.1:{}", port.unwrap()));
+    (server, format!("rediss://127.0.0.1:{}", port.unwrap()), [certificate, key])
+}
+
+#[test]
+fn an_insecure_url_connects_to_a_self_signed_server_with_a_warning() {
+    let (server, url, _) = tls_server();
+    server.accepts(&["CONFIG", "SET", "tls-auth-clients", "no"]).unwrap();
+    server.accepts(&["XGROUP", "CREATE", "q", "g", "0", "MKSTREAM"]).unwrap();
+    let shell = Shell::new(format!("{url}/#insecure"));
+    shell.prints(0, "idem ls", "is not verified");
+    shell.prints(0, &format!("idem redrive redis q --broker '{url}#insecure' --group g"), "is not verified");
+    shell.prints(1, &format!("idem ls --url {url}"), "invalid peer certificate");
+}
+
+#[test]
+fn connects_with_mutual_tls() {
+    let (server, url, [certificate, key]) = tls_server();
+    let shell = Shell::new(url);
     let ca = format!("--tls-ca '{certificate}'");
     let client = format!("--tls-cert '{certificate}' --tls-key '{key}'");
     shell.exits(0, &format!("idem ls {ca} {client}"));

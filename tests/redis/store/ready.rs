@@ -5,7 +5,7 @@ use std::process::{Child, Command};
 
 use idem_core::Store;
 use idem_redis::{RedisStore, RedisStoreBuilder};
-use test_support::{Cluster, RedisServer, expect_within, find_program};
+use test_support::{Cluster, Direction, MASTER_NAME, Proxy, RedisServer, Sentinels, expect_within, find_program};
 
 use crate::callers::{AMPLE, call};
 use crate::servers::{Monitors, PRIMARY, free_port, patient, run, server};
@@ -152,4 +152,43 @@ async fn twemproxy_is_named_as_unsupported() {
     let _proxy = Twemproxy(command.spawn().unwrap());
     expect_within(AMPLE, || TcpStream::connect(("127.0.0.1", port)).is_ok());
     assert_reports(at(&format!("redis://127.0.0.1:{port}")), "twemproxy and similar proxies are not supported").await;
+}
+
+/// Checks that the store from `open` becomes ready, although its first connection to `port` hangs.
+async fn outlasts_one_timeout(port: u16, open: impl Fn(&str) -> RedisStore) {
+    let proxy = Proxy::start(port).unwrap();
+    proxy.black_hole(Direction::ToServer, true);
+    let store = open(&proxy.url());
+    let recover = async {
+        while proxy.swallowed(Direction::ToServer) == 0 {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+        proxy.black_hole(Direction::ToServer, false);
+    };
+    tokio::join!(store.ready(), recover).0.unwrap();
+}
+
+#[tokio::test]
+async fn a_connection_that_times_out_is_tried_again_on_every_topology() {
+    let server = server();
+    let cluster = Cluster::start(1, 0).unwrap();
+    let sentinels = Sentinels::start(0).unwrap();
+    let pooled = |url: &str| RedisStore::new(deadpool_redis::Config::from_url(url).create_pool(None).unwrap());
+    let seeded = |url: &str| RedisStoreBuilder::from_seeds([url]).unwrap().build().unwrap();
+    let primary = format!("redis://{MASTER_NAME}");
+    let monitored = |url: &str| RedisStoreBuilder::from_sentinels([url], &primary).unwrap().build().unwrap();
+    tokio::join!(
+        outlasts_one_timeout(server.port(), at),
+        outlasts_one_timeout(server.port(), pooled),
+        outlasts_one_timeout(cluster.masters[0].port(), seeded),
+        outlasts_one_timeout(sentinels.sentinels[0].port(), monitored),
+    );
+}
+
+#[tokio::test]
+async fn a_server_that_stays_silent_is_named() {
+    let server = server();
+    server.freeze().unwrap();
+    let error = idem_core::Engine::new(at(&server.url())).ready().await.unwrap_err();
+    assert_eq!(error.to_string(), format!("cannot connect to Redis at 127.0.0.1:{}: timed out", server.port()));
 }

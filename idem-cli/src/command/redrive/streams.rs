@@ -6,6 +6,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisError};
 
 use super::{Options, Session, broker_url};
+use crate::backend::redis_warnings;
 use crate::error::{Error, Exit};
 use crate::output::Output;
 
@@ -38,7 +39,7 @@ pub(super) async fn run(args: &Args, session: &Session<'_>, out: &mut Output) ->
     let url = broker_url(&args.broker, "redis")?;
     // A store explains the mistakes in a URL without quoting it, and without connecting.
     let store = RedisStore::from_url(url).map_err(|error| Error::usage("--broker", error))?;
-    out.warn(store.warnings());
+    out.warn(&redis_warnings(&store, [url]));
     let info: ConnectionInfo = url.parse().map_err(|_| Exit::Usage.because("--broker: invalid Redis URL"))?;
     let opening = async {
         match open(info.clone(), args).await {
