@@ -41,3 +41,60 @@ jobs:
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - uses: mamba-org/setup-micromamba@v2
       - run: cargo xtask ${{ matrix.command }}
+
+  macos:
+    name: macOS
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install ${{ env.RUSTUP_TOOLCHAIN }} --profile minimal
+      - run: brew install redis
+      - run: cargo xtask test
+      - run: cargo test --package idem-sqlite
+
+  arm64:
+    name: Linux on ARM64
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install ${{ env.RUSTUP_TOOLCHAIN }} --profile minimal
+      - run: cargo xtask test
+      - run: cargo test --package idem-sqlite
+
+  windows:
+    name: Windows
+    runs-on: windows-2025
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install ${{ env.RUSTUP_TOOLCHAIN }} --profile minimal
+      - run: cargo test --package idem-core
+      - run: cargo test --package idem-sqlite --test sqlite conforms
+      - run: cargo build --package idem-cli
+
+  musl:
+    name: 32-bit musl
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    # Debian has musl for i386, which the bundled SQLite needs.
+    container: rust:1.95-bookworm
+    env:
+      CARGO_BUILD_TARGET: i686-unknown-linux-musl
+      CC_i686_unknown_linux_musl: i386-linux-musl-gcc
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install ${{ env.RUSTUP_TOOLCHAIN }} --profile minimal --target "$CARGO_BUILD_TARGET"
+      - run: dpkg --add-architecture i386 && apt-get update
+      - run: apt-get install --yes --no-install-recommends musl-dev:i386
+      - run: cargo test --package idem-core
+      - run: cargo test --package idem-sqlite --test sqlite conforms

@@ -20,7 +20,7 @@ async fn replay_of(letter: u8, payload: &[&[u8]]) -> Result<String, Error> {
     export(&engine, "first").await.expect("a first call");
     let mut record = [&value(&server, KEY).expect("a record")[..40], &payload.concat()].concat();
     record[2] = letter;
-    server.accepts(&[b"SET", KEY.as_bytes(), &record, b"KEEPTTL"]).expect("SET");
+    server.accepts(&[b"SET".as_slice(), KEY.as_bytes(), &record, b"KEEPTTL"]).expect("SET");
     let replay = export(&engine, "ran again").await;
     assert_eq!(value(&server, KEY), Some(record));
     replay

@@ -194,7 +194,7 @@ async fn a_migration_works_across_a_change_of_codec() {
 }
 
 fn overwrite(server: &RedisServer, record: &[u8]) {
-    server.client().expect("a client").call(&[b"SET", RECORD.as_bytes(), record, b"KEEPTTL"]).expect("SET");
+    server.client().expect("a client").call(&[b"SET".as_slice(), RECORD.as_bytes(), record, b"KEEPTTL"]).expect("SET");
 }
 
 /// Through the fast claim and through the script: refused as one of `kinds`, nothing runs, nothing is written.

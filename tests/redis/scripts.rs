@@ -71,6 +71,9 @@ async fn a_restarted_server_that_kept_its_data_replays() {
 /// Redis compares text in Lua by the server's locale, where it has one. Fences are compared as text.
 #[tokio::test]
 async fn fences_rise_whatever_the_servers_locale_sorts_first() {
+    if !cfg!(target_os = "linux") {
+        return test_support::skip::unsupported("Linux, to compile a locale");
+    }
     let locales = tempfile::tempdir().expect("a directory");
     let made = std::process::Command::new("localedef")
         .args(["-i", "en_US", "-f", "UTF-8"])

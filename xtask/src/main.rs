@@ -26,6 +26,7 @@ mod setup;
 mod skipped;
 mod steps;
 mod suite;
+mod threads;
 mod transcript;
 
 use std::process::ExitCode;
@@ -45,7 +46,7 @@ enum Task {
     Demo(demo::Args),
     /// Install Redis if needed, then run the quick tests of a default build: the core, the macros and Redis
     Test(checks::TestArgs),
-    /// Run every test, with all features and brokers, and also lints, docs, packaging, alerts and chaos
+    /// Run every test except those of release-check, with all features and brokers, and also lints, docs, packaging, alerts and chaos
     Ci(checks::Args),
     /// Run the slow checks before a release: semver, licenses, the minimum Rust, older releases and Kafka faults
     ReleaseCheck(checks::Args),

@@ -43,9 +43,7 @@ pub(crate) fn build_tools() -> Result<PathBuf, Error> {
 /// Finds or installs what the CLI's broker features need to link with OpenSSL.
 pub(crate) fn openssl_headers() -> Result<PathBuf, Error> {
     let pkg_config = find_or_install("pkg-config", "pkg-config", || find_program("pkg-config"))?;
-    let exists =
-        || Command::new(&pkg_config).args(["--exists", "openssl"]).status().is_ok_and(|status| status.success());
-    find_or_install("OpenSSL's headers", "libssl-dev", || exists().then(|| pkg_config.clone()))
+    find_or_install("OpenSSL's headers", "libssl-dev", || has_openssl().then(|| pkg_config.clone()))
 }
 
 /// Finds or installs a JDK. Kafka needs only a runtime, but a test runs a Java producer from source.
@@ -101,7 +99,9 @@ fn find_or_install(
     if let Some(found) = find() {
         return Ok(found);
     }
-    eprintln!("xtask: {program} is missing; it comes with the Debian package {package}");
+    if find_program("apt-get").is_some() {
+        eprintln!("xtask: {program} is missing; it comes with the Debian package {package}");
+    }
     if let Some(mut installer) = installer(geteuid().is_root(), find_program, ask_for_sudo) {
         eprintln!("xtask: installing {package} with apt-get");
         // Only what is there afterwards counts, whatever the installer says.

@@ -1,16 +1,14 @@
 //! The two builds of the tests: the default one of `cargo xtask test`, and the full one that all other steps share.
 
 use std::env;
-use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
-use std::thread;
 
 use crate::cargo::{Outcome, UNOPTIMIZED_LIBRDKAFKA, cargo, check, check_some, prepare};
 use crate::error::Error;
 use crate::features::Features;
-use crate::{setup, skipped};
+use crate::{setup, skipped, threads};
 
 /// What a default build of idem contains. `hygiene` tests the macros, and `callers` the stores.
 const DEFAULT_PACKAGES: [&str; 6] = ["idem-rs", "idem-core", "idem-macros", "idem-redis", "hygiene", "callers"];
@@ -23,7 +21,7 @@ const SIMULATIONS: [&str; 2] = ["refusal::", "workloads::"];
 pub(crate) const LEFT_OUT: &str = "\
 These tests cover a default build of idem: the core, the macros and a standalone Redis.
 Left out: optional features, HTTP, Postgres, queues, the CLI, the test kit, Cluster and Sentinel,
-compile errors, examples, simulations and earlier releases. To run every test: cargo xtask ci";
+compile errors, examples, simulations and earlier releases. To run those too: cargo xtask ci";
 
 /// Runs the tests of the default build, or those whose names contain `filter`.
 pub(crate) fn default(filter: Option<&str>) -> Result<Outcome, Error> {
@@ -101,16 +99,16 @@ fn with_programs(programs: &Programs) -> Command {
     let mut command = cargo(&["test", "--no-fail-fast"]);
     command.envs(programs.iter().cloned());
     command.env(test_support::skip::LOG_VARIABLE, skipped::log());
-    // Most tests wait for a server, so more of them run concurrently than there are cores.
-    let cores = thread::available_parallelism().map_or(2, NonZero::get);
-    command.env("RUST_TEST_THREADS", (3 * cores).to_string()).env("PROPTEST_CASES", "500");
+    command.env("RUST_TEST_THREADS", threads::for_tests().to_string()).env("PROPTEST_CASES", "500");
     command
 }
 
 /// Finds or installs the programs of the default build's tests.
 fn redis_programs() -> Result<Programs, Error> {
     let mut programs = vec![("IDEM_REDIS_SERVER", setup::redis_server()?)];
-    programs.extend(optional("IDEM_LOCALES", setup::locales())?);
+    if cfg!(target_os = "linux") {
+        programs.extend(optional("IDEM_LOCALES", setup::locales())?);
+    }
     Ok(programs)
 }
 

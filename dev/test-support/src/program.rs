@@ -19,8 +19,12 @@ pub fn find_program(name: &str) -> Option<PathBuf> {
 /// The program that the environment names by `variable` (taken at its word, so that a mistake in it shows), else the
 /// one that [`find_program`] finds.
 pub(crate) fn named_or_found(variable: &str, name: &str) -> Option<PathBuf> {
-    let named = env::var_os(variable).filter(|path| !path.is_empty());
-    named.map(PathBuf::from).or_else(|| find_program(name))
+    named(variable).or_else(|| find_program(name))
+}
+
+/// Returns the path in an environment variable, unless that is unset or empty.
+pub(crate) fn named(variable: &str) -> Option<PathBuf> {
+    env::var_os(variable).filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
 #[cfg(test)]

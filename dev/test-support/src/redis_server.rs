@@ -12,7 +12,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::port::free_port;
-use crate::program::named_or_found;
+use crate::program::{find_program, named};
 use crate::{Client, Error, Reply};
 use process::{Launch, Process, Readiness};
 
@@ -27,10 +27,14 @@ const DIR_PREFIX: &str = "idem-redis-";
 const TMPFS: &str = "/dev/shm";
 
 /// The `redis-server` of this machine: the one named by `IDEM_REDIS_SERVER` (taken at its word, so that a mistake in it
-/// shows), else the first on `PATH`, else one in the usual places.
+/// shows), else the first on `PATH`, else one in the usual places. Without one, it returns `valkey-server`.
 #[must_use]
 pub fn find() -> Option<PathBuf> {
-    named_or_found(PROGRAM_VARIABLE, PROGRAM)
+    named(PROGRAM_VARIABLE).or_else(|| installed(find_program))
+}
+
+fn installed(find: impl Fn(&str) -> Option<PathBuf>) -> Option<PathBuf> {
+    [PROGRAM, "valkey-server"].into_iter().find_map(find)
 }
 
 /// Ends the process with one message, instead of failing every test with the same one.
@@ -284,5 +288,16 @@ fn save_and_shut_down(port: u16) -> Result<(), Error> {
     match Client::connect(port)?.call(&["SHUTDOWN", "SAVE"]) {
         Ok(Reply::Error(text)) => Err(Error::Refused(text)),
         Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn valkey_stands_in_for_a_missing_redis() {
+        assert_eq!(installed(|name| Some(name.into())), Some("redis-server".into()));
+        assert_eq!(installed(|name| (name != PROGRAM).then(|| name.into())), Some("valkey-server".into()));
     }
 }

@@ -2,9 +2,13 @@
 #![cfg(test)]
 
 mod disk;
+#[cfg(unix)]
 mod files;
+#[cfg(unix)]
 mod integrations;
 mod locks;
+#[cfg(unix)]
 mod processes;
 mod records;
+#[cfg_attr(not(unix), expect(dead_code, reason = "some helpers serve only the tests for Unix"))]
 mod support;

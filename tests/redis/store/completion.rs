@@ -113,7 +113,8 @@ async fn a_call_completes_after_a_failover_to_another_version() {
     for next in [&system, &tested] {
         let complete = claimed(&store).await;
         // An older server can't replicate from a newer one.
-        next.accepts(&[b"SET", key(&complete).as_bytes(), &complete.record.to_bytes(), b"PX", b"60000"]).unwrap();
+        next.accepts(&[b"SET".as_slice(), key(&complete).as_bytes(), &complete.record.to_bytes(), b"PX", b"60000"])
+            .unwrap();
         proxy.retarget(next.port());
         proxy.cut();
         assert!(matches!(store.complete(&complete).await, Err(StoreError::Ambiguous(_))));
