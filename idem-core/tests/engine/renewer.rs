@@ -2,7 +2,7 @@
 //! troubled.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::support::server::{SECOND, Server};
@@ -10,6 +10,7 @@ use crate::support::watched::{LEASE, PERIOD, POLICY, TOGETHER, Trouble, Watched,
 use futures_util::future::join_all;
 use idem_core::metrics::LEASES_LOST;
 use idem_core::{Call, Engine, Error, ErrorKind, Loss, Outcome, Policy};
+use metrics::atomics::AtomicU64;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
