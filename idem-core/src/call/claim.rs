@@ -2,6 +2,7 @@
 
 mod confirm;
 mod locate;
+mod overdue;
 mod transaction;
 mod waiting;
 
@@ -64,6 +65,8 @@ pub(crate) struct Claiming {
     /// Whether the call continues without one of the stores of a migration.
     ignores_a_store: AtomicBool,
     in_tx: bool,
+    /// Whether a task claims on behalf of the caller.
+    is_in_task: bool,
     background: Handle,
     running: TaskTrackerToken,
 }
@@ -81,6 +84,8 @@ struct Target<'a> {
 /// The result of a claim that did not fail.
 enum Decision {
     Acquired(Box<GuardedClaim>, Grant, Lease),
+    /// The claim was granted, but the caller has left the reply unread for too much of the lease.
+    Overdue(Box<GuardedClaim>),
     Replay {
         replay: Replay,
         is_confirmed: bool,
@@ -130,6 +135,7 @@ impl Claiming {
             has_seen_record: AtomicBool::new(false),
             ignores_a_store: AtomicBool::new(false),
             in_tx,
+            is_in_task: false,
             background,
             running,
         }))
@@ -138,20 +144,25 @@ impl Claiming {
     /// Claims the key, and returns the call if its body may run.
     pub(crate) async fn claim(mut self: Box<Self>) -> Result<Box<Run>, EarlyReturn> {
         // The block drops `decision` before the next await, which keeps the future small.
-        let confirming = {
+        let rest = {
             let (index, decision) = self.span.inside(pin!(self.decide())).await;
-            if let Some(engine) = self.locations.as_ref().and_then(|locations| locations.all[index].engine.as_ref()) {
-                self.policy = engine.adapt(self.policy);
-            }
-            match decision {
-                Ok(mut decision) if self.policy.confirms_writes() => Box::pin(async move {
-                    let confirmed = self.confirm(index, &mut decision).await;
-                    self.into_run(index, confirmed.map(|()| decision))
-                }),
-                decision => return self.into_run(index, decision).map(Run::with_renewal),
+            if let Ok(Decision::Overdue(overdue)) = decision {
+                self.claim_in_task(overdue)
+            } else {
+                if let Some(engine) = self.locations.as_ref().and_then(|locations| locations.all[index].engine.as_ref())
+                {
+                    self.policy = engine.adapt(self.policy);
+                }
+                match decision {
+                    Ok(mut decision) if self.policy.confirms_writes() => Box::pin(async move {
+                        let confirmed = self.confirm(index, &mut decision).await;
+                        self.into_run(index, confirmed.map(|()| decision)).map(Run::with_renewal)
+                    }),
+                    decision => return self.into_run(index, decision).map(Run::with_renewal),
+                }
             }
         };
-        confirming.await.map(Run::with_renewal)
+        rest.await
     }
 
     fn several_locations(&self) -> Option<&Locations> {
@@ -191,6 +202,7 @@ impl Claiming {
                     &self.policy,
                 ));
             }
+            Ok(Decision::Overdue(_)) => unreachable!("an overdue claim is repeated first"),
             Ok(Decision::Unprotected) => {
                 let grant = Grant { fence: clock::proposed_fence(), attempt: 0, origin: Origin::Fresh };
                 (self.guard(&self.engine, self.claim.clone()), grant, Lease::since(Moment::now(), 0))
@@ -253,18 +265,21 @@ impl Claiming {
                 break (0, Err(Failure::ShutDown));
             }
         };
-        let instruments = self.span.instruments();
-        waiting.report(instruments);
+        waiting.report(self.span.instruments());
+        (index, self.apply_outage_policy(decision))
+    }
+
+    fn apply_outage_policy(&self, decision: Result<Decision, Failure>) -> Result<Decision, Failure> {
         match decision {
             Err(failure) if self.tolerates(&failure) && !self.has_seen_record.load(Ordering::Relaxed) => {
-                instruments.add_one(metrics::UNPROTECTED);
+                self.span.instruments().add_one(metrics::UNPROTECTED);
                 tracing::warn!(
                     operation = self.claim.identity.name(),
                     "the store is unavailable, so the body runs unprotected"
                 );
-                (index, Ok(Decision::Unprotected))
+                Ok(Decision::Unprotected)
             }
-            decision => (index, decision),
+            decision => decision,
         }
     }
 
@@ -303,8 +318,11 @@ impl Claiming {
                 _ => {}
             }
             match decision {
-                // Withdraw the late claim, because the next try would otherwise find it in flight.
                 Ok(Decision::Acquired(mut late, _, lease)) if !lease.has_time_to_start() => {
+                    if self.is_overdue(&lease) {
+                        return Ok(Decision::Overdue(late));
+                    }
+                    // Withdraw the late claim, because the next try would otherwise find it in flight.
                     Box::pin(late.pending.withdraw(None)).await.map_err(Failure::Store)?;
                 }
                 Err(Failure::TooLate) => {}

@@ -22,6 +22,7 @@ mod lossy;
 mod observe;
 mod outage;
 mod overload;
+mod polling;
 mod protocol;
 mod provider_keys;
 mod refusal;

@@ -34,7 +34,7 @@ impl Claiming {
                 }
                 Ok(())
             }
-            Decision::Unprotected => Ok(()),
+            Decision::Overdue(_) | Decision::Unprotected => Ok(()),
         }
     }
 

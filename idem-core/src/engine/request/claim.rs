@@ -35,7 +35,7 @@ impl Request for Claim {
             }
             sent = now;
         };
-        schedule.on_failure(sent, schedule.first_wait(), Instant::now(), is_runtime_backlogged());
+        schedule.on_first_failure(sent, Instant::now(), is_runtime_backlogged());
         let mut task = spawn_retries(self.clone(), via, schedule, error);
         let reply = task.join_next().await.expect("the set has a task").map_err(task_ended)??;
         Ok((began, reply))
@@ -80,11 +80,16 @@ async fn retry(
         backoff.pause().await;
         let sent = Instant::now();
         let wait = schedule.retry_wait(sent);
-        match via.reply("claim", sent, wait, via.store().claim(claim)).await {
+        let latest = match via.reply("claim", sent, wait, via.store().claim(claim)).await {
             Ok(reply) => return Ok(reply),
-            Err(latest) => error = via.combine(error, latest),
+            Err(latest) => latest,
+        };
+        if latest.is_busy() && !latest.is_outage() {
+            schedule.restart(sent, Instant::now());
+        } else {
+            schedule.on_failure(sent, wait, Instant::now(), is_runtime_backlogged());
         }
-        schedule.on_failure(sent, wait, Instant::now(), is_runtime_backlogged());
+        error = via.combine(error, latest);
     }
     Err(error)
 }

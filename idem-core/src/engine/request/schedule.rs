@@ -34,25 +34,41 @@ impl Schedule {
     /// Notes that the store has shed a try, and returns whether to try again. The time starts again if the store is
     /// making progress. In an outage, the try counts as the first timeout.
     pub(super) fn on_shed(&mut self, sent: Instant, now: Instant, is_outage: bool) -> bool {
-        self.has_timed_out = is_outage;
-        if !is_outage {
-            self.until = now + self.limit;
+        if is_outage {
+            self.has_timed_out = true;
+        } else {
+            self.restart(sent, now);
         }
         sent < self.give_up_at && now < self.until
     }
 
-    /// Notes that a try with the timeout `wait` has failed. A timeout on a backlogged runtime starts the time again.
+    /// Notes that the try in the caller's future has failed. If the caller has not polled that future for the whole
+    /// `limit`, the failure says nothing about the store, so the time starts again.
+    pub(super) fn on_first_failure(&mut self, sent: Instant, now: Instant, is_backlogged: bool) {
+        self.on_failure(sent, self.first_wait(), now, is_backlogged || now - sent > self.limit);
+    }
+
+    /// Notes that a try with the timeout `wait` has failed. A timeout says nothing about the store if the runtime is
+    /// backlogged, so the time then starts again.
     pub(super) fn on_failure(&mut self, sent: Instant, wait: Duration, now: Instant, is_backlogged: bool) {
         if now - sent < wait {
             return;
         }
-        if is_backlogged && sent < self.give_up_at {
-            self.has_timed_out = false;
-            self.until = now + self.limit;
-        } else if !self.has_timed_out {
+        if !self.has_timed_out {
             // The caller may have noticed the timeout late, which must not cost the retry its time.
             self.has_timed_out = true;
             self.until = now + wait;
+        }
+        if is_backlogged {
+            self.restart(sent, now);
+        }
+    }
+
+    /// Starts the time again after the try that was `sent`, unless the claim has waited for as long as it may.
+    pub(super) fn restart(&mut self, sent: Instant, now: Instant) {
+        if sent < self.give_up_at {
+            self.has_timed_out = false;
+            self.until = now + self.limit;
         }
     }
 
