@@ -149,7 +149,7 @@ impl Connections {
     ) {
         let connections = self.clone();
         let group = group.cloned();
-        self.runtimes.choose(Handle::current()).spawn(async move {
+        self.runtimes.choose(&*self.pool).spawn(async move {
             let Some((mut request, permits)) = wait.await else { return };
             let allowed = match permits {
                 Some(_) => connections.check_budget(&mut request).await,
@@ -247,6 +247,9 @@ impl Connections {
             }
         }
         let _ = timeout(self.timeout, connection.release()).await;
+        if self.runtimes.is_misplaced(&*self.pool) {
+            self.pool.discard_idle();
+        }
     }
 
     /// Discards `connection`, and the idle connections too, because they lead to the same server.

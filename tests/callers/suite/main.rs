@@ -24,6 +24,7 @@ macro_rules! on_stores {
                 load::a_shutdown_finishes_the_calls_in_flight,
                 runtimes::a_blocked_runtime_does_not_hold_up_a_healthy_one,
                 runtimes::a_runtime_sleeps_between_its_calls,
+                runtimes::the_first_runtime_goes_to_sleep,
                 runtimes::sleeping_runtimes_take_turns,
                 faults::a_stall_shorter_than_the_store_timeout_repeats_no_call,
                 faults::calls_run_unprotected_throughout_a_long_outage,

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::thread;
 
 use futures_util::future::join_all;
-use futures_util::poll;
+use futures_util::{FutureExt as _, poll};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{block_in_place, yield_now};
 
@@ -41,6 +41,30 @@ pub(crate) async fn a_runtime_sleeps_between_its_calls(backend: &Backend) {
         runtime.block_on(join_all((0..20).map(|order| shop.charge(order))));
         runtime.block_on(shop.check(backend));
     });
+}
+
+/// The first runtime has opened every connection, and some may be in use when the second one arrives.
+pub(crate) async fn the_first_runtime_goes_to_sleep(backend: &Backend) {
+    for is_busy in [false, true] {
+        let shop = Shop::failing_open(backend, TIMEOUT);
+        let orders = if is_busy { 0..32 } else { 100..132 };
+        let charge_all = || join_all(orders.clone().map(|order| shop.charge(order)));
+        block_in_place(|| {
+            let [first, second] = [runtime(), runtime()];
+            let mut charges = pin!(charge_all());
+            if is_busy {
+                assert!(first.block_on(async { poll!(&mut charges) }).is_pending());
+                second.block_on(async { shop.mail(0).now_or_never() });
+            }
+            first.block_on(async {
+                charges.await;
+                // The last connections return to their pool.
+                tokio::time::sleep(TIMEOUT / 10).await;
+            });
+            second.block_on(charge_all());
+            second.block_on(shop.check(backend));
+        });
+    }
 }
 
 /// Each thread of a synchronous server has a runtime, which runs only during that thread's calls.
