@@ -3,6 +3,8 @@
 DO $install$
 DECLARE
     prefix text := quote_ident(current_schema()) || '.';
+    installed text[];
+    version int;
 BEGIN
     -- Serialize installers. The first number is "idem" in ASCII.
     PERFORM pg_advisory_xact_lock(1768187245, hashtext(prefix));
@@ -26,11 +28,18 @@ BEGIN
         );
     END IF;
 
-    -- The version is part of idem_claim's source, so it disappears if schema 1's script replaces the routines.
-    IF substring(pg_get_functiondef(to_regproc(prefix || 'idem_claim')) FROM 'idem schema ([0-9]+)')::int >= 2
-        AND (SELECT count(to_regproc(prefix || name)) = 3 FROM unnest('{idem_swap,idem_sweep,idem_advance}'::text[]) AS name)
-    THEN
+    -- The version is part of idem_claim's source, so it disappears if schema 1's script replaces the routines. It counts
+    -- only if no routine is missing.
+    installed := ARRAY(
+        SELECT pg_get_functiondef(to_regproc(prefix || name))
+        FROM unnest('{idem_claim,idem_swap,idem_sweep,idem_advance}'::text[]) AS name);
+    IF array_position(installed, NULL) IS NULL THEN
+        version := substring(installed[1] FROM 'idem schema ([0-9]+)')::int;
+    END IF;
+    IF version >= 3 THEN
         RETURN;
+    ELSIF version = 2 AND installed::text ~ 'SECURITY DEFINER|SET search_path' THEN
+        RAISE 'an upgrade would remove SECURITY DEFINER or the search_path from a routine';
     END IF;
 
     -- Tries to lock an identity until the transaction ends, and reads its record. Locking first makes the previous holder's
@@ -38,43 +47,67 @@ BEGIN
     CREATE OR REPLACE FUNCTION idem_claim(wanted text, OUT record bytea, OUT life bigint, OUT turn boolean)
     LANGUAGE plpgsql SET enable_seqscan = off AS $$
     DECLARE
-        version CONSTANT text := 'idem schema 2';
+        version CONSTANT text := 'idem schema 3';
     BEGIN
         turn := pg_try_advisory_xact_lock(hashtextextended(wanted, 'idem_records'::regclass::oid::bigint));
         SELECT known.record, extract(epoch FROM known.expires_at - clock_timestamp()) * 1000 INTO record, life
         FROM idem_records AS known WHERE known.identity = wanted;
     END $$;
 
-    -- The compare-and-swap of PostgresStore. Arguments: identity, expected row, action, new record, TTL in milliseconds.
+    -- The compare-and-swap of PostgresStore. Returns whether it wrote, whether the key was free of open transactions, and
+    -- the row as it was before. That row may change before the write, so each write has a condition of its own.
     CREATE OR REPLACE FUNCTION idem_swap(bytea, bytea, bytea, bytea, bytea) RETURNS SETOF bytea
     LANGUAGE plpgsql SET enable_seqscan = off SET plan_cache_mode = force_generic_plan SET lock_timeout = '100ms' AS $$
+    DECLARE
+        wanted CONSTANT text := convert_from($1, 'UTF8');
+        expected ALIAS FOR $2;   -- The row's xmin or its record. Empty if no row is expected.
+        action ALIAS FOR $3;     -- 'read', 'delete', 'put' or 'claim'.
+        new_record ALIAS FOR $4; -- Empty to change only the TTL.
+        ttl_millis ALIAS FOR $5;
+        seen bytea;
     BEGIN
-        RETURN QUERY
-        WITH seen AS (
-            SELECT xidsend(xmin) || int8send((extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint) || record AS state
-            FROM idem_records WHERE identity = convert_from($1, 'UTF8')
-        ), gate AS (
-            SELECT CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'on', true) END,
-                clock_timestamp() + encode($5, 'escape')::bigint * interval '1 millisecond' AS expiry,
-                CASE WHEN $3 <> 'claim' OR ($2 = '' AND EXISTS (SELECT FROM seen)) THEN true ELSE (
-                    SELECT bool_and(pg_try_advisory_xact_lock_shared(hashtextextended(convert_from($1, 'UTF8'), seed)))
-                    FROM unnest(ARRAY[0, 'idem_records'::regclass::oid::bigint]) AS seed
-                ) END AS free
-        ), inserted AS (
-            INSERT INTO idem_records (identity, record, expires_at) SELECT convert_from($1, 'UTF8'), $4, expiry FROM gate
-            WHERE free AND $3 IN ('claim', 'put') AND $2 = '' AND NOT EXISTS (SELECT FROM seen)
-            ON CONFLICT DO NOTHING RETURNING 1
-        ), updated AS (
-            UPDATE idem_records SET record = coalesce(nullif($4, ''), record), expires_at = (SELECT expiry FROM gate)
-            WHERE (SELECT free FROM gate) AND $3 IN ('claim', 'put') AND $2 <> '' AND identity = convert_from($1, 'UTF8')
-                AND (xidsend(xmin) = $2 OR (record = $2 AND expires_at > clock_timestamp()))
-            RETURNING 1
-        ), deleted AS (
-            DELETE FROM idem_records WHERE $3 = 'delete' AND identity = convert_from($1, 'UTF8') AND xidsend(xmin) = $2
-            RETURNING 1
-        )
-        SELECT boolsend(EXISTS (TABLE inserted UNION ALL TABLE updated UNION ALL TABLE deleted)) || boolsend(free)
-            || coalesce((TABLE seen), '') FROM gate;
+        -- Fail wherever a write would, even if this request needs none. The store then leaves a read-only server, and
+        -- never starts a call whose result it could not store. Postgres raises the error itself, for empty writes.
+        IF action = 'read' OR current_setting('transaction_read_only') = 'on'
+            OR NOT has_table_privilege('idem_records'::regclass, 'INSERT')
+            OR NOT has_table_privilege('idem_records'::regclass, 'UPDATE')
+            OR NOT has_table_privilege('idem_records'::regclass, 'DELETE')
+        THEN
+            INSERT INTO idem_records (identity, record, expires_at) SELECT '', '', now() WHERE false;
+            UPDATE idem_records SET record = '', expires_at = now() WHERE false;
+            DELETE FROM idem_records WHERE false;
+        END IF;
+
+        SELECT xidsend(xmin) || int8send((date_part('epoch', expires_at - clock_timestamp()) * 1000)::bigint) || record
+        INTO seen FROM idem_records WHERE identity = wanted;
+        IF action = 'read' OR (FOUND AND expected = '') THEN
+            RETURN NEXT boolsend(false) || boolsend(true) || coalesce(seen, '');
+            RETURN;
+        END IF;
+
+        -- A claim is a put that yields to the lock of idem_claim, in this schema and in schema 1.
+        IF action = 'claim' AND NOT (pg_try_advisory_xact_lock_shared(hashtextextended(wanted, 0))
+            AND pg_try_advisory_xact_lock_shared(hashtextextended(wanted, 'idem_records'::regclass::oid::bigint)))
+        THEN
+            RETURN NEXT boolsend(false) || boolsend(false) || coalesce(seen, '');
+            RETURN;
+        END IF;
+
+        IF current_setting('synchronous_commit') = 'off' THEN
+            SET LOCAL synchronous_commit = on;
+        END IF;
+        IF action = 'delete' THEN
+            DELETE FROM idem_records WHERE identity = wanted AND xidsend(xmin) = expected;
+        ELSIF expected = '' THEN
+            INSERT INTO idem_records (identity, record, expires_at)
+            VALUES (wanted, new_record, clock_timestamp() + encode(ttl_millis, 'escape')::bigint * interval '1 millisecond')
+            ON CONFLICT DO NOTHING;
+        ELSE
+            UPDATE idem_records SET record = coalesce(nullif(new_record, ''), record),
+                expires_at = clock_timestamp() + encode(ttl_millis, 'escape')::bigint * interval '1 millisecond'
+            WHERE identity = wanted AND (xidsend(xmin) = expected OR (record = expected AND expires_at > clock_timestamp()));
+        END IF;
+        RETURN NEXT boolsend(FOUND) || boolsend(true) || coalesce(seen, '');
     END $$;
 
     -- Deletes the records that had expired when it started, one batch per transaction.
@@ -82,14 +115,18 @@ BEGIN
     LANGUAGE plpgsql AS $$
     DECLARE
         cutoff CONSTANT timestamptz := clock_timestamp();
+        -- Each batch resumes here, because an open snapshot keeps the deleted rows in the index.
+        reached timestamptz := '-infinity';
     BEGIN
-        LOOP
+        WHILE reached IS NOT NULL LOOP
             COMMIT;
             SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
-            DELETE FROM idem_records WHERE identity = ANY (ARRAY(
-                SELECT identity FROM idem_records WHERE expires_at < cutoff
-                ORDER BY expires_at LIMIT 10000 FOR UPDATE SKIP LOCKED));
-            EXIT WHEN NOT FOUND;
+            WITH deleted AS (
+                DELETE FROM idem_records WHERE identity = ANY (ARRAY(
+                    SELECT identity FROM idem_records WHERE expires_at >= reached AND expires_at < cutoff
+                    ORDER BY expires_at LIMIT 10000 FOR UPDATE SKIP LOCKED))
+                RETURNING expires_at)
+            SELECT max(expires_at) INTO reached FROM deleted;
         END LOOP;
     END $$;
 
@@ -104,4 +141,10 @@ BEGIN
             RETURNING true)
         SELECT EXISTS (SELECT FROM advanced)
     $$;
+EXCEPTION WHEN OTHERS THEN
+    -- Everything above has been rolled back. Schema 2 is only slower, so its upgrade may fail.
+    IF version IS DISTINCT FROM 2 THEN
+        RAISE;
+    END IF;
+    RAISE NOTICE 'idem keeps schema 2: %', SQLERRM;
 END $install$;

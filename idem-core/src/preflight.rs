@@ -111,6 +111,9 @@ impl fmt::Display for Grade {
 pub struct Preflight {
     findings: [Option<(Grade, String)>; Fault::ALL.len()],
     warnings: Vec<String>,
+    /// An optional improvement that `idem doctor` mentions. It is no risk, and so no warning. Not public API.
+    #[doc(hidden)]
+    pub suggestion: Option<&'static str>,
 }
 
 impl Preflight {

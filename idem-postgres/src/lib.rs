@@ -33,8 +33,17 @@ pub use store::PostgresStore;
 ///
 /// # Privileges
 ///
-/// Installing needs `CREATE` on the schema, and upgrading also needs ownership of idem's routines. If the schema is
-/// already current, any role can run the script. The Postgres page of the manual lists the grants that calls need.
+/// Installing needs `CREATE` on the schema, and upgrading also needs ownership of idem's routines. From schema 2 on, any
+/// role can run the script. The Postgres page of the manual lists the grants that calls need.
+///
+/// # Upgrading from schema 2
+///
+/// Schema 3 only makes the routines faster, so this upgrade is optional, and releases that use schema 2 work on both.
+/// It changes no rows or grants, and takes no table lock. If Postgres refuses to replace any routine, the script changes
+/// nothing, and succeeds with a notice that gives the reason.
+///
+/// The script also keeps schema 2 if you have given a routine `SECURITY DEFINER` or a `search_path`, because replacing
+/// it would remove those. To upgrade, reset them, run the script and set them again, all in one transaction.
 ///
 /// # Deleting expired records
 ///

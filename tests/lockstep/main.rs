@@ -49,10 +49,19 @@ fn scripts_alone_agree_with_the_protocol_at_every_step() {
 
 #[test]
 fn postgres_agrees_with_the_protocol_at_every_step() {
+    postgres_in_lockstep(SCHEMA);
+}
+
+#[test]
+fn postgres_without_idem_swap_agrees_with_the_protocol_at_every_step() {
+    postgres_in_lockstep(&format!("{SCHEMA} DROP FUNCTION idem_swap"));
+}
+
+fn postgres_in_lockstep(schema: &str) {
     let Some(server) = Postgres::start_or_skip(&[]) else { return };
     let runtime = Runtime::new().expect("a runtime");
     let pool = runtime.block_on(PgPool::connect(&server.url())).expect("a connection");
-    runtime.block_on(sqlx::raw_sql(SCHEMA).execute(&pool)).expect("valid SQL");
+    runtime.block_on(sqlx::raw_sql(schema).execute(&pool)).expect("valid SQL");
     let store = runtime.block_on(async { PostgresStore::new(&pool) });
     let row_of = |identity: &str| PostgresRow { runtime: &runtime, pool: &pool, identity: identity.to_owned() };
     // Each step takes several statements.

@@ -19,5 +19,7 @@ mod schema;
 mod standby;
 mod store;
 mod support;
+mod swap;
 mod transactions;
+mod upgrade;
 mod waiting;

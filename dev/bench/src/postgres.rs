@@ -17,6 +17,8 @@ use self::transactions::Transactions;
 use crate::failure::Failure;
 use crate::plan::Plan;
 
+const SCHEMA_2: &str = include_str!("../../../tests/compat/fixtures/2922253/schema.sql");
+
 /// `keys` is the table of the hand-written code.
 const TABLES: &str = r#"
     CREATE TABLE payments (id bigserial PRIMARY KEY, cents bigint);
@@ -36,6 +38,7 @@ pub(crate) fn measure(runtime: &Runtime, plan: Plan) -> Result<Report, Failure> 
     let server = Postgres::start(&["fsync=on"])?;
     server.psql(SCHEMA)?;
     server.psql(TABLES)?;
+    server.psql(&format!("CREATE SCHEMA previous; SET search_path = previous; {SCHEMA_2}"))?;
     let proxy = Proxy::start(server.port())?;
     let far = format!("postgres://postgres@127.0.0.1:{}/postgres", proxy.port());
     runtime.block_on(async {

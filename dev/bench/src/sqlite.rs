@@ -12,7 +12,7 @@ use rusqlite::Connection;
 use serde::Serialize;
 use tokio::runtime::Runtime;
 
-use self::by_hand::ByHand;
+use self::by_hand::{ByHand, JOURNAL, WAL};
 use crate::deduplicate::Deduplicate;
 use crate::effect;
 use crate::failure::Failure;
@@ -40,6 +40,7 @@ struct Row {
     callers: usize,
     idem: Summary,
     by_hand: Summary,
+    by_hand_with_wal: Summary,
 }
 
 /// Four stores that saturate one file.
@@ -100,7 +101,11 @@ pub(crate) fn measure(runtime: &Runtime, many_records: usize, plan: Plan) -> Res
 }
 
 async fn compare(dir: &Path, plan: Plan) -> Result<Vec<Row>, Failure> {
-    let contenders = [Contender::idem(&dir.join("idem.db"))?, Contender::ByHand(ByHand::open(&dir.join("hand.db"))?)];
+    let contenders = [
+        Contender::idem(&dir.join("idem.db"))?,
+        Contender::ByHand(ByHand::open(&dir.join("hand.db"), JOURNAL)?),
+        Contender::ByHand(ByHand::open(&dir.join("wal.db"), WAL)?),
+    ];
     for contender in &contenders {
         // This stores the results to replay.
         contender.drive(64, Stop::Calls(64), stored_key).await?;
@@ -108,12 +113,12 @@ async fn compare(dir: &Path, plan: Plan) -> Result<Vec<Row>, Failure> {
     let mut rows = Vec::new();
     for (is_replay, callers) in [false, true].into_iter().flat_map(|is_replay| CALLERS.map(|n| (is_replay, n))) {
         let key = if is_replay { stored_key } else { new_key };
-        let mut figures = [Figures::new(), Figures::new()];
+        let mut figures = contenders.each_ref().map(|_| Figures::new());
         for at in (0..plan.rounds / 2).flat_map(|_| 0..contenders.len()) {
             figures[at].add(contenders[at].drive(callers, Stop::After(3 * plan.round), key).await?, 0.0);
         }
-        let [idem, by_hand] = figures.map(Figures::summary);
-        rows.push(Row { is_replay, callers, idem, by_hand });
+        let [idem, by_hand, by_hand_with_wal] = figures.map(Figures::summary);
+        rows.push(Row { is_replay, callers, idem, by_hand, by_hand_with_wal });
     }
     Ok(rows)
 }
@@ -171,11 +176,17 @@ async fn share(path: &Path, duration: Duration) -> Result<Sharing, Failure> {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "| Call | Callers | idem/s | Hand-written/s | Ratio |\n|---|--:|--:|--:|--:|")?;
-        for Row { is_replay, callers, idem, by_hand } in &self.rows {
+        writeln!(
+            f,
+            "| Call | Callers | idem/s | Hand-written/s | Ratio | With WAL/s | Ratio |\n|---|--:|--:|--:|--:|--:|--:|"
+        )?;
+        for Row { is_replay, callers, idem, by_hand, by_hand_with_wal } in &self.rows {
             let call = if *is_replay { "Replay" } else { "First" };
-            let ratio = idem.per_second / by_hand.per_second;
-            writeln!(f, "| {call} | {callers} | {} | {} | {ratio:.2} |", idem.per_second, by_hand.per_second)?;
+            write!(f, "| {call} | {callers} | {} |", idem.per_second)?;
+            for baseline in [by_hand, by_hand_with_wal] {
+                write!(f, " {} | {:.2} |", baseline.per_second, idem.per_second / baseline.per_second)?;
+            }
+            writeln!(f)?;
         }
         writeln!(f, "\nbytes per record: {:.0}", self.bytes_per_record)?;
         let Self { many_records, many_ratios, .. } = self;

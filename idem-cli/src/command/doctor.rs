@@ -36,6 +36,9 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     let report = report.map_err(|error| Exit::Failure.because(format!("not ready: {}", Error::from(error).message)))?;
     backend.warn_if_replica(out).await?;
     print(&report, out)?;
+    if let Some(suggestion) = report.suggestion {
+        out.remark(suggestion);
+    }
     let required = Fault::ALL.iter().filter(|fault| args.require.iter().any(|name| name == fault.as_str()));
     let unmet: Vec<_> = required.filter(|&&fault| report.require(fault).is_err()).map(|fault| fault.as_str()).collect();
     if unmet.is_empty() {

@@ -175,3 +175,14 @@ async fn commands_work_behind_pgbouncer_with_a_plain_url() {
     }
     shell.prints(0, "idem ls --json | idem resolve --from - --erase --yes", "1 changed");
 }
+
+#[test]
+fn doctor_mentions_an_optional_schema_upgrade_without_a_warning() {
+    let Some(server) = Postgres::start_or_skip(&[]) else { return };
+    let shell = Shell::new(server.url());
+    server.psql(include_str!("../../../tests/compat/fixtures/2922253/schema.sql")).unwrap();
+    shell.prints(0, "idem doctor", "upgrade to schema 3");
+    shell.prints(0, "idem doctor --json", r#""warnings":[]"#);
+    server.psql(idem::postgres::SCHEMA).unwrap();
+    assert!(!shell.exits(0, "idem doctor 2>&1").contains("upgrade"));
+}

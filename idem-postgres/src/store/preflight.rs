@@ -7,21 +7,29 @@ use idem_core::store::StoreError;
 use super::connections::Connections;
 use crate::row::Fields;
 
-/// Reads the settings that affect durability. The store raises `synchronous_commit` from `off` to `on` for its own
-/// writes, so `local` is the only value with which those writes do not wait for synchronous standbys.
+/// Reads the settings that affect durability, and whether the schema is version 2.
+///
+/// The store raises `synchronous_commit` from `off` to `on` for its own writes, so `local` is the only value with which
+/// those writes do not wait for synchronous standbys.
 const SETTINGS: &str = "
     SELECT boolsend(bool_and(relpersistence = 'p'))
         || boolsend(current_setting('fsync')::boolean)
         || boolsend(current_setting('full_page_writes')::boolean)
         || boolsend(current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') <> 'local')
         || boolsend(current_setting('synchronous_commit') = 'off')
+        || boolsend(EXISTS (SELECT FROM pg_proc WHERE oid = to_regproc('idem_claim') AND prosrc ~ 'idem schema 2[^0-9]'))
     FROM pg_class WHERE oid = 'idem_records'::regclass OR oid IN (SELECT relid FROM pg_partition_tree('idem_records'))";
+
+const UPGRADE: &str = "An optional upgrade to schema 3 makes calls faster. Apply schema.sql (`idem::postgres::SCHEMA`) \
+    as the owner of idem's routines.";
 
 pub(super) async fn check(connections: &Connections) -> Result<Preflight, StoreError> {
     let mut row = Fields::first(connections.read(SETTINGS, &[]).await?);
     let [is_logged, fsync, full_page_writes, awaits_standbys, commits_asynchronously] =
         [row.flag()?, row.flag()?, row.flag()?, row.flag()?, row.flag()?];
+    let has_schema_2 = row.flag()?;
     let mut preflight = Preflight::new();
+    preflight.suggestion = has_schema_2.then_some(UPGRADE);
     preflight.report(Fault::FullMemory, Survives, "Postgres does not evict rows");
     for fault in [Fault::ServerCrash, Fault::HostCrash, Fault::Failover] {
         if is_logged {

@@ -24,7 +24,7 @@ use crate::row::{Fields, Row};
 const FUNCTION: &str =
     "SELECT idem_swap($1, $2, $3, $4, $5) FROM pg_try_advisory_xact_lock_shared(encode($6, 'escape')::bigint)";
 
-/// The body of `idem_swap` as a plain statement, which also works on version 1 of the schema, where that function is
+/// Does the work of `idem_swap` in one statement, which also works on version 1 of the schema, where that function is
 /// missing. Returns whether it wrote, whether the key was free of open transactions, and the previous row. A claim
 /// takes the key's advisory locks of both schema versions. It takes them in shared mode, so that it conflicts only with
 /// the exclusive lock that `idem_claim` takes for a `tx` call.
@@ -175,14 +175,5 @@ impl Swapper {
             warn();
         }
         Ok(rows)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_inline_statement_is_the_body_of_the_function() {
-        let words = |sql: &str| sql.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(words(crate::SCHEMA).contains(&words(include_str!("swap.sql"))));
     }
 }

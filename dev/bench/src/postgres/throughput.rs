@@ -1,4 +1,4 @@
-//! The throughput of `PostgresStore` with and without group commit, and of hand-written SQL.
+//! The throughput of `PostgresStore` with and without group commit, on schemas 3 and 2, and of hand-written SQL.
 
 use std::fmt;
 use std::time::Duration;
@@ -31,6 +31,8 @@ struct Row {
     callers: usize,
     plain: Summary,
     group_commit: Summary,
+    plain_on_schema_2: Summary,
+    group_commit_on_schema_2: Summary,
     by_hand: Summary,
 }
 
@@ -42,11 +44,12 @@ enum Contender {
 }
 
 impl Contender {
-    fn all(url: &str) -> Result<[Self; 3], Failure> {
+    fn all(url: &str) -> Result<[Self; 5], Failure> {
         let pool = PgPoolOptions::new().max_connections(8).test_before_acquire(false).connect_lazy(url)?;
-        let plain = Engine::new(PostgresStore::new(&pool));
-        let group_commit = Engine::new(PostgresStore::new(&pool).group_commit());
-        Ok([Self::Idem(plain), Self::Idem(group_commit), Self::ByHand(pool)])
+        let previous = PgPool::connect_lazy(&format!("{url}?options[search_path]=previous"))?;
+        let plain = |pool: &PgPool| Self::Idem(Engine::new(PostgresStore::new(pool)));
+        let group_commit = |pool: &PgPool| Self::Idem(Engine::new(PostgresStore::new(pool).group_commit()));
+        Ok([plain(&pool), group_commit(&pool), plain(&previous), group_commit(&previous), Self::ByHand(pool)])
     }
 }
 
@@ -85,7 +88,7 @@ pub(super) async fn measure(near: &str, proxy: &Proxy, far: &str, plan: Plan) ->
         }
         for (is_replay, callers) in [false, true].into_iter().flat_map(|is_replay| CALLERS.map(|n| (is_replay, n))) {
             eprintln!("  far: {is_far}, replays: {is_replay}, callers: {callers}");
-            let mut figures = [Figures::new(), Figures::new(), Figures::new()];
+            let mut figures = contenders.each_ref().map(|_| Figures::new());
             for at in (0..plan.rounds / 4).flat_map(|_| 0..contenders.len()) {
                 round += 1;
                 let measured = if is_replay {
@@ -97,8 +100,18 @@ pub(super) async fn measure(near: &str, proxy: &Proxy, far: &str, plan: Plan) ->
                 };
                 figures[at].add(measured, 0.0);
             }
-            let [unbatched, group_commit, by_hand] = figures.map(Figures::summary);
-            rows.push(Row { is_far, is_replay, callers, plain: unbatched, group_commit, by_hand });
+            let [unbatched, group_commit, plain_on_schema_2, group_commit_on_schema_2, by_hand] =
+                figures.map(Figures::summary);
+            rows.push(Row {
+                is_far,
+                is_replay,
+                callers,
+                plain: unbatched,
+                group_commit,
+                plain_on_schema_2,
+                group_commit_on_schema_2,
+                by_hand,
+            });
         }
     }
     Ok(Throughput(rows))
@@ -108,23 +121,18 @@ impl fmt::Display for Throughput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "| Call | Round trip | Callers | Plain/s | Group commit/s | Hand-written/s | Ratio to plain \
-             | Ratio to hand-written | p99 ratio to plain |"
+            "| Call | Round trip | Callers | Hand-written/s | Plain | On schema 2 | Group commit | On schema 2 \
+             | p99 of group commit to plain |"
         )?;
         writeln!(f, "|---|---|--:|--:|--:|--:|--:|--:|--:|")?;
-        for Row { is_far, is_replay, callers, plain, group_commit, by_hand } in &self.0 {
-            let call = if *is_replay { "Replay" } else { "First" };
-            let round_trip = if *is_far { format!("{DELAY:?}") } else { "Loopback".to_owned() };
-            let rate = group_commit.per_second;
-            writeln!(
-                f,
-                "| {call} | {round_trip} | {callers} | {} | {rate} | {} | {:.2} | {:.2} | {:.2} |",
-                plain.per_second,
-                by_hand.per_second,
-                rate / plain.per_second,
-                rate / by_hand.per_second,
-                group_commit.p99_us / plain.p99_us,
-            )?;
+        for row in &self.0 {
+            let call = if row.is_replay { "Replay" } else { "First" };
+            let round_trip = if row.is_far { format!("{DELAY:?}") } else { "Loopback".to_owned() };
+            write!(f, "| {call} | {round_trip} | {} | {} |", row.callers, row.by_hand.per_second)?;
+            for store in [&row.plain, &row.plain_on_schema_2, &row.group_commit, &row.group_commit_on_schema_2] {
+                write!(f, " {:.2} |", store.per_second / row.by_hand.per_second)?;
+            }
+            writeln!(f, " {:.2} |", row.group_commit.p99_us / row.plain.p99_us)?;
         }
         Ok(())
     }

@@ -8,8 +8,12 @@ use rusqlite::Connection;
 use crate::effect;
 use crate::failure::Failure;
 
+/// The settings of `SqliteStore`.
+pub(super) const JOURNAL: &str = "PRAGMA synchronous = EXTRA";
+/// The settings that most services would choose.
+pub(super) const WAL: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL";
+
 const SETUP: &str = "
-    PRAGMA synchronous = EXTRA;
     CREATE TABLE keys (key TEXT PRIMARY KEY, expires_at INTEGER NOT NULL, result TEXT);
     CREATE INDEX keys_expiry ON keys (expires_at)";
 const CLAIM: &str = "INSERT OR IGNORE INTO keys VALUES (?1, unixepoch() + 86400, NULL)";
@@ -20,8 +24,9 @@ const COMPLETE: &str = "UPDATE keys SET result = ?2 WHERE key = ?1";
 pub(super) struct ByHand(Arc<Mutex<Connection>>);
 
 impl ByHand {
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path, settings: &str) -> Result<Self, Failure> {
         let connection = Connection::open(path)?;
+        connection.execute_batch(settings)?;
         connection.execute_batch(SETUP)?;
         Ok(Self(Arc::new(Mutex::new(connection))))
     }
