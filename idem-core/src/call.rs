@@ -250,9 +250,13 @@ impl Call {
 
     /// Validates the call, then claims its key.
     pub(crate) fn begin<R, E>(self, returns: &Returns<R, E>) -> ClaimFuture {
+        self.validate_and_claim(returns.may_be_unknown())
+    }
+
+    fn validate_and_claim(self, may_be_unknown: bool) -> ClaimFuture {
         // Validate before creating the future, which then stores only the `Claiming` and not also the `Call` that it is
         // built from.
-        match self.validate(returns.may_be_unknown(), false) {
+        match self.validate(may_be_unknown, false) {
             Ok(claiming) => Box::pin(claiming.claim()),
             Err(error) => Box::pin(ready(Err(EarlyReturn::Refused(error)))),
         }

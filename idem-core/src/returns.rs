@@ -10,7 +10,7 @@ use crate::codec::{Codec, DecodeError, Difference, EncodeError};
 use crate::error::Error;
 use crate::outcome::{Answered, Encoded, Keepable};
 use crate::protocol::GivenUp;
-use crate::record::Ending;
+use crate::record::{Ending, Kept};
 
 /// The return type of an operation: a `Result` with a [storable](Keepable) value and an error that [wraps
 /// idem's](CarriesIdem).
@@ -199,6 +199,15 @@ pub(crate) enum Verdict {
     GivenUp(GivenUp),
 }
 
+impl Verdict {
+    /// Keeps the attempt finished, but without a result to replay.
+    pub(crate) fn discard_result(&mut self) {
+        if let Self::Finished(_, encoded) = self {
+            *encoded = Ok(Kept::nothing());
+        }
+    }
+}
+
 /// Function pointers that encode, decode and construct an operation's return type `R`. Created by [`returns`].
 pub struct Returns<R, E> {
     map_err: fn(Error) -> E,
@@ -304,8 +313,8 @@ impl<R, E> Returns<R, E> {
     }
 
     /// Returns how `reply` differs from its decoded copy, if there is one.
-    pub(crate) fn difference(&self, reply: &R, copy: Option<R>) -> Option<Box<Difference>> {
-        (self.compare)(&self.errors, reply, &copy?)
+    pub(crate) fn difference(&self, reply: &R, copy: Option<&R>) -> Option<Box<Difference>> {
+        (self.compare)(&self.errors, reply, copy?)
     }
 
     /// Decodes a stored result as the function's return value. A stored error fails to decode unless the operation uses

@@ -37,16 +37,26 @@ pub(crate) struct Args {
     commits: Vec<String>,
 }
 
+impl Args {
+    /// Returns the name of each version, starting with the working tree, and the keys that make it a dependency.
+    pub(crate) fn versions(&self) -> Vec<(&str, String)> {
+        let root = workspace_root().display().to_string();
+        let url = format!("file://{root}");
+        let mut versions = vec![("working tree", format!("path = {root:?}"))];
+        versions
+            .extend(self.commits.iter().map(|commit| (commit.as_str(), format!("git = {url:?}, rev = {commit:?}"))));
+        versions
+    }
+}
+
 pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
     let valgrind = setup::valgrind()?;
-    let root = workspace_root();
     let server = RedisServer::builder().program(setup::redis_server()?).start().map_err(failed)?;
-    let current = build("current", &format!("path = {:?}", root.display().to_string()))?;
-    let mut versions = vec![("working tree", current.clone())];
-    for (index, commit) in args.commits.iter().enumerate() {
-        let source = format!("git = {:?}, rev = {commit:?}", format!("file://{}", root.display()));
-        versions.push((commit, build(&format!("commit-{index}"), &source)?));
+    let mut versions = Vec::new();
+    for (index, (version, source)) in args.versions().into_iter().enumerate() {
+        versions.push((version, build(&format!("version-{index}"), &source)?));
     }
+    let current = versions[0].1.clone();
     let each_version = |label: &'static str, side| {
         versions.iter().map(move |(version, program)| (format!("{label}{version}"), program.clone(), side))
     };

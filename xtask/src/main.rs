@@ -7,6 +7,7 @@
 
 mod bench;
 mod brokers;
+mod build_time;
 mod cargo;
 mod chaos;
 mod checks;
@@ -56,6 +57,8 @@ enum Task {
     Bench(bench::Args),
     /// Count the instructions and allocations per call, and compare them with other commits
     Count(count::Args),
+    /// Measure the build of a crate with 100 idempotent functions, and compare it with other commits
+    BuildTime(count::Args),
     /// Regenerate docs/dashboard.png from the demo's metrics
     Picture(picture::Args),
 }
@@ -69,6 +72,7 @@ fn main() -> ExitCode {
         Task::Chaos(args) => chaos::run(&args),
         Task::Bench(args) => bench::run(&args),
         Task::Count(args) => count::run(&args),
+        Task::BuildTime(args) => build_time::run(&args),
         Task::Picture(args) => picture::run(&args),
     };
     done.unwrap_or_else(|error| {

@@ -1,10 +1,12 @@
 //! Runs a call in its own task, and reports a failure that its caller no longer waits for.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use tracing::Instrument as _;
 
 use super::attempt::{enclosed, enclosing};
@@ -18,10 +20,25 @@ pub(crate) fn spawn<R: Send + 'static>(
     is_error: fn(&R) -> bool,
     call: impl Future<Output = R> + Send + 'static,
 ) -> impl Future<Output = Option<R>> {
-    let call = enclosed(None, enclosing(), carried(call)).map(move |result| {
-        let failed = is_error(&result).then_some(operation);
-        (result, UnreadFailure(failed))
+    let call = Box::pin(async move {
+        let result = call.await;
+        (is_error(&result), Box::new(result) as Erased)
     });
+    let task = spawn_erased(operation, call);
+    async move { Some(*task.await?.downcast().expect("the task returns the call's result")) }
+}
+
+/// The result of a call.
+type Erased = Box<dyn Any + Send>;
+
+/// Spawns a `call` that yields whether it has failed, and its result. Not generic, because tokio's task and the
+/// task-locals take longer to compile than all the rest of an annotated function.
+fn spawn_erased(
+    operation: Cow<'static, str>,
+    call: BoxFuture<'static, (bool, Erased)>,
+) -> impl Future<Output = Option<Erased>> {
+    let call = enclosed(None, enclosing(), carried(call))
+        .map(move |(is_error, result)| (result, UnreadFailure(is_error.then_some(operation))));
     let task = tokio::spawn(call.in_current_span());
     async move {
         match task.await {

@@ -23,6 +23,9 @@ use crate::telemetry::trace;
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
+/// The metadata for the body's value, or the error that replaces that value.
+type Written = Result<Answered, Error>;
+
 /// Whether duplicates will receive a result.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Recorded {
@@ -44,74 +47,71 @@ impl Run {
             return (returns.answered)(reply, self.unprotected());
         }
         let (verdict, copy) = self.judge(returns, &reply);
-        match verdict {
-            Verdict::Finished(ending, encoded) => match self.complete(ending, encoded).await {
-                Ok(stored) => {
-                    self.compare_stored(returns, &reply, copy, stored);
-                    self.span.end(if ending == Ending::Completed { "executed" } else { "failed" });
-                    (returns.answered)(reply, self.answered(false, stored))
-                }
-                Err(error) => returns.refuse(error),
-            },
-            Verdict::GivenUp(mut given_up) => {
-                if given_up == GivenUp::Released && self.claim.policy.is_at_most_once && !returns.is_exhaustive {
-                    given_up = GivenUp::Unknown;
-                }
-                self.release(given_up).await;
-                reply
-            }
-        }
+        let written = self.write(verdict, returns.is_exhaustive).await;
+        self.conclude(returns, reply, copy.as_ref(), written)
     }
 
     /// Stores the result of `recover`, or marks the outcome as unknown if `recover` failed.
     pub(super) async fn record_recovered<R, E>(mut self: Box<Self>, returns: &Returns<R, E>, reply: R) -> R {
         let (verdict, copy) = self.judge(returns, &reply);
-        let Verdict::Finished(Ending::Completed, encoded) = verdict else {
+        let written = if let Verdict::Finished(Ending::Completed, encoded) = verdict {
+            self.complete(Ending::Completed, encoded, true).await
+        } else {
             if self.claim.policy.max_attempts.is_some() {
                 // The body did not run, so the claim must not count toward `max_attempts`.
                 Box::pin(self.withdraw(None)).await;
             }
-            self.release(GivenUp::Unknown).await;
-            return reply;
+            self.release(GivenUp::Unknown).await
         };
-        match self.complete(Ending::Completed, encoded).await {
-            Ok(stored) => {
-                self.compare_stored(returns, &reply, copy, stored);
-                self.span.end("recovered");
-                (returns.answered)(reply, self.answered(true, stored))
+        self.conclude(returns, reply, copy.as_ref(), written)
+    }
+
+    /// Classifies and encodes `reply`. Also returns its decoded copy, if there is a result to store.
+    pub(super) fn judge<R, E>(&self, returns: &Returns<R, E>, reply: &R) -> (Verdict, Option<R>) {
+        let (mut verdict, copy) =
+            returns.verdict(reply, self.claim.engine.settings().codec, self.claim.policy.max_result);
+        if self.compares_first() && !self.accept(returns.difference(reply, copy.as_ref())) {
+            verdict.discard_result();
+        }
+        (verdict, copy)
+    }
+
+    /// Returns the call's value. First reports a lossy result, if its write has been acknowledged.
+    fn conclude<R, E>(&self, returns: &Returns<R, E>, reply: R, copy: Option<&R>, written: Written) -> R {
+        match written {
+            Ok(answered) => {
+                if answered.recorded && !self.compares_first() {
+                    self.accept(returns.difference(&reply, copy));
+                }
+                (returns.answered)(reply, answered)
             }
             Err(error) => returns.refuse(error),
         }
     }
 
-    /// Classifies and encodes `reply`. Also returns its decoded copy, if the two are to be compared after the write.
+    /// Returns whether a result is compared with its copy before the write.
     ///
     /// The comparison serializes the copy, which can panic on a field that decoding has lost, and so end the process.
     /// It comes first only if it decides what is stored, or if a rollback would undo the side effect.
-    pub(super) fn judge<R, E>(&self, returns: &Returns<R, E>, reply: &R) -> (Verdict, Option<R>) {
-        let settings = self.claim.engine.settings();
-        let (mut verdict, mut copy) = returns.verdict(reply, settings.codec, self.claim.policy.max_result);
-        let compares_first = self.claim.is_protected() && (settings.refuses_lossy_results || self.claim.in_tx);
-        if compares_first
-            && let Verdict::Finished(_, encoded) = &mut verdict
-            && !self.accept(returns.difference(reply, copy.take()))
-        {
-            *encoded = Ok(Kept::nothing());
-        }
-        (verdict, copy)
-    }
-
-    /// Reports a lossy result, unless its write has yet to be acknowledged.
-    fn compare_stored<R, E>(&self, returns: &Returns<R, E>, reply: &R, copy: Option<R>, stored: Recorded) {
-        if stored != Recorded::No {
-            self.accept(returns.difference(reply, copy));
-        }
+    fn compares_first(&self) -> bool {
+        self.claim.is_protected() && (self.claim.engine.settings().refuses_lossy_results || self.claim.in_tx)
     }
 
     /// Reports any `difference`, and returns whether its result may be stored.
     fn accept(&self, difference: Option<Box<Difference>>) -> bool {
         let Some(difference) = difference else { return true };
         self.claim.engine.accept_lossy(&difference, &self.claim.instruments, self.span.tracing_span())
+    }
+
+    /// Completes or releases the claim. See [`Returns::is_exhaustive`].
+    fn write(&mut self, verdict: Verdict, is_exhaustive: bool) -> Boxed<'_, Written> {
+        match verdict {
+            Verdict::Finished(ending, encoded) => self.complete(ending, encoded, false),
+            Verdict::GivenUp(GivenUp::Released) if self.claim.policy.is_at_most_once && !is_exhaustive => {
+                self.release(GivenUp::Unknown)
+            }
+            Verdict::GivenUp(given_up) => self.release(given_up),
+        }
     }
 
     fn send(&mut self, outcome: Write) -> impl Future<Output = Result<Reply, StoreError>> {
@@ -121,7 +121,7 @@ impl Run {
     }
 
     /// Stores a result. Fails if another call has taken over, or if the policy requires a write that did not succeed.
-    fn complete(&mut self, ending: Ending, encoded: Encoded) -> Boxed<'_, Result<Recorded, Error>> {
+    fn complete(&mut self, ending: Ending, encoded: Encoded, is_recovered: bool) -> Boxed<'_, Written> {
         if self.claim.lease.loss() == Some(Loss::Lost) {
             return Box::pin(ready(Err(self.lost(Loss::Lost))));
         }
@@ -144,13 +144,19 @@ impl Run {
             if is_required && !matches!(reply, Reply::Durable | Reply::Exempt) {
                 return Err(self.span.refuse(Failure::Unrecorded(kept)));
             }
-            Ok(match reply {
+            let stored = match reply {
                 // A result without a codec was not stored. The record says only that the operation ran.
                 _ if kept.codec.is_none() => Recorded::No,
                 Reply::Refused => Recorded::No,
                 Reply::Durable => Recorded::Durably,
                 _ => Recorded::Unconfirmed,
-            })
+            };
+            self.span.end(match ending {
+                Ending::Completed if is_recovered => "recovered",
+                Ending::Completed => "executed",
+                Ending::Failed => "failed",
+            });
+            Ok(self.answered(is_recovered, stored))
         })
     }
 
@@ -184,16 +190,13 @@ impl Run {
     }
 
     /// Releases the claim after an error, or records its outcome as unknown.
-    fn release(&mut self, given_up: GivenUp) -> Boxed<'_, ()> {
+    fn release(&mut self, given_up: GivenUp) -> Boxed<'_, Written> {
         Box::pin(async move {
             let reply = self.send(Write::Release { claim: Arc::clone(&self.claim), given_up }).await;
-            // This is called only to notify the listener of the deprecated `observe`. The returned metadata is
-            // discarded, because an error has no `Outcome` to carry it.
-            self.answered(false, Recorded::No);
-            match given_up {
-                GivenUp::Released => return self.span.end("failed"),
-                GivenUp::Rejected => return self.span.end("rejected"),
-                GivenUp::Unknown => {}
+            let answered = self.answered(false, Recorded::No);
+            if given_up != GivenUp::Unknown {
+                self.span.end(if given_up == GivenUp::Rejected { "rejected" } else { "failed" });
+                return Ok(answered);
             }
             self.claim.instruments.add_one(metrics::UNKNOWN_OUTCOMES);
             match reply {
@@ -211,6 +214,7 @@ impl Run {
             if matches!(reply, Ok(Reply::Accepted)) {
                 self.span.inside(pin!(self.pending.confirm())).await;
             }
+            Ok(answered)
         })
     }
 

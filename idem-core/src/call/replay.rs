@@ -1,7 +1,7 @@
 //! Ends a call whose body does not run, with a stored result or an error.
 
 use crate::clock;
-use crate::codec::{Codec, DecodeReason};
+use crate::codec::{Codec, DecodeError, DecodeReason};
 use crate::engine::Engine;
 use crate::error::{Error, Failure};
 use crate::outcome::Answered;
@@ -63,22 +63,33 @@ impl EarlyReturn {
     /// return `R`.
     #[inline(never)]
     pub(crate) fn into_reply<R, E>(self, returns: &Returns<R, E>) -> R {
-        let replayed = match self {
-            Self::Replayed(replayed) => replayed,
-            Self::Refused(error) => return returns.refuse(error),
-        };
-        let Replayed { engine, span, ending, codec, kept, answered, is_late } = replayed;
-        let decoded = returns.read(ending, codec, &kept.payload).or_else(|error| {
-            let migrate = engine.settings().migrate.as_ref().filter(|_| error.reason() != DecodeReason::ErrorKept);
-            let migrated = migrate.and_then(|migrate| migrate(span.instruments().operation(), codec, &kept.payload));
-            returns.read(ending, codec, &migrated.ok_or(error)?)
+        let mut result = None;
+        let replayed = self.replay_with(&mut |ending, codec, payload| {
+            result = Some(returns.read(ending, codec, payload)?);
+            Ok(())
         });
-        match decoded {
-            Ok(result) => {
-                span.replayed(&answered, is_late);
-                (returns.answered)(result, answered)
-            }
-            Err(error) => returns.refuse(span.refuse(Failure::Undecodable(error))),
+        match replayed {
+            Ok(answered) => (returns.answered)(result.expect("a replay has read its result"), answered),
+            Err(error) => returns.refuse(error),
         }
     }
+
+    /// Passes the stored result to `read`, and if that fails, its migrated form.
+    fn replay_with(self, read: &mut Read<'_>) -> Result<Answered, Error> {
+        let Replayed { engine, span, ending, codec, kept, answered, is_late } = match self {
+            Self::Replayed(replayed) => replayed,
+            Self::Refused(error) => return Err(error),
+        };
+        let decoded = read(ending, codec, &kept.payload).or_else(|error| {
+            let migrate = engine.settings().migrate.as_ref().filter(|_| error.reason() != DecodeReason::ErrorKept);
+            let migrated = migrate.and_then(|migrate| migrate(span.instruments().operation(), codec, &kept.payload));
+            read(ending, codec, &migrated.ok_or(error)?)
+        });
+        decoded.map_err(|error| span.refuse(Failure::Undecodable(error)))?;
+        span.replayed(&answered, is_late);
+        Ok(answered)
+    }
 }
+
+/// Decodes a stored result, and keeps it for the caller.
+type Read<'a> = dyn FnMut(Ending, Codec, &[u8]) -> Result<(), DecodeError> + 'a;

@@ -35,22 +35,34 @@ pub(super) struct Part {
 
 pub(super) type Parts = BTreeMap<u64, Part>;
 
+/// `Serialize` as a trait object, so that the comparison is not compiled for each result type.
+pub(super) trait Summable {
+    fn add_to(&self, sums: &mut Sums<'_>) -> Result<(), Error>;
+}
+
+impl<T: Serialize> Summable for T {
+    fn add_to(&self, sums: &mut Sums<'_>) -> Result<(), Error> {
+        self.serialize(Walker::new(sums))
+    }
+}
+
 /// Returns the checksum of the whole value.
-pub(super) fn total<T: Serialize + ?Sized>(value: &T) -> Result<u64, Error> {
+#[inline]
+pub(super) fn total(value: &dyn Summable) -> Result<u64, Error> {
     let mut sums = Sums { total: 0, parts: None };
-    value.serialize(Walker::new(&mut sums))?;
+    value.add_to(&mut sums)?;
     Ok(sums.total)
 }
 
 /// Returns a checksum for each position. Unlike [`total`], these also ignore the order of the bytes in a string, which
 /// may be a set that was joined with commas, or a map that was encoded as JSON.
-pub(super) fn parts<T: Serialize + ?Sized>(value: &T) -> Result<Parts, Error> {
+pub(super) fn parts(value: &dyn Summable) -> Result<Parts, Error> {
     let mut parts = Parts::new();
-    value.serialize(Walker::new(&mut Sums { total: 0, parts: Some(&mut parts) }))?;
+    value.add_to(&mut Sums { total: 0, parts: Some(&mut parts) })?;
     Ok(parts)
 }
 
-struct Sums<'p> {
+pub(super) struct Sums<'p> {
     total: u64,
     parts: Option<&'p mut Parts>,
 }
@@ -329,7 +341,7 @@ impl SerializeMap for Members<'_, '_> {
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        self.step = total(key)?;
+        self.step = total(&key)?;
         Ok(())
     }
 

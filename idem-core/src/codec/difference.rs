@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::Serialize;
 
-use super::checksum::{self, Field, Parts};
+use super::checksum::{self, Field, Parts, Summable};
 
 /// Describes a result that changes when it is decoded. It contains no data.
 #[derive(Debug)]
@@ -19,14 +19,26 @@ pub struct Difference {
 impl Difference {
     /// Returns how `replayed` differs from `original`, or `None` if they serialize alike.
     pub(crate) fn between<T: Serialize>(original: &T, replayed: &T) -> Option<Box<Self>> {
+        // If `T` is an enum, compare its variants too, because serde does not report the variant of an untagged enum.
+        Self::find(original, replayed, discriminant(original) == discriminant(replayed), type_name::<T>())
+    }
+
+    fn find(
+        original: &dyn Summable,
+        replayed: &dyn Summable,
+        is_same_variant: bool,
+        type_name: &'static str,
+    ) -> Option<Box<Self>> {
+        // A borrowed `Cow` is decoded as an owned one, which is equal to it.
+        let is_same_variant = is_same_variant || type_name.starts_with("alloc::borrow::Cow<");
         // A `Serialize` impl may fail or panic on a field that decoding has lost. The body has had its side effect, so
-        // that must not keep its outcome from being recorded.
+        // that must not fail the call.
         let field = match catch_unwind(AssertUnwindSafe(|| compare(original, replayed))) {
-            Ok(Ok(Comparison::Equal)) if is_same_variant(original, replayed) => return None,
+            Ok(Ok(Comparison::Equal)) if is_same_variant => return None,
             Ok(Ok(Comparison::DiffersIn(field))) => field,
             _ => None,
         };
-        Some(Box::new(Self { type_name: type_name::<T>(), field }))
+        Some(Box::new(Self { type_name, field }))
     }
 
     /// Returns the field that differs as `Type.field`, if it is known.
@@ -40,7 +52,7 @@ enum Comparison {
     DiffersIn(Option<Field>),
 }
 
-fn compare<T: Serialize>(original: &T, replayed: &T) -> Result<Comparison, Error> {
+fn compare(original: &dyn Summable, replayed: &dyn Summable) -> Result<Comparison, Error> {
     if checksum::total(original)? == checksum::total(replayed)? {
         return Ok(Comparison::Equal);
     }
@@ -63,10 +75,4 @@ fn compare_parts(original: &[Parts; 2], replayed: &[Parts; 2]) -> Comparison {
     let differing = original[0].iter().chain(&replayed[0]).filter(|(position, _)| differs(position));
     let first = differing.map(|(_, part)| part).min_by_key(|part| (part.field.is_none(), part.index));
     first.map_or(Comparison::Equal, |part| Comparison::DiffersIn(part.field))
-}
-
-/// Compares the variants if `T` is an enum, because serde does not report the variant of an untagged enum.
-fn is_same_variant<T>(original: &T, replayed: &T) -> bool {
-    // A borrowed `Cow` is decoded as an owned one, which is equal to it.
-    discriminant(original) == discriminant(replayed) || type_name::<T>().starts_with("alloc::borrow::Cow<")
 }

@@ -1,5 +1,6 @@
 //! The JSON codec, whose payloads are readable in `redis-cli`.
 
+use std::any::type_name;
 use std::sync::LazyLock;
 
 use serde::Serialize;
@@ -32,6 +33,10 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T, max: usize) -> Result<Vec
     let sink = Sink::<Json>::new(max);
     let mut writer = serde_json::Serializer::new(&sink);
     let written = value.serialize(Faithful::new(&mut writer, &sink));
+    finish(sink, written)
+}
+
+fn finish(sink: Sink<Json>, written: serde_json::Result<()>) -> Result<Vec<u8>, EncodeError> {
     sink.finish(written.map_err(|error| match error.classify() {
         // When serializing, `serde_json` itself fails only on a map key that is not text, which it classifies as
         // `Syntax`. The other categories come from the value's `Serialize` or from the sink.
@@ -43,9 +48,15 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T, max: usize) -> Result<Vec
 pub(super) fn decode<T: DeserializeOwned>(payload: &[u8], is_exact: fn(&T, &[u8]) -> bool) -> Result<T, DecodeError> {
     let read = serde_json::from_slice(payload);
     let read = if *FLOATS_ARE_MAPS { reread(read, payload, is_exact) } else { read };
-    read.map_err(|error| {
-        DecodeError::new::<T>(reason(&error, payload), Some((error.line(), error.column()))).caused_by(&error)
-    })
+    match read {
+        Ok(value) => Ok(value),
+        Err(error) => Err(describe(&error, payload, type_name::<T>())),
+    }
+}
+
+fn describe(error: &serde_json::Error, payload: &[u8], type_name: &'static str) -> DecodeError {
+    let place = Some((error.line(), error.column()));
+    DecodeError { type_name, reason: reason(error, payload), place, missing_field: None }.caused_by(error)
 }
 
 /// Whether any crate in this build enables `serde_json/arbitrary_precision`. If so, a float becomes a map wherever
@@ -61,15 +72,16 @@ fn reread<T: DeserializeOwned>(
     payload: &[u8],
     is_exact: fn(&T, &[u8]) -> bool,
 ) -> serde_json::Result<T> {
-    if read.as_ref().is_ok_and(|value| is_exact(value, payload)) {
+    if matches!(&read, Ok(value) if is_exact(value, payload)) {
         return read;
     }
-    serde_json::from_slice::<Value>(payload).and_then(serde_json::from_value).or(read)
+    let Ok(tree) = serde_json::from_slice::<Value>(payload) else { return read };
+    T::deserialize(tree).or(read)
 }
 
 /// Returns whether `value` encodes as `payload`.
 pub(super) fn round_trips<T: Serialize>(value: &T, payload: &[u8]) -> bool {
-    encode(value, payload.len()).is_ok_and(|written| written == payload)
+    encode(value, payload.len()).as_deref() == Ok(payload)
 }
 
 /// Returns whether `payload` is free of floats, in which case decoding cannot have misread one. This replaces
