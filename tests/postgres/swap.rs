@@ -1,5 +1,6 @@
 //! `idem_swap` behaves like the statement that it had in schema 2, which earlier releases rely on.
 
+use sqlx::error::DatabaseError;
 use sqlx::{Executor, PgConnection};
 
 use crate::support::{Db, SECOND_SCHEMA};
@@ -14,24 +15,24 @@ const ROWS: &str = "INSERT INTO idem_records
 async fn swap(connection: &mut PgConnection, sql: &str, request: [&[u8]; 4]) -> Result<Vec<u8>, String> {
     let query = request.into_iter().fold(sqlx::query_scalar(sql), sqlx::query::QueryScalar::bind);
     let reply = query.bind(b"18000000".as_slice()).fetch_one(connection).await;
-    reply.map_err(|error| error.as_database_error().unwrap().code().unwrap().into_owned())
+    reply.map_err(|error| error.as_database_error().and_then(DatabaseError::code).expect("a SQLSTATE").into_owned())
 }
 
 /// Returns the reply to `request` and the rows that it would leave, with times in whole hours.
 async fn effect(db: &Db, sql: &str, request: [&[u8]; 4]) -> (Vec<u8>, Vec<String>) {
-    let mut tx = db.pool.begin().await.unwrap();
-    let mut reply = swap(&mut tx, sql, request).await.unwrap();
+    let mut tx = db.pool.begin().await.expect("a transaction");
+    let mut reply = swap(&mut tx, sql, request).await.expect("a reply");
     if let Some(ttl) = reply.get_mut(6..14) {
-        let hours = i64::from_be_bytes((&*ttl).try_into().unwrap()) / 3_600_000;
+        let hours = i64::from_be_bytes((&*ttl).try_into().expect("eight bytes")) / 3_600_000;
         ttl.copy_from_slice(&hours.to_be_bytes());
     }
     let rows = "SELECT concat(identity, record, date_trunc('hour', expires_at - now())) FROM idem_records ORDER BY 1";
-    let rows = sqlx::query_scalar(rows).fetch_all(&mut *tx).await.unwrap();
+    let rows = sqlx::query_scalar(rows).fetch_all(&mut *tx).await.expect("the rows");
     if reply[0] == 1 {
-        let level: String = sqlx::query_scalar("SHOW synchronous_commit").fetch_one(&mut *tx).await.unwrap();
+        let level: String = sqlx::query_scalar("SHOW synchronous_commit").fetch_one(&mut *tx).await.expect("a setting");
         assert_eq!(level, "on");
     }
-    tx.rollback().await.unwrap();
+    tx.rollback().await.expect("a rollback");
     (reply, rows)
 }
 

@@ -14,7 +14,9 @@ async fn use_second_schema(db: &Db) {
 
 /// Returns the definitions of idem's routines, and their grants.
 fn routines(db: &Db) -> String {
-    db.server.psql("SELECT pg_get_functiondef(oid), proacl FROM pg_proc WHERE proname ~ '^idem_' ORDER BY 1").unwrap()
+    db.server
+        .psql("SELECT pg_get_functiondef(oid), proacl FROM pg_proc WHERE proname ~ '^idem_' ORDER BY 1")
+        .expect("valid SQL")
 }
 
 #[tokio::test]

@@ -114,6 +114,8 @@ fn create(project: &Path, dependency: &str, program: &Program) -> io::Result<()>
         r#"package = {{ name = "service", edition = "2024" }}
         bin = [{{ name = "service", path = "main.rs" }}]
         workspace = {{}}
+        # Cargo would otherwise spend time on incremental data for a path dependency, but not for the others.
+        profile.dev.package."*".incremental = false
         [dependencies]
         {dependency}
         serde = {{ version = "1", features = ["derive"] }}
