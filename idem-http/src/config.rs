@@ -81,6 +81,7 @@ pub(crate) struct Storage {
     pub(crate) policy: Option<Policy>,
     pub(crate) verdict: Option<fn(StatusCode) -> Verdict>,
     pub(crate) omitted: Vec<Predicate<HeaderName>>,
+    pub(crate) stores_event_streams: bool,
 }
 
 impl Config {
@@ -149,6 +150,10 @@ impl Config {
 
     pub(crate) fn omits(&self, name: &HeaderName) -> bool {
         self.storage.iter().flat_map(|storage| &storage.omitted).any(|omits| omits(name))
+    }
+
+    pub(crate) fn stores_event_streams(&self) -> bool {
+        self.storage.as_ref().is_some_and(|storage| storage.stores_event_streams)
     }
 }
 

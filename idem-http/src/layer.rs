@@ -361,6 +361,31 @@ impl IdempotencyLayer {
         self.with_storage(|storage| storage.omitted.push(Arc::new(omits)))
     }
 
+    /// Stores server-sent events like any other [streaming response](crate#streaming-responses), so that a retry
+    /// receives every event without running the handler again. Use it for a finite stream, such as a model's answer.
+    ///
+    /// By default, a `text/event-stream` response is not stored, because it may never end. It is dropped when its client
+    /// disconnects, and duplicates get 500. With this option:
+    ///
+    /// - **The stream must end.** After a disconnect, the layer reads it for up to five minutes, so that work at its end
+    ///   still happens. If it takes longer or fails, duplicates get 500.
+    /// - **A retry gets 409 until then**, unless the policy waits. It then receives all events at once, from the first
+    ///   one on, regardless of `Last-Event-ID`. An error that the stream reports in an event is replayed too.
+    /// - **A stream beyond [`max_result`](idem_core::Policy::max_result) is not stored.** A connected client still
+    ///   receives all of it, but the rest is dropped after a disconnect, and duplicates get 500.
+    ///
+    /// ```
+    /// use idem::Engine;
+    /// use idem::http::IdempotencyLayer;
+    ///
+    /// # let engine = Engine::in_memory();
+    /// let layer = IdempotencyLayer::shared(&engine).name("chat.answer").store_event_streams();
+    /// ```
+    #[must_use]
+    pub fn store_event_streams(self) -> Self {
+        self.with_storage(|storage| storage.stores_event_streams = true)
+    }
+
     /// Sets the header that marks a replay. The default is `Idempotent-Replayed: true`.
     #[must_use]
     pub fn replay_header(self, name: HeaderName, value: HeaderValue) -> Self {

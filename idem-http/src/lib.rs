@@ -145,8 +145,9 @@
 //! Some responses cannot be stored. Their duplicates do not run, and get the 500 problem
 //! [`result_not_kept`](Problem#result_not_kept), or an empty 200 from a [`webhook`](IdempotencyLayer::webhook):
 //!
-//! - Server-sent events, and responses larger than `max_result`. Their bodies are dropped when the client disconnects,
-//!   so **perform the side effect before the stream starts**.
+//! - Responses larger than `max_result`, and server-sent events unless you set
+//!   [`store_event_streams`](IdempotencyLayer::store_event_streams). Their bodies are dropped when the client
+//!   disconnects, so **perform the side effect before the stream starts**.
 //! - Bodies that fail, or that outlast the five minutes. If the head has not been sent yet, the first client gets the
 //!   problem too.
 //!
@@ -190,17 +191,18 @@
 //!
 //! ## Which layer stores the response
 //!
-//! An inner layer has its own record if it has its own scope function, engine, name, header, policy, verdict or omitted
-//! headers. That record is stored under the scopes of both layers. The outer layer then stores no response, so
-//! middleware between the two runs for every duplicate before the inner layer replays it.
+//! An inner layer has its own record if it has its own scope function, engine, name, header, policy, verdict, omitted
+//! headers or `store_event_streams`. That record is stored under the scopes of both layers. The outer layer then stores
+//! no response, so middleware between the two runs for every duplicate before the inner layer replays it.
 //!
 //! Any other inner layer, such as `outer.clone().required()`, only checks the request and leaves it to the outer one.
 //! **A replay then skips the middleware between the two, so authorize outside both.**
 //!
 //! ## How options combine
 //!
-//! An inner layer inherits the policy, verdict, omitted headers, replay header, task-locals and `route` that it does
-//! not set. One without its own record cannot change the outer layer's `route`, `overlap` or `replay_header`.
+//! An inner layer inherits the policy, verdict, omitted headers, `store_event_streams`, replay header, task-locals and
+//! `route` that it does not set. One without its own record cannot change the outer layer's `route`, `overlap` or
+//! `replay_header`.
 //!
 //! The outer layer claims the key first. If the inner layer has `OnConflict::Wait` or `OnOutage::RunUnprotected`, the
 //! outer one therefore needs it too. The inner layer logs a warning for each option that the outer one overrides.

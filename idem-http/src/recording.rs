@@ -94,7 +94,9 @@ pub(crate) async fn record(
         StatusReader::new(response.headers()).filter(|_| explicit.is_none() && response.status() == StatusCode::OK);
     if status.is_none() {
         let verdict = explicit.unwrap_or_else(|| classify(response.status()));
-        if verdict != Verdict::Keep || media::starts_with(response.headers(), "text/event-stream") {
+        let may_be_endless =
+            !config.stores_event_streams() && media::starts_with(response.headers(), "text/event-stream");
+        if verdict != Verdict::Keep || may_be_endless {
             return (verdict, Recorded::unread(response));
         }
     }

@@ -248,6 +248,40 @@ async fn a_stream_is_not_delayed_and_is_stored_after_a_disconnect() {
 }
 
 #[tokio::test]
+async fn a_retried_event_stream_gets_every_event_if_any_layer_stores_those() {
+    let stacks: [fn(IdempotencyLayer) -> Vec<IdempotencyLayer>; 5] = [
+        |layer| vec![layer.store_event_streams()],
+        |outer| vec![outer.clone().store_event_streams(), outer],
+        |outer| vec![outer.clone().store_event_streams(), outer.policy(Policy::inherit())],
+        |outer| vec![outer.clone().required(), outer.store_event_streams()],
+        |outer| vec![outer.clone().policy(Policy::inherit()), outer.store_event_streams()],
+    ];
+    for layers in stacks {
+        on_each(layers, async |service, _| {
+            let mut response = service.post("/shop/events", "k").send().await.unwrap();
+            assert_eq!(response.chunk().await.unwrap().unwrap(), "a");
+            drop(response);
+            ask(&service, "events").await.assert_problem(409, "conflict");
+            service.shop.gate.add_permits(1);
+            let replay = settled(&service, "events").await;
+            assert_eq!((replay.text(), replay.header("content-type")), ("ab", Some("text/event-stream")));
+            assert_eq!(service.runs(), 1);
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn an_event_stream_is_not_stored_by_default() {
+    on_each(plain, async |service, _| {
+        service.shop.gate.add_permits(1);
+        assert_eq!(ask(&service, "events").await.text(), "ab");
+        ask(&service, "events").await.assert_problem(500, "result_not_kept");
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn the_policy_of_a_clone_on_a_route_applies() {
     on_each(
         |outer| vec![outer.clone().policy(Policy::inherit().discard_result()), outer],

@@ -85,6 +85,21 @@ async fn an_oversized_stream_arrives_whole() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_event_stream_that_is_too_large_or_endless_is_not_stored_despite_the_option() {
+    let events = |count| digits(("content-type", "text/event-stream"), count);
+    let large = events(200).layer(shared().store_event_streams().policy(Policy::new().max_result(95)));
+    assert_eq!(call(&large, post("/"), "").await.text(), "0123456789".repeat(20));
+    call(&large, post("/"), "").await.assert_problem(500, "result_not_kept");
+
+    let endless = events(usize::MAX).layer(shared().store_event_streams());
+    drop(start(&endless, post("/"), "").await);
+    sleep(299 * SECOND).await;
+    call(&endless, post("/"), "").await.assert_problem(409, "conflict");
+    sleep(2 * SECOND).await;
+    call(&endless, post("/"), "").await.assert_problem(500, "result_not_kept");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stream_that_fails_does_not_end_cleanly() {
     for panics in [false, true] {
         let item = move |at| match at {

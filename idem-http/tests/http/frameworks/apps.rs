@@ -12,6 +12,7 @@ use crate::support::{Service, Shop};
 
 /// How long the outermost middleware waits for a request with the header `impatient`.
 const PATIENCE: Duration = Duration::from_millis(50);
+const EVENT_STREAM: (&str, &str) = ("content-type", "text/event-stream");
 
 struct Reply {
     status: u16,
@@ -39,7 +40,7 @@ async fn act(shop: Shop, action: &str, attempt: Option<Attempt>, body: Bytes) ->
             let has_attempt = attempt.is_some_and(|attempt| attempt.identity() == Attempt::current().identity());
             text(200, format!("{run} {has_attempt} {:?}", step(7).await))
         }
-        "stream" => {
+        "stream" | "events" => {
             let chunks = iter(["a", "", "b"]).then(move |chunk| {
                 let shop = shop.clone();
                 async move {
@@ -66,8 +67,9 @@ pub(crate) async fn axum(layers: Vec<IdempotencyLayer>) -> Service {
     let handler = async |State(shop), Path(action): Path<String>, attempt: Option<Extension<Attempt>>, body| {
         let Reply { status, verdict, body } = act(shop, &action, attempt.map(|attempt| attempt.0), body).await;
         let headers = [("location", "/1"), ("set-cookie", "session=secret")];
+        let content_type = (action == "events").then_some([EVENT_STREAM]);
         let body = body.map_or_else(Body::from_stream, Body::from);
-        (StatusCode::from_u16(status).expect("a status"), verdict.map(Extension), headers, body)
+        (StatusCode::from_u16(status).expect("a status"), verdict.map(Extension), headers, content_type, body)
     };
     let timeout = from_fn(async |request: Request, next: Next| {
         let limit = if request.headers().contains_key("impatient") { PATIENCE } else { Duration::MAX };
@@ -98,6 +100,9 @@ pub(crate) fn actix(layers: Vec<IdempotencyLayer>) -> Service {
         actix_web::rt::spawn(async {});
         let mut response = HttpResponse::build(StatusCode::from_u16(status).expect("a status"));
         response.insert_header(("location", "/1")).insert_header(("set-cookie", "session=secret"));
+        if *action == "events" {
+            response.insert_header(EVENT_STREAM);
+        }
         if let Some(verdict) = verdict {
             response.extensions_mut().insert(verdict);
         }
