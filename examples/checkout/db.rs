@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use serde::Serialize;
 
 use super::error::ShopError;
-use super::provider::{Payment, Refund};
+use super::payment::{Payment, Refund};
 
 /// The shop sells one product, and each order takes one.
 #[derive(Debug, Clone, Default, Serialize)]

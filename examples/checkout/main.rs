@@ -9,9 +9,7 @@
 //! orders in Postgres if `CHECKOUT_DATABASE_URL` is. Use a scratch database, because the
 //! example creates tables, and its mock provider forgets their payments when it exits.
 //!
-//! Copy `shop.rs`, `refunds.rs`, `error.rs` and the job's loop below, and adapt `db.rs`,
-//! `postgres.rs`, `schema.sql` and `routes.rs`. Replace `mailer.rs` and `provider.rs`
-//! with real clients. `docs/payments.md` explains the design.
+//! `README.md` says which files to copy, and `docs/payments.md` explains the design.
 #![allow(clippy::print_stdout, reason = "an example shows what happened")]
 
 mod customers;
@@ -19,6 +17,7 @@ mod db;
 mod error;
 mod mailer;
 mod memory;
+mod payment;
 mod postgres;
 mod provider;
 mod refunds;

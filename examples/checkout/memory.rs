@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::db::{Db, Order};
 use super::error::ShopError;
-use super::provider::{Payment, Refund};
+use super::payment::{Payment, Refund};
 
 pub(crate) const INITIAL_STOCK: i64 = 100;
 

@@ -12,7 +12,7 @@ use sqlx::{query, query_as, query_scalar};
 
 use super::db::{Db, Order};
 use super::error::ShopError;
-use super::provider::{Payment, Refund, RefundStatus};
+use super::payment::{Payment, Refund, RefundStatus};
 
 pub(crate) struct Postgres(PgPool);
 

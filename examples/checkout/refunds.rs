@@ -10,7 +10,7 @@ use idem::{Attempt, Engine, Fence, Identity, idempotent};
 use serde::{Deserialize, Serialize};
 
 use super::error::ShopError;
-use super::provider::Refund;
+use super::payment::Refund;
 use super::shop::Shop;
 
 /// A refund that the provider has accepted. It can still fail, so its status is in the

@@ -10,7 +10,8 @@ use serde::Deserialize;
 
 use super::db::Order;
 use super::error::ShopError;
-use super::provider::{Endpoint, Fault, Refund, RefundStatus};
+use super::payment::{Refund, RefundStatus};
+use super::provider::{Endpoint, Fault};
 use super::refunds::Requested;
 use super::shop::{Receipt, Shop};
 

@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::db::Db;
 use super::error::ShopError;
 use super::mailer::Mailer;
-use super::provider::{Payment, Provider, Status};
+use super::payment::{Payment, Status};
+use super::provider::Provider;
 
 /// Opts out of an engine's `at_most_once`, under which a decline would block the order.
 const REPEATABLE: Policy = Policy::inherit().on_crash(OnCrash::Rerun);

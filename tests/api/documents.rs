@@ -37,6 +37,8 @@ fn tests(root: &Path) -> HashSet<String> {
             }
         }
     }
+    // A macro makes a test of each of these scenarios on every store.
+    tests.extend(read("tests/callers/suite/main.rs").split([' ', ',']).map(str::to_owned));
     tests
 }
 
@@ -102,6 +104,10 @@ fn every_page_has_a_rustdoc_module_of_the_same_name() {
         let name = page.file_stem().expect("a name").to_string_lossy();
         let declaration = format!("page!({}, \"{name}.md\"", name.replace('-', "_"));
         assert!(manual.contains(&declaration), "src/manual.rs lacks {declaration})");
+        assert!(
+            read("src/front.md").contains(&format!("(manual::{})", name.replace('-', "_"))),
+            "src/front.md lacks {name}"
+        );
     }
 }
 
@@ -212,7 +218,7 @@ fn the_manuals_payments_are_the_ones_that_are_tested() {
 #[test]
 fn the_payments_page_quotes_the_checkout_example() {
     let example = ["shop", "refunds"].map(|file| normalized(&read(format!("examples/checkout/{file}.rs"))));
-    let page = read("docs/payments.md");
+    let page = read("docs/payments.md") + &read("examples/checkout/README.md");
     let listings: Vec<_> = page.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     assert!(!listings.is_empty());
     // A listing can quote several functions, which blank lines separate.

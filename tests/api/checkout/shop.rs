@@ -13,6 +13,7 @@ mod example {
     pub(super) mod error;
     pub(super) mod mailer;
     pub(super) mod memory;
+    pub(super) mod payment;
     pub(super) mod postgres;
     pub(super) mod provider;
     pub(super) mod refunds;
@@ -32,7 +33,7 @@ use self::example::memory::Memory;
 use self::example::provider::Fault;
 use self::example::shop::Shop;
 
-const PAGE: &str = include_str!("../../../docs/payments.md");
+const PAGE: &str = include_str!("../../../examples/checkout/README.md");
 
 const FAULTS: [Fault; 7] = [
     Fault::Unreachable,

@@ -10,7 +10,8 @@ use tokio::time::{sleep, timeout};
 use super::example::db::Order;
 use super::example::error::ShopError;
 use super::example::memory::INITIAL_STOCK;
-use super::example::provider::{Endpoint, Fault, KEY_TTL, Status};
+use super::example::payment::Status;
+use super::example::provider::{Endpoint, Fault, KEY_TTL};
 use super::example::shop::Shop;
 use super::{FAULTS, World, hang_up, identity, replay, shop, status, survive};
 

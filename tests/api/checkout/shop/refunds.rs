@@ -7,7 +7,8 @@ use idem::{Engine, ErrorKind, Identity};
 use tokio::time::Instant;
 
 use super::example::error::ShopError;
-use super::example::provider::{Endpoint, Fault, KEY_TTL, Refund, RefundStatus};
+use super::example::payment::{Refund, RefundStatus};
+use super::example::provider::{Endpoint, Fault, KEY_TTL};
 use super::example::refunds::Requested;
 use super::example::shop::Shop;
 use super::{FAULTS, World, hang_up, identity, replay, shop, status, survive};

@@ -7,9 +7,9 @@ use futures_util::future::{join_all, try_join_all};
 use super::example::db::Db;
 use super::example::error::ShopError;
 use super::example::memory::{INITIAL_STOCK, Memory};
+use super::example::payment::RefundStatus::{Failed, Pending, Succeeded};
+use super::example::payment::{Payment, Refund, RefundStatus, Status};
 use super::example::postgres::Postgres;
-use super::example::provider::RefundStatus::{Failed, Pending, Succeeded};
-use super::example::provider::{Payment, Refund, RefundStatus, Status};
 use super::listings;
 
 const CALLERS: usize = 6;
