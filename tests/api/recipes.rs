@@ -12,4 +12,5 @@ mod form;
 mod long_job;
 mod queued_webhook;
 mod replacing;
+mod tool_call;
 mod webhook;
