@@ -1,4 +1,4 @@
-#![cfg_attr(any(not(doctest), feature = "macros"), doc = include_str!("../README.md"))]
+#![cfg_attr(any(not(doctest), feature = "macros"), doc = include_str!("front.md"))]
 #![cfg_attr(not(doctest), doc = include_str!("manual/links.html"))]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -8,6 +8,11 @@ mod compat;
 pub mod manual;
 #[cfg(all(feature = "signal", any(unix, windows)))]
 mod signal;
+
+// Runs the README's examples as doctests.
+#[cfg(all(doctest, feature = "macros"))]
+#[doc = include_str!("../README.md")]
+mod readme {}
 
 /// The administrative API: types for inspecting, listing, resolving, amending and sampling records.
 ///
@@ -100,6 +105,8 @@ pub use idem_macros::IdempotencyKey;
 #[doc = include_str!("attribute.md")]
 #[cfg_attr(not(doctest), doc = include_str!("manual/links.html"))]
 pub use idem_macros::idempotent;
+#[cfg(any(feature = "postgres", feature = "sqlx-09"))]
+pub use idem_postgres::PostgresStore;
 #[cfg(feature = "queue")]
 #[doc(inline)]
 pub use idem_queue as queue;

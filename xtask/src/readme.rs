@@ -1,6 +1,6 @@
 //! Builds README's code as a user's project, and runs it against a real Redis.
 //!
-//! The first `toml` block has the dependencies, and the second `rust` block is the payment. The guide has its metrics
+//! The first `toml` block has the dependencies, and the third `rust` block is the payment. The guide has its metrics
 //! set-up and its test.
 
 use std::path::Path;
@@ -47,8 +47,8 @@ impl Readme {
         let manifest = blocks(&page, "toml").next().unwrap_or_default();
         let lines = manifest.lines().filter(|line| line.contains(" = ")).chain([SUBSCRIBER, EXPORTER]);
         let (idem, others): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("idem-rs "));
-        let (&[idem], &[_, program]) = (&idem[..], &blocks(&page, "rust").collect::<Vec<_>>()[..]) else {
-            return Err(io::Error::other("expected a dependency on idem-rs, a first example and a payment"));
+        let (&[idem], &[_, _, program]) = (&idem[..], &blocks(&page, "rust").collect::<Vec<_>>()[..]) else {
+            return Err(io::Error::other("expected a dependency on idem-rs, a first example, a handler and a payment"));
         };
         Ok(Self {
             idem: idem.replace(r#"path = "../idem""#, source),
