@@ -91,7 +91,7 @@ metrics! {
     STORE_ERRORS: Counter = "idem_store_errors_total" ["operation", "op", "kind"] Count,
         "Store requests that failed after all retries.";
     STORE_INCIDENTS: Counter = "idem_store_incidents_total" ["reason"] Count,
-        "Restarts, failovers and evictions in which the store may have lost records.";
+        "On Redis, restarts, failovers and evictions in which the store may have lost records.";
     EVICTED_RECORDS: Counter = "idem_evicted_records_total" [] Count,
         "Unexpired records that a bounded in-memory store evicted to make room.";
     STORE_SECONDS: Histogram = "idem_store_seconds" ["op"] Seconds,
@@ -117,7 +117,7 @@ metrics! {
     COUNTED_SINCE_SECONDS: Gauge = "idem_counted_since_seconds" ["operation"] Seconds,
         "Unix time at which this process started counting calls to the operation.";
     CONNECTIONS: Gauge = "idem_connections" [] Count,
-        "Open connections to the store.";
+        "Open connections to Redis.";
     SAMPLER_UP: Gauge = "idem_sampler_up" [] Count,
         "1 if this process's sampler is running and its last scan succeeded, otherwise 0.";
     RECORDS: Gauge = "idem_records" ["operation", "status"] Count,

@@ -68,6 +68,9 @@ const FIRST_CURSOR: &str = "-";
 ///
 /// Messages are only as durable as the Redis server, so configure it with persistence and `noeviction`.
 ///
+/// The source polls instead of blocking its connection. An idle consumer sends about 19 commands a second, or 46 with
+/// those inside its scripts, which matters where commands are billed.
+///
 /// # Trimming
 ///
 /// Acknowledged entries stay in the stream. Trim it with `XTRIM MINID`, using an id below every group's oldest pending

@@ -130,6 +130,21 @@ async fn an_erased_result_is_not_left_in_the_file() {
 }
 
 #[tokio::test]
+async fn the_manuals_statement_erases_only_expired_results() {
+    let db = Db::new();
+    let engine = db.engine();
+    for order in ["secret", "kept"] {
+        ship(&engine, order).await.unwrap();
+    }
+    db.run("PRAGMA secure_delete = ON; UPDATE idem_records SET expires_at = expires_at - 86402000 WHERE id = 1");
+    let has_secret = || db.bytes().windows(6).any(|bytes| bytes == b"secret");
+    assert!(has_secret());
+    db.run(include_str!("../../../docs/sqlite.md").split('"').find(|text| text.contains("DELETE FROM")).unwrap());
+    assert!(!has_secret());
+    assert!(replays(&engine, "kept").await);
+}
+
+#[tokio::test]
 async fn a_listing_is_paginated_by_rows_and_by_bytes() {
     for (rows, bytes) in [(2500, 1), (9, 300_000)] {
         let db = Db::new();
