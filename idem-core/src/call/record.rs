@@ -36,19 +36,18 @@ pub(super) enum Recorded {
 }
 
 impl Run {
-    /// Records how the body ended. Not generic over the body, so it is compiled once per return type.
-    pub(super) async fn record<R, E>(mut self: Box<Self>, returns: &Returns<R, E>, ended: Result<R, Loss>) -> R {
-        let reply = match ended {
-            Ok(reply) => reply,
-            Err(loss) => return returns.refuse(self.lost(loss)),
-        };
+    /// Records what the body returned. Not generic over the body, so it is compiled once per return type.
+    pub(super) fn record<R, E>(mut self: Box<Self>, returns: &Returns<R, E>, reply: R) -> impl Future<Output = R> {
         self.measure();
-        if !self.claim.is_protected() {
-            return (returns.answered)(reply, self.unprotected());
+        // The future of an `async fn` would have room for `reply` twice.
+        async move {
+            if !self.claim.is_protected() {
+                return (returns.answered)(reply, self.unprotected());
+            }
+            let (verdict, copy) = self.judge(returns, &reply);
+            let written = self.write(verdict, returns.is_exhaustive).await;
+            self.conclude(returns, reply, copy.as_ref(), written)
         }
-        let (verdict, copy) = self.judge(returns, &reply);
-        let written = self.write(verdict, returns.is_exhaustive).await;
-        self.conclude(returns, reply, copy.as_ref(), written)
     }
 
     /// Stores the result of `recover`, or marks the outcome as unknown if `recover` failed.

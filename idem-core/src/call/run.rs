@@ -70,8 +70,11 @@ impl Run {
         body: Pin<&mut F>,
     ) -> R {
         self.begin();
-        let ended = self.until_lost(body).await;
-        let mut record = pin!(self.record(returns, ended));
+        let reply = match self.until_lost(body).await {
+            Ok(reply) => reply,
+            Err(loss) => return returns.refuse(self.lost(loss)),
+        };
+        let mut record = pin!(self.record(returns, reply));
         poll_fn(|cx| poll_out_of_line(record.as_mut(), cx)).await
     }
 

@@ -85,7 +85,8 @@ impl Claimed {
         });
         let result = match run.until_lost(pin!(until_requested)).await.transpose() {
             Some(Ok(result)) if withdrawal.is_requested() => Some(result),
-            Some(ended) => return run.record(returns, ended).await,
+            Some(Ok(reply)) => return run.record(returns, reply).await,
+            Some(Err(loss)) => return returns.refuse(run.lost(loss)),
             None => None,
         };
         run.span.end("rejected");
