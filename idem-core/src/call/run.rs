@@ -119,7 +119,7 @@ impl Run {
         let attempt = Attempt::new(Arc::clone(&self.claim));
         let mut loss = pin!(self.loss());
         let mut waking = Waking::new(&self.claim);
-        poll_fn(|cx| {
+        poll_fn(move |cx| {
             let mut polled = Poll::Pending;
             let mut poll = |cx: &mut Context<'_>| {
                 polled = future.as_mut().poll(cx);
