@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 /// Returns the tool's result as the model expects it, whether or not the tool failed.
 async fn call_tool(run: &str, call_id: Option<&str>, mut arguments: Value) -> Value {
     arguments.sort_all_objects(); // the model may reorder the fields
-    let key = call_id.map_or_else(|| arguments.to_string(), str::to_owned);
+    let key = json!([call_id, arguments]).to_string(); // some providers reuse their IDs
     match open_ticket(run, &key, &arguments).await {
         Ok(ticket) => json!({ "is_error": false, "content": ticket }),
         Err(error) => json!({ "is_error": true, "content": error.to_string() }),
@@ -52,4 +52,14 @@ async fn arguments_of_any_size_and_order_are_a_key() {
     assert_eq!(call(json!({ "title": "Refund", "log": log })).await, "ticket 1");
     assert_eq!(call(json!({ "log": log, "title": "Refund" })).await, "ticket 1");
     assert_eq!(call(json!({ "log": log, "title": "Return" })).await, "ticket 2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_id_may_be_reused_or_empty() {
+    idem::test_engine!();
+    REQUESTS.set(1);
+    let call = async |id, title| call_tool("run", Some(id), json!({ "title": title })).await["content"].take();
+    assert_eq!(call("call_0", "Refund").await, "ticket 1");
+    assert_eq!(call("call_0", "Return").await, "ticket 2");
+    assert_eq!([call("", "Repair").await, call("", "Repair").await], ["ticket 3"; 2]);
 }
