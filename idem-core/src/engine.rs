@@ -36,9 +36,9 @@ use self::names::Names;
 use self::renewer::Renewer;
 use crate::policy::Policy;
 use crate::site::{NameError, Site};
-use crate::store::NotReady;
 use crate::store::client::Client;
 use crate::store::none::NoStore;
+use crate::store::{Cause, NotReady};
 use crate::telemetry::instruments::Instrumentation;
 
 /// The timeout of the readiness check.
@@ -141,20 +141,13 @@ impl Engine {
     }
 
     async fn check_stores(&self) -> Result<(), NotReady> {
-        let all = async {
-            self.store().backend().ready().await?;
-            for fallback in self.fallback_engines() {
-                fallback
-                    .store()
-                    .backend()
-                    .ready()
-                    .await
-                    .map_err(|cause| format!("the fallback store is not ready: {cause}"))?;
-            }
-            Ok::<_, crate::store::Cause>(())
-        };
-        let ready = tokio::time::timeout(READY_TIMEOUT, all).await;
-        Ok(ready.unwrap_or_else(|elapsed| Err(elapsed.into()))?)
+        let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
+        self.store().ready(deadline).await?;
+        for fallback in self.fallback_engines() {
+            let ready = fallback.store().ready(deadline).await;
+            ready.map_err(|cause| Cause::from(format!("the fallback store is not ready: {cause}")))?;
+        }
+        Ok(())
     }
 
     /// Shuts down gracefully, waiting up to `limit` for running calls and deferred writes, and returns how many remain.

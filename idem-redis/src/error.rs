@@ -122,6 +122,10 @@ impl fmt::Display for RedisCause {
                  certificate, otherwise check for a connection limit or an unsupported proxy",
             ),
             Self::Connection(kind) => write!(f, "the connection failed: {kind}"),
+            Self::Client(reason) if reason.contains("invalid peer certificate") => write!(
+                f,
+                "the client failed: {reason}; for a private CA or a self-signed certificate, see docs/operating-redis.md"
+            ),
             Self::Client(reason) => write!(f, "the client failed: {reason}"),
             Self::UndeclaredReply => f.write_str("the server sent an unexpected reply"),
             Self::NoPrimary => f.write_str("no sentinel or cluster node named a usable primary"),
@@ -176,7 +180,7 @@ const NO_CRYPTO_PROVIDER: &str = "rustls has no crypto provider; install one whe
     as by rustls::crypto::ring::default_provider().install_default()";
 
 const NO_INSECURE_MODE: &str = "#insecure needs the feature tls-rustls-insecure of the redis crate; enable it in your \
-    Cargo.toml, or remove #insecure and trust the server's certificate with root_certificates";
+    Cargo.toml, or remove #insecure and pass the server's CA to root_certificates";
 
 /// The messages that Redis 7.0 and later use instead of `NOPERM` when a script runs a denied command.
 const SCRIPT_DENIAL_MESSAGES: [&str; 2] = ["The user executing the script can't", "ACL failure in script"];

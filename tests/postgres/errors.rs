@@ -86,6 +86,15 @@ async fn ready_checks_the_server_the_schema_and_the_grants() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn ready_names_a_server_that_does_not_reply() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap();
+    let error = engine(&pool(&url(address.port()))).ready().await.unwrap_err();
+    let message = format!("{error:?}");
+    assert!(message.contains(&address.to_string()) && message.contains("firewall"), "{message}");
+}
+
 #[tokio::test]
 async fn a_serialization_failure_exposes_its_sqlstate_but_no_key() {
     let Some(db) = Db::start(&["default_transaction_isolation=serializable"]).await else { return };

@@ -33,7 +33,11 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         // The report would have included these, and they may explain the failure.
         out.warn(&backend.warnings);
     }
-    let report = report.map_err(|error| Exit::Failure.because(format!("not ready: {}", Error::from(error).message)))?;
+    let mut report =
+        report.map_err(|error| Exit::Failure.because(format!("not ready: {}", Error::from(error).message)))?;
+    for warning in &backend.warnings {
+        report.warn(*warning);
+    }
     backend.warn_if_replica(out).await?;
     print(&report, out)?;
     if let Some(suggestion) = report.suggestion {

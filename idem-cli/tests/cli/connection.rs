@@ -131,8 +131,10 @@ fn an_insecure_url_connects_to_a_self_signed_server_with_a_warning() {
     server.accepts(&["XGROUP", "CREATE", "q", "g", "0", "MKSTREAM"]).unwrap();
     let shell = Shell::new(format!("{url}/#insecure"));
     shell.prints(0, "idem ls", "is not verified");
+    shell.prints(0, "idem doctor --json", "is not verified");
     shell.prints(0, &format!("idem redrive redis q --broker '{url}#insecure' --group g"), "is not verified");
     shell.prints(1, &format!("idem ls --url {url}"), "invalid peer certificate");
+    shell.prints(1, &format!("idem ls --url {url}"), "docs/operating-redis.md");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use crate::clock::Instant;
 use crate::telemetry::instruments::{Instruments, StoreLatencies};
 
-use super::{AnyStore, BoxReply, StoreError};
+use super::{AnyStore, BoxReply, Cause, StoreError};
 
 /// The store of an engine.
 #[derive(Debug)]
@@ -35,6 +35,14 @@ impl Client {
     /// Returns the timeout for a request that transfers up to `bytes` of a result. Large results get extra time.
     pub(crate) fn timeout_for(&self, bytes: usize) -> Duration {
         self.timeout + transfer_time(bytes)
+    }
+
+    /// Checks that the store can serve calls.
+    pub(crate) async fn ready(&self, deadline: Instant) -> Result<(), Cause> {
+        tokio::time::timeout_at(deadline, self.backend.ready()).await.unwrap_or_else(|elapsed| {
+            let store = self.backend.location().unwrap_or_else(|| "the store".to_owned());
+            Err(format!("{store} did not reply: {elapsed}; check its address and any firewall, or try again").into())
+        })
     }
 
     /// Sends a request without admission control, and tries up to `tries` times if the reply is lost.
