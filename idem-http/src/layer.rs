@@ -367,19 +367,26 @@ impl IdempotencyLayer {
     /// By default, a `text/event-stream` response is not stored, because it may never end. It is dropped when its client
     /// disconnects, and duplicates get 500. With this option:
     ///
-    /// - **The stream must end.** After a disconnect, the layer reads it for up to five minutes, so that work at its end
-    ///   still happens. If it takes longer or fails, duplicates get 500.
+    /// - **The stream must end**, so give it a deadline. After a disconnect, the layer reads it for up to five minutes,
+    ///   so that work at its end still happens. If it takes longer, fails, or is dropped by `cancel_on_disconnect`,
+    ///   duplicates get 500. A panic blocks the key. actix-web notices a disconnect only when it next writes.
     /// - **A retry gets 409 until then**, unless the policy waits. It then receives all events at once, from the first
     ///   one on, regardless of `Last-Event-ID`. An error that the stream reports in an event is replayed too.
     /// - **A stream beyond [`max_result`](idem_core::Policy::max_result) is not stored.** A connected client still
-    ///   receives all of it, but the rest is dropped after a disconnect, and duplicates get 500.
+    ///   receives all of it, but the rest is dropped after a disconnect, and duplicates get 500. The default of 1 MiB
+    ///   holds only a few thousand JSON events.
+    ///
+    /// On a route that already has [nested layers](crate#which-layer-stores-the-response), set this on the outer one.
     ///
     /// ```
-    /// use idem::Engine;
     /// use idem::http::IdempotencyLayer;
+    /// use idem::{Engine, Policy};
     ///
     /// # let engine = Engine::in_memory();
-    /// let layer = IdempotencyLayer::shared(&engine).name("chat.answer").store_event_streams();
+    /// let layer = IdempotencyLayer::shared(&engine)
+    ///     .name("chat.answer")
+    ///     .store_event_streams()
+    ///     .policy(Policy::inherit().max_result(8 * 1024 * 1024));
     /// ```
     #[must_use]
     pub fn store_event_streams(self) -> Self {
