@@ -42,8 +42,9 @@ pub use store::PostgresStore;
 /// It changes no rows or grants, and takes no table lock. If Postgres refuses to replace any routine, the script changes
 /// nothing, and succeeds with a notice that gives the reason.
 ///
-/// The script also keeps schema 2 if you have given a routine `SECURITY DEFINER` or a `search_path`, because replacing
-/// it would remove those. To upgrade, reset them, run the script and set them again, all in one transaction.
+/// The script also keeps schema 2 if you have given a routine `SECURITY DEFINER` or a setting such as `search_path`,
+/// because replacing it would remove those. To upgrade, reset them, run the script and set them again, all in one
+/// transaction.
 ///
 /// # Deleting expired records
 ///

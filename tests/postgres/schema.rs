@@ -94,6 +94,18 @@ async fn the_sweep_keeps_the_live_rows_of_a_partitioned_table() {
 }
 
 #[tokio::test]
+async fn the_sweep_does_not_rescan_a_table_without_statistics() {
+    let Some(db) = Db::start(&["autovacuum=off"]).await else { return };
+    db.run("INSERT INTO idem_records SELECT n, '', now() - n * interval '1 s' FROM generate_series(1, 40000) n").await;
+    // A session reports its statistics when it ends, at the latest.
+    db.server.psql("CALL idem_sweep()").unwrap();
+    let reads = "SELECT idx_tup_read FROM pg_stat_user_indexes WHERE indexrelname = 'idem_records_expiry'";
+    eventually("the reads are reported", async || db.number(reads).await >= 40_000).await;
+    let reads = db.number(reads).await;
+    assert!(reads < 50_000, "{reads}");
+}
+
+#[tokio::test]
 async fn a_listing_covers_every_partition() {
     let Some(db) = Db::start(&[]).await else { return };
     db.run(PARTITION).await;

@@ -49,6 +49,8 @@ async fn an_upgrade_that_is_refused_changes_nothing_and_succeeds() {
         ("SELECT", "SET TRANSACTION READ ONLY"),
         ("ALTER ROUTINE idem_swap SECURITY DEFINER", "SELECT"),
         ("ALTER ROUTINE idem_claim SET search_path = public", "SELECT"),
+        ("ALTER ROUTINE idem_swap SET synchronous_commit = remote_apply", "SELECT"),
+        ("ALTER ROUTINE idem_swap SET lock_timeout = '2s'", "SELECT"),
     ] {
         use_second_schema(&db).await;
         db.run(setup).await;
@@ -65,4 +67,13 @@ async fn a_missing_routine_that_cannot_be_installed_is_an_error() {
     db.run("CREATE ROLE app; DROP ROUTINE idem_sweep").await;
     let error = sqlx::raw_sql(&format!("SET LOCAL ROLE app; {SCHEMA}")).execute(&db.pool).await.unwrap_err();
     assert_eq!(error.as_database_error().unwrap().code().unwrap(), "42501");
+}
+
+#[tokio::test]
+async fn a_dropped_table_is_created_although_the_upgrade_is_refused() {
+    let Some(db) = Db::start(&[]).await else { return };
+    use_second_schema(&db).await;
+    db.run("CREATE ROLE app; GRANT CREATE ON SCHEMA public TO app; DROP TABLE idem_records").await;
+    db.run(&format!("BEGIN; SET LOCAL ROLE app; {SCHEMA} COMMIT")).await;
+    assert_eq!(db.number("SELECT count(*) FROM idem_records").await, 0);
 }

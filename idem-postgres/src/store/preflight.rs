@@ -17,11 +17,11 @@ const SETTINGS: &str = "
         || boolsend(current_setting('full_page_writes')::boolean)
         || boolsend(current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') <> 'local')
         || boolsend(current_setting('synchronous_commit') = 'off')
-        || boolsend(EXISTS (SELECT FROM pg_proc WHERE oid = to_regproc('idem_claim') AND prosrc ~ 'idem schema 2[^0-9]'))
+        || boolsend(coalesce(pg_get_functiondef(to_regproc('idem_claim')) ~ 'idem schema 2[^0-9]', false))
     FROM pg_class WHERE oid = 'idem_records'::regclass OR oid IN (SELECT relid FROM pg_partition_tree('idem_records'))";
 
 const UPGRADE: &str = "An optional upgrade to schema 3 makes calls faster. Apply schema.sql (`idem::postgres::SCHEMA`) \
-    as the owner of idem's routines.";
+    as the owner of idem's routines, with the service's search_path. If it keeps schema 2, its notice says why.";
 
 pub(super) async fn check(connections: &Connections) -> Result<Preflight, StoreError> {
     let mut row = Fields::first(connections.read(SETTINGS, &[]).await?);
