@@ -73,6 +73,8 @@ pub(crate) struct Config {
     pub(crate) overlaps: bool,
     pub(crate) cancels_on_disconnect: bool,
     pub(crate) keeps_engine: bool,
+    /// Not in `storage`, which would move an inner layer's responses to a record that older processes don't read.
+    pub(crate) stores_event_streams: bool,
 }
 
 /// The options that determine what is stored.
@@ -81,7 +83,6 @@ pub(crate) struct Storage {
     pub(crate) policy: Option<Policy>,
     pub(crate) verdict: Option<fn(StatusCode) -> Verdict>,
     pub(crate) omitted: Vec<Predicate<HeaderName>>,
-    pub(crate) stores_event_streams: bool,
 }
 
 impl Config {
@@ -150,10 +151,6 @@ impl Config {
 
     pub(crate) fn omits(&self, name: &HeaderName) -> bool {
         self.storage.iter().flat_map(|storage| &storage.omitted).any(|omits| omits(name))
-    }
-
-    pub(crate) fn stores_event_streams(&self) -> bool {
-        self.storage.as_ref().is_some_and(|storage| storage.stores_event_streams)
     }
 }
 

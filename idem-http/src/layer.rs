@@ -376,8 +376,6 @@ impl IdempotencyLayer {
     ///   receives all of it, but the rest is dropped after a disconnect, and duplicates get 500. The default of 1 MiB
     ///   holds only a few thousand JSON events.
     ///
-    /// On a route that already has [nested layers](crate#which-layer-stores-the-response), set this on the outer one.
-    ///
     /// ```
     /// use idem::http::IdempotencyLayer;
     /// use idem::{Engine, Policy};
@@ -390,7 +388,7 @@ impl IdempotencyLayer {
     /// ```
     #[must_use]
     pub fn store_event_streams(self) -> Self {
-        self.with_storage(|storage| storage.stores_event_streams = true)
+        self.with(|config| config.stores_event_streams = true)
     }
 
     /// Sets the header that marks a replay. The default is `Idempotent-Replayed: true`.
@@ -576,6 +574,7 @@ impl IdempotencyLayer {
             overlaps: false,
             cancels_on_disconnect: false,
             keeps_engine: false,
+            stores_event_streams: false,
         }))
     }
 

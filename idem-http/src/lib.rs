@@ -191,11 +191,11 @@
 //!
 //! ## Which layer stores the response
 //!
-//! An inner layer has its own record if it has its own scope function, engine, name, header, policy, verdict, omitted
-//! headers or `store_event_streams`. That record is stored under the scopes of both layers. The outer layer then stores
-//! no response, so middleware between the two runs for every duplicate before the inner layer replays it. **A process
-//! whose inner layer has no record does not find those responses**, so adding the first such option in a rolling deploy
-//! can run a duplicate again.
+//! An inner layer has its own record if it has its own scope function, engine, name, header, policy, verdict or omitted
+//! headers. That record is stored under the scopes of both layers. The outer layer then stores no response, so
+//! middleware between the two runs for every duplicate before the inner layer replays it. **A process whose inner layer
+//! has no record does not find those responses**, so adding the first such option in a rolling deploy can run a
+//! duplicate again.
 //!
 //! Any other inner layer, such as `outer.clone().required()`, only checks the request and leaves it to the outer one.
 //! **A replay then skips the middleware between the two, so authorize outside both.**

@@ -41,6 +41,8 @@ pub(crate) struct Protection {
     counts_attempt: AtomicBool,
     /// Whether the request has passed through an inner layer whose policy has `discard_result`.
     is_secret: AtomicBool,
+    /// Whether an inner layer has `store_event_streams`. It may leave the response to this layer.
+    inner_stores_event_streams: AtomicBool,
 }
 
 /// What a layer with its own record knows about the layers around it.
@@ -70,6 +72,7 @@ impl Protection {
             is_handed_over: AtomicBool::new(false),
             counts_attempt: AtomicBool::new(false),
             is_secret: AtomicBool::new(false),
+            inner_stores_event_streams: AtomicBool::new(false),
         })
     }
 
@@ -97,6 +100,10 @@ impl Protection {
         self.is_secret.load(Relaxed) || self.config.discards_response()
     }
 
+    pub(crate) fn stores_event_streams(&self) -> bool {
+        self.inner_stores_event_streams.load(Relaxed) || self.config.stores_event_streams
+    }
+
     pub(crate) fn stores_response(&self) -> bool {
         self.attempt.is_protected() && !self.is_handed_over.load(Relaxed)
     }
@@ -122,6 +129,7 @@ impl Protection {
         let is_twin = is_same_key && is_same_scope && own.locates_like(&self.config);
         let has_record = !(is_twin && own.stores_like(&self.config));
         request.config.warn_about_overrides(&self.config, is_twin, has_record);
+        self.inner_stores_event_streams.fetch_or(own.stores_event_streams, Relaxed);
         if !has_record {
             return Ok(None);
         }
@@ -184,13 +192,15 @@ impl Protection {
 
     /// Combines the options of the inner layer `own` with this one's.
     pub(crate) fn merge_options(&self, own: &Config) -> Result<Arc<Config>, Problem> {
-        own.merge_with_outer(&self.config).map(Arc::new).map_err(|option| {
+        let mut combined = own.merge_with_outer(&self.config).map_err(|option| {
             tracing::error!(
                 option,
                 "this option has no effect inside another idempotency layer: set it on the outer one"
             );
-            ErrorKind::Config.into()
-        })
+            ErrorKind::Config
+        })?;
+        combined.stores_event_streams |= self.stores_event_streams();
+        Ok(Arc::new(combined))
     }
 }
 

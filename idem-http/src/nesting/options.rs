@@ -47,7 +47,6 @@ impl Config {
                     .or(outer.policy),
                 verdict: own.verdict.or(outer.verdict),
                 omitted: [&own.omitted[..], &outer.omitted[..]].concat(),
-                stores_event_streams: own.stores_event_streams || outer.stores_event_streams,
             })),
             (own, outer) => own.as_ref().or(outer.as_ref()).cloned(),
         };

@@ -249,12 +249,13 @@ async fn a_stream_is_not_delayed_and_is_stored_after_a_disconnect() {
 
 #[tokio::test]
 async fn a_retried_event_stream_gets_every_event_if_any_layer_stores_those() {
-    let stacks: [fn(IdempotencyLayer) -> Vec<IdempotencyLayer>; 5] = [
+    let stacks: [fn(IdempotencyLayer) -> Vec<IdempotencyLayer>; 6] = [
         |layer| vec![layer.store_event_streams()],
         |outer| vec![outer.clone().store_event_streams(), outer],
         |outer| vec![outer.clone().store_event_streams(), outer.policy(Policy::inherit())],
         |outer| vec![outer.clone().required(), outer.store_event_streams()],
         |outer| vec![outer.clone().policy(Policy::inherit()), outer.store_event_streams()],
+        |outer| vec![outer.clone().policy(Policy::inherit()), outer.clone().store_event_streams(), outer],
     ];
     for layers in stacks {
         on_each(layers, async |service, _| {
@@ -269,6 +270,19 @@ async fn a_retried_event_stream_gets_every_event_if_any_layer_stores_those() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn a_process_without_the_option_replays_an_inner_layers_event_stream() {
+    let server = redis();
+    let outer = layer(&engine(&server, Policy::new()));
+    let new = apps::axum(vec![outer.clone().store_event_streams(), outer.clone()]).await;
+    let old = apps::axum(vec![outer]).await;
+    for service in [&new, &old] {
+        service.shop.gate.add_permits(1);
+        assert_eq!(settled(service, "events").await.text(), "ab");
+    }
+    assert_eq!((new.runs(), old.runs()), (1, 0));
 }
 
 #[tokio::test]
