@@ -11,9 +11,9 @@ use idem_core::record::Kept;
 use idem_core::{Codec, DecodeError, EncodeError, Error, Keepable};
 
 use crate::body::{Body, BoxError, Whole};
+use crate::config::Config;
 use crate::grpc::StatusReader;
 use crate::media;
-use crate::nesting::Protection;
 use crate::relay::Relay;
 use crate::response::{self, KeptResponse};
 use crate::verdict::{FromProblem, Verdict};
@@ -80,12 +80,12 @@ impl<E> From<Error> for Unstored<E> {
 
 /// Classifies a response, and reads it if it may be stored. Opens `relay` as soon as the body has to be waited for.
 pub(crate) async fn record(
-    protection: &Protection,
+    config: &Config,
+    stores_event_streams: bool,
     response: Response<Body>,
     classify: impl Fn(StatusCode) -> Verdict,
     relay: &mut Relay,
 ) -> (Verdict, Recorded) {
-    let config = &protection.config;
     let is_problem = response.extensions().get::<FromProblem>().is_some();
     let explicit = match response.extensions().get::<Verdict>() {
         Some(Verdict::Release) if is_problem => Some(config.ambiguous_failure_verdict()),
@@ -95,8 +95,7 @@ pub(crate) async fn record(
         StatusReader::new(response.headers()).filter(|_| explicit.is_none() && response.status() == StatusCode::OK);
     if status.is_none() {
         let verdict = explicit.unwrap_or_else(|| classify(response.status()));
-        let may_be_endless =
-            !protection.stores_event_streams() && media::starts_with(response.headers(), "text/event-stream");
+        let may_be_endless = !stores_event_streams && media::starts_with(response.headers(), "text/event-stream");
         if verdict != Verdict::Keep || may_be_endless {
             return (verdict, Recorded::unread(response));
         }

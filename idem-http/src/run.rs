@@ -143,7 +143,7 @@ async fn classify_and_record<E: 'static>(
             config.verdict(status)
         }
     };
-    match record(protection, response, classify, relay).await {
+    match record(config, protection.stores_event_streams(), response, classify, relay).await {
         (Verdict::Keep, Recorded::Fresh { unsent, .. }) if protection.discards_response() => {
             Ok(Recorded::Fresh { unsent, kept: KeptResponse::discarded().encode(Codec::Bytes, usize::MAX) })
         }
