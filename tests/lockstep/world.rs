@@ -247,7 +247,9 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         let left = after.and_then(|held| held.left);
         match (left, life) {
             (Some(left), Some(life)) => {
-                assert!((life.saturating_sub(5_000)..=life).contains(&left), "{left} is left of {life} after {verb}");
+                // A server's clock can step back slightly, which lengthens even a TTL that nothing has written.
+                let expected = life.saturating_sub(5_000)..=life + 10;
+                assert!(expected.contains(&left), "{left} is left of {life} after {verb}");
             }
             _ => assert_eq!(left, life, "left after {verb}"),
         }
