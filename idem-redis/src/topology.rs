@@ -2,6 +2,7 @@
 //! reports.
 
 mod cluster;
+mod deadline;
 mod layout;
 mod map;
 mod route;
