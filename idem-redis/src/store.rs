@@ -75,9 +75,6 @@ pub use builder::RedisStoreBuilder;
 /// continues in the background for up to 5 seconds. A pool's own connection timeout, which is 1 second by default, can
 /// end it sooner.
 ///
-/// Time during which the call's runtime is blocked, or busy starting a burst, does not count towards those two fifths.
-/// Such a call can wait for the whole `store_timeout`.
-///
 /// The store paces large writes, but it cannot pace replies. `store_timeout` must therefore also cover the transfer of
 /// all the results that are replayed at the same time.
 ///

@@ -2,7 +2,6 @@
 //! reports.
 
 mod cluster;
-mod deadline;
 mod layout;
 mod map;
 mod route;

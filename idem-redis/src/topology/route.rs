@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use idem_core::Durability;
 use redis::{Cmd, Value};
+use tokio::time::{Instant, timeout_at};
 
 use super::cluster::fetch_slots;
-use super::deadline::Deadline;
 use super::map::SlotMap;
 use super::sentinels::Sentinels;
 use crate::address::Address;
@@ -81,9 +81,9 @@ impl Topology {
         }
         // Boxed to keep the future of the common case small.
         Box::pin(async move {
-            let mut deadline = self.deadline();
-            let node = deadline.run(self.map.owner(key, purpose, self.node_timeout)).await?;
-            let route = self.connect(node, key, purpose, &mut deadline).await?;
+            let deadline = self.deadline();
+            let node = with_deadline(deadline, self.map.owner(key, purpose, self.node_timeout)).await?;
+            let route = self.connect(node, key, purpose, deadline).await?;
             if self.is_cluster() && self.map.primaries().is_empty() {
                 drop(self.map.refresh(self.node_timeout));
             }
@@ -120,8 +120,8 @@ impl Topology {
         self.map.last_owner(key).is_some_and(|owner| owner.address() == node.address())
     }
 
-    fn deadline(&self) -> Deadline {
-        Deadline::after(self.node_timeout * 2)
+    fn deadline(&self) -> Instant {
+        Instant::now() + self.node_timeout * 2
     }
 
     /// Connects to `node`, or to its successor if that fails.
@@ -130,26 +130,33 @@ impl Topology {
         mut node: Arc<Node>,
         key: &'a str,
         purpose: Purpose,
-        deadline: &mut Deadline,
+        deadline: Instant,
     ) -> Result<Route<'a>, RequestError> {
-        let connection = match deadline.run(node.connection(purpose)).await {
+        let connection = match with_deadline(deadline, node.connection(purpose)).await {
             Ok(connection) => connection,
             Err(error) => {
                 node = self.successor(&node, key, deadline).await.ok_or(error)?;
-                deadline.run(node.connection(purpose)).await?
+                with_deadline(deadline, node.connection(purpose)).await?
             }
         };
         Ok(Route { topology: self, key, purpose, node, connection })
     }
 
     /// Refreshes the map, and returns the owner of `key` if that is no longer `failed`.
-    async fn successor(&self, failed: &Arc<Node>, key: &str, deadline: &mut Deadline) -> Option<Arc<Node>> {
+    async fn successor(&self, failed: &Arc<Node>, key: &str, deadline: Instant) -> Option<Arc<Node>> {
         if self.map.standalone().is_some() {
             return None;
         }
-        deadline.run(self.map.refresh_without(failed, self.node_timeout)).await.ok()?;
+        with_deadline(deadline, self.map.refresh_without(failed, self.node_timeout)).await.ok()?;
         self.map.last_owner(key).filter(|owner| !Arc::ptr_eq(owner, failed))
     }
+}
+
+async fn with_deadline<T>(
+    deadline: Instant,
+    step: impl Future<Output = Result<T, RequestError>>,
+) -> Result<T, RequestError> {
+    timeout_at(deadline, step).await.unwrap_or_else(|_| Err(RequestError::connect_timeout()))
 }
 
 impl Route<'_> {
@@ -202,7 +209,7 @@ impl Route<'_> {
         let mut ask_route = None;
         for _ in 0..MAX_REDIRECTS {
             let current = ask_route.as_ref().unwrap_or(&*self);
-            let mut deadline = topology.deadline();
+            let deadline = topology.deadline();
             let next = match &error {
                 RequestError::Redirected(to) if to.host != "?" => current.target(to).map(|node| (node, to.is_ask)),
                 RequestError::Ambiguous(_) => {
@@ -212,12 +219,12 @@ impl Route<'_> {
                     None
                 }
                 _ if error.may_be_failover() && !mem::replace(&mut has_refreshed, true) => {
-                    topology.successor(&current.node, self.key, &mut deadline).await.map(|node| (node, false))
+                    topology.successor(&current.node, self.key, deadline).await.map(|node| (node, false))
                 }
                 _ => None,
             };
             let Some((node, asking)) = next else { break };
-            let next = topology.connect(node, self.key, self.purpose, &mut deadline).await?;
+            let next = topology.connect(node, self.key, self.purpose, deadline).await?;
             if !asking && topology.is_cluster() {
                 drop(topology.map.refresh(topology.node_timeout));
             }
