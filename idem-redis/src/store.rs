@@ -75,6 +75,9 @@ pub use builder::RedisStoreBuilder;
 /// continues in the background for up to 5 seconds. A pool's own connection timeout, which is 1 second by default, can
 /// end it sooner.
 ///
+/// A runtime that is blocked, or busy starting a burst, can miss that limit although the server is healthy. The call
+/// therefore tries once more, unless the server's requests were already failing when it began.
+///
 /// The store paces large writes, but it cannot pace replies. `store_timeout` must therefore also cover the transfer of
 /// all the results that are replayed at the same time.
 ///

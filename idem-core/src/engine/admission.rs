@@ -262,6 +262,13 @@ impl Slot {
         }
     }
 
+    /// Returns whether a request has timed out while connecting to a shard that seemed healthy when it was `sent`.
+    pub(super) fn is_first_connect_timeout(&self, sent: Instant, error: &StoreError) -> bool {
+        matches!(error, StoreError::Unavailable(_))
+            && self.symptom(error, sent.elapsed()) == Symptom::Timeout
+            && self.admission.lock().get(&self.shard_id).is_some_and(|shard| !shard.health.was_failing_at(sent))
+    }
+
     /// Returns whether the shard's requests have kept failing for a whole `store_timeout`.
     pub(super) fn is_in_long_outage(&self) -> bool {
         self.admission.lock().get(&self.shard_id).is_some_and(|shard| shard.health.is_in_long_outage())

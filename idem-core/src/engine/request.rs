@@ -20,6 +20,9 @@ use crate::store::client::Client;
 use crate::store::{AnyStore, BoxReply, Overloaded, StoreError};
 use crate::telemetry::instruments::Instruments;
 
+/// The pause before a request connects again is `store_timeout` divided by this.
+const RECONNECT_DIVISOR: u32 = 16;
+
 /// How a request waits for its slot and its reply.
 #[derive(Clone, Copy)]
 pub(crate) struct Terms {
@@ -91,6 +94,17 @@ impl Admitted<'_> {
     fn retries_shed(&self, error: &StoreError) -> bool {
         let is_hopeless = || error.is_outage() && self.slot.as_ref().is_some_and(Slot::is_in_long_outage);
         error.is_busy() && !(self.fails_open && is_hopeless())
+    }
+
+    /// Returns whether a try has timed out while connecting, and is worth repeating once. A runtime that is blocked, or
+    /// busy starting a burst, cannot finish its handshake, so the first such timeouts do not prove an outage.
+    fn retries_connect(&self, sent: Instant, error: &StoreError) -> bool {
+        self.slot.as_ref().is_some_and(|slot| slot.is_first_connect_timeout(sent, error))
+    }
+
+    /// Waits out the short backoff during which a store repeats its last failure to connect.
+    async fn pause_before_reconnect(&self) {
+        tokio::time::sleep(self.client().timeout() / RECONNECT_DIVISOR).await;
     }
 
     /// Returns the error of a claim whose `first` try has no reply, and whose `latest` try has failed too.
@@ -197,7 +211,8 @@ impl<T> Drop for Queued<'_, T> {
     }
 }
 
-/// Looks up a record. Tries once more if the reply is missing, and for up to `limit` while the store sheds the request.
+/// Looks up a record. Tries once more if the reply is missing or connecting has timed out, and for up to `limit` while
+/// the store sheds the request.
 impl Request for Identity {
     type Reply = InspectReply;
 
@@ -205,11 +220,20 @@ impl Request for Identity {
         let until = Instant::now() + limit;
         let mut is_retry = false;
         loop {
-            match via.reply("inspect", Instant::now(), limit / 2, via.store().inspect(self)).await {
-                Err(error) if via.retries_shed(&error) && Instant::now() < until => {}
-                Err(StoreError::Ambiguous(_)) if !is_retry => is_retry = true,
-                reply => return reply,
+            let sent = Instant::now();
+            let error = match via.reply("inspect", sent, limit / 2, via.store().inspect(self)).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            if via.retries_shed(&error) && Instant::now() < until {
+                continue;
             }
+            if !is_retry && via.retries_connect(sent, &error) {
+                via.pause_before_reconnect().await;
+            } else if is_retry || !matches!(error, StoreError::Ambiguous(_)) {
+                return Err(error);
+            }
+            is_retry = true;
         }
     }
 }

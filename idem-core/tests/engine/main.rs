@@ -8,6 +8,7 @@ mod cancellation;
 mod capacity;
 mod choices;
 mod conformance;
+mod connecting;
 mod documented;
 mod durability;
 mod endings;

@@ -23,6 +23,7 @@ macro_rules! on_stores {
                 load::callers_with_short_deadlines_leave_no_claim,
                 load::a_shutdown_finishes_the_calls_in_flight,
                 runtimes::a_blocked_runtime_does_not_hold_up_a_healthy_one,
+                runtimes::a_runtime_is_blocked_before_it_has_connected,
                 runtimes::a_runtime_sleeps_between_its_calls,
                 runtimes::the_first_runtime_goes_to_sleep,
                 runtimes::sleeping_runtimes_take_turns,

@@ -32,6 +32,20 @@ pub(crate) async fn a_blocked_runtime_does_not_hold_up_a_healthy_one(backend: &B
     shop.check(backend).await;
 }
 
+/// A burst on a new worker has the same effect, because the task that connects waits behind all of its calls.
+pub(crate) async fn a_runtime_is_blocked_before_it_has_connected(backend: &Backend) {
+    let shop = Shop::failing_open(backend, TIMEOUT);
+    join_all((0..10).map(|order| shop.charge(order))).await;
+    let new_worker = async {
+        let mut charges = pin!(join_all((0..20).map(|order| shop.charge(order))));
+        assert!(poll!(&mut charges).is_pending());
+        thread::sleep(TIMEOUT * 6 / 10);
+        charges.await;
+        shop.check(backend).await;
+    };
+    block_in_place(|| runtime().block_on(new_worker));
+}
+
 pub(crate) async fn a_runtime_sleeps_between_its_calls(backend: &Backend) {
     let shop = Shop::open(backend, TIMEOUT);
     block_in_place(|| {

@@ -27,6 +27,8 @@ pub(super) struct Health {
     slow_until: Option<Instant>,
     /// When the first request failed since the last reply, or since the shard was last idle for `timeout`.
     failing_since: Option<Instant>,
+    /// When the first request failed since the last reply, however long the shard has been idle.
+    first_failure: Option<Instant>,
     last_failure: Option<Instant>,
     /// Whether a connection has been refused or lost since the last reply. Overload does not explain that.
     is_disconnected: bool,
@@ -68,6 +70,7 @@ impl Health {
             last_reply: None,
             slow_until: None,
             failing_since: None,
+            first_failure: None,
             last_failure: None,
             is_disconnected: false,
         }
@@ -83,6 +86,11 @@ impl Health {
         self.failing_since.is_some_and(|since| self.last_failure >= Some(since + self.timeout))
     }
 
+    /// Returns whether the failures since the last reply had already begun at the given time.
+    pub(super) fn was_failing_at(&self, at: Instant) -> bool {
+        self.first_failure.is_some_and(|first| first <= at)
+    }
+
     pub(super) fn is_disconnected(&self) -> bool {
         self.is_disconnected
     }
@@ -90,6 +98,7 @@ impl Health {
     /// Notes a reply. `latency` is a fraction of `store_timeout`, and `load` is the share of the window in use.
     pub(super) fn on_reply(&mut self, latency: f32, load: f32, now: Instant) {
         self.last_reply = Some(now);
+        self.first_failure = None;
         self.failing_since = None;
         self.is_disconnected = false;
         if latency > SLOW_LATENCY {
@@ -102,6 +111,7 @@ impl Health {
 
     pub(super) fn on_failure(&mut self, failure: FailedRequest, now: Instant) -> Diagnosis {
         self.is_disconnected |= failure.symptom == Symptom::Disconnect;
+        self.first_failure.get_or_insert(now);
         // The store may have recovered while nothing was sent to it.
         if self.last_failure.replace(now).is_some_and(|last| failure.sent > last + self.timeout) {
             self.failing_since = None;

@@ -21,6 +21,7 @@ impl Request for Claim {
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Self::Reply, StoreError> {
         let mut sent = Instant::now();
         let mut schedule = Schedule::new(sent, limit, via.client().timeout() * MAX_WAIT);
+        let mut has_reconnected = false;
         let (began, error) = loop {
             // Noted before the request, because the host may be suspended until the reply arrives.
             let began = Moment::cached(sent);
@@ -29,11 +30,13 @@ impl Request for Claim {
                 Err(error) if error.kind() == StoreErrorKind::Ambiguous => break (began, error),
                 Err(error) => error,
             };
-            let now = Instant::now();
-            if !via.retries_shed(&error) || !schedule.on_shed(sent, now, error.is_outage()) {
+            if !has_reconnected && via.retries_connect(sent, &error) {
+                has_reconnected = true;
+                via.pause_before_reconnect().await;
+            } else if !via.retries_shed(&error) || !schedule.on_shed(sent, Instant::now(), error.is_outage()) {
                 return Err(error);
             }
-            sent = now;
+            sent = Instant::now();
         };
         schedule.on_first_failure(sent, Instant::now(), is_runtime_backlogged());
         let mut task = spawn_retries(self.clone(), via, schedule, error);
