@@ -221,19 +221,15 @@ impl Request for Identity {
         let mut is_retry = false;
         loop {
             let sent = Instant::now();
-            let error = match via.reply("inspect", sent, limit / 2, via.store().inspect(self)).await {
-                Ok(reply) => return Ok(reply),
-                Err(error) => error,
-            };
-            if via.retries_shed(&error) && Instant::now() < until {
-                continue;
+            match via.reply("inspect", sent, limit / 2, via.store().inspect(self)).await {
+                Err(error) if via.retries_shed(&error) && Instant::now() < until => {}
+                Err(error) if !is_retry && via.retries_connect(sent, &error) => {
+                    is_retry = true;
+                    via.pause_before_reconnect().await;
+                }
+                Err(StoreError::Ambiguous(_)) if !is_retry => is_retry = true,
+                reply => return reply,
             }
-            if !is_retry && via.retries_connect(sent, &error) {
-                via.pause_before_reconnect().await;
-            } else if is_retry || !matches!(error, StoreError::Ambiguous(_)) {
-                return Err(error);
-            }
-            is_retry = true;
         }
     }
 }

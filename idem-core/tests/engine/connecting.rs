@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use idem_core::protocol::{List, Page, Step, Stored};
 use idem_core::store::{RecordStore, StoreError};
-use idem_core::{Engine, ErrorKind, Fallback, Identity, MemoryStore, StoreErrorKind};
+use idem_core::{Engine, ErrorKind, Identity, MemoryStore, Policy, StoreErrorKind};
 use tokio::time::sleep;
 
-use crate::support::server::{SECOND, call, ran_once};
+use crate::support::server::{SECOND, call, engine, ran_once};
 
 const REACHABLE: usize = 0;
 const SILENT: usize = 1;
@@ -24,14 +24,6 @@ struct Patchy {
 }
 
 impl Patchy {
-    /// Returns an engine that claims on this store, or one that looks up old records in it.
-    fn engine(&self, is_moving: bool) -> Engine {
-        if !is_moving {
-            return Engine::new(self.clone());
-        }
-        Engine::builder(MemoryStore::new()).fallback(Fallback::new().store(self.clone())).build().expect("an engine")
-    }
-
     /// Makes a call that fails unsent, and returns the number of its tries.
     async fn tries(&self, engine: &Engine, key: usize) -> u32 {
         let error = call(engine.clone(), key, Duration::ZERO).await.expect_err("no connection");
@@ -66,7 +58,7 @@ impl RecordStore for Patchy {
 async fn only_the_first_connect_timeout_of_an_outage_is_retried() {
     for is_moving in [false, true] {
         let store = Patchy::default();
-        let engine = store.engine(is_moving);
+        let engine = engine(&store, Policy::new(), is_moving);
         assert_eq!(store.tries(&engine, SILENT).await, 2);
         assert_eq!(store.tries(&engine, SILENT).await, 1);
         sleep(60 * SECOND).await;
@@ -81,7 +73,7 @@ async fn only_the_first_connect_timeout_of_an_outage_is_retried() {
 async fn a_connect_timeout_is_retried_only_once_while_other_calls_succeed() {
     for is_moving in [false, true] {
         let store = Patchy::default();
-        let engine = store.engine(is_moving);
+        let engine = engine(&store, Policy::new(), is_moving);
         let other = async {
             sleep(SECOND * 6 / 10).await;
             assert!(ran_once(&call(engine.clone(), REACHABLE, Duration::ZERO).await));
@@ -95,6 +87,6 @@ async fn a_connect_timeout_is_retried_only_once_while_other_calls_succeed() {
 async fn a_refused_or_denied_connection_is_not_retried() {
     for key in [REFUSED, DENIED] {
         let store = Patchy::default();
-        assert_eq!(store.tries(&store.engine(false), key).await, 1);
+        assert_eq!(store.tries(&engine(&store, Policy::new(), false), key).await, 1);
     }
 }

@@ -2,22 +2,12 @@
 
 use std::time::Duration;
 
-use idem_core::{Engine, ErrorKind, Fallback, MemoryStore, Policy, StoreErrorKind};
+use idem_core::{Engine, ErrorKind, Policy, StoreErrorKind};
 use tokio::time::{Instant, sleep};
 
 use crate::support::scripted::Scripted;
-use crate::support::server::{FAILS_OPEN, SECOND, burst, call, ran_once, results};
+use crate::support::server::{FAILS_OPEN, SECOND, burst, call, engine, ran_once, results};
 use crate::support::watched::{Trouble, Watched, trouble};
-
-/// Returns an engine on `store`, or one that is moving away from it.
-fn engine(store: &Scripted, policy: Policy, is_moving: bool) -> Engine {
-    let builder = if is_moving {
-        Engine::builder(MemoryStore::new()).fallback(Fallback::new().store(store.clone()))
-    } else {
-        Engine::builder(store.clone())
-    };
-    builder.policy(policy).build().expect("an engine")
-}
 
 #[tokio::test(start_paused = true)]
 async fn a_stall_shorter_than_the_store_timeout_fails_no_replay() {

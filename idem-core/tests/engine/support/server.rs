@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use idem_core::protocol::{List, Page, Step, Stored};
-use idem_core::store::{Busy, RecordStore, StoreError};
-use idem_core::{Engine, Error, Identity, MemoryStore, OnOutage, Outcome, Policy};
+use idem_core::store::{Busy, RecordStore, Store, StoreError};
+use idem_core::{Engine, Error, Fallback, Identity, MemoryStore, OnOutage, Outcome, Policy};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -100,6 +100,16 @@ impl RecordStore for Server {
     async fn page(&self, request: &List) -> Result<Page, StoreError> {
         self.0.memory.page(request).await
     }
+}
+
+/// Returns an engine on `store`, or one that is moving away from it.
+pub(crate) fn engine(store: &(impl Store + Clone), policy: Policy, is_moving: bool) -> Engine {
+    let builder = if is_moving {
+        Engine::builder(MemoryStore::new()).fallback(Fallback::new().store(store.clone()))
+    } else {
+        Engine::builder(store.clone())
+    };
+    builder.policy(policy).build().expect("an engine")
 }
 
 /// Returns the attempt number, which is 0 for an unprotected call.
