@@ -17,6 +17,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Queue, store_error};
 use crate::{AppError, app_rules, ms};
 
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Kind {
     Valid,
@@ -31,25 +33,30 @@ struct Entry {
     message: Message,
     history: String,
     crashes: u32,
-    /// `None` while a consumer holds the message.
-    due: Option<Instant>,
+    /// When the message joins the back of the queue. As on RabbitMQ, a message keeps its position through a crash,
+    /// whereas a retry is published anew.
+    due: Instant,
+    is_held: bool,
 }
 
-#[derive(Default)]
 struct State {
     entries: BTreeMap<usize, Entry>,
     prefetched: VecDeque<usize>,
     prefetch: usize,
     dead: BTreeMap<usize, &'static str>,
     failing_writes: u32,
+    jitter: StdRng,
 }
 
 impl State {
     fn refill(&mut self) {
-        let free = self.prefetch - self.entries.values().filter(|entry| entry.due.is_none()).count();
-        let due = self.entries.iter_mut().filter(|(_, entry)| entry.due.is_some_and(|due| due <= Instant::now()));
-        for (id, entry) in due.take(free) {
-            entry.due = None;
+        let free = self.prefetch - self.entries.values().filter(|entry| entry.is_held).count();
+        let now = Instant::now();
+        let mut ready: Vec<_> =
+            self.entries.iter_mut().filter(|(_, entry)| !entry.is_held && entry.due <= now).collect();
+        ready.sort_by_key(|(_, entry)| entry.due);
+        for (id, entry) in ready.into_iter().take(free) {
+            entry.is_held = true;
             self.prefetched.push_back(*id);
         }
     }
@@ -57,10 +64,20 @@ impl State {
     fn crash(&mut self) {
         self.refill();
         self.prefetched.clear();
-        for entry in self.entries.values_mut().filter(|entry| entry.due.is_none()) {
-            entry.due = Some(Instant::now());
+        for entry in self.entries.values_mut().filter(|entry| entry.is_held) {
+            entry.is_held = false;
             entry.crashes += 1;
         }
+    }
+
+    /// Replaces a backoff with a seeded one, because the consumer's jitter cannot be seeded. The longer delay of a
+    /// suspect's neighbor has no jitter, and is kept.
+    fn seeded_delay(&mut self, delay: Duration) -> Duration {
+        if delay > MAX_BACKOFF {
+            return delay;
+        }
+        let ceiling = MAX_BACKOFF / 2_u32.pow(self.jitter.random_range(0..5));
+        ceiling.mul_f64(self.jitter.random())
     }
 }
 
@@ -95,13 +112,15 @@ impl Source for Broker<'_> {
     }
 
     async fn retry(&self, delivery: &Delivery<usize>, delay: Duration) -> Result<(), QueueError> {
+        let mut state = self.0.lock().unwrap();
         let entry = Entry {
             message: delivery.message.clone(),
             history: delivery.history.to_string(),
             crashes: 0,
-            due: Some(Instant::now() + delay),
+            due: Instant::now() + state.seeded_delay(delay),
+            is_held: false,
         };
-        self.0.lock().unwrap().entries.insert(delivery.receipt, entry).unwrap();
+        state.entries.insert(delivery.receipt, entry).unwrap();
         Ok(())
     }
 
@@ -121,13 +140,15 @@ async fn consume(kinds: &[Kind], random: &mut StdRng, outage: &idem::Error) -> V
     let concurrency: u16 = random.random_range(1..20);
     let entry = |(id, kind): (usize, &Kind)| {
         let message = Message::new(if *kind == Kind::Unparsable { String::new() } else { id.to_string() });
-        (id, Entry { message, history: String::new(), crashes: 0, due: Some(Instant::now()) })
+        (id, Entry { message, history: String::new(), crashes: 0, due: Instant::now(), is_held: false })
     };
     let state = Mutex::new(State {
         entries: kinds.iter().enumerate().map(entry).collect(),
+        prefetched: VecDeque::new(),
         prefetch: concurrency.into(),
+        dead: BTreeMap::new(),
         failing_writes: random.random_range(0..20),
-        ..State::default()
+        jitter: StdRng::from_rng(random),
     });
     let from = Instant::now() + ms(random.random_range(0..500));
     let down = &(from..from + ms(random.random_range(0..30_000)));
@@ -157,7 +178,7 @@ async fn consume(kinds: &[Kind], random: &mut StdRng, outage: &idem::Error) -> V
     };
     loop {
         let consumer =
-            Consumer::new(Broker(&state)).concurrency(concurrency).rules(app_rules().backoff(ms(100), ms(2000)));
+            Consumer::new(Broker(&state)).concurrency(concurrency).rules(app_rules().backoff(ms(100), MAX_BACKOFF));
         tokio::select! {
             biased;
             () = crash.notified() => state.lock().unwrap().crash(),
