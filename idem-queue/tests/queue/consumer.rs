@@ -1,5 +1,6 @@
 //! The consumer loop, on an in-memory source and a paused clock.
 
+mod crashes;
 mod properties;
 
 use std::cell::Cell;
@@ -322,36 +323,4 @@ async fn dispositions_and_reasons_are_counted() {
     }
     counts.sort();
     assert_eq!(counts, ["ack 4", "dead_letter 1", "max_failures 1", "retry 2"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_slow_handler_and_a_suspect_do_not_stop_other_messages() {
-    for suspect in [0, 20] {
-        let queue = Queue::of(100);
-        queue.state().waiting[suspect].1.crashes = 2;
-        let handler = json(|n: u32| async move { if n == 0 { pending().await } else { Ok(()) } });
-        let result = queue.consumer().shutdown_timeout(ms(1)).run(handler, sleep(ms(10_000))).await;
-        assert!(matches!(result, Err(QueueError::ShutdownTimeout)));
-        assert_eq!(queue.state().acked, 99);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_neighbors_of_a_suspect_are_postponed_only_once() {
-    for crashes in [3, 4] {
-        let queue = Queue::of(16);
-        for (_, delivery) in &mut queue.state().waiting {
-            delivery.crashes = crashes;
-        }
-        let running = &Cell::new(0);
-        let handler = json(|_: u32| async move {
-            let others = running.replace(1);
-            sleep(ms(100)).await;
-            running.set(0);
-            fail_if(others > 0, AppError::Invalid).await
-        });
-        queue.consumer().run(handler, sleep(ms(600_000))).await.unwrap();
-        let state = queue.state();
-        assert_eq!((state.acked, state.dead.len(), state.delays.len()), (16, 0, 15));
-    }
 }
