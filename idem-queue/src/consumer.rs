@@ -54,9 +54,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// - After two crashes, a message runs alone. It holds up the other messages for at most 5 seconds while it waits for
 ///   the running handlers, and for at most 5 more while it runs.
-/// - After three, the consumer first returns the other messages to the broker, with a delay of 30 seconds, so that only
-///   the suspect's count can rise. Both time limits are then one minute.
+/// - After three, the consumer first returns the other messages to the broker, with a delay of 30 seconds, so that the
+///   next crash does not count against them. Both time limits are then one minute.
 /// - After five, the message is dead-lettered with the reason `crashed`, without running again.
+///
+/// A crash also counts against messages that the broker delivers in the meantime. If several messages crash the
+/// process, a harmless one can therefore be dead-lettered with them, especially on a RabbitMQ classic queue. Prefer a
+/// quorum queue, and [redrive](crate::Redrive) the dead letters once you have fixed the crash.
 ///
 /// Any delivery that ends without being settled counts as a crash, including one whose connection was lost. A panic
 /// that unwinds is caught, and counts as an ordinary failure.

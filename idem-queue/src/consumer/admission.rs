@@ -2,8 +2,8 @@
 //! dead-lettered.
 //!
 //! A crash counts against every message that the consumer held. A message with repeated crashes is a *suspect*, and
-//! runs alone. If crashes continue, the consumer first requeues the other held messages, its *neighbors*, so that only
-//! the suspect's crash count can reach the limit.
+//! runs alone. If crashes continue, the consumer first requeues the other held messages, its *neighbors*, so that the
+//! next crash does not count against them.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Seeded mixes of messages, outages and crashes, on a source that prefetches as RabbitMQ does.
+//! Seeded mixes of messages, outages and crashes, for one consumer on a simulated RabbitMQ quorum queue.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -33,8 +33,8 @@ struct Entry {
     message: Message,
     history: String,
     crashes: u32,
-    /// When the message joins the back of the queue. As on RabbitMQ, a message keeps its position through a crash,
-    /// whereas a retry is published anew.
+    /// When the message joins the back of the queue. As on a quorum queue, a message keeps its position through a
+    /// crash, whereas a retry is published anew.
     due: Instant,
     is_held: bool,
 }
