@@ -221,6 +221,8 @@ async fn main() {
     save(&out, "options.jsonl", &[record(&redis, "options", async || options::call_all(&engine).await).await]);
     save(&out, "webhooks.jsonl", &[record(&redis, "webhooks", async || webhooks::call_all(&engine).await).await]);
     save(&out, "actix.jsonl", &[record(&redis, "actix", async || actix::call_all(&engine).await).await]);
+    let calls = async || compat::event_streams::call_all(&engine).await;
+    save(&out, "event-streams.jsonl", &[record(&redis, "event streams", calls).await]);
     save(&out, "discarded.jsonl", &[record(&redis, "discarded", async || discarded::call_all(&engine).await).await]);
     let calls = async || with_engine(engine.clone(), detached::call_all()).await;
     save(&out, "detached.jsonl", &[record(&redis, "detached", calls).await]);

@@ -122,6 +122,12 @@ tests! {
 
 // Each older release takes a build of its own, so only `cargo xtask release-check` runs the tests below.
 
+mod release_2922253 {
+    use super::*;
+
+    beside!("2922253", #[ignore = "builds an older release"]);
+}
+
 mod release_be8586a {
     use super::*;
 

@@ -8,6 +8,7 @@ mod program_2922253;
 mod program_3193f33;
 mod program_37d4830;
 mod program_70c77ef;
+mod program_8e63eae;
 mod program_99ffc32;
 mod program_be8586a;
 mod program_c11a728;

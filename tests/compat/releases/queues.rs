@@ -131,6 +131,11 @@ async fn stream_entries_of_2922253_are_retried_delivered_and_redriven() {
 }
 
 #[tokio::test]
+async fn stream_entries_of_8e63eae_are_retried_delivered_and_redriven() {
+    check_stream_entries("8e63eae").await;
+}
+
+#[tokio::test]
 async fn stream_keys_and_fields_of_3193f33_are_still_written() {
     check_stream_fields("3193f33").await;
 }
@@ -161,6 +166,11 @@ async fn stream_keys_and_fields_of_2922253_are_still_written() {
 }
 
 #[tokio::test]
+async fn stream_keys_and_fields_of_8e63eae_are_still_written() {
+    check_stream_fields("8e63eae").await;
+}
+
+#[tokio::test]
 async fn the_outbox_of_3193f33_works_before_and_after_the_schema_upgrade() {
     check_outbox("3193f33").await;
 }
@@ -188,4 +198,9 @@ async fn the_outbox_of_be8586a_works_before_and_after_the_schema_upgrade() {
 #[tokio::test]
 async fn the_outbox_of_2922253_works_before_and_after_the_schema_upgrade() {
     check_outbox("2922253").await;
+}
+
+#[tokio::test]
+async fn the_outbox_of_8e63eae_works_before_and_after_the_schema_upgrade() {
+    check_outbox("8e63eae").await;
 }

@@ -2,6 +2,7 @@
 
 mod be8586a;
 mod release_2922253;
+mod release_8e63eae;
 
 use std::time::{Duration, SystemTime};
 

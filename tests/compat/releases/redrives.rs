@@ -127,6 +127,11 @@ async fn a_redrive_of_2922253_is_finished() {
 }
 
 #[tokio::test]
+async fn a_redrive_of_8e63eae_is_finished() {
+    check_redrive("8e63eae").await;
+}
+
+#[tokio::test]
 async fn redrive_keys_and_fields_of_37d4830_are_still_written() {
     check_fields("37d4830").await;
 }
@@ -149,6 +154,11 @@ async fn redrive_keys_and_fields_of_be8586a_are_still_written() {
 #[tokio::test]
 async fn redrive_keys_and_fields_of_2922253_are_still_written() {
     check_fields("2922253").await;
+}
+
+#[tokio::test]
+async fn redrive_keys_and_fields_of_8e63eae_are_still_written() {
+    check_fields("8e63eae").await;
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ pub mod compressed;
 pub mod detached;
 pub mod discarded;
 pub mod downstream;
+pub mod event_streams;
 pub mod fixture;
 pub mod http;
 pub mod keys;
