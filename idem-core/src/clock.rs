@@ -5,6 +5,7 @@ mod suspension;
 use std::time::{Duration, SystemTime};
 
 use crate::record::{Fence, Token};
+use crate::seeded;
 
 /// The monotonic clock. It is tokio's, so that tests can pause it. On Linux it stops while the host is suspended; see
 /// [`Moment`].
@@ -34,6 +35,7 @@ pub(crate) fn new_tokens() -> (Token, Fence) {
 
 fn fence_at(now: Duration) -> Fence {
     suspension::refresh_once_per_second(now.as_secs());
+    let now = seeded::unix_time().unwrap_or(now);
     Fence::new(u64::try_from(now.as_micros()).unwrap_or(u64::MAX - 1).max(1))
 }
 

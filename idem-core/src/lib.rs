@@ -33,6 +33,8 @@ mod pressure;
 pub mod protocol;
 pub mod record;
 mod returns;
+#[doc(hidden)]
+pub mod seeded;
 mod site;
 pub mod store;
 mod telemetry;

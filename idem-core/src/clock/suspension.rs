@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::Instant;
+use crate::seeded::is_seeded;
 #[cfg(test)]
 pub(crate) use tests::suspend;
 #[cfg(test)]
@@ -36,7 +37,7 @@ impl Host {
         let (start, boot_start) = start();
         // The suspension time is the elapsed boot time minus the elapsed monotonic time. The boot clock is read first,
         // so a thread that is preempted between the two reads can only underestimate the suspension.
-        if let Some(now) = boot_time() {
+        if let Some(now) = boot_time().filter(|_| !is_seeded()) {
             let awake = std::time::Instant::now().saturating_duration_since(start);
             let suspended = now.saturating_sub(boot_start).saturating_sub(awake);
             self.suspended.fetch_max(u64::try_from(suspended.as_millis()).unwrap_or(u64::MAX), Ordering::AcqRel);
@@ -48,7 +49,9 @@ impl Host {
 #[cfg(not(test))]
 fn with_host<T>(f: impl FnOnce(&Host) -> T) -> T {
     static HOST: Host = Host::new();
-    f(&HOST)
+    // A real suspension must not change a simulation.
+    static SIMULATED: Host = Host::new();
+    f(if is_seeded() { &SIMULATED } else { &HOST })
 }
 
 /// Reads a clock that includes suspensions and has an arbitrary origin. Returns `None` if the platform has no such
@@ -92,7 +95,7 @@ pub(super) fn refresh_once_per_second(second: u64) {
 pub(crate) fn has_passed(moment: Instant) -> bool {
     let (start, boot_start) = start();
     let offset = moment.into_std().saturating_duration_since(start);
-    match boot_time() {
+    match boot_time().filter(|_| !is_seeded()) {
         Some(now) => now.saturating_sub(boot_start) >= offset + with_host(Host::cached),
         None => Instant::now() >= moment,
     }

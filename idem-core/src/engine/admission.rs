@@ -111,7 +111,7 @@ impl Admission {
             drop(verdict.send(Err(Overloaded::Refused.into())));
         } else {
             let waiter = Waiter { instruments: Arc::clone(instruments), verdict };
-            let queue = QueueId::new(runtime, priority, Arc::as_ptr(instruments).addr());
+            let queue = QueueId::new(runtime, priority, instruments.id);
             shard.queues.push(queue, now, waiter);
             self.dispatch(shards, shard_id, false);
         }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::seeded::jitter;
+
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
@@ -19,7 +21,7 @@ impl Backoff {
     }
 
     pub(super) async fn pause(&mut self) {
-        tokio::time::sleep(rand::random_range(self.0 / 2..=self.0)).await;
+        tokio::time::sleep(jitter(self.0 / 2..=self.0)).await;
         self.0 = (self.0 * 2).min(LONGEST_PAUSE);
     }
 }

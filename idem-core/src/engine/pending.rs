@@ -26,6 +26,7 @@ use crate::clock::{Instant, Moment};
 use crate::metrics::UNRECORDED;
 use crate::policy::Policy;
 use crate::protocol::{Claim, ClaimReply};
+use crate::seeded::jitter;
 use crate::store::{StoreError, StoreErrorKind};
 use crate::telemetry::instruments::Instruments;
 
@@ -169,7 +170,7 @@ impl Pending {
         loop {
             let State { pause, step, tries, timeouts, .. } = *self.state();
             if !pause.is_zero() {
-                tokio::time::sleep(rand::random_range(pause / 2..=pause)).await;
+                tokio::time::sleep(jitter(pause / 2..=pause)).await;
             }
             let result = if step == Step::Confirm {
                 Ok(Box::pin(self.write.confirm(&self.engine, false)).await)

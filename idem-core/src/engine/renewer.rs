@@ -18,6 +18,7 @@ use crate::metrics::RENEWER_LAG_SECONDS;
 use crate::metrics::facade::histogram;
 use crate::metrics::oldest::Running;
 use crate::protocol::{RenewReply, Written};
+use crate::seeded;
 use crate::store::shared_runtime;
 
 /// A handle to a renewer. It is cheap to clone.
@@ -89,7 +90,7 @@ impl Renewer {
     /// Renews `claim` until the renewal is dropped.
     pub(crate) fn renew(&self, claim: Arc<OwnedClaim>) -> Renewal {
         // Jitter spreads out the renewals of claims that were made at the same time.
-        let jitter = rand::random_range(0.5..1.0);
+        let jitter = seeded::jitter(0.5..1.0);
         let renew_at = claim.lease.began().at + period(&claim).mul_f64(jitter);
         let mut claims = self.0.lock();
         let key = claims.slab.insert(Entry { claim, renew_at: Some(renew_at), long_run: None });
@@ -152,6 +153,7 @@ async fn renew_all(shared: Arc<Shared>, guard: TaskGuard) {
             }
         };
         tokio::select! {
+            biased;
             () = shared.wake.notified() => {}
             () = scan_due => {}
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::{Cause, Store, StoreError};
 use crate::clock::Instant;
@@ -48,8 +48,8 @@ pub struct CachedStore<S> {
     epoch: RwLock<u64>,
 }
 
-/// The identities with a claim in flight. Each receiver wakes when that claim gets a reply, fails or is cancelled.
-type ClaimsInFlight = HashMap<Identity, watch::Receiver<()>>;
+/// The identities with a claim in flight. Each token is cancelled when its claim gets a reply, fails or is dropped.
+type ClaimsInFlight = HashMap<Identity, CancellationToken>;
 
 /// A record that this process wrote or received, through a request that was sent at `since`.
 #[derive(Clone)]
@@ -111,16 +111,14 @@ impl<S: Store> CachedStore<S> {
     /// Registers a claim for `identity` as in flight. If another one already is, waits for it to end and returns
     /// `None`.
     async fn register_or_wait<'a>(&'a self, identity: &'a Identity) -> Option<ClaimGuard<'a>> {
-        let mut other = match lock(&self.in_flight).entry(identity.clone()) {
+        let other = match lock(&self.in_flight).entry(identity.clone()) {
             Entry::Occupied(other) => other.get().clone(),
             Entry::Vacant(entry) => {
-                let (sender, receiver) = watch::channel(());
-                entry.insert(receiver);
-                return Some(ClaimGuard { in_flight: &self.in_flight, identity, _sender: sender });
+                entry.insert(CancellationToken::new());
+                return Some(ClaimGuard { in_flight: &self.in_flight, identity });
             }
         };
-        // No value is ever sent. This returns when the sender is dropped.
-        let _ = other.changed().await;
+        other.cancelled().await;
         None
     }
 }
@@ -129,12 +127,12 @@ impl<S: Store> CachedStore<S> {
 struct ClaimGuard<'a> {
     in_flight: &'a Mutex<ClaimsInFlight>,
     identity: &'a Identity,
-    _sender: watch::Sender<()>,
 }
 
 impl Drop for ClaimGuard<'_> {
     fn drop(&mut self) {
-        lock(self.in_flight).remove(self.identity);
+        let ended = lock(self.in_flight).remove(self.identity);
+        ended.expect("only this guard removes its entry").cancel();
     }
 }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -34,6 +34,8 @@ static COUNTED_SINCE: Mutex<BTreeMap<(RecorderId, Cow<'static, str>), Duration>>
 
 /// The metrics of one operation.
 pub(crate) struct Instruments {
+    /// Tells operations apart, and orders them by their first calls.
+    pub(crate) id: usize,
     operation: Cow<'static, str>,
     counters: Table<Counter>,
     histograms: Table<Histogram>,
@@ -121,6 +123,7 @@ impl Instrumentation {
 
 impl Instruments {
     fn register(operation: Cow<'static, str>, store: Arc<StoreLatencies>) -> Self {
+        static NEXT_ID: AtomicUsize = AtomicUsize::new(0);
         let labels = [("operation", operation.clone())];
         gauge(COUNTED_SINCE_SECONDS, &labels).set_per_recorder(Recorders::current(), |recorder| {
             counted_since(recorder, operation.clone()).as_secs_f64()
@@ -136,6 +139,7 @@ impl Instruments {
             drop(["unavailable", "ambiguous"].map(|kind| store_errors(operation.clone(), op, kind)));
         }
         Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             counters: Table::new(counters, |name| counter(name, &labels)),
             histograms: Table::new(histograms, |name| histogram(name, &labels)),
             outcomes: Table::new(OUTCOMES, |outcome| calls(operation.clone(), outcome)),

@@ -16,6 +16,7 @@ use crate::metrics;
 use crate::policy::OnOutage;
 use crate::protocol::locate::{Finding, locate};
 use crate::protocol::{Claim, Grant, InspectReply, Inspection, Renew, RenewReply, Replay};
+use crate::seeded::jitter;
 use crate::store::Overloaded;
 
 /// A call reports a conflict after it has withdrawn this many claims in a row.
@@ -93,7 +94,7 @@ impl Claiming {
                     withdrawals += 1;
                     // The competing call may have withdrawn its claim too. Jitter lets one of the two retry first.
                     let pause = began.elapsed().clamp(FIRST_PAUSE / 5, FIRST_PAUSE * 4) * withdrawals;
-                    tokio::time::sleep(pause.mul_f64(rand::random())).await;
+                    tokio::time::sleep(pause.mul_f64(jitter(0.0..1.0))).await;
                 }
                 Err(Failure::Mismatch) if locations.all[index].is_shared => lookups[index] = Lookup::Unrelated,
                 // The store is unavailable, and the policy tolerates that. Its lookup found nothing that prevents a

@@ -6,6 +6,7 @@ use crate::clock::Instant;
 use crate::error::Failure;
 use crate::metrics;
 use crate::policy::OnConflict;
+use crate::seeded;
 use crate::telemetry::instruments::Instruments;
 
 /// The first pause of the exponential backoff. With these bounds, a waiting call averages fewer than 20 commands per
@@ -30,7 +31,7 @@ impl Waiting {
         };
         let left = limit.checked_sub(self.began.elapsed()).filter(|left| !left.is_zero())?;
         // Jitter spreads out the calls that wait for one key. Each still retries soon after the owner's lease expires.
-        let jitter = rand::random_range(0.5..1.0);
+        let jitter = seeded::jitter(0.5..1.0);
         let pause = self.pause.mul_f64(jitter).min(*retry_after + FIRST_PAUSE.mul_f64(jitter)).min(left);
         self.pause = (self.pause * 2).min(LONGEST_PAUSE);
         Some(pause)
