@@ -17,6 +17,8 @@ pub(crate) enum Step {
     Workspace,
     /// The manual's payments, through every sequence of four failures of their provider
     Payments,
+    /// The default seeds of the engine's simulation, and its scoreboard
+    Workloads,
     /// Formatting
     Fmt,
     /// luacheck on the Lua scripts
@@ -68,6 +70,8 @@ pub(crate) enum Step {
     Kafka,
     /// Upgrades and migrations beside the releases before the previous one
     Releases,
+    /// 2,000 seeds of the engine's simulation, in an optimized build
+    Simulation,
 }
 
 /// The steps of `cargo xtask ci`, with those that fail fastest first.
@@ -79,6 +83,7 @@ pub(crate) const CI: &[Step] = &[
     Step::Doc,
     Step::Workspace,
     Step::Payments,
+    Step::Workloads,
     Step::Ui,
     Step::SerdeJson,
     Step::Servers,
@@ -91,7 +96,7 @@ pub(crate) const CI: &[Step] = &[
 
 /// These steps only compute, and have no deadlines. They run at a low priority, concurrently with the others, whose
 /// tests often wait for a server.
-pub(crate) const BACKGROUND: &[Step] = &[Step::Published, Step::Payments, Step::Ui];
+pub(crate) const BACKGROUND: &[Step] = &[Step::Published, Step::Payments, Step::Workloads, Step::Ui];
 
 /// The steps of `cargo xtask release-check`.
 pub(crate) const RELEASE: &[Step] = &[
@@ -107,6 +112,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Sqs,
     Step::Kafka,
     Step::Releases,
+    Step::Simulation,
 ];
 
 /// Any crate of an application can enable these, and they must not change results or fingerprints.
@@ -119,6 +125,9 @@ const ALERTS: &str = "each_alert_fires_on_its_cause";
 const BROWSER: &str = "browser::in_chromium";
 /// A test that keeps every core busy.
 const PAYMENTS: &str = "four_events_never";
+/// The engine's simulation, which does so too.
+const WORKLOADS: &str = "workloads::";
+const RELEASE_SEEDS: &str = "2000";
 /// A test that runs a build of its own.
 const UI: &str = "mistakes_produce_one_compile_error_at_the_right_span";
 /// The tests that need a newer Rust.
@@ -140,10 +149,16 @@ impl Step {
         match self {
             Self::Test => suite::default(filter),
             Self::Workspace => {
-                let other_steps = [&[ALERTS, BROWSER, PAYMENTS, UI][..], &DRIVERS, &brokers::FILTERS].concat();
+                let other_steps =
+                    [&[ALERTS, BROWSER, PAYMENTS, WORKLOADS, UI][..], &DRIVERS, &brokers::FILTERS].concat();
                 suite::full(filter, &other_steps)
             }
             Self::Payments => check_some(&mut tests(&["--test", "api", "--", PAYMENTS])?),
+            Self::Workloads => check_some(&mut tests(&["--test", "engine", "--", WORKLOADS])?),
+            Self::Simulation => {
+                let mut test = cargo(&["test", "--release", "--package", "idem-core", "--test", "engine", WORKLOADS]);
+                check_some(test.env("IDEM_WORKLOADS", RELEASE_SEEDS))
+            }
             Self::Fmt => {
                 check(&mut cargo(&["fmt", "--all", "--check"]))?.and(cargo(&["fmt", "--check"]).args(brokers::SQS))
             }

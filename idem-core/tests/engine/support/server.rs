@@ -56,7 +56,7 @@ impl Server {
     }
 
     pub(crate) fn engine(&self, policy: Policy) -> Engine {
-        Engine::builder(self.clone()).policy(policy).build().expect("an engine")
+        engine(self, policy, false)
     }
 
     pub(crate) async fn records(&self) -> usize {

@@ -1,0 +1,199 @@
+//! Finds the faults, pauses and overload that have reached a call. Nothing else excuses a failure.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::super::history::{Call, Exited, History};
+use super::super::process::Simulation;
+use super::super::service::{Fault, FaultKind, Load, OLD_SERVER, Operation, Service, Setting, Stage};
+use super::super::store::shard_of;
+use super::grants::{self, Grant};
+
+/// The longest pause between two tries of a write.
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
+/// How long a client refuses requests after it has failed to connect.
+const CONNECT_BACKOFF: Duration = Duration::from_millis(50);
+
+/// A batch that runs this many calls at a time can make others wait.
+const HEAVY_BATCH: u32 = 8;
+
+/// A simulation that has ended, with what the checks derive from it.
+pub(in super::super) struct Run<'a> {
+    pub(in super::super) service: &'a Service,
+    pub(in super::super) history: &'a History,
+    pub(super) timeout: Duration,
+    /// Indexed by call.
+    grants: Vec<Vec<Grant<'a>>>,
+    /// When each batch or surge loads the store, by operation.
+    loads: Vec<(&'a Operation, Range<Duration>)>,
+}
+
+pub(in super::super) fn overlaps(first: &Range<Duration>, second: &Range<Duration>) -> bool {
+    first.start <= second.end && second.start <= first.end
+}
+
+pub(super) fn extend(period: &Range<Duration>, by: Duration) -> Range<Duration> {
+    period.start..period.end.saturating_add(by)
+}
+
+impl<'a> Run<'a> {
+    pub(in super::super) fn new(simulation: &'a Simulation) -> Self {
+        let service = simulation.service();
+        let history = &simulation.history;
+        let load = |(index, operation): (usize, &'a Operation)| {
+            let calls = history.calls.iter().filter(|call| call.operation == index);
+            let end = calls.map(|call| call.ended).max()? + service.timeout;
+            let is_heavy = matches!(operation.load, Load::Batch { width: HEAVY_BATCH.., .. } | Load::Surge(_));
+            is_heavy.then_some((operation, operation.period.start..end))
+        };
+        let loads = service.operations.iter().enumerate().filter_map(load).collect();
+        Self { service, history, timeout: service.timeout, grants: grants::by_call(history), loads }
+    }
+
+    pub(in super::super) fn operation(&self, call: &Call) -> &'a Operation {
+        &self.service.operations[call.operation]
+    }
+
+    pub(in super::super) fn has(&self, call: &Call, setting: Setting) -> bool {
+        self.operation(call).has(setting)
+    }
+
+    pub(super) fn exit(&self, call: &Call) -> Exited {
+        self.history.exits[call.process]
+    }
+
+    pub(in super::super) fn is_migrating(&self, call: &Call) -> bool {
+        self.service.processes[call.process].stage.is_migrating()
+    }
+
+    pub(in super::super) fn grants(&self) -> impl Iterator<Item = &Grant<'a>> {
+        self.grants.iter().flatten()
+    }
+
+    /// Returns the claim under which the call ran.
+    pub(super) fn grant(&self, call: &Call) -> Option<&Grant<'a>> {
+        self.grants[call.index].iter().find(|grant| grant.is_used)
+    }
+
+    /// Returns the claims that were granted for a call's key, including its own.
+    pub(super) fn grants_of_key(&self, call: &Call) -> impl Iterator<Item = &Grant<'a>> {
+        self.history.calls_of(&call.identity).flat_map(|other| &self.grants[other.index])
+    }
+
+    /// Returns the faults of the servers that a call's claim needs.
+    pub(in super::super) fn faults(&self, call: &Call) -> impl Iterator<Item = &'a Fault> + use<'a> {
+        let stage = self.service.processes[call.process].stage;
+        let shard = (stage != Stage::Old).then(|| shard_of(&call.identity, self.service.backend.shards));
+        let old = (stage != Stage::Plain).then_some(OLD_SERVER);
+        self.service.faults.iter().filter(move |fault| [shard, old].contains(&Some(fault.server)))
+    }
+
+    /// Returns how long new calls can still fail after a fault has ended.
+    pub(super) fn recovery(&self) -> Duration {
+        self.timeout + self.service.backend.time_to_connect() + CONNECT_BACKOFF
+    }
+
+    /// Returns how long a write can take to reach the store after a fault has ended.
+    pub(super) fn write_recovery(&self) -> Duration {
+        self.recovery() + self.timeout + WRITE_PAUSE
+    }
+
+    /// Returns the faults that a call has met in `period`, or from which the store was still recovering.
+    pub(in super::super) fn faults_in(&self, call: &Call, period: &Range<Duration>) -> impl Iterator<Item = &'a Fault> {
+        self.faults(call).filter(|fault| overlaps(&extend(&fault.period, self.recovery()), period))
+    }
+
+    /// Returns whether the store was down for the call in `period`, so that its outage policy applies.
+    pub(super) fn meets_outage(&self, call: &Call, period: &Range<Duration>) -> bool {
+        let is_outage = |fault: &&Fault| !fault.kind.is_refusal() && !matches!(fault.kind, FaultKind::Slow(_));
+        self.faults_in(call, period).filter(is_outage).any(|fault| !self.is_harmless(fault, call))
+    }
+
+    /// Returns whether one retry gets a call past a fault: a lost connection, or a stall well below `store_timeout`.
+    pub(in super::super) fn is_harmless(&self, fault: &Fault, call: &Call) -> bool {
+        let length = match fault.kind {
+            FaultKind::Stall => fault.period.end.saturating_sub(fault.period.start),
+            FaultKind::Down if fault.period.is_empty() => Duration::ZERO,
+            FaultKind::Failover => Duration::ZERO,
+            _ => return false,
+        };
+        let backend = self.service.backend;
+        let delay = length + backend.time_to_connect() + backend.latency() * 2 + self.time_for_waves();
+        // A grant is too late once two thirds of its lease have passed.
+        let budget = (self.timeout * 4 / 5).min(self.operation(call).lease() / 2);
+
+        let vicinity =
+            fault.period.start.saturating_sub(self.recovery() + self.timeout)..fault.period.end + self.timeout;
+        let is_alone = self.faults(call).filter(|other| overlaps(&other.period, &vicinity)).count() == 1;
+        delay < budget && is_alone && !self.is_inattentive(call, &vicinity) && !self.is_loaded(&vicinity)
+    }
+
+    /// Returns how long the store needs for one wave of calls with their duplicates.
+    pub(super) fn time_for_waves(&self) -> Duration {
+        let requests = |operation: &Operation| match operation.load {
+            Load::Waves { size, .. } => 2 * size * operation.cost(),
+            _ => 0,
+        };
+        self.service.backend.time_for(self.service.operations.iter().map(requests).sum())
+    }
+
+    pub(super) fn pauses(&self, call: &Call) -> &'a [Range<Duration>] {
+        &self.service.processes[call.process].pauses
+    }
+
+    /// Returns whether the call's process was paused in `period`, or is still catching up.
+    pub(in super::super) fn is_paused(&self, call: &Call, period: &Range<Duration>) -> bool {
+        self.pauses(call).iter().any(|pause| overlaps(&extend(pause, self.recovery()), period))
+    }
+
+    /// Returns whether the call may not have been polled promptly in `period`.
+    pub(in super::super) fn is_inattentive(&self, call: &Call, period: &Range<Duration>) -> bool {
+        self.operation(call).callers.polled_every.is_some() || self.is_paused(call, period)
+    }
+
+    /// Returns the batches and surges that load the store in `period`.
+    pub(super) fn loads_in(&self, period: &Range<Duration>) -> impl Iterator<Item = &'a Operation> {
+        self.loads.iter().filter(|(_, load)| overlaps(load, period)).map(|(operation, _)| *operation)
+    }
+
+    pub(in super::super) fn is_loaded(&self, period: &Range<Duration>) -> bool {
+        self.loads_in(period).next().is_some()
+    }
+
+    /// Returns whether the call met no fault and was polled promptly in `period`. The store may have been overloaded.
+    pub(super) fn is_undisturbed(&self, call: &Call, period: &Range<Duration>) -> bool {
+        self.faults_in(call, period).next().is_none() && !self.is_inattentive(call, period)
+    }
+
+    /// Returns the periods in which a call's requests cannot reach its store.
+    pub(super) fn obstacles(&self, call: &Call) -> Vec<Range<Duration>> {
+        let mut obstacles: Vec<_> = self.faults(call).map(|fault| fault.period.clone()).collect();
+        obstacles.extend_from_slice(self.pauses(call));
+        obstacles.sort_by_key(|obstacle| obstacle.start);
+        obstacles
+    }
+
+    /// Returns the end of the first period of `length` from `since` on in which a call has no obstacle.
+    pub(super) fn end_of_calm(&self, call: &Call, since: Duration, length: Duration) -> Duration {
+        let postpone = |start: Duration, obstacle: &Range<Duration>| {
+            if overlaps(obstacle, &(start..start + length)) { obstacle.end } else { start }
+        };
+        self.obstacles(call).iter().fold(since, postpone) + length
+    }
+
+    /// Returns whether another call of the same key and process was claiming at the same time.
+    pub(super) fn has_concurrent_duplicate(&self, call: &Call) -> bool {
+        let mut duplicates = self.history.duplicates_of(call).filter(|other| other.process == call.process);
+        duplicates.any(|other| overlaps(&other.claiming(), &call.claiming()))
+    }
+
+    /// Returns whether a call may have ignored some records, because one of the stores of a migration was down.
+    pub(super) fn may_ignore_a_store(&self, call: &Call) -> bool {
+        self.is_migrating(call) && self.has(call, Setting::RunUnprotected) && self.meets_outage(call, &call.claiming())
+    }
+
+    /// Returns whether the guarantees cover a call's body.
+    pub(super) fn is_protected(&self, call: &Call) -> bool {
+        !call.ran_unprotected() && !self.may_ignore_a_store(call)
+    }
+}

@@ -1,0 +1,115 @@
+//! A client that behaves as `PostgresStore` does: each request runs in a task, on a connection of its own.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use idem_core::store::{Busy, StoreError};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Connection, Reply, Request, Wire};
+
+/// An attempt to connect continues for this long after its request has timed out.
+const CONNECT_GRACE: Duration = Duration::from_secs(5);
+
+type Caller = oneshot::Sender<Result<Reply, StoreError>>;
+type Permits = Vec<OwnedSemaphorePermit>;
+
+pub(super) struct Pool {
+    wire: Wire,
+    /// A claim needs a permit from all three, an outcome from the last two, and a renewal from the last.
+    queues: [Arc<Semaphore>; 3],
+    idle: Mutex<Vec<Connection>>,
+}
+
+impl Pool {
+    pub(super) fn new(wire: Wire, connections: usize) -> Arc<Self> {
+        let claims = connections - (connections / 4).max(2);
+        let queues = [claims, connections - 1, connections].map(|permits| Arc::new(Semaphore::new(permits)));
+        Arc::new(Self { wire, queues, idle: Mutex::default() })
+    }
+
+    pub(super) async fn send(self: &Arc<Self>, request: Request) -> Result<Reply, StoreError> {
+        let (caller, reply) = oneshot::channel();
+        tokio::spawn(Arc::clone(self).serve(request, Instant::now(), caller));
+        reply.await.expect("the task replies unless its caller has left")
+    }
+
+    async fn serve(self: Arc<Self>, request: Request, queued_at: Instant, mut caller: Caller) {
+        let permits = tokio::select! {
+            biased;
+            permits = self.admit(&request, queued_at) => permits,
+            () = caller.closed() => return,
+        };
+        let reply = match permits {
+            Some(_) => self.run(request, &mut caller).await,
+            None => Some(Err(StoreError::Unavailable(Busy("no connection became available in time").into()))),
+        };
+        if let Some(reply) = reply {
+            drop(caller.send(reply));
+        }
+    }
+
+    /// Returns `None` if the request is shed.
+    async fn admit(&self, request: &Request, queued_at: Instant) -> Option<Permits> {
+        match request {
+            Request::Renew(_) | Request::Confirm(_) => Some(acquire(&self.queues[2..]).await),
+            Request::Complete(_) | Request::Release(_) => Some(acquire(&self.queues[1..]).await),
+            _ => {
+                let mut permits = timeout_at(queued_at + self.timeout() / 3, acquire(&self.queues[..1])).await.ok()?;
+                let others = timeout_at(queued_at + self.timeout() * 2 / 5, acquire(&self.queues[1..])).await.ok()?;
+                permits.extend(others);
+                Some(permits)
+            }
+        }
+    }
+
+    /// Returns `None` if the request was abandoned.
+    async fn run(&self, request: Request, caller: &mut Caller) -> Option<Result<Reply, StoreError>> {
+        let idle = self.idle().pop();
+        let connection = match idle {
+            Some(connection) => Some(connection),
+            None => self.supervise(self.wire.connect(), CONNECT_GRACE, caller).await?,
+        };
+        let Some(connection) = connection else { return Some(Err(StoreError::Unavailable("refused".into()))) };
+        if caller.is_closed() {
+            self.idle().push(connection);
+            return None;
+        }
+        let reply = self.supervise(self.wire.exchange(connection, request), Duration::ZERO, caller).await?;
+        match reply {
+            Err(StoreError::Ambiguous(_)) => self.idle().clear(),
+            _ => self.idle().push(connection),
+        }
+        Some(reply)
+    }
+
+    /// Awaits `work`, unless the timeout and `grace` elapse and its caller leaves first.
+    async fn supervise<F: Future>(&self, work: F, grace: Duration, caller: &mut Caller) -> Option<F::Output> {
+        let abandoned = async {
+            sleep(self.timeout() + grace).await;
+            caller.closed().await;
+        };
+        tokio::select! {
+            biased;
+            output = work => Some(output),
+            () = abandoned => None,
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        self.wire.host.service().timeout
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
+        self.idle.lock().expect("the pool does not panic")
+    }
+}
+
+async fn acquire(queues: &[Arc<Semaphore>]) -> Permits {
+    let mut permits = Vec::new();
+    for queue in queues {
+        permits.push(Arc::clone(queue).acquire_owned().await.expect("the semaphore is never closed"));
+    }
+    permits
+}
