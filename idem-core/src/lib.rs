@@ -38,6 +38,8 @@ pub mod seeded;
 mod site;
 pub mod store;
 mod telemetry;
+#[doc(hidden)]
+pub mod timing;
 mod unique;
 
 pub use call::attempt::Attempt;

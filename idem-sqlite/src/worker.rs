@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 use std::{io, mem, thread};
 
 use idem_core::store::StoreError;
+use idem_core::timing;
 use rusqlite::Connection;
 use tokio::sync::{mpsc, oneshot};
 
@@ -44,8 +45,7 @@ impl WorkerHandle {
         &self,
         work: impl Fn(&mut Table<'_>) -> Result<R, SqliteError> + Send + 'static,
     ) -> Result<R, StoreError> {
-        // The engine abandons a claim after half of the timeout, and must then assume that it was written.
-        self.run_within(self.timeout / 3, work).await
+        self.run_within(timing::shed(self.timeout), work).await
     }
 
     /// Like [`run`](Self::run), but waits up to `limit` for the locks of other connections.
@@ -186,9 +186,8 @@ impl Worker {
         true
     }
 
-    /// A claim must finish within half of the timeout, and waits for the previous commit as well as its own.
     fn warn_if_slow(&mut self, commit: Duration) {
-        if commit > self.jobs[0].timeout / 5 && !mem::replace(&mut self.has_warned, true) {
+        if commit > timing::slow_commit(self.jobs[0].timeout) && !mem::replace(&mut self.has_warned, true) {
             tracing::warn!(
                 "a SQLite commit took {} ms, so calls may time out; if that is usual for this disk, raise \
                  `store_timeout` to ten times as much",

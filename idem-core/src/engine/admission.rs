@@ -27,6 +27,7 @@ use crate::metrics::ADMISSION_WAIT_SECONDS;
 use crate::pressure::Pressure;
 use crate::store::{Overloaded, StoreError, StoreErrorKind};
 use crate::telemetry::instruments::Instruments;
+use crate::timing;
 
 /// A request waits at most this many store timeouts for a slot.
 pub(super) const MAX_WAIT: u32 = 30;
@@ -37,8 +38,6 @@ const LONG_WAIT_DIVISOR: u32 = 3;
 /// A sweep visits the queues that are not next, because their requests may have to be refused. The pause between two
 /// sweeps is `store_timeout` divided by this.
 const SWEEP_DIVISOR: u32 = 10;
-/// A request that fails unsent after `store_timeout` divided by this has timed out in the store's client.
-const CONNECT_TIMEOUT_DIVISOR: u32 = 3;
 /// The memory for deferred writes, in bytes. Beyond it, claims fail.
 const BUDGET: usize = 256 << 20;
 /// From this many tasks in the runtime's global queue on, a timeout says nothing about the store.
@@ -249,7 +248,7 @@ impl Slot {
     }
 
     fn symptom(&self, error: &StoreError, elapsed: Duration) -> Symptom {
-        let has_waited = elapsed >= self.admission.timeout / CONNECT_TIMEOUT_DIVISOR;
+        let has_waited = elapsed >= timing::round(self.admission.timeout);
         let is_connect_timeout = error.kind() == StoreErrorKind::Unavailable && has_waited;
         // The Redis store fails its queued large results when it replaces a slow connection.
         let may_be_paced = self.flight.priority == Priority::Large;

@@ -29,6 +29,7 @@ use crate::protocol::{Claim, ClaimReply};
 use crate::seeded::jitter;
 use crate::store::{StoreError, StoreErrorKind};
 use crate::telemetry::instruments::Instruments;
+use crate::timing;
 
 /// However long its lease is, a caller waits at most this long for its result to be stored.
 const MAX_RESULT_WAIT: Duration = Duration::from_secs(30);
@@ -98,7 +99,9 @@ impl Pending {
             // withdrawn.
             Ok((_, ClaimReply::Unknown { fence })) => *fence >= claim.proposed,
             // A reply this late may be to a retry. The try that timed out can still arrive after the key is free again.
-            Ok((sent, ClaimReply::InFlight { .. })) => sent.at.elapsed() >= self.engine.store().timeout() / 2,
+            Ok((sent, ClaimReply::InFlight { .. })) => {
+                sent.at.elapsed() >= timing::first_try(self.engine.store().timeout())
+            }
             Ok(_) => false,
             Err(error) => is_sent && error.kind() == StoreErrorKind::Ambiguous,
         };

@@ -19,9 +19,7 @@ use crate::protocol::{Amend, AmendReply, Claim, InspectReply, Reading, Replay};
 use crate::store::client::Client;
 use crate::store::{AnyStore, BoxReply, Overloaded, StoreError};
 use crate::telemetry::instruments::Instruments;
-
-/// The pause before a request connects again is `store_timeout` divided by this.
-const RECONNECT_DIVISOR: u32 = 16;
+use crate::timing;
 
 /// How a request waits for its slot and its reply.
 #[derive(Clone, Copy)]
@@ -104,7 +102,7 @@ impl Admitted<'_> {
 
     /// Waits out the short backoff during which a store repeats its last failure to connect.
     async fn pause_before_reconnect(&self) {
-        tokio::time::sleep(self.client().timeout() / RECONNECT_DIVISOR).await;
+        tokio::time::sleep(timing::reconnect_pause(self.client().timeout())).await;
     }
 
     /// Returns the error of a claim whose `first` try has no reply, and whose `latest` try has failed too.
@@ -221,7 +219,7 @@ impl Request for Identity {
         let mut is_retry = false;
         loop {
             let sent = Instant::now();
-            match via.reply("inspect", sent, limit / 2, via.store().inspect(self)).await {
+            match via.reply("inspect", sent, timing::first_try(limit), via.store().inspect(self)).await {
                 Err(error) if via.retries_shed(&error) && Instant::now() < until => {}
                 Err(error) if !is_retry && via.retries_connect(sent, &error) => {
                     is_retry = true;
@@ -243,7 +241,7 @@ impl Request for Peek {
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Option<Replay>, StoreError> {
         let Some(reply) = via.store().peek(&self.0) else { return Ok(None) };
-        via.reply("inspect", Instant::now(), limit / 2, reply).await
+        via.reply("inspect", Instant::now(), timing::first_try(limit), reply).await
     }
 }
 

@@ -80,7 +80,7 @@ impl Client {
 }
 
 /// Returns the extra time that a request gets for transferring a result of `bytes`.
-fn transfer_time(bytes: usize) -> Duration {
+pub(crate) fn transfer_time(bytes: usize) -> Duration {
     let large = u32::try_from(bytes.saturating_sub(1 << 20)).unwrap_or(u32::MAX);
     (Duration::from_secs(1) * large / 10_000_000).min(Duration::from_secs(10))
 }

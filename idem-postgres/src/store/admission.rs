@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use idem_core::timing;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
@@ -53,13 +54,12 @@ impl Admission {
         if priority != Priority::Claim {
             return Some(acquire_all(queues).await);
         }
-        // The engine abandons a claim after half the store timeout, and must then send a release in case the claim was
-        // written. Shed the claim earlier than that, so that the engine knows that nothing was sent and no release is
-        // needed.
-        let admitted = timeout_at(queued_at + store_timeout * 2 / 5, async {
+        // Shed the claim before the engine abandons it, which would have to release it in case it was written.
+        let admitted = timeout_at(queued_at + timing::unsent(store_timeout), async {
             // Under overload, a claim reaches the front of the first queue just before it times out. Give that queue a
             // shorter timeout, so that a claim which gets through still has time to pass the remaining queues.
-            let mut permits = timeout_at(queued_at + store_timeout / 3, acquire_all(&queues[..1])).await.ok()?;
+            let mut permits =
+                timeout_at(queued_at + timing::shed(store_timeout), acquire_all(&queues[..1])).await.ok()?;
             permits.extend(acquire_all(&queues[1..]).await);
             Some(permits)
         });

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use idem_core::store::{Busy, StoreError};
+use idem_core::timing;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -271,13 +272,14 @@ impl Connections {
         closed: impl Future<Output = ()>,
     ) -> Option<F::Output> {
         let abandoned = async {
-            sleep(self.timeout * 2 / 5).await;
+            let before_retry = timing::unsent(self.timeout);
+            sleep(before_retry).await;
             if established {
                 self.pool.discard_idle();
             } else {
                 sleep(CONNECT_GRACE).await;
             }
-            sleep(self.timeout * 3 / 5).await;
+            sleep(self.timeout.saturating_sub(before_retry)).await;
             closed.await;
         };
         tokio::select! {

@@ -2,11 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use idem_core::timing;
+
 use crate::error::RequestError;
 
 /// After a failure to connect, requests fail immediately until the next attempt. The delay is 1% of the outage's
 /// duration so far, clamped to these bounds. Jitter then shortens it by up to half.
-const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MIN_BACKOFF: Duration = timing::CONNECT_BACKOFF;
 pub(crate) const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The last of a series of failed attempts.

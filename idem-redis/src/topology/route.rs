@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use idem_core::Durability;
+use idem_core::timing;
 use redis::{Cmd, Value};
 use tokio::time::{Instant, timeout_at};
 
@@ -25,9 +26,10 @@ const MAX_REDIRECTS: usize = 5;
 /// The servers of one store.
 pub(crate) struct Topology {
     map: Arc<SlotMap>,
-    /// How long discovery waits for one server before it relies on others. A request waits twice as long for its
-    /// connection.
+    /// How long discovery waits for one server before it relies on others.
     node_timeout: Duration,
+    /// How long a request waits for its connection.
+    connect_timeout: Duration,
 }
 
 /// A connection to the presumed owner of a key.
@@ -42,14 +44,17 @@ pub(crate) struct Route<'a> {
 impl Topology {
     /// `seeds` must not be empty. With `sentinels`, the host of the only seed is the name of the primary.
     pub(crate) fn new(seeds: Vec<Endpoint>, sentinels: Vec<Endpoint>) -> Self {
-        Self { map: Arc::new(SlotMap::new(seeds, sentinels)), node_timeout: DEFAULT_TIMEOUT / 5 }
+        Self {
+            map: Arc::new(SlotMap::new(seeds, sentinels)),
+            node_timeout: timing::discovery(DEFAULT_TIMEOUT),
+            connect_timeout: timing::unsent(DEFAULT_TIMEOUT),
+        }
     }
 
-    /// Derives the connection timeouts from the engine's `timeout`. The engine abandons its first try after half of
-    /// `timeout`, without knowing whether the request was sent. The store gives up connecting sooner, after two fifths,
-    /// so that it can report that nothing was sent.
+    /// Derives the connection timeouts from the engine's `timeout`.
     pub(crate) fn set_timeout(&mut self, timeout: Duration) {
-        self.node_timeout = timeout / 5;
+        self.node_timeout = timing::discovery(timeout);
+        self.connect_timeout = timing::unsent(timeout);
     }
 
     pub(crate) fn is_cluster(&self) -> bool {
@@ -121,7 +126,7 @@ impl Topology {
     }
 
     fn deadline(&self) -> Instant {
-        Instant::now() + self.node_timeout * 2
+        Instant::now() + self.connect_timeout
     }
 
     /// Connects to `node`, or to its successor if that fails.

@@ -18,6 +18,7 @@ use crate::protocol::locate::{Finding, locate};
 use crate::protocol::{Claim, Grant, InspectReply, Inspection, Renew, RenewReply, Replay};
 use crate::seeded::jitter;
 use crate::store::Overloaded;
+use crate::timing;
 
 /// A call reports a conflict after it has withdrawn this many claims in a row.
 const MAX_WITHDRAWALS: u32 = 4;
@@ -198,9 +199,10 @@ impl Claiming {
         {
             let store = engine.store();
             let ownership_check = Renew { ttl: 0, ..Renew::of(claim.clone(), grant, false) };
-            let reply = store.request("renew", 2, store.timeout() / 2, self.span.instruments(), |store| {
-                store.renew(&ownership_check)
-            });
+            let reply =
+                store.request("renew", 2, timing::first_try(store.timeout()), self.span.instruments(), |store| {
+                    store.renew(&ownership_check)
+                });
             if reply.await.map_err(Failure::Store)? == RenewReply::Renewed {
                 return Ok(Lookup::ABSENT);
             }

@@ -11,11 +11,13 @@ use crate::call::replay::EarlyReturn;
 use crate::call::run::Run;
 use crate::error::{Error, Failure};
 use crate::lease::Lease;
+use crate::timing;
 
 impl Claiming {
     /// Returns whether the caller, and not the store, has made a grant late. A reply this slow would have timed out.
     pub(super) fn is_overdue(&self, lease: &Lease) -> bool {
-        !self.is_in_task && lease.began().at.elapsed() > 2 * self.engine.store().timeout_for(self.policy.max_result)
+        let limit = self.engine.store().timeout_for(self.policy.max_result);
+        !self.is_in_task && lease.began().at.elapsed() > timing::unread_grant(limit)
     }
 
     /// Withdraws the `overdue` claim and makes another, which is renewed until the caller polls again. Dropping the

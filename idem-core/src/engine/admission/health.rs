@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use crate::clock::Instant;
+use crate::timing;
 
 /// A reply is slow if it takes more than this fraction of `store_timeout`.
 const SLOW_LATENCY: f32 = 0.15;
@@ -15,8 +16,6 @@ const LIGHT_LOAD: f32 = 0.5;
 /// For how many store timeouts overload explains further timeouts after a slow reply in a full window. The replies to
 /// the other requests in that window may all arrive too late to be seen.
 const GRACE_TIMEOUTS: u32 = 2;
-/// A shard has stalled once its requests have failed for `store_timeout` divided by this.
-const STALL_DIVISOR: u32 = 3;
 
 /// What the recent requests to one shard say about its server.
 #[derive(Debug)]
@@ -125,7 +124,7 @@ impl Health {
         let is_later = failure.sent >= failing_since;
         // A store sheds a request after a third of the timeout, so it takes one more round to fill that time.
         let rounds = if failure.symptom == Symptom::Busy { 2 } else { 1 };
-        if is_later && now - failing_since >= self.timeout / STALL_DIVISOR * rounds {
+        if is_later && now - failing_since >= timing::round(self.timeout) * rounds {
             Diagnosis::Stall
         } else {
             Diagnosis::Outage

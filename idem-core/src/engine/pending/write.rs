@@ -16,7 +16,8 @@ use crate::identity::Identity;
 use crate::protocol::{Claim, Complete, CompleteReply, GivenUp, Release, ReleaseReply, RenewReply, Written};
 use crate::record::{Ending, Kept};
 use crate::store::StoreError;
-use crate::store::client::Client;
+use crate::store::client::{Client, transfer_time};
+use crate::timing;
 
 /// How many times the timeout for storing a result may double. It doubles after each timeout, to allow for a slow link.
 const MAX_DOUBLINGS: u8 = 4;
@@ -123,7 +124,7 @@ impl Write {
         let Self::Complete { claim, kept, .. } = self else { return client.timeout() };
         // Keep this timeout at least as long as a claim's first timeout. Registering a timer that expires before all
         // existing ones wakes tokio's timer driver, which would cost one wakeup per call.
-        let first = client.timeout_for(kept.payload.len()).saturating_sub(client.timeout() / 2);
+        let first = timing::first_try(client.timeout()) + transfer_time(kept.payload.len());
         if timeouts == 0 {
             return first;
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::clock::Instant;
+use crate::timing;
 
 /// The deadlines of one claim. Its `limit` has room for one timeout and one retry.
 #[derive(Debug, Clone, Copy)]
@@ -22,7 +23,7 @@ impl Schedule {
 
     /// Returns the timeout of a try while no earlier one has reached the store.
     pub(super) fn first_wait(&self) -> Duration {
-        self.limit / 2
+        timing::first_try(self.limit)
     }
 
     /// Returns the timeout of a retry. After one timeout, it gets all the remaining time, because further, shorter

@@ -1,0 +1,67 @@
+//! The multiples of `store_timeout` on which the engine and the stores must agree. Not public API.
+//!
+//! The engine learns about a store only from how and when its requests fail. These relations keep that unambiguous:
+//!
+//! | Relation | Reason |
+//! |---|---|
+//! | `shed` < `unsent` | A claim that passes the first of Postgres's queues still has time for the others |
+//! | `unsent` < `first_try` | The store reports that nothing was sent before the engine has to assume that something was |
+//! | `round` ≤ `unsent` | The engine recognizes a failure to connect as a timeout, and not as a refusal |
+//! | `round` ≤ `shed` | Each round of shed requests counts toward a stall |
+//! | 2 × `discovery` ≤ `unsent` | After one silent Sentinel or Cluster node, another can still reply |
+//! | 2 × `slow_commit` < `first_try` | A claim on SQLite waits for the previous commit as well as its own |
+//! | `CONNECT_BACKOFF` < `reconnect_pause` | The connect retry does not just get the last error again |
+//! | 2 × `first_try` < `unread_grant` | No reply of the store is that late, so the caller must have left it unread |
+//!
+//! The multiples that concern only the engine are beside their code, and
+//! [`store_timeout`](crate::EngineBuilder::store_timeout) lists them for users.
+
+use std::time::Duration;
+
+/// After its first failure to connect, the Redis store repeats that error for up to this long.
+pub const CONNECT_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Returns how long the engine waits for the first try of a claim or a lookup, which leaves time for one retry.
+#[must_use]
+pub fn first_try(timeout: Duration) -> Duration {
+    timeout / 2
+}
+
+/// Returns when a store gives up a request that is still waiting for its connection.
+#[must_use]
+pub fn unsent(timeout: Duration) -> Duration {
+    timeout * 2 / 5
+}
+
+/// Returns when a store sheds a request that is waiting behind others, or for a lock.
+#[must_use]
+pub fn shed(timeout: Duration) -> Duration {
+    timeout / 3
+}
+
+/// Returns how long the Redis store waits for one node while it looks for a primary.
+#[must_use]
+pub fn discovery(timeout: Duration) -> Duration {
+    timeout / 5
+}
+
+/// Returns the duration of a commit from which the SQLite store warns about its disk.
+#[must_use]
+pub fn slow_commit(timeout: Duration) -> Duration {
+    timeout / 5
+}
+
+/// Returns the shortest time after which a request can have timed out in a store.
+pub(crate) fn round(timeout: Duration) -> Duration {
+    timeout / 3
+}
+
+/// Returns the pause before a request that has timed out while connecting tries again.
+pub(crate) fn reconnect_pause(timeout: Duration) -> Duration {
+    timeout / 16
+}
+
+/// Returns the age from which a grant is late because of its caller.
+pub(crate) fn unread_grant(timeout: Duration) -> Duration {
+    timeout * 2
+}
