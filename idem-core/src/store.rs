@@ -149,6 +149,12 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// Returns whether a cache would answer a claim, with a result or a conflict. Not public API.
+    #[doc(hidden)]
+    fn has_cached_reply(&self, request: &Claim) -> bool {
+        self.has_cached_result(request)
+    }
+
     /// Starts reading the result that `request` would replay, without claiming. Returns `None` if the store has no
     /// cheap way to do that. Not public API.
     #[doc(hidden)]

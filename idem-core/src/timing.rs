@@ -10,6 +10,7 @@
 //! | `round` ≤ `shed` | Each round of shed requests counts toward a stall |
 //! | 2 × `discovery` ≤ `unsent` | After one silent Sentinel or Cluster node, another can still reply |
 //! | 2 × `slow_commit` < `first_try` | A claim on SQLite waits for the previous commit as well as its own |
+//! | 2 × `shared_claim` ≤ `first_try` | A duplicate that has waited in the cache in vain still has time to query the store |
 //! | `CONNECT_BACKOFF` < `reconnect_pause` | The connect retry does not just get the last error again |
 //! | 2 × `first_try` < `unread_grant` | No reply of the store is that late, so the caller must have left it unread |
 //!
@@ -56,12 +57,41 @@ pub(crate) fn round(timeout: Duration) -> Duration {
     timeout / 3
 }
 
-/// Returns the pause before a request that has timed out while connecting tries again.
+/// Returns how long a claim waits in a `CachedStore` for the reply to a concurrent one.
+#[must_use]
+pub fn shared_claim(timeout: Duration) -> Duration {
+    timeout / 4
+}
+
+/// Returns the pause before a request that has timed out while connecting tries again. The margin over the backoff
+/// covers a store that notices its failure just after the request has.
 pub(crate) fn reconnect_pause(timeout: Duration) -> Duration {
-    timeout / 16
+    (timeout / 16).max(CONNECT_BACKOFF * 5 / 4)
 }
 
 /// Returns the age from which a grant is late because of its caller.
 pub(crate) fn unread_grant(timeout: Duration) -> Duration {
     timeout * 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_relations_hold_from_250_ms_to_an_hour() {
+        let millis = std::iter::successors(Some(250), |millis| Some(millis * 21 / 20));
+        for millis in millis.take_while(|millis| *millis < 3_600_000).chain([500, 1000, 3_600_000]) {
+            let timeout = Duration::from_millis(millis);
+            assert!(shed(timeout) < unsent(timeout), "{timeout:?}");
+            assert!(unsent(timeout) < first_try(timeout), "{timeout:?}");
+            assert!(round(timeout) <= unsent(timeout), "{timeout:?}");
+            assert!(round(timeout) <= shed(timeout), "{timeout:?}");
+            assert!(2 * discovery(timeout) <= unsent(timeout), "{timeout:?}");
+            assert!(2 * slow_commit(timeout) < first_try(timeout), "{timeout:?}");
+            assert!(2 * shared_claim(timeout) <= first_try(timeout), "{timeout:?}");
+            assert!(CONNECT_BACKOFF < reconnect_pause(timeout), "{timeout:?}");
+            assert!(2 * first_try(timeout) < unread_grant(timeout), "{timeout:?}");
+        }
+    }
 }

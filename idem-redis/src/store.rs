@@ -76,7 +76,8 @@ pub use builder::RedisStoreBuilder;
 /// end it sooner.
 ///
 /// A runtime that is blocked, or busy starting a burst, can miss that limit although the server is healthy. The call
-/// therefore tries once more, unless the server's requests were already failing when it began.
+/// therefore tries once more, unless the server's requests were already failing when it began. If the background attempt
+/// fails after the runtime was blocked, it starts again too.
 ///
 /// The store paces large writes, but it cannot pace replies. `store_timeout` must therefore also cover the transfer of
 /// all the results that are replayed at the same time.

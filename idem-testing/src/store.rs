@@ -137,6 +137,10 @@ impl<S: Store> Store for FaultyStore<S> {
         self.inner.has_cached_result(request)
     }
 
+    fn has_cached_reply(&self, request: &Claim) -> bool {
+        self.inner.has_cached_reply(request)
+    }
+
     /// Disables peeking, so that a replay sends a claim and is subject to the faults that a test schedules for claims.
     fn peek<'a>(&'a self, _request: &'a Claim) -> Option<BoxFuture<'a, Result<Option<Replay>, StoreError>>> {
         None

@@ -134,14 +134,31 @@ impl EngineBuilder {
 
     /// Sets the timeout for store requests, from 10 ms to one hour. Default: 1 s.
     ///
-    /// The first call must connect within two fifths of this time, so allow about 10 s for a server on another
-    /// continent. Requests that may carry a large result get an extra second per 10 MB beyond the first MiB, up to 10
-    /// s. Because a claim may return a stored result, its allowance is based on [`Policy::max_result`].
+    /// Most of idem's other time limits are multiples of this one:
     ///
-    /// In a burst, requests wait in order until the store has room, for at most 30 times this timeout. They then fail
-    /// with a retryable [`Store`](crate::ErrorKind::Store) error. If the store stops replying, they fail after about
-    /// one timeout. While an operation's callers keep giving up, its new calls fail at once instead of joining a long
-    /// queue.
+    /// | Limit | Multiple | When it is reached |
+    /// |---|--:|---|
+    /// | A claim, or a lookup during a migration | 1 | The call fails with [`Store`](crate::ErrorKind::Store), or runs [unprotected](crate::OnOutage::RunUnprotected) |
+    /// | The first try of a claim or a result | 1/2 | The request is repeated. A result's next try gets at least twice as long |
+    /// | Any other request | 1 | It is repeated. A renewal gets at most a third of its lease |
+    /// | Connecting to Redis | 2/5 | The request fails unsent. Allow a timeout of about 10 s for a server on another continent |
+    /// | The pause before the first calls of an outage connect again | 1/16 | They try once more. The pause is at least 62 ms |
+    /// | One Sentinel or Cluster node during discovery | 1/5 | The other nodes decide |
+    /// | A claim's wait for a Postgres connection or a SQLite lock | 1/3 | It is repeated, within the claim's limit |
+    /// | A SQLite commit | 1/5 | idem logs a warning |
+    /// | A duplicate's wait for a concurrent claim in a `CachedStore` | 1/4 | It queries the store itself |
+    /// | Continuous failures of a shard | 1 | Calls that may run unprotected stop retrying |
+    /// | The latency that admission control adds to a request | 1/10 | It sends no more requests at a time. The same applies at a total latency of 3/10 |
+    /// | The wait for admission on a store that has stopped replying | 1 | The call fails as in an outage. After overload, the limit is 3 |
+    /// | The wait for admission while an operation's callers keep giving up | 1/3 | The call is refused. At a wait of 1/5, new calls are refused at once |
+    /// | The time without such a refusal | 5 | Refusals end |
+    /// | The wait for admission otherwise | 30 | The call fails with a retryable `Store` error |
+    /// | The retries of [`with_provider_key`](crate::Attempt::with_provider_key) | 3 | It fails. While an overloaded store makes progress, the limit is 30 |
+    /// | The check for a takeover after a process was [stopped](Policy::lease) | 4 | The body continues |
+    /// | A grant that its caller has left unread | 2 | If too little of its lease remains, a task claims again |
+    ///
+    /// Requests that may carry a large result get an extra second per 10 MB beyond the first MiB, up to 10 s. Because a
+    /// claim may return a stored result, its allowance is based on [`Policy::max_result`].
     pub fn store_timeout(mut self, timeout: Duration) -> Self {
         self.store_timeout = timeout;
         self

@@ -11,8 +11,9 @@ use futures_util::future::{Either, FutureExt as _};
 use tokio::task::{JoinError, JoinHandle};
 use tracing::Instrument as _;
 
+use self::schedule::{Next, Schedule, Unsent};
 use super::Engine;
-use super::admission::{Priority, Slot};
+use super::admission::{MAX_WAIT, Priority, Slot};
 use crate::clock::Instant;
 use crate::identity::Identity;
 use crate::protocol::{Amend, AmendReply, Claim, InspectReply, Reading, Replay};
@@ -87,17 +88,25 @@ impl Admitted<'_> {
         }
     }
 
-    /// Returns whether the store has shed a try that is worth repeating. That outlasts a brief stall, but in a long
-    /// outage it would only delay a call that is going to run unprotected.
-    fn retries_shed(&self, error: &StoreError) -> bool {
-        let is_hopeless = || error.is_outage() && self.slot.as_ref().is_some_and(Slot::is_in_long_outage);
-        error.is_busy() && !(self.fails_open && is_hopeless())
+    /// Returns the schedule of a request that begins `now`.
+    fn schedule(&self, now: Instant, limit: Duration) -> Schedule {
+        Schedule::new(now, limit, self.client().timeout() * MAX_WAIT)
     }
 
-    /// Returns whether a try has timed out while connecting, and is worth repeating once. A runtime that is blocked, or
-    /// busy starting a burst, cannot finish its handshake, so the first such timeouts do not prove an outage.
-    fn retries_connect(&self, sent: Instant, error: &StoreError) -> bool {
-        self.slot.as_ref().is_some_and(|slot| slot.is_first_connect_timeout(sent, error))
+    /// Returns why the try that began at `sent` has failed with `error`.
+    fn unsent(&self, sent: Instant, error: &StoreError) -> Unsent {
+        let slot = self.slot.as_ref();
+        if slot.is_some_and(|slot| slot.is_first_connect_timeout(sent, error)) {
+            Unsent::FirstConnectTimeout
+        } else if !error.is_busy() {
+            Unsent::Final
+        } else if !error.is_outage() {
+            Unsent::ShedInOverload
+        } else if self.fails_open && slot.is_some_and(Slot::is_in_long_outage) {
+            Unsent::Final
+        } else {
+            Unsent::ShedInOutage
+        }
     }
 
     /// Waits out the short backoff during which a store repeats its last failure to connect.
@@ -127,8 +136,10 @@ impl Engine {
     ) -> impl Future<Output = Result<R::Reply, StoreError>> + use<'a, R> {
         let Terms { priority, limit, fails_open } = terms;
         let store = self.store().backend();
-        let slot = self.0.admission.try_enter(store.shard(identity), priority);
-        if slot.is_some() || request.is_cached(store) {
+        // A cached reply takes no slot, because it says nothing about the health of the server.
+        let is_cached = request.is_cached(store);
+        let slot = if is_cached { None } else { self.0.admission.try_enter(store.shard(identity), priority) };
+        if is_cached || slot.is_some() {
             *progress = Progress::Sent;
             return Either::Left(request.send(Admitted { engine: self, instruments, slot, fails_open }, limit));
         }
@@ -209,23 +220,22 @@ impl<T> Drop for Queued<'_, T> {
     }
 }
 
-/// Looks up a record. Tries once more if the reply is missing or connecting has timed out, and for up to `limit` while
-/// the store sheds the request.
+/// Looks up a record. Tries once more if the reply is missing, and repeats unsent tries as a claim does.
 impl Request for Identity {
     type Reply = InspectReply;
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<InspectReply, StoreError> {
-        let until = Instant::now() + limit;
+        let mut schedule = via.schedule(Instant::now(), limit);
         let mut is_retry = false;
         loop {
             let sent = Instant::now();
-            match via.reply("inspect", sent, timing::first_try(limit), via.store().inspect(self)).await {
-                Err(error) if via.retries_shed(&error) && Instant::now() < until => {}
-                Err(error) if !is_retry && via.retries_connect(sent, &error) => {
-                    is_retry = true;
-                    via.pause_before_reconnect().await;
-                }
+            match via.reply("inspect", sent, schedule.first_wait(), via.store().inspect(self)).await {
                 Err(StoreError::Ambiguous(_)) if !is_retry => is_retry = true,
+                Err(error) => match schedule.on_unsent(via.unsent(sent, &error), sent, Instant::now()) {
+                    Next::Retry => {}
+                    Next::Reconnect => via.pause_before_reconnect().await,
+                    Next::Fail => return Err(error),
+                },
                 reply => return reply,
             }
         }

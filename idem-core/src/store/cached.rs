@@ -21,6 +21,7 @@ use crate::protocol::{
     Page, Reading, Release, ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Stored,
 };
 use crate::record::{Record, State};
+use crate::timing;
 
 /// Wraps a store with an in-process cache, so that cached results are replayed without a round trip.
 ///
@@ -43,6 +44,8 @@ pub struct CachedStore<S> {
     records: Cache<Identity, Cached, EntryWeighter>,
     max_age: Duration,
     in_flight: Mutex<ClaimsInFlight>,
+    /// How long a claim waits for a concurrent one, whose caller may have stopped polling it.
+    max_wait: Duration,
     /// Counts the calls to `resolve` and `amend`, with which an operator changes a record. If the count changes while a
     /// request is in flight, its reply may describe the record before the change, so the reply is not cached.
     epoch: RwLock<u64>,
@@ -83,6 +86,7 @@ impl<S: Store> CachedStore<S> {
             records: Cache::with_weighter(estimated_entries, max_bytes, EntryWeighter),
             max_age,
             in_flight: Mutex::default(),
+            max_wait: Duration::MAX,
             epoch: RwLock::default(),
         }
     }
@@ -108,8 +112,8 @@ impl<S: Store> CachedStore<S> {
         if age < self.max_age { cached.reply(request, age) } else { None }
     }
 
-    /// Registers a claim for `identity` as in flight. If another one already is, waits for it to end and returns
-    /// `None`.
+    /// Registers a claim for `identity` as in flight. If another one already is, waits for it to end, up to
+    /// `max_wait`, and returns `None`.
     async fn register_or_wait<'a>(&'a self, identity: &'a Identity) -> Option<ClaimGuard<'a>> {
         let other = match lock(&self.in_flight).entry(identity.clone()) {
             Entry::Occupied(other) => other.get().clone(),
@@ -118,7 +122,7 @@ impl<S: Store> CachedStore<S> {
                 return Some(ClaimGuard { in_flight: &self.in_flight, identity });
             }
         };
-        other.cancelled().await;
+        let _ = tokio::time::timeout(self.max_wait, other.cancelled()).await;
         None
     }
 }
@@ -179,6 +183,7 @@ impl Cached {
 
 impl<S: Store> Store for CachedStore<S> {
     fn set_timeout(&mut self, timeout: Duration) {
+        self.max_wait = timing::shared_claim(timeout);
         self.store.set_timeout(timeout);
     }
 
@@ -188,6 +193,10 @@ impl<S: Store> Store for CachedStore<S> {
 
     fn has_cached_result(&self, request: &Claim) -> bool {
         matches!(self.cached_reply(request), Some(ClaimReply::Replay(_)))
+    }
+
+    fn has_cached_reply(&self, request: &Claim) -> bool {
+        self.cached_reply(request).is_some()
     }
 
     async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {

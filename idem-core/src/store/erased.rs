@@ -30,6 +30,7 @@ macro_rules! any_store {
             fn shard(&self, identity: &Identity) -> u64;
             fn supports(&self, level: Durability) -> bool;
             fn has_cached_result(&self, request: &Claim) -> bool;
+            fn has_cached_reply(&self, request: &Claim) -> bool;
             fn peek<'a>(&'a self, request: &'a Claim) -> Option<BoxReply<'a, Option<Replay>>>;
             fn on_transaction_body(&self);
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>>;
@@ -64,6 +65,10 @@ macro_rules! any_store {
 
             fn has_cached_result(&self, request: &Claim) -> bool {
                 Store::has_cached_result(self, request)
+            }
+
+            fn has_cached_reply(&self, request: &Claim) -> bool {
+                Store::has_cached_reply(self, request)
             }
 
             fn peek<'a>(&'a self, request: &'a Claim) -> Option<BoxReply<'a, Option<Replay>>> {

@@ -1,6 +1,7 @@
 //! Opens connections, and verifies the server before any call uses them.
 
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -16,6 +17,11 @@ use crate::info::{Expected, Info, text};
 
 /// How long connecting may take. A pool's own timeout, 1 s by default, may end it sooner.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// While a connection is being opened, a timer with this period shows whether the runtime keeps running.
+const TICK: Duration = Duration::from_millis(100);
+/// A tick that takes this long shows that the runtime was blocked.
+const BLOCKED_TICK: Duration = Duration::from_millis(400);
 
 /// A backstop for requests without a timeout. The engine applies its own timeout to calls.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -55,6 +61,15 @@ impl Connector {
         &self,
         wrap: impl FnOnce(MultiplexedConnection, Info, Duration) -> T,
     ) -> Result<T, RequestError> {
+        let opened = match watch_for_block(self.handshake()).await {
+            // The block may have used up a timeout. To report that would fail the calls that have arrived meanwhile.
+            (Err(_), true) => self.handshake().await,
+            (opened, _) => opened,
+        };
+        opened.map(|(client, info, round_trip)| wrap(client, info, round_trip))
+    }
+
+    async fn handshake(&self) -> Result<(MultiplexedConnection, Info, Duration), RequestError> {
         let opening = async {
             let mut client = self.endpoint.connect().await?;
             client.set_response_timeout(RESPONSE_TIMEOUT);
@@ -62,7 +77,7 @@ impl Connector {
             let info = describe(&mut client).await?;
             let round_trip = sent.elapsed();
             self.accept(&mut client, &info).await?;
-            Ok(wrap(client, info, round_trip))
+            Ok((client, info, round_trip))
         };
         // Don't mistake a panic in the client library for an unreachable server.
         match tokio::time::timeout(CONNECT_TIMEOUT, AssertUnwindSafe(Box::pin(opening)).catch_unwind()).await {
@@ -90,6 +105,20 @@ impl Connector {
         }
         deployment.incidents.observe(address, info);
         Ok(())
+    }
+}
+
+/// Awaits `work`, and also returns whether the runtime was blocked meanwhile.
+async fn watch_for_block<F: Future>(work: F) -> (F::Output, bool) {
+    let mut work = pin!(work);
+    let mut was_blocked = false;
+    loop {
+        let started = Instant::now();
+        let output = tokio::time::timeout(TICK, &mut work).await;
+        was_blocked |= started.elapsed() >= BLOCKED_TICK;
+        if let Ok(output) = output {
+            return (output, was_blocked);
+        }
     }
 }
 

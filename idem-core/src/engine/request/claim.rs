@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tracing::Instrument as _;
 
-use super::schedule::Schedule;
+use super::schedule::{Next, Schedule};
 use super::{Admitted, Request, task_ended};
 use crate::clock::{Instant, Moment};
-use crate::engine::admission::{MAX_WAIT, is_runtime_backlogged};
+use crate::engine::admission::is_runtime_backlogged;
 use crate::engine::backoff::Backoff;
 use crate::protocol::{Claim, ClaimReply};
 use crate::store::{AnyStore, StoreError, StoreErrorKind};
@@ -20,8 +20,7 @@ impl Request for Claim {
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Self::Reply, StoreError> {
         let mut sent = Instant::now();
-        let mut schedule = Schedule::new(sent, limit, via.client().timeout() * MAX_WAIT);
-        let mut has_reconnected = false;
+        let mut schedule = via.schedule(sent, limit);
         let (began, error) = loop {
             // Noted before the request, because the host may be suspended until the reply arrives.
             let began = Moment::cached(sent);
@@ -30,11 +29,10 @@ impl Request for Claim {
                 Err(error) if error.kind() == StoreErrorKind::Ambiguous => break (began, error),
                 Err(error) => error,
             };
-            if !has_reconnected && via.retries_connect(sent, &error) {
-                has_reconnected = true;
-                via.pause_before_reconnect().await;
-            } else if !via.retries_shed(&error) || !schedule.on_shed(sent, Instant::now(), error.is_outage()) {
-                return Err(error);
+            match schedule.on_unsent(via.unsent(sent, &error), sent, Instant::now()) {
+                Next::Retry => {}
+                Next::Reconnect => via.pause_before_reconnect().await,
+                Next::Fail => return Err(error),
             }
             sent = Instant::now();
         };
@@ -45,7 +43,7 @@ impl Request for Claim {
     }
 
     fn is_cached(&self, store: &dyn AnyStore) -> bool {
-        store.has_cached_result(self)
+        store.has_cached_reply(self)
     }
 }
 

@@ -31,13 +31,7 @@ fn is_callers_fault(run: &Run<'_>, call: &Call) -> bool {
     let is_polled_late = operation.callers.polled_every.is_some();
     // The engine blames the caller for a late grant only after two timeouts, which is too long for a shorter lease.
     let has_short_lease = operation.lease() <= run.timeout * 3;
-    let waits_in_cache = run.service.backend.is_cached && run.has_concurrent_duplicate(call);
-    (is_polled_late && (has_short_lease || waits_in_cache)) || run.is_paused(call, &call.claiming())
-}
-
-/// The engine counts a cache's answers as replies of the server.
-fn is_misled_by_cache(run: &Run<'_>) -> bool {
-    run.service.backend.is_cached
+    has_short_lease && (is_polled_late || run.is_paused(call, &call.claiming()))
 }
 
 fn fails_open_with_cause(run: &Run<'_>, call: &Call) -> bool {
@@ -99,10 +93,7 @@ fn fails_open(run: &Run<'_>, call: &Call) -> bool {
     let was_slow = may_seem_slow(run, call, &grace) || run.faults_in(call, &grace).count() > 1;
     let meets_last_replies = call.began <= outage.period.start + run.timeout / 3;
     let is_seen_in_cache = run.service.backend.is_cached && run.history.duplicates_of(call).next().is_some();
-    (is_in_grace && (was_slow || meets_last_replies))
-        || is_seen_in_cache
-        || is_misled_by_cache(run)
-        || overload::may_be_refused(run, call)
+    (is_in_grace && (was_slow || meets_last_replies)) || is_seen_in_cache || overload::may_be_refused(run, call)
 }
 
 fn fails_in_time(run: &Run<'_>, call: &Call) -> bool {
@@ -119,7 +110,7 @@ fn fails_in_time(run: &Run<'_>, call: &Call) -> bool {
         claiming.end <= deadline || fault.period.end <= deadline
     };
     let mut outages = run.faults(call).filter(|fault| fault.kind.is_silence() && overlaps(&fault.period, &claiming));
-    outages.all(ends_in_time) || run.is_inattentive(call, &claiming) || is_misled_by_cache(run)
+    outages.all(ends_in_time) || run.is_inattentive(call, &claiming)
 }
 
 fn runs_early_in_long_outage(run: &Run<'_>, call: &Call) -> bool {
@@ -135,7 +126,6 @@ fn runs_early_in_long_outage(run: &Run<'_>, call: &Call) -> bool {
     was_sent
         || known.start < outage.period.start + run.timeout
         || may_seem_slow(run, call, &known)
-        || is_misled_by_cache(run)
         || !has_kept_failing(run, call, &(known.start..call.began))
 }
 

@@ -1,19 +1,23 @@
 //! A client that behaves as `RedisStore` does: one shared connection, which is replaced when it falls silent.
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use idem_core::store::StoreError;
+use idem_core::timing;
 use tokio::time::timeout;
 
 use super::{Connection, Reply, Request, Wire};
 
 /// After a failure to connect, requests fail at once for this long.
-const BACKOFF: Duration = Duration::from_millis(50);
+const BACKOFF: Duration = timing::CONNECT_BACKOFF;
 /// An attempt to connect may take this long, or one `store_timeout` if that is longer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// An attempt that fails after a pause of this length is repeated.
+const BLOCK: Duration = Duration::from_millis(400);
 
 pub(super) struct Multiplexed {
     wire: Wire,
@@ -43,7 +47,7 @@ impl Multiplexed {
     }
 
     pub(super) async fn send(self: &Arc<Self>, request: Request) -> Result<Reply, StoreError> {
-        let patience = self.wire.host.service().timeout * 2 / 5;
+        let patience = timing::unsent(self.wire.host.service().timeout);
         let connection = timeout(patience, self.connection()).await.ok().flatten();
         let connection = connection.ok_or_else(|| StoreError::Unavailable("cannot connect".into()))?;
 
@@ -73,7 +77,15 @@ impl Multiplexed {
     async fn open(self: Arc<Self>) -> Option<Connection> {
         let host = &self.wire.host;
         let limit = CONNECT_TIMEOUT.max(host.service().timeout);
-        let opened = timeout(limit, self.wire.connect()).await.ok().flatten();
+        let started = host.now();
+        let mut opened = timeout(limit, self.wire.connect()).await.ok().flatten();
+        let pauses = &host.service().processes[host.index].pauses;
+        let is_block = |pause: &Range<Duration>| {
+            pause.end > started && pause.end <= host.now() && pause.end >= pause.start + BLOCK
+        };
+        if opened.is_none() && pauses.iter().any(is_block) {
+            opened = timeout(limit, self.wire.connect()).await.ok().flatten();
+        }
         self.state().link = opened.map_or(Link::Failed { retry_at: host.now() + BACKOFF }, Link::Open);
         opened
     }

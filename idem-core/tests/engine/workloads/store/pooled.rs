@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use idem_core::store::{Busy, StoreError};
+use idem_core::timing;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -56,8 +57,10 @@ impl Pool {
             Request::Renew(_) | Request::Confirm(_) => Some(acquire(&self.queues[2..]).await),
             Request::Complete(_) | Request::Release(_) => Some(acquire(&self.queues[1..]).await),
             _ => {
-                let mut permits = timeout_at(queued_at + self.timeout() / 3, acquire(&self.queues[..1])).await.ok()?;
-                let others = timeout_at(queued_at + self.timeout() * 2 / 5, acquire(&self.queues[1..])).await.ok()?;
+                let mut permits =
+                    timeout_at(queued_at + timing::shed(self.timeout()), acquire(&self.queues[..1])).await.ok()?;
+                let others =
+                    timeout_at(queued_at + timing::unsent(self.timeout()), acquire(&self.queues[1..])).await.ok()?;
                 permits.extend(others);
                 Some(permits)
             }
