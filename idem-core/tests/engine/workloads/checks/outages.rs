@@ -28,10 +28,11 @@ const MAX_RESULT_WAIT: Duration = Duration::from_secs(30);
 /// Returns whether a healthy store may count as failed, because the caller did not read its replies in time.
 fn is_callers_fault(run: &Run<'_>, call: &Call) -> bool {
     let operation = run.operation(call);
-    let is_polled_late = operation.callers.polled_every.is_some();
     // The engine blames the caller for a late grant only after two timeouts, which is too long for a shorter lease.
     let has_short_lease = operation.lease() <= run.timeout * 3;
-    has_short_lease && (is_polled_late || run.is_paused(call, &call.claiming()))
+    // It then renews a second claim for the caller, but only until `max_run`.
+    let is_renewal_limited = operation.max_run().is_some();
+    (has_short_lease || is_renewal_limited) && run.is_inattentive(call, &call.claiming())
 }
 
 fn fails_open_with_cause(run: &Run<'_>, call: &Call) -> bool {
