@@ -33,6 +33,9 @@ pub(crate) struct Args {
     /// Make every body succeed after this many milliseconds, up to 10000 [default: a mix of bodies]
     #[arg(long, value_parser = clap::value_parser!(u64).range(..=10_000))]
     body_ms: Option<u64>,
+    /// Leave `at_most_once` out of the charge, to see the checker fail
+    #[arg(long)]
+    without_at_most_once: bool,
     /// Print one line of JSON to standard output, and everything else to standard error
     #[arg(long)]
     json: bool,
@@ -48,6 +51,7 @@ const CI: Args = Args {
     options: None,
     fault: Vec::new(),
     body_ms: None,
+    without_at_most_once: false,
     json: false,
 };
 
@@ -63,6 +67,7 @@ pub(crate) fn check_in_ci() -> Result<Outcome, Error> {
 
 fn configure(mut chaos: Command, args: &Args) -> Result<Command, Error> {
     chaos.args(args.json.then_some("--json"));
+    chaos.args(args.without_at_most_once.then_some("--without-at-most-once"));
     for (flag, value) in
         [("seconds", args.seconds), ("seed", args.seed), ("rate", args.rate), ("body-ms", args.body_ms)]
     {

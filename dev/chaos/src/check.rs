@@ -5,6 +5,7 @@
 
 mod attempts;
 mod availability;
+mod payments;
 mod pending;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ use idem::Durability;
 
 use super::fault::{Fault, Harm, Kind, Reach};
 use super::journal::{CallId, Entry, Event, Reply, SECOND, Step, Time};
+use super::payment::Operation;
 use super::setup::Setup;
 
 /// How far a healthy replica may lag behind its primary.
@@ -65,6 +67,10 @@ pub(super) enum Anomaly {
     RepeatedMessage,
     /// A message reached the stream before an earlier one of its account.
     Reordered,
+    ChargedTwice,
+    RefundedTwice,
+    /// The settling job rejected an attempt whose request moved money, earlier or later.
+    WrongRejection,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,6 +121,10 @@ impl History {
     pub(super) fn check(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (&key, events) in &self.keys {
+            if let Some(operation) = Operation::of(key) {
+                findings.extend(self.check_payment(key, operation, events));
+                continue;
+            }
             let executions = self.executions(events);
             let invalid = events.iter().filter_map(|event| invalid_reply(event, &executions));
             findings.extend(invalid.map(|anomaly| Finding { key, anomaly, cause: None }));
@@ -227,10 +237,14 @@ impl History {
         self.loss(of, of.finished?, of.stored?, noticed)
     }
 
-    /// Finds a fault that began before `noticed` and could lose a write made between `from` and `to`.
     fn loss(&self, of: &Execution, from: Time, to: Time, noticed: Time) -> Option<Kind> {
+        self.lost_write(of.worker, of.call, from, to, noticed)
+    }
+
+    /// Finds a fault that began before `noticed` and could lose a write that `call` made between `from` and `to`.
+    fn lost_write(&self, worker: usize, call: CallId, from: Time, to: Time, noticed: Time) -> Option<Kind> {
         let unreplicated = self.setup.durability() == Durability::Acknowledged;
-        self.reaching(of)
+        self.reaching(worker, call)
             .filter(|fault| fault.start <= noticed && from <= fault.end)
             .find(|fault| match fault.harm {
                 Harm::LosesAll => true,
@@ -247,7 +261,8 @@ impl History {
         }
         // The lease can expire until the result is stored, which may be after the call has returned.
         let until = of.returned.or(of.finished).map_or(taken_over, |ended| (ended + self.lease).min(taken_over));
-        let mut faults: Vec<_> = self.reaching(of).filter(|fault| interrupts(fault, of.called, until)).collect();
+        let mut faults: Vec<_> =
+            self.reaching(of.worker, of.call).filter(|fault| interrupts(fault, of.called, until)).collect();
         if faults.iter().any(|fault| fault.kind == Kind::KillWorker) {
             return Some(Kind::KillWorker);
         }
@@ -256,17 +271,17 @@ impl History {
         faults.first().filter(|_| longest_outage(&faults) >= self.lease / 2).map(|fault| fault.kind)
     }
 
-    fn reaching(&self, execution: &Execution) -> impl Iterator<Item = &Fault> + use<'_> {
-        let worker = execution.worker;
-        let slot = self.slots.get(&execution.call.key).copied();
+    fn reaching(&self, worker: usize, call: CallId) -> impl Iterator<Item = &Fault> + use<'_> {
+        let slot = self.slots.get(&call.key).copied();
         self.faults.iter().filter(move |fault| fault.reaches(worker, slot))
     }
 
     /// Formats a key's events and the faults that could reach it, with times relative to `origin`.
     pub(super) fn timeline(&self, key: u32, origin: Time) -> Vec<String> {
         let events = self.keys.get(&key).map_or(&[][..], Vec::as_slice);
-        let describe = |Event { at, worker, call, step }: &Event| {
-            (*at, format!("worker {worker}, call {}: {step:?}", call.number))
+        let describe = |Event { at, worker, call, step }: &Event| match call.number {
+            CallId::JOB => (*at, format!("worker {worker}, job: {step:?}")),
+            number => (*at, format!("worker {worker}, call {number}: {step:?}")),
         };
         let mut lines: Vec<_> = events.iter().map(describe).collect();
         for fault in &self.faults {

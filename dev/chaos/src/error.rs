@@ -44,3 +44,16 @@ pub(crate) enum CallError {
     #[error("{0}")]
     Idem(#[from] idem::Error),
 }
+
+/// The error of a charge or a refund.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PayError {
+    #[error("the provider refused the request")]
+    Refused,
+    #[error("could not connect to the provider")]
+    Unreachable,
+    #[error("the provider failed or timed out")]
+    Provider,
+    #[error(transparent)]
+    Idem(#[from] idem::Error),
+}

@@ -1,6 +1,7 @@
 //! The worker processes of one run, and the faults that affect them.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,6 +14,8 @@ use tempfile::NamedTempFile;
 use super::fault::{Fault, Harm, Kind, OUTAGE, Reach};
 use super::journal::{CallId, Entry, Event, Reader, Reply, Step, Time, now};
 use super::options::Options;
+use super::payment::FIRST_KEY;
+use super::provider::Provider;
 use super::service::{Job, Work};
 use super::setup::Setup;
 use crate::error::Error;
@@ -27,11 +30,16 @@ const BURST_SECONDS: u32 = 20;
 pub(super) struct Fleet {
     setup: Setup,
     pub(super) options: Options,
+    without_at_most_once: bool,
     workers: Vec<Mutex<Worker>>,
+    /// Declared after `workers`, so that it is dropped after them.
+    provider: Provider,
     journal: NamedTempFile,
     log: Mutex<Log>,
     keys: AtomicU32,
     calls: AtomicU32,
+    next_payment: AtomicU32,
+    payment_calls: AtomicU32,
 }
 
 struct Log {
@@ -44,12 +52,28 @@ struct Log {
 impl Fleet {
     pub(super) const FAULTS: [Kind; 4] = [Kind::FreezeWorker, Kind::Burst, Kind::KillWorker, Kind::Overload];
 
-    pub(super) fn start(setup: Setup, options: Options, urls: impl Fn(usize) -> Vec<String>) -> Result<Self, Error> {
+    pub(super) fn start(
+        setup: Setup,
+        options: Options,
+        without_at_most_once: bool,
+        urls: impl Fn(usize) -> Vec<String>,
+    ) -> Result<Self, Error> {
         let journal = NamedTempFile::with_prefix("idem-chaos-")?;
         let log =
             Log { reader: Reader::open(journal.path())?, entries: Vec::new(), replies: HashMap::new(), last_stall: 0 };
-        let mut fleet =
-            Self { setup, options, workers: Vec::new(), journal, log: log.into(), keys: 0.into(), calls: 0.into() };
+        let mut fleet = Self {
+            setup,
+            options,
+            without_at_most_once,
+            workers: Vec::new(),
+            provider: Provider::start(journal.path())?,
+            journal,
+            log: log.into(),
+            keys: 0.into(),
+            calls: 0.into(),
+            next_payment: FIRST_KEY.into(),
+            payment_calls: 0.into(),
+        };
         for worker in 0..WORKERS {
             fleet.workers.push(fleet.spawn(worker, &urls(worker))?.into());
         }
@@ -59,8 +83,10 @@ impl Fleet {
     fn spawn(&self, worker: usize, urls: &[String]) -> Result<Worker, Error> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["worker", &self.setup.to_string(), &self.options.to_string(), &worker.to_string()]);
+        command.arg(self.journal.path()).arg(self.provider.socket()).args(urls);
+        command.args(self.without_at_most_once.then_some("--without-at-most-once"));
         // In its own process group, a frozen worker receives SIGHUP if this process dies.
-        Worker::run(command.arg(self.journal.path()).args(urls).process_group(0))
+        Worker::run(command.process_group(0))
     }
 
     pub(super) fn new_key(&self) -> u32 {
@@ -75,9 +101,20 @@ impl Fleet {
         self.calls.load(Ordering::Relaxed)
     }
 
+    pub(super) fn new_charge_and_refund(&self) -> [u32; 2] {
+        let charge = self.next_payment.fetch_add(2, Ordering::Relaxed);
+        [charge, charge + 1]
+    }
+
+    /// Returns the keys of all payments so far. [`keys`](Self::keys) and [`calls`](Self::calls) don't count payments.
+    pub(super) fn payments(&self) -> Range<u32> {
+        FIRST_KEY..self.next_payment.load(Ordering::Relaxed)
+    }
+
     /// Starts a call without waiting for its reply.
     pub(super) fn deliver(&self, worker: usize, key: u32, work: Work) -> Result<CallId, Error> {
-        let call = CallId { key, number: self.calls.fetch_add(1, Ordering::Relaxed) };
+        let calls = if matches!(work, Work::Pay(_)) { &self.payment_calls } else { &self.calls };
+        let call = CallId { key, number: calls.fetch_add(1, Ordering::Relaxed) };
         lock(&self.workers[worker]).send(&Job(call, work))?;
         Ok(call)
     }
@@ -147,9 +184,10 @@ impl Fleet {
         Ok(Fault { kind, reach, harm, start, restored: end, end })
     }
 
-    /// Stops the workers and returns the whole journal.
+    /// Stops the workers, waits for their last requests to the provider, and returns the whole journal.
     pub(super) fn finish(self) -> Result<Vec<Entry>, Error> {
         drop(self.workers);
+        drop(self.provider);
         let Log { mut reader, mut entries, .. } = self.log.into_inner().unwrap_or_else(PoisonError::into_inner);
         entries.extend(reader.read()?);
         Ok(entries)

@@ -1,4 +1,4 @@
-//! The journal: a file outside the store to which workers append their calls and side effects.
+//! The journal: a file outside the store to which workers and the provider append their calls and side effects.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
@@ -25,6 +25,11 @@ pub(super) fn now() -> Time {
 pub(super) struct CallId {
     pub(super) key: u32,
     pub(super) number: u32,
+}
+
+impl CallId {
+    /// The number under which the settling job logs its decisions.
+    pub(super) const JOB: u32 = u32::MAX;
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,6 +65,23 @@ pub(super) enum Step {
     Declined,
     /// The body returned its result to idem.
     Finished,
+    /// The body of a payment started.
+    Started {
+        fence: u64,
+        identity: String,
+        scenario: String,
+    },
+    /// The provider moved money for this call, `with` a card or a provider key.
+    Moved {
+        cents: u64,
+        with: String,
+    },
+    /// The settling job found the refund.
+    Recovered,
+    /// The settling job found no refund for the attempt with this fencing token.
+    Rejected {
+        fence: u64,
+    },
     Returned(Reply),
 }
 
@@ -73,6 +95,12 @@ pub(super) enum Reply {
     Unconfirmed {
         of: CallId,
     },
+    /// The receipt for the money that the call `of` moved.
+    Paid {
+        of: CallId,
+    },
+    /// The outcome of a payment is unknown.
+    Blocked,
     /// The body failed on request, before its side effect.
     Declined,
     /// The store was reachable, but could not confirm the claim.
@@ -80,7 +108,7 @@ pub(super) enum Reply {
     Exhausted,
     /// The caller dropped the call, and with it the body.
     Cancelled,
-    /// The caller dropped an HTTP request, whose handler continues.
+    /// The caller dropped an HTTP request or a detached call, whose body continues.
     Disconnected,
     /// The store was unavailable, or did not reply.
     StoreError(String),
@@ -90,12 +118,29 @@ pub(super) enum Reply {
     Unexpected(String),
 }
 
+impl Reply {
+    /// Classifies an error of idem by the label of its `kind`.
+    pub(super) fn of_error(kind: &str, details: String) -> Self {
+        match kind {
+            "not_durable" => Self::NotDurable,
+            "exhausted" => Self::Exhausted,
+            "conflict" | "lease_lost" | "unrecorded" => Self::Failed(kind.into()),
+            "store_error" => Self::StoreError(details),
+            _ => Self::Unexpected(details),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Writer(File);
 
 impl Writer {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         File::options().append(true).open(path).map(Self)
+    }
+
+    pub(super) fn log(&self, worker: usize, call: CallId, step: Step) {
+        self.append(&Entry::Event(Event { at: now(), worker, call, step }));
     }
 
     /// Appends `entry` in one write. Exits on failure, since a journal with gaps proves nothing.

@@ -1,5 +1,7 @@
 //! The calls of a run: a steady load, recovery probes, and a final duplicate of every key.
 
+pub(super) mod payments;
+
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
@@ -23,6 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const PROBES: usize = 12;
 /// Enough calls that those of one shard outnumber the requests that an engine has in flight at first.
 const CROWD: usize = 300;
+/// How many keys an audit sends at once.
+const BATCH: usize = 150;
 /// How long before a fault [`straddle`] starts its calls.
 pub(super) const LEAD: Duration = Duration::from_millis(400);
 
@@ -95,7 +99,7 @@ pub(super) fn probe(fleet: &Fleet, degraded: bool) -> Result<Vec<u32>, Error> {
 /// Duplicates every key, which reveals each lost result. Stops at the first keys that stay blocked and returns them.
 pub(super) fn audit(fleet: &Fleet) -> Result<Vec<u32>, Error> {
     let all: Vec<_> = (0..WORKERS).cycle().zip(0..fleet.keys()).collect();
-    for batch in all.chunks(150) {
+    for batch in all.chunks(BATCH) {
         let blocked = unserved(fleet, batch.to_vec(), false)?;
         if !blocked.is_empty() {
             return Ok(blocked);
@@ -105,16 +109,26 @@ pub(super) fn audit(fleet: &Fleet) -> Result<Vec<u32>, Error> {
 }
 
 /// Retries each key on its worker until it returns a stored result or is exhausted, and returns the keys that never do.
-fn unserved(fleet: &Fleet, mut pending: Vec<(usize, u32)>, degraded: bool) -> Result<Vec<u32>, Error> {
+fn unserved(fleet: &Fleet, pending: Vec<(usize, u32)>, degraded: bool) -> Result<Vec<u32>, Error> {
+    retry(fleet, pending, Work::Take(0), |_, reply| match reply {
+        Reply::Stored { .. } | Reply::Exhausted => true,
+        Reply::NotDurable => degraded,
+        _ => false,
+    })
+}
+
+/// Retries each key on its worker until its reply `is_final`, and returns the keys that run out of time.
+fn retry(
+    fleet: &Fleet,
+    mut pending: Vec<(usize, u32)>,
+    work: Work,
+    is_final: impl Fn(u32, &Reply) -> bool,
+) -> Result<Vec<u32>, Error> {
     let start = now();
     loop {
-        let calls = pending.iter().map(|&(worker, key)| fleet.deliver(worker, key, Work::Take(0)));
+        let calls = pending.iter().map(|&(worker, key)| fleet.deliver(worker, key, work));
         let mut replies = await_replies(fleet, &calls.collect::<Result<Vec<_>, _>>()?)?.into_iter();
-        pending.retain(|_| match replies.next().flatten() {
-            Some(Reply::Stored { .. } | Reply::Exhausted) => false,
-            Some(Reply::NotDurable) => !degraded,
-            _ => true,
-        });
+        pending.retain(|&(_, key)| replies.next().flatten().is_none_or(|reply| !is_final(key, &reply)));
         let deadline = (start.max(fleet.last_stall()?) + RECOVERY + fleet.options.lease()).min(start + MAX_RECOVERY);
         if pending.is_empty() || now() > deadline {
             return Ok(pending.into_iter().map(|(_, key)| key).collect());

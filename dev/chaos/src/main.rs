@@ -1,7 +1,8 @@
 //! `cargo xtask chaos`: worker processes handle duplicates while servers, links and the workers themselves fail.
 //!
 //! `run.rs` drives one setup. Its workers (`service.rs`) record every call and side effect in a journal, and
-//! `check.rs` compares that history with the documented guarantees.
+//! `check.rs` compares that history with the documented guarantees. The workers also make payments (`shop.rs`), which
+//! `provider.rs` records in the same journal.
 
 mod check;
 mod deployment;
@@ -11,12 +12,15 @@ mod fleet;
 mod journal;
 mod load;
 mod options;
+mod payment;
 mod process;
+mod provider;
 mod rollout;
 mod run;
 mod service;
 mod setup;
 mod shipping;
+mod shop;
 mod summary;
 
 use std::process::ExitCode;
@@ -75,6 +79,9 @@ struct Args {
     /// Make every body succeed after this many milliseconds, up to 10000 [default: a mix of bodies]
     #[arg(long, value_parser = value_parser!(u64).range(..=10_000))]
     body_ms: Option<u64>,
+    /// Leave `at_most_once` out of the charge, to see the checker fail
+    #[arg(long)]
+    without_at_most_once: bool,
 }
 
 fn main() -> ExitCode {

@@ -42,19 +42,25 @@ impl Run<'_> {
         let mut rng = StdRng::seed_from_u64(self.seed ^ ((self.setup as u64) << 56));
         let options = self.options(&mut rng)?;
         let mut deployment = self.deploy(&options)?;
-        let fleet = Fleet::start(self.setup, options.clone(), |worker| deployment.urls(worker))?;
+        let fleet = Fleet::start(self.setup, options.clone(), self.args.without_at_most_once, |worker| {
+            deployment.urls(worker)
+        })?;
         let origin = now();
         let (faults, mut unserved) = thread::scope(|scope| {
             let (running, stop) = mpsc::channel();
             let fleet = &fleet;
             let load_rng = StdRng::from_rng(&mut rng);
             let load = scope.spawn(move || load::steady(fleet, self.args.rate, self.args.body_ms, load_rng, &stop));
+            let (paying, stop_paying) = mpsc::channel();
+            let payments = scope.spawn(move || self.pay(fleet, &stop_paying));
             let injected = self.inject_faults(&mut *deployment, fleet, &mut rng, origin);
-            drop(running);
+            drop((running, paying));
+            payments.join().map_err(|_| Error::Panicked)??;
             load.join().map_err(|_| Error::Panicked)?.and(injected)
         })?;
         self.progress(&fleet, origin, "checking every key");
         unserved.extend(load::audit(&fleet)?);
+        unserved.extend(load::payments::audit(&fleet)?);
         let mut findings = deployment.audit()?;
 
         let calls = fleet.calls();
@@ -74,7 +80,20 @@ impl Run<'_> {
                 self.command(&options)
             ));
         }
-        Ok(Summary::new(self.setup, options, calls, keys, &kinds, &findings))
+        Ok(Summary::new(self.setup, options, calls, keys, &kinds, &findings).with_payments(&history))
+    }
+
+    /// Delivers payments, if the setup has any, until the sender of `stop` is dropped.
+    fn pay(self, fleet: &Fleet, stop: &mpsc::Receiver<()>) -> Result<(), Error> {
+        if !self.setup.has_payments() {
+            return Ok(());
+        }
+        // Even the shortest run has every scenario before its first fault.
+        for worker in 0..WORKERS {
+            load::payments::sample(fleet, worker)?;
+        }
+        // With a generator of their own, payments don't affect a seed's sequence of faults.
+        load::payments::steady(fleet, StdRng::seed_from_u64(!self.seed ^ self.setup as u64), stop)
     }
 
     fn options(self, rng: &mut StdRng) -> Result<Options, Error> {
@@ -91,9 +110,10 @@ impl Run<'_> {
         let Self { setup, seed, args: Args { seconds, rate, fault, body_ms, .. }, .. } = self;
         let faults = if fault.is_empty() { String::new() } else { format!(" --fault {}", names(fault)) };
         let body = body_ms.map(|millis| format!(" --body-ms {millis}")).unwrap_or_default();
+        let mistake = if self.args.without_at_most_once { " --without-at-most-once" } else { "" };
         format!(
             "cargo xtask chaos --setup {setup} --seed {seed} --seconds {seconds} --rate {rate} \
-             --options {options}{faults}{body}"
+             --options {options}{faults}{body}{mistake}"
         )
     }
 
@@ -155,7 +175,7 @@ impl Run<'_> {
             thread::scope(|scope| {
                 let worker_fault = scope.spawn(|| {
                     thread::sleep(delay);
-                    worker_kind.map(|kind| fleet.inject(kind, worker, &urls, self.args.rate)).transpose()
+                    worker_kind.map(|kind| self.inject_worker_fault(fleet, kind, worker, &urls)).transpose()
                 });
                 let start = now();
                 let mut restored = None;
@@ -178,6 +198,14 @@ impl Run<'_> {
             }
         }
         Ok((faults, unserved))
+    }
+
+    fn inject_worker_fault(self, fleet: &Fleet, kind: Kind, worker: usize, urls: &[String]) -> Result<Fault, Error> {
+        if self.setup.has_payments() {
+            // The steady load alone would rarely have a request in flight on this worker.
+            load::payments::sample(fleet, worker)?;
+        }
+        fleet.inject(kind, worker, urls, self.args.rate)
     }
 
     fn progress(self, fleet: &Fleet, origin: Time, step: &str) {

@@ -25,9 +25,12 @@ use tokio::runtime::Builder;
 use tokio::sync::Semaphore;
 use tower::ServiceExt;
 
-use super::journal::{CallId, Entry, Event, LEASE, Reply, Step, Writer, now};
+use super::journal::{CallId, Entry, LEASE, Reply, Step, Writer, now};
 use super::options::{Choice, Options};
+use super::payment::Scenario;
+use super::provider::Client;
 use super::setup::Setup;
+use super::shop::Shop;
 use super::{rollout, shipping};
 use crate::error::{CallError, Error};
 
@@ -42,6 +45,9 @@ pub(crate) struct Args {
     options: Options,
     worker: usize,
     journal: PathBuf,
+    provider: PathBuf,
+    #[arg(long)]
+    without_at_most_once: bool,
     #[arg(required = true)]
     urls: Vec<String>,
 }
@@ -58,6 +64,8 @@ pub(super) enum Work {
     Decline,
     /// Like a short `Take`, but the caller drops the call after polling it this many times.
     Cancel(u8),
+    /// Charges or refunds, depending on the key.
+    Pay(Scenario),
 }
 
 /// A body's result, with padding that makes it worth compressing.
@@ -76,13 +84,24 @@ struct Service {
 
 impl Service {
     fn log(&self, call: CallId, step: Step) {
-        self.journal.append(&Entry::Event(Event { at: now(), worker: self.worker, call, step }));
+        self.journal.log(self.worker, call, step);
+    }
+
+    /// Runs a call in its own task, and logs its reply or its panic.
+    fn spawn(self: &Arc<Self>, call: CallId, calling: impl Future<Output = Reply> + Send + 'static) {
+        let task = tokio::spawn(calling);
+        let service = Arc::clone(self);
+        tokio::spawn(async move {
+            let reply = task.await.unwrap_or_else(|panic| Reply::Unexpected(panic.to_string()));
+            service.log(call, Step::Returned(reply));
+        });
     }
 
     async fn body(&self, Job(call, work): Job) -> Result<Receipt, CallError> {
         let millis = match work {
             Work::Take(millis) => millis,
             Work::Cancel(_) => 5,
+            Work::Pay(_) => unreachable!("the shop handles payments"),
             Work::Decline => {
                 self.log(call, Step::Declined);
                 return Err(CallError::Declined);
@@ -169,7 +188,7 @@ async fn request(router: Router, job: Job) -> Result<Reply, axum::BoxError> {
         _ => {
             let problem: serde_json::Value = serde_json::from_slice(&body)?;
             let (_, kind) = problem["type"].as_str().and_then(|uri| uri.rsplit_once('#')).ok_or("no problem type")?;
-            classify(kind, format!("{status}: {kind}"))
+            Reply::of_error(kind, format!("{status}: {kind}"))
         }
     })
 }
@@ -180,17 +199,7 @@ fn reply(result: Result<Outcome<Receipt>, CallError>) -> Reply {
         Ok(outcome) => Reply::Unconfirmed { of: outcome.call },
         Err(CallError::Declined) => Reply::Declined,
         Err(CallError::Sql(error)) => Reply::Failed(error.to_string()),
-        Err(CallError::Idem(error)) => classify(error.kind().as_str(), format!("{error:?}")),
-    }
-}
-
-fn classify(kind: &str, details: String) -> Reply {
-    match kind {
-        "not_durable" => Reply::NotDurable,
-        "exhausted" => Reply::Exhausted,
-        "conflict" | "lease_lost" | "unrecorded" => Reply::Failed(kind.into()),
-        "store_error" => Reply::StoreError(details),
-        _ => Reply::Unexpected(details),
+        Err(CallError::Idem(error)) => Reply::of_error(error.kind().as_str(), format!("{error:?}")),
     }
 }
 
@@ -232,6 +241,19 @@ pub(crate) fn run(args: &Args) -> Result<(), Error> {
     runtime.worker_threads(2).enable_all().build()?.block_on(serve(args))
 }
 
+fn open_shop(args: &Args) -> Result<Arc<Shop>, Error> {
+    let shop = Arc::new(Shop {
+        worker: args.worker,
+        journal: Writer::open(&args.journal)?,
+        provider: Client::new(args.provider.clone()),
+        without_at_most_once: args.without_at_most_once,
+    });
+    if args.setup.has_payments() {
+        tokio::spawn(Arc::clone(&shop).settle_refunds());
+    }
+    Ok(shop)
+}
+
 async fn serve(args: &Args) -> Result<(), Error> {
     let (engines, pool) = connect(args).map_err(Error::Setup)?;
     let service = Arc::new(Service {
@@ -252,12 +274,17 @@ async fn serve(args: &Args) -> Result<(), Error> {
     if args.setup == Setup::Outbox {
         shipping::spawn(&args.urls[0], &args.urls[args.urls.len() - 1])?;
     }
+    let shop = open_shop(args)?;
     Out::Stdout.line(READY);
 
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        let job @ Job(call, _) = serde_json::from_str(&line)?;
+        let job @ Job(call, work) = serde_json::from_str(&line)?;
         service.log(call, Step::Called);
+        if let Work::Pay(scenario) = work {
+            service.spawn(call, Arc::clone(&shop).handle(call, scenario));
+            continue;
+        }
         let phase = if args.setup == Setup::Migration { rollout::phase(args.worker, call.key, now()) } else { 0 };
         let engine = engines[phase].clone();
         let router = routers[phase].clone();
@@ -271,12 +298,7 @@ async fn serve(args: &Args) -> Result<(), Error> {
                 None => request(router, job).await.unwrap_or_else(|error| Reply::Unexpected(error.to_string())),
             }
         });
-        let task = tokio::spawn(cancellable(job, calling));
-        let service = Arc::clone(&service);
-        tokio::spawn(async move {
-            let reply = task.await.unwrap_or_else(|panic| Reply::Unexpected(panic.to_string()));
-            service.log(call, Step::Returned(reply));
-        });
+        service.spawn(call, cancellable(job, calling));
     }
     Ok(())
 }

@@ -28,6 +28,11 @@ impl Setup {
         matches!(self, Self::Tx | Self::Outbox)
     }
 
+    /// `at_most_once` is incompatible with `tx`, and the phases of a migration cover only its own operations.
+    pub(super) fn has_payments(self) -> bool {
+        !self.is_transactional() && self != Self::Migration
+    }
+
     pub(super) fn is_sharded(self) -> bool {
         matches!(self, Self::Cluster | Self::ClusterReplicated)
     }

@@ -1,13 +1,17 @@
 //! The results of a run, as a table row or as JSON.
 
+mod payments;
+
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 use test_support::Out;
 
-use super::check::{Anomaly, Finding};
+use self::payments::Payments;
+use super::check::{Anomaly, Finding, History};
 use super::fault::Kind;
 use super::options::Options;
+use super::payment::Operation;
 use super::setup::Setup;
 
 #[derive(Debug, Serialize)]
@@ -20,6 +24,8 @@ pub(super) struct Summary {
     total: Counts,
     pub(super) unexplained: usize,
     by_fault: BTreeMap<Kind, Counts>,
+    charges: Payments,
+    refunds: Payments,
 }
 
 /// Injected faults, and the anomalies that they explain.
@@ -63,7 +69,23 @@ impl Summary {
             by_fault.entry(kind).or_insert_with(|| counts(&|other| other == kind));
         }
         let unexplained = findings.iter().filter(|finding| finding.cause.is_none()).count();
-        Self { setup, options, calls, keys, total: counts(&|_| true), unexplained, by_fault }
+        Self {
+            setup,
+            options,
+            calls,
+            keys,
+            total: counts(&|_| true),
+            unexplained,
+            by_fault,
+            charges: Payments::default(),
+            refunds: Payments::default(),
+        }
+    }
+
+    pub(super) fn with_payments(self, history: &History) -> Self {
+        let charges = Payments::count(history, Operation::Charge);
+        let refunds = Payments::count(history, Operation::Refund);
+        Self { charges, refunds, ..self }
     }
 }
 
@@ -74,6 +96,14 @@ pub(super) fn print_table(runs: &[Summary], out: Out) {
     out.line(format_args!("\n{HEADER}"));
     for run in runs {
         out.line(row(run));
+    }
+    let paying: Vec<_> = runs.iter().filter(|run| run.setup.has_payments()).collect();
+    if !paying.is_empty() {
+        out.line(format_args!("\n{}", payments::HEADER));
+    }
+    for run in paying {
+        out.line(run.charges.row(run.setup, "charges"));
+        out.line(run.refunds.row(run.setup, "refunds"));
     }
 }
 

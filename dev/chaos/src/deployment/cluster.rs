@@ -133,7 +133,7 @@ impl Deployment for Cluster {
     fn annotate(&self, history: &mut History) -> Result<(), Error> {
         let mut client = self.servers.masters[0].client()?;
         for event in history.keys.values().flatten() {
-            if let Step::Effect { identity, .. } = &event.step {
+            if let Step::Effect { identity, .. } | Step::Started { identity, .. } = &event.step {
                 // The identity is the hash tag of the record's key.
                 let slot = client.call(&["CLUSTER", "KEYSLOT", identity])?.int();
                 history.slots.extend(slot.and_then(|slot| Some((event.call.key, usize::try_from(slot).ok()?))));

@@ -1,0 +1,93 @@
+//! Checks the provider's ledger: each payment moves money at most once, and every receipt is real.
+//!
+//! `at_most_once` leaves no excuse for a crash, a timeout or an outage. If only the result is lost, the claim still
+//! blocks the key, so a repeat takes a lost claim.
+
+#[cfg(test)]
+mod tests;
+
+use super::{Anomaly, Finding, History};
+use crate::fault::Kind;
+use crate::journal::{CallId, Event, Reply, Step, Time};
+use crate::payment::Operation;
+
+/// A call whose request moved money.
+struct Transfer {
+    worker: usize,
+    call: CallId,
+    fence: u64,
+    called: Time,
+    /// When the body started. The store acknowledged the claim between `called` and this.
+    started: Time,
+    moved: Time,
+}
+
+impl History {
+    pub(super) fn check_payment(&self, key: u32, operation: Operation, events: &[Event]) -> Vec<Finding> {
+        let transfers = transfers(events);
+        let violations = events.iter().filter_map(|event| violation(event, &transfers));
+        let mut findings: Vec<_> = violations.map(|anomaly| Finding { key, anomaly, cause: None }).collect();
+        for (first, second) in transfers.iter().zip(transfers.iter().skip(1)) {
+            let cause = self.lost_either_claim(first, second);
+            findings.push(match operation {
+                Operation::Charge => Finding { key, anomaly: Anomaly::ChargedTwice, cause },
+                Operation::Refund => {
+                    let cause = cause.filter(|_| evades_lookup_and_key(first, second, events));
+                    Finding { key, anomaly: Anomaly::RefundedTwice, cause }
+                }
+            });
+        }
+        findings
+    }
+
+    /// Finds a fault that could lose the claim of `first`, or that of `second` if it may have been the earlier one.
+    fn lost_either_claim(&self, first: &Transfer, second: &Transfer) -> Option<Kind> {
+        let lost_claim = |of: &Transfer| self.lost_write(of.worker, of.call, of.called, of.started, second.started);
+        lost_claim(first).or_else(|| lost_claim(second).filter(|_| second.called < first.started))
+    }
+}
+
+/// Returns whether a lost store could also defeat a refund's two other protections.
+///
+/// The lookup misses only a request that is still in flight. The provider key then reverts to an earlier one, which
+/// the provider has seen unless the job rejected it. See "Storage" in `Attempt::with_provider_key`.
+fn evades_lookup_and_key(first: &Transfer, second: &Transfer, events: &[Event]) -> bool {
+    let is_earlier_rejection = |event: &Event| matches!(event.step, Step::Rejected { .. }) && event.at < second.started;
+    second.started < first.moved && events.iter().any(is_earlier_rejection)
+}
+
+/// Returns the anomaly that `event` shows, if no fault can excuse it.
+fn violation(event: &Event, transfers: &[Transfer]) -> Option<Anomaly> {
+    match event.step {
+        Step::Returned(Reply::Paid { of }) => {
+            let is_real = transfers.iter().any(|transfer| transfer.call == of && transfer.moved <= event.at);
+            (!is_real).then_some(Anomaly::WrongReplay)
+        }
+        Step::Rejected { fence } => {
+            transfers.iter().any(|transfer| transfer.fence == fence).then_some(Anomaly::WrongRejection)
+        }
+        Step::Returned(Reply::Unexpected(_)) => Some(Anomaly::UnexpectedError),
+        _ => None,
+    }
+}
+
+/// Returns a transfer for each entry in the ledger, in the order in which their bodies started.
+fn transfers(events: &[Event]) -> Vec<Transfer> {
+    let mut transfers = Vec::new();
+    for &Event { at, worker, call, .. } in events.iter().filter(|event| matches!(event.step, Step::Moved { .. })) {
+        let mut transfer = Transfer { worker, call, fence: 0, called: at, started: at, moved: at };
+        for event in events.iter().filter(|event| event.call == call) {
+            match event.step {
+                Step::Called => transfer.called = event.at,
+                Step::Started { fence, .. } => {
+                    transfer.fence = fence;
+                    transfer.started = event.at;
+                }
+                _ => {}
+            }
+        }
+        transfers.push(transfer);
+    }
+    transfers.sort_by_key(|transfer| transfer.started);
+    transfers
+}
