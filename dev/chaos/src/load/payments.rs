@@ -15,8 +15,8 @@ use crate::journal::{Reply, SECOND, Time, now};
 use crate::payment::{Operation, Scenario};
 use crate::service::Work;
 
-/// How often the steady load starts a charge and a refund.
-const INTERVAL: Time = SECOND / 2;
+/// How often the steady load starts a charge and a refund. CI has little CPU time to spare for more.
+const INTERVAL: Time = SECOND;
 /// How long [`sample`] gives its requests to reach the provider.
 const LEAD: Duration = Duration::from_millis(100);
 

@@ -10,7 +10,7 @@ use crate::error::PayError;
 use crate::journal::{CallId, Step};
 use crate::payment::AGE;
 
-const INTERVAL: Duration = Duration::from_secs(2);
+const INTERVAL: Duration = Duration::from_secs(3);
 
 impl Shop {
     /// Runs the job forever. It ignores errors, because a refund that it never settles fails the audit.
