@@ -28,7 +28,7 @@ const OVERLOAD: usize = 100;
 const BURST_SECONDS: u32 = 20;
 
 pub(super) struct Fleet {
-    setup: Setup,
+    pub(super) setup: Setup,
     pub(super) options: Options,
     without_at_most_once: bool,
     workers: Vec<Mutex<Worker>>,
@@ -147,16 +147,25 @@ impl Fleet {
     }
 
     /// Injects one of [`FAULTS`](Self::FAULTS) and heals it. A replacement worker connects to `urls`, and `rate`
-    /// is that of the steady load.
-    pub(super) fn inject(&self, kind: Kind, worker: usize, urls: &[String], rate: u32) -> Result<Fault, Error> {
+    /// is that of the steady load. `before_signal` runs just before the worker is killed or frozen.
+    pub(super) fn inject(
+        &self,
+        kind: Kind,
+        worker: usize,
+        urls: &[String],
+        rate: u32,
+        before_signal: impl FnOnce() -> Result<(), Error>,
+    ) -> Result<Fault, Error> {
         let start = now();
         let harm = match kind {
             Kind::KillWorker => {
                 let replacement = self.spawn(worker, urls)?;
+                before_signal()?;
                 std::mem::replace(&mut *lock(&self.workers[worker]), replacement).kill();
                 Harm::Interrupts
             }
             Kind::FreezeWorker => {
+                before_signal()?;
                 let pid = lock(&self.workers[worker]).pid().cast_signed();
                 signal(pid, Signal::STOP)?;
                 thread::sleep(OUTAGE);

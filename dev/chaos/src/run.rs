@@ -175,7 +175,8 @@ impl Run<'_> {
             thread::scope(|scope| {
                 let worker_fault = scope.spawn(|| {
                     thread::sleep(delay);
-                    worker_kind.map(|kind| self.inject_worker_fault(fleet, kind, worker, &urls)).transpose()
+                    let sample = || load::payments::sample(fleet, worker);
+                    worker_kind.map(|kind| fleet.inject(kind, worker, &urls, self.args.rate, sample)).transpose()
                 });
                 let start = now();
                 let mut restored = None;
@@ -198,14 +199,6 @@ impl Run<'_> {
             }
         }
         Ok((faults, unserved))
-    }
-
-    fn inject_worker_fault(self, fleet: &Fleet, kind: Kind, worker: usize, urls: &[String]) -> Result<Fault, Error> {
-        if self.setup.has_payments() {
-            // The steady load alone would rarely have a request in flight on this worker.
-            load::payments::sample(fleet, worker)?;
-        }
-        fleet.inject(kind, worker, urls, self.args.rate)
     }
 
     fn progress(self, fleet: &Fleet, origin: Time, step: &str) {

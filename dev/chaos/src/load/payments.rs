@@ -45,8 +45,12 @@ pub(crate) fn steady(fleet: &Fleet, mut rng: StdRng, stop: &Receiver<()>) -> Res
 
 /// Starts a charge and a refund for every scenario on `worker`, and returns while the slow ones are in flight.
 ///
-/// They get no duplicate until the audit, so what happens to them does not depend on the seed or on a race.
+/// The steady load would rarely have a request in flight on a worker that is about to be killed. These payments also
+/// get no duplicate until the audit, so what happens to them does not depend on the seed or on a race.
 pub(crate) fn sample(fleet: &Fleet, worker: usize) -> Result<(), Error> {
+    if !fleet.setup.has_payments() {
+        return Ok(());
+    }
     for scenario in Scenario::ALL {
         for key in fleet.new_charge_and_refund() {
             fleet.deliver(worker, key, Work::Pay(scenario))?;
