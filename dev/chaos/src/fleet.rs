@@ -156,16 +156,18 @@ impl Fleet {
         rate: u32,
         before_signal: impl FnOnce() -> Result<(), Error>,
     ) -> Result<Fault, Error> {
-        let start = now();
+        let mut start = now();
         let harm = match kind {
             Kind::KillWorker => {
                 let replacement = self.spawn(worker, urls)?;
                 before_signal()?;
+                start = now();
                 std::mem::replace(&mut *lock(&self.workers[worker]), replacement).kill();
                 Harm::Interrupts
             }
             Kind::FreezeWorker => {
                 before_signal()?;
+                start = now();
                 let pid = lock(&self.workers[worker]).pid().cast_signed();
                 signal(pid, Signal::STOP)?;
                 thread::sleep(OUTAGE);

@@ -17,8 +17,8 @@ use crate::service::Work;
 
 /// How often the steady load starts a charge and a refund. CI has little CPU time to spare for more.
 const INTERVAL: Time = SECOND;
-/// How long [`sample`] gives its requests to reach the provider.
-const LEAD: Duration = Duration::from_millis(100);
+/// How long [`sample`] gives its requests to reach the provider. The late ones have not timed out by then.
+const LEAD: Duration = Duration::from_millis(500);
 
 /// Delivers charges and refunds until the sender of `stop` is dropped.
 pub(crate) fn steady(fleet: &Fleet, mut rng: StdRng, stop: &Receiver<()>) -> Result<(), Error> {
