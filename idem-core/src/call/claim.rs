@@ -154,7 +154,9 @@ impl Claiming {
                     self.policy = engine.adapt(self.policy);
                 }
                 match decision {
-                    Ok(mut decision) if self.policy.confirms_writes() => Box::pin(async move {
+                    Ok(decision) if self.policy.confirms_writes() => Box::pin(async move {
+                        // A local is dropped before `self`, so a shutdown finds the withdrawal before the call ends.
+                        let mut decision = decision;
                         let confirmed = self.confirm(index, &mut decision).await;
                         self.into_run(index, confirmed.map(|()| decision)).map(Run::with_renewal)
                     }),

@@ -271,3 +271,12 @@ async fn preflight_grades_the_weaker_of_two_levels() {
         assert_eq!(error.to_string(), format!("failover: records can be lost: for {weaker}, Acknowledged"));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_for_the_withdrawal_of_a_claim_that_was_being_confirmed() {
+    let engine = Confirming::new(&[Wait::Takes(TIMEOUT)]).engine(DURABLE);
+    let cancelled = timeout(TIMEOUT / 2, must_not_run(&engine));
+    let (cancelled, unfinished) = tokio::join!(biased; cancelled, engine.shutdown(LEASE));
+    assert!(cancelled.is_err());
+    assert_eq!(unfinished, 0);
+}
