@@ -28,7 +28,7 @@ use self::process::Simulation;
 
 const DEFAULT_FIRST_SEED: u64 = 1;
 /// Any range of this many seeds should have every ingredient.
-const DEFAULT_SEEDS: u64 = 600;
+const DEFAULT_SEEDS: u64 = 700;
 /// No further seed is started once this many have failed.
 const MAX_FAILURES: usize = 3;
 

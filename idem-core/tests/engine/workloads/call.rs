@@ -155,7 +155,10 @@ struct Entry(Running);
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.0.update(|call| call.ended = self.0.now());
+        let history = &mut self.0.process.host.enter().history;
+        let call = &mut history.calls[self.0.index];
+        call.ended = self.0.now();
+        call.is_killed = history.exits[call.process].has_exited;
     }
 }
 
@@ -189,6 +192,7 @@ impl<'a> Caller<'a> {
             body: None,
             compared_at: None,
             ending: Ending::Dropped,
+            is_killed: false,
         });
         Self { process, index, is_waiting: true }
     }

@@ -11,7 +11,7 @@ mod shutdown;
 
 use idem_core::Identity;
 
-pub(super) use self::causes::{Run, overlaps};
+pub(super) use self::causes::Run;
 pub(super) use self::grants::Grant;
 use super::history::Call;
 use super::report;
@@ -38,7 +38,7 @@ pub(super) fn broken(run: &Run<'_>) -> Vec<String> {
 }
 
 impl Check {
-    /// Returns the statement, and what breaks it with its key.
+    /// Returns the statement, and what breaks it with its key. For a process, that is the key of its last request.
     fn violations<'a>(&self, run: &Run<'a>) -> (&'static str, Vec<(String, Option<&'a Identity>)>) {
         match *self {
             Self::Call(statement, holds) => {
@@ -53,8 +53,12 @@ impl Check {
                 )
             }
             Self::Process(statement, holds) => {
+                let last_key = |process| {
+                    let last = run.history.exchanges.iter().rfind(|exchange| exchange.process == process);
+                    last.map(|exchange| exchange.request.identity())
+                };
                 let processes = (0..run.history.exits.len()).filter(|process| !holds(run, *process));
-                (statement, processes.map(|process| (format!("p{process}"), None)).collect())
+                (statement, processes.map(|process| (format!("p{process}"), last_key(process))).collect())
             }
         }
     }

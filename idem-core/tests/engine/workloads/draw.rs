@@ -25,6 +25,8 @@ struct Draw {
     lease: Duration,
     /// When the service shuts down.
     end: Duration,
+    /// The chance that the operation being drawn has an ingredient that is switched on.
+    adoption_percent: u32,
 }
 
 pub(super) fn service(seed: u64) -> Service {
@@ -54,7 +56,7 @@ impl Draw {
         let percent = random.pick(&[70..=200, 200..=450, 200..=450]);
         let lease = if is_long { DEFAULT_LEASE } else { random.percent_of(timeout, percent) };
         let end = (timeout * 12).max(lease * 4);
-        Self { random, ingredients, timeout, lease, end }
+        Self { random, ingredients, timeout, lease, end, adoption_percent: 100 }
     }
 
     fn has(&self, ingredient: Ingredient) -> bool {
@@ -67,12 +69,15 @@ impl Draw {
     }
 
     fn backend(&mut self) -> Backend {
-        let client = if self.has(Ingredient::Pool) {
+        let client = if self.has(Ingredient::SmallPool) {
+            Client::Pooled(3)
+        } else if self.has(Ingredient::Pool) {
             Client::Pooled(self.random.pick(&[4, 4, 8, 8, 16]))
         } else {
             Client::Multiplexed
         };
         let permille = match client {
+            Client::Pooled(3) => self.random.number(10..=25),
             Client::Pooled(connections) => self.random.number(1..=2 * u32::try_from(connections).expect("a few")),
             Client::Multiplexed => self.random.number(1..=40),
         };
@@ -88,6 +93,7 @@ impl Draw {
             round_trip,
             jitter,
             handshake: self.random.number(2..=4),
+            notices_resets: self.random.chance(60),
             is_cached: self.has(Ingredient::Cache),
         }
     }

@@ -32,6 +32,7 @@ pub(super) struct Key {
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Exited {
+    pub(super) has_exited: bool,
     /// When the process began to shut down or crashed. A pause can make that later than planned.
     pub(super) stopped_at: Duration,
     pub(super) at: Duration,
@@ -67,6 +68,8 @@ pub(super) struct Call {
     /// When idem serialized the decoded copy of the result, which a user's `Serialize` impl may not survive.
     pub(super) compared_at: Option<Duration>,
     pub(super) ending: Ending,
+    /// Whether the call was still running when its process exited.
+    pub(super) is_killed: bool,
 }
 
 /// A run of `recover`.

@@ -13,6 +13,7 @@ use idem_core::ErrorKind;
 use super::checks::{self, Run};
 use super::history::{Call, Ending};
 use super::process::Simulation;
+use super::service::overlaps;
 
 const HEADER: &str = "\
 # Written by `IDEM_SCOREBOARD=overwrite cargo xtask test workloads::scoreboard`. ../README.md explains the columns.
@@ -59,7 +60,7 @@ fn latency(call: &Call) -> Duration {
 /// Returns whether a call met a fault, a pause, a batch or a surge, or was polled late.
 fn is_disturbed(run: &Run<'_>, call: &Call) -> bool {
     let lifetime = call.began..call.ended;
-    let meets_fault = run.faults(call).any(|fault| checks::overlaps(&fault.period, &lifetime));
+    let meets_fault = run.faults(call).any(|fault| overlaps(&fault.period, &lifetime));
     meets_fault || run.is_inattentive(call, &lifetime) || run.is_loaded(&lifetime)
 }
 

@@ -36,6 +36,8 @@ pub(super) struct Backend {
     pub(super) jitter: Duration,
     /// The round trips that opening a connection takes.
     pub(super) handshake: u32,
+    /// Whether the client notices that an idle connection was closed before it sends a request on it.
+    pub(super) notices_resets: bool,
     /// Whether the store is behind a `CachedStore`.
     pub(super) is_cached: bool,
 }
@@ -207,6 +209,10 @@ pub(super) struct Settling {
     pub(super) every: Duration,
     /// Whether the job first rejects an attempt that had its side effect, and then undoes that.
     pub(super) is_hasty: bool,
+}
+
+pub(super) fn overlaps(first: &Range<Duration>, second: &Range<Duration>) -> bool {
+    first.start <= second.end && second.start <= first.end
 }
 
 impl Backend {

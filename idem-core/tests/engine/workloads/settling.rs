@@ -32,10 +32,12 @@ fn is_settled(operation: &Operation) -> bool {
 async fn settle(process: &Process, job: Settling, operation: &Operation, identity: &Identity, fence: Fence) {
     let Process { host, engine, .. } = process;
     let charge = host.enter().provider.look_up(identity, None);
+    let is_left_to_recover = job.is_hasty && operation.has(Setting::Recover);
+    let is_undone = host.enter().history.key_mut(identity).settlements.iter().any(|it| it.verdict == Verdict::Undone);
     let verdict = match charge {
         None => Verdict::Rejected,
-        // `recover` then has to find the charge.
-        Some(_) if job.is_hasty && operation.has(Setting::Recover) => Verdict::Undone,
+        Some(_) if is_undone => return,
+        Some(_) if is_left_to_recover => Verdict::Undone,
         Some(_) => Verdict::Completed,
     };
     let index = {

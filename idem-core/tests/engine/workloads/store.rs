@@ -99,6 +99,12 @@ impl Wire {
         Some(Connection(self.host.now()))
     }
 
+    /// Returns whether the client knows that `connection` is closed.
+    fn is_known_closed(&self, connection: Connection) -> bool {
+        let notices = self.host.service().backend.notices_resets;
+        notices && self.host.enter().servers.has_reset(self.server, connection.0..self.host.now())
+    }
+
     /// Sends a request, and waits for its reply. Only a lost connection is `Ambiguous`.
     async fn exchange(&self, connection: Connection, request: Request) -> Result<Reply, StoreError> {
         let (index, fate) = {

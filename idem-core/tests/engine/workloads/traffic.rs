@@ -9,6 +9,7 @@ use super::service::{BatchKind, Exit, Load, Operation, Plan, Service};
 /// No key has more calls than this, except for a hot one.
 const MAX_CALLS_PER_KEY: usize = 8;
 const LONG_BODY_PERCENT: u32 = 20;
+const POLLING_PERCENT: u32 = 85;
 const MISHAP_PERCENT: u32 = 33;
 
 /// A call that is going to be made.
@@ -92,8 +93,11 @@ impl<'a> Traffic<'a> {
     fn calls_of_key(&mut self, mut at: Duration, key: u32) -> Vec<Arrival> {
         let callers = self.operation.callers;
         let mut calls = vec![self.call(at, key)];
-        while calls.len() < MAX_CALLS_PER_KEY && self.random.chance(callers.duplicate_percent) {
-            at += self.gap();
+        // The client of a long body keeps asking for its result.
+        let is_long = Some(calls[0].work) == self.operation.long_body;
+        let percent = if is_long { POLLING_PERCENT } else { callers.duplicate_percent };
+        while calls.len() < MAX_CALLS_PER_KEY && self.random.chance(percent) {
+            at += self.gap(is_long);
             let arguments = u32::from(self.random.chance(callers.mismatch_percent));
             calls.push(Arrival { arguments, ..self.call(at, key) });
         }
@@ -102,10 +106,13 @@ impl<'a> Traffic<'a> {
     }
 
     /// Returns the time until a duplicate, which races with the last call, retries it soon, or finds its lease expired.
-    fn gap(&mut self) -> Duration {
+    fn gap(&mut self, is_polling: bool) -> Duration {
         let lease = self.operation.lease();
         if let Load::Waves { every, .. } = self.operation.load {
             return every * self.random.pick(&[0, 1, 1, 2]);
+        }
+        if is_polling {
+            return self.random.percent_of(lease, 20..=80);
         }
         let soon = (self.service.timeout, 10..=200);
         let (unit, percent) =

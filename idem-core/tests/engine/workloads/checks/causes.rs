@@ -3,16 +3,16 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use idem_core::timing::CONNECT_BACKOFF;
+
 use super::super::history::{Call, Exited, History};
 use super::super::process::Simulation;
-use super::super::service::{Fault, FaultKind, Load, OLD_SERVER, Operation, Service, Setting, Stage};
+use super::super::service::{Client, Fault, FaultKind, Load, OLD_SERVER, Operation, Service, Setting, Stage, overlaps};
 use super::super::store::shard_of;
 use super::grants::{self, Grant};
 
 /// The longest pause between two tries of a write.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
-/// How long a client refuses requests after it has failed to connect.
-const CONNECT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A batch that runs this many calls at a time can make others wait.
 const HEAVY_BATCH: u32 = 8;
@@ -26,10 +26,6 @@ pub(in super::super) struct Run<'a> {
     grants: Vec<Vec<Grant<'a>>>,
     /// When each batch or surge loads the store, by operation.
     loads: Vec<(&'a Operation, Range<Duration>)>,
-}
-
-pub(in super::super) fn overlaps(first: &Range<Duration>, second: &Range<Duration>) -> bool {
-    first.start <= second.end && second.start <= first.end
 }
 
 pub(super) fn extend(period: &Range<Duration>, by: Duration) -> Range<Duration> {
@@ -122,10 +118,31 @@ impl<'a> Run<'a> {
         // A grant is too late once two thirds of its lease have passed.
         let budget = (self.timeout * 4 / 5).min(self.operation(call).lease() / 2);
 
-        let vicinity =
-            fault.period.start.saturating_sub(self.recovery() + self.timeout)..fault.period.end + self.timeout;
-        let is_alone = self.faults(call).filter(|other| overlaps(&other.period, &vicinity)).count() == 1;
-        delay < budget && is_alone && !self.is_inattentive(call, &vicinity) && !self.is_loaded(&vicinity)
+        delay < budget && self.is_isolated(fault, call)
+    }
+
+    /// Returns whether a fault is the only trouble that a call has at that time, and the engine has forgotten any earlier.
+    pub(super) fn is_isolated(&self, fault: &Fault, call: &Call) -> bool {
+        let vicinity = fault.period.start.saturating_sub(self.timeout * 5 / 4)..fault.period.end + self.timeout;
+        // Refused connections fail at once, whereas other faults let requests fail for a while afterwards.
+        let aftermath = |other: &Fault| if other.kind == FaultKind::Down { CONNECT_BACKOFF } else { self.recovery() };
+        let nearby = self.faults(call).filter(|other| overlaps(&extend(&other.period, aftermath(other)), &vicinity));
+        let is_calm = !self.is_inattentive(call, &vicinity) && !self.is_loaded(&vicinity);
+        nearby.count() == 1 && is_calm && !self.lacks_connect_retry(fault, call)
+    }
+
+    /// Returns whether the call's process has had no reply since an earlier fault. Only the first connect timeouts of an
+    /// outage are retried, and the engine cannot tell that the earlier one has ended.
+    fn lacks_connect_retry(&self, fault: &Fault, call: &Call) -> bool {
+        let earlier =
+            self.faults(call).filter(|other| other.server == fault.server && other.period.end < fault.period.start);
+        let Some(earlier) = earlier.last().filter(|_| self.service.backend.client == Client::Multiplexed) else {
+            return false;
+        };
+        let meanwhile = earlier.period.end..fault.period.start;
+        let mut own =
+            self.history.exchanges.iter().filter(|it| (it.process, it.server) == (call.process, fault.server));
+        !own.any(|exchange| exchange.received_at.is_some_and(|at| meanwhile.contains(&at)))
     }
 
     /// Returns how long the store needs for one wave of calls with their duplicates.
@@ -158,6 +175,11 @@ impl<'a> Run<'a> {
 
     pub(in super::super) fn is_loaded(&self, period: &Range<Duration>) -> bool {
         self.loads_in(period).next().is_some()
+    }
+
+    /// Returns whether a batch, a surge or a large wave may have filled the window in `period`.
+    pub(super) fn is_busy(&self, period: &Range<Duration>) -> bool {
+        self.is_loaded(period) || self.time_for_waves() > self.timeout / 4
     }
 
     /// Returns whether the call met no fault and was polled promptly in `period`. The store may have been overloaded.

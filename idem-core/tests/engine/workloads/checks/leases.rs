@@ -6,10 +6,11 @@ use std::time::Duration;
 use idem_core::ErrorKind;
 use idem_core::protocol::Renew;
 
-use super::super::history::{BodyExit, Call, Ending};
-use super::super::service::{Client, Setting};
+use super::super::history::{BodyExit, Call, Ending, Role};
+use super::super::service::{Client, Setting, overlaps};
 use super::super::store::Request;
-use super::causes::{extend, overlaps};
+use super::causes::extend;
+use super::overload::PRIORITIZED_CALLS;
 use super::{Check, Grant, Run};
 
 pub(super) const CHECKS: &[Check] = &[
@@ -133,7 +134,9 @@ fn deadline_to_end(run: &Run<'_>, grant: &Grant<'_>) -> Duration {
 /// Returns how long the store needs for the writes of all calls in `period`, which a fault or a shutdown can pile up.
 fn time_for_others(run: &Run<'_>, period: &Range<Duration>) -> Duration {
     let others = run.history.calls.iter().filter(|other| overlaps(&(other.began..other.ended), period));
-    run.service.backend.time_for(others.map(|other| run.operation(other).cost()).sum())
+    // A payout's first requests about provider keys have the same priority as outcomes.
+    let cost = |other: &Call| run.operation(other).cost() * if other.role == Role::Job { PRIORITIZED_CALLS } else { 1 };
+    run.service.backend.time_for(others.map(cost).sum())
 }
 
 /// Returns when the first withdrawal was sent, if it reached the store before its claim.
@@ -163,6 +166,9 @@ fn stays_paused(run: &Run<'_>, grant: &Grant<'_>) -> bool {
         return true;
     };
     let Some(pause) = run.pauses(call).iter().find(|pause| pause.contains(&superseded_at)) else { return true };
+    if grant.expiries().any(|at| at < pause.start) {
+        return true;
+    }
     let finished_at = (body.exit != BodyExit::Dropped).then_some(body.period.end);
     let steps = [body.charge.as_ref().map(|charge| charge.at), finished_at];
     let Some(resumed_at) = steps.into_iter().flatten().find(|at| *at >= pause.end) else { return true };

@@ -7,9 +7,8 @@ use idem_core::ErrorKind;
 use idem_core::protocol::{ClaimReply, Renew};
 
 use super::super::history::{BodyExit, Call, Ending, Exchange};
-use super::super::service::{Fault, FaultKind, Setting};
+use super::super::service::{Fault, FaultKind, Setting, overlaps};
 use super::super::store::{Reply, Request};
-use super::causes::overlaps;
 use super::{Check, Grant, Run, overload};
 
 pub(super) const CHECKS: &[Check] = &[
@@ -18,6 +17,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check::Call("a call that fails with `Store` has not run, and can be retried", can_be_retried),
     Check::Call("a call that has seen a record never runs unprotected", heeds_records),
     Check::Call("`RunUnprotected` runs a call during an outage", fails_open),
+    Check::Call("a stall counts as an outage only after nearly a whole timeout", outlasts_the_start_of_a_stall),
     Check::Call("an outage delays a call by about one timeout, or three after overload", fails_in_time),
     Check::Call("in a long outage, a call under `RunUnprotected` tries only once", runs_early_in_long_outage),
     Check::Call("a caller waits for its result to be stored while its lease lasts", waits_for_write),
@@ -30,8 +30,9 @@ fn is_callers_fault(run: &Run<'_>, call: &Call) -> bool {
     let operation = run.operation(call);
     // The engine blames the caller for a late grant only after two timeouts, which is too long for a shorter lease.
     let has_short_lease = operation.lease() <= run.timeout * 3;
-    // It then renews a second claim for the caller, but only until `max_run`.
-    let is_renewal_limited = operation.max_run().is_some();
+    // It then renews a second claim for the caller, but only until `max_run` or a pause.
+    let is_paused_too = operation.callers.polled_every.is_some() && run.is_paused(call, &call.claiming());
+    let is_renewal_limited = operation.max_run().is_some() || is_paused_too;
     (has_short_lease || is_renewal_limited) && run.is_inattentive(call, &call.claiming())
 }
 
@@ -97,6 +98,19 @@ fn fails_open(run: &Run<'_>, call: &Call) -> bool {
     (is_in_grace && (was_slow || meets_last_replies)) || is_seen_in_cache || overload::may_be_refused(run, call)
 }
 
+fn outlasts_the_start_of_a_stall(run: &Run<'_>, call: &Call) -> bool {
+    if !call.has_store_error() && !call.ran_unprotected() {
+        return true;
+    }
+    let claiming = call.claiming();
+    let is_lone_stall = |fault: &&Fault| fault.kind == FaultKind::Stall && run.is_isolated(fault, call);
+    let Some(stall) = run.faults_in(call, &claiming).find(is_lone_stall) else { return true };
+    // The requests that the stall catches were sent before it.
+    let since = stall.period.start.min(call.began).saturating_sub(run.service.backend.latency());
+    let patience = (run.timeout * 4 / 5).min(run.operation(call).lease() / 2);
+    claiming.end >= since + patience || may_seem_slow(run, call, &claiming)
+}
+
 fn fails_in_time(run: &Run<'_>, call: &Call) -> bool {
     let claiming = call.claiming();
     let ends_in_time = |fault: &Fault| {
@@ -106,7 +120,9 @@ fn fails_in_time(run: &Run<'_>, call: &Call) -> bool {
         let rounds = 1 + lookups + confirmation + u32::from(run.operation(call).lease() < run.timeout * 2);
         let since = fault.period.start.max(call.began);
         let was_loaded = may_seem_slow(run, call, &(since.saturating_sub(run.timeout * 2)..since));
-        let limit = run.timeout * if was_loaded { 3 } else { 1 } + run.timeout / 2;
+        // The margin covers a last try, and the wait for a concurrent claim in a cache.
+        let margin = if run.service.backend.is_cached { run.timeout * 5 / 6 } else { run.timeout / 2 };
+        let limit = run.timeout * if was_loaded { 3 } else { 1 } + margin;
         let deadline = since + limit * rounds + run.operation(call).wait();
         claiming.end <= deadline || fault.period.end <= deadline
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use idem_core::{ErrorKind, StoreErrorKind};
 
 use super::super::history::{Call, Ending, Role};
-use super::super::service::{BatchKind, Load, Operation, Setting};
+use super::super::service::{BatchKind, Client, Load, Operation, Setting};
 use super::super::store::Request;
 use super::{Check, Run};
 
@@ -17,12 +17,14 @@ pub(super) const CHECKS: &[Check] = &[
     Check::Process("under sustained overload, calls are refused early and the others are served", sheds_load),
 ];
 
+/// The requests that admission control lets in at once on a slow store.
+const BASE_WINDOW: u32 = 64;
 const MAX_WAIT: u32 = 30;
 /// Refusals end after this many timeouts without one.
 const REFUSAL_TIMEOUTS: u32 = 5;
 /// Fewer callers that give up cannot get any call refused.
 const MIN_IMPATIENT: usize = 4;
-const PRIORITIZED_CALLS: usize = 256;
+pub(super) const PRIORITIZED_CALLS: u32 = 256;
 
 /// Returns whether the table of conditions allows a call to fail although its store is replying.
 pub(super) fn may_be_refused(run: &Run<'_>, call: &Call) -> bool {
@@ -30,8 +32,8 @@ pub(super) fn may_be_refused(run: &Run<'_>, call: &Call) -> bool {
     if claiming.end >= claiming.start + run.timeout * MAX_WAIT {
         return true;
     }
-    let is_queue_long = run.is_loaded(&claiming) || run.is_paused(call, &claiming);
-    if run.is_loaded(&claiming) && may_time_out(run, call) {
+    let is_queue_long = run.is_busy(&claiming) || run.is_paused(call, &claiming);
+    if run.is_busy(&claiming) && may_time_out(run, call) {
         return true;
     }
     let peers = || run.history.calls.iter().filter(|it| (it.operation, it.process) == (call.operation, call.process));
@@ -66,10 +68,10 @@ fn allowance(run: &Run<'_>, call: &Call) -> Option<Duration> {
         // A call with lookups waits for the work that has begun, which may be the first calls of a whole job.
         let begun = if run.is_migrating(call) { u32::MAX } else { 0 };
         let width = match load.load {
-            Load::Batch { width, kind: BatchKind::Payout, .. } => width.min(128),
+            Load::Batch { width, kind: BatchKind::Payout, .. } => width.min(PRIORITIZED_CALLS),
             Load::Batch { .. } | Load::Surge(_) if begun > 0 => return None,
-            Load::Batch { width, kind: BatchKind::Nested, .. } => width.max(256),
-            _ => 128,
+            Load::Batch { width, kind: BatchKind::Nested, .. } => width.max(PRIORITIZED_CALLS),
+            _ => 2 * BASE_WINDOW,
         };
         queue += backend.time_for(width * load.cost());
     }
@@ -80,7 +82,8 @@ fn allowance(run: &Run<'_>, call: &Call) -> Option<Duration> {
 fn is_not_starved(run: &Run<'_>, call: &Call) -> bool {
     let claiming = call.claiming();
     let is_light = call.role == Role::Interactive && !matches!(run.operation(call).load, Load::Surge(_));
-    if !is_light || !run.is_undisturbed(call, &claiming) {
+    // Another check decides whether a call may time out.
+    if !is_light || may_time_out(run, call) || !run.is_undisturbed(call, &claiming) {
         return true;
     }
     allowance(run, call).is_none_or(|allowance| claiming.end <= claiming.start + allowance)
@@ -110,12 +113,14 @@ fn nests_promptly(run: &Run<'_>, call: &Call) -> bool {
     let operation = run.operation(call);
     let claiming = call.claiming();
     let Load::Batch { width, .. } = operation.load else { return true };
-    if call.role != Role::Nested || run.is_migrating(call) || !run.is_undisturbed(call, &claiming) {
+    // A pool sheds admitted requests regardless of their priority.
+    let is_pooled = run.service.backend.client != Client::Multiplexed;
+    if call.role != Role::Nested || is_pooled || run.is_migrating(call) || !run.is_undisturbed(call, &claiming) {
         return true;
     }
     let earlier = run.history.calls[..call.index].iter().filter(|other| other.operation == call.operation).count();
-    let own_queue = run.service.backend.time_for(width.min(256) * operation.cost());
-    earlier > PRIORITIZED_CALLS || claiming.end <= claiming.start + run.timeout * 2 + own_queue * 2
+    let own_queue = run.service.backend.time_for(width.min(PRIORITIZED_CALLS) * operation.cost());
+    earlier > PRIORITIZED_CALLS as usize || claiming.end <= claiming.start + run.timeout * 2 + own_queue * 2
 }
 
 fn sheds_load(run: &Run<'_>, process: usize) -> bool {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::super::history::{BodyExit, Call, Settlement, Verdict};
-use super::super::service::{FaultKind, Setting};
-use super::causes::{extend, overlaps};
+use super::super::service::{FaultKind, Setting, overlaps};
+use super::causes::extend;
 use super::results::is_record_lost;
 use super::{Check, Run};
 
@@ -40,8 +40,9 @@ fn is_charged_once(run: &Run<'_>, call: &Call) -> bool {
         }
     };
     let mut findings = calls().filter_map(|other| other.lookup.as_ref()?.finding);
+    let settlements = run.history.keys[&call.identity].settlements.iter();
 
-    run.history.keys[&call.identity].settlements.iter().any(is_wrong)
+    settlements.filter(|settlement| settlement.period.start <= charge.at).any(is_wrong)
         || (has_expired && findings.any(|(at, is_found)| !is_found && is_premature(at)))
         || !calls().all(|other| run.is_protected(other))
         || is_record_lost(run, call, &(Duration::ZERO..charge.at))

@@ -7,8 +7,8 @@ use idem_core::ErrorKind;
 use idem_core::protocol::Status;
 
 use super::super::history::{Body, BodyExit, Call, Ending, Verdict};
-use super::super::service::{FaultKind, Setting};
-use super::causes::{extend, overlaps};
+use super::super::service::{FaultKind, Setting, overlaps};
+use super::causes::extend;
 use super::{Check, Grant, Run};
 
 pub(super) const CHECKS: &[Check] = &[
@@ -181,13 +181,16 @@ fn respects_max_attempts(run: &Run<'_>, call: &Call) -> bool {
 
 fn fails_with_cause(run: &Run<'_>, call: &Call) -> bool {
     let Some(kind) = call.kind() else { return true };
-    let meets = |kind| run.faults_in(call, &(call.began..call.ended)).any(|fault| fault.kind == kind);
+    let lifetime = call.began..call.ended;
+    let meets = |kind| run.faults_in(call, &lifetime).any(|fault| fault.kind == kind);
     match kind {
         ErrorKind::Mismatch => run.history.duplicates_of(call).any(|other| other.arguments != call.arguments),
         ErrorKind::ResultNotKept => run.has(call, Setting::DiscardResult) && was_stored_by(run, call, call.ended),
         ErrorKind::Config => meets(FaultKind::Misconfigured),
         ErrorKind::Corrupt => meets(FaultKind::Corrupt),
-        ErrorKind::NotDurable => call.body.is_none() && !run.is_undisturbed(call, &(call.began..call.ended)),
+        ErrorKind::NotDurable => {
+            call.body.is_none() && (!run.is_undisturbed(call, &lifetime) || run.is_busy(&lifetime))
+        }
         ErrorKind::Exhausted => run.operation(call).policy().get_max_attempts().is_some(),
         // These have checks of their own.
         ErrorKind::InFlight
@@ -203,7 +206,7 @@ fn fails_with_cause(run: &Run<'_>, call: &Call) -> bool {
 fn ends_with_cause(run: &Run<'_>, call: &Call) -> bool {
     match call.ending {
         Ending::Panicked => call.body.as_ref().is_some_and(|body| body.exit == BodyExit::Panicked),
-        Ending::Dropped if run.has(call, Setting::Detach) => call.ended >= run.exit(call).at,
+        Ending::Dropped if run.has(call, Setting::Detach) => call.is_killed,
         _ => true,
     }
 }

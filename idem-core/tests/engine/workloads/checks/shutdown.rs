@@ -28,13 +28,7 @@ fn is_refused_rightly(run: &Run<'_>, call: &Call) -> bool {
 }
 
 fn is_awaited(run: &Run<'_>, call: &Call) -> bool {
-    let exit = run.exit(call);
-    let is_cut_off = matches!(call.ending, Ending::Dropped) && call.body.is_some() && call.ended >= exit.at;
-    let is_cancelled = call.abandoned_at.is_some_and(|at| at <= exit.stopped_at);
-    exit.unfinished != Some(0)
-        || !is_cut_off
-        || is_cancelled
-        || call.abandoned_at == Some(exit.at) && run.operation(call).callers.deadline.is_some()
+    run.exit(call).unfinished != Some(0) || !call.is_killed || call.running().is_none()
 }
 
 fn ends(run: &Run<'_>, process: usize) -> bool {

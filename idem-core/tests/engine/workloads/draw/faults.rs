@@ -3,53 +3,66 @@
 //! A fault at a random time rarely meets anything delicate, so most of them begin near a *moment*: the start or end of
 //! a process, a wave of calls, or the end of a pause.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use super::super::service::{Fault, FaultKind, Load, OLD_SERVER, Process, Service};
+use super::super::service::{Fault, FaultKind, Load, OLD_SERVER, Operation, Process, Service, overlaps};
 use super::{Draw, Ingredient};
+
+const MAX_FLAPS: usize = 6;
 
 impl Draw {
     pub(super) fn add_pauses(&mut self, service: &mut Service) {
-        let mut lengths = Vec::new();
         if self.has(Ingredient::Freeze) {
-            lengths.push(self.random.percent_of(self.lease, 170..=280));
+            let start = self.random.percent_of(self.end, 10..=35);
+            let end = start + self.random.percent_of(self.lease, 150..=250);
+            add_pause(service, start..end);
         }
-        if self.has(Ingredient::Block) {
-            // Blocking code takes as long under any `store_timeout`.
-            let unit = self.random.pick(&[self.timeout, self.timeout, Duration::from_secs(1)]);
-            lengths.extend((0..self.random.number(1..=2)).map(|_| self.random.percent_of(unit, 30..=200)));
-        }
-        for length in lengths {
-            let start = if self.random.chance(60) {
+        let blocks = if self.has(Ingredient::Block) { self.random.number(1..=2) } else { 0 };
+        for _ in 0..blocks {
+            let start = if self.random.chance(70) {
                 let lag = self.random.pick(&[0..=0, 0..=200]);
                 self.random.pick(&moments(service)) + self.random.percent_of(service.backend.latency(), lag)
             } else {
                 self.random.percent_of(self.end, 5..=70)
             };
-            let pause = start..start + length;
-            let has_room = |process: &&mut Process| {
-                let is_free = process.pauses.iter().all(|other| other.end < pause.start || other.start > pause.end);
-                is_free && process.period.start <= pause.start && pause.end < process.period.end
-            };
-            if let Some(process) = service.processes.iter_mut().find(has_room) {
-                process.pauses.push(pause);
-            }
+            // Blocking code takes as long under any `store_timeout`.
+            let unit = self.random.pick(&[self.timeout, self.timeout, Duration::from_secs(1)]);
+            add_pause(service, start..start + self.random.percent_of(unit, 30..=200));
         }
     }
 
     pub(super) fn add_faults(&mut self, service: &mut Service) {
         let mut servers: Vec<_> = (0..service.backend.shards).collect();
         servers.extend(self.has(Ingredient::Migration).then_some(OLD_SERVER));
+        let server = self.random.pick(&servers);
+        for (kind, period) in self.timed_faults(service) {
+            add_fault(service, Fault { server, kind, period });
+        }
         for (kind, length) in self.faults(service) {
             let server = self.random.pick(&servers);
             let start = self.start_of_fault(service);
-            let fault = Fault { server, kind, period: start..start + length };
-            let is_apart = |other: &Fault| other.period.end < start || other.period.start > fault.period.end;
-            if service.faults.iter().all(|other| other.server != server || is_apart(other)) {
-                service.faults.push(fault);
-            }
+            add_fault(service, Fault { server, kind, period: start..start + length });
         }
         service.faults.sort_by_key(|fault| fault.period.start);
+    }
+
+    /// Returns the faults of one server that are tied to a thaw or a wave.
+    fn timed_faults(&mut self, service: &Service) -> Vec<(FaultKind, Range<Duration>)> {
+        let mut faults = Vec::new();
+        if self.has(Ingredient::RoughThaw) {
+            for thaw in thaws(service) {
+                faults
+                    .push((FaultKind::Down, thaw.saturating_sub(self.timeouts(1..=20))..thaw + self.timeouts(0..=300)));
+            }
+        }
+        if self.has(Ingredient::Flapping) {
+            for wave in service.operations.first().into_iter().flat_map(waves).take(MAX_FLAPS) {
+                let kind = self.random.pick(&[FaultKind::Down, FaultKind::Stall]);
+                faults.push((kind, wave.saturating_sub(self.timeouts(1..=3))..wave + self.timeouts(20..=90)));
+            }
+        }
+        faults
     }
 
     /// Returns the kinds of the faults, with their lengths.
@@ -91,8 +104,8 @@ impl Draw {
             // A server that has failed often fails again soon afterwards.
             return previous.period.end + self.timeouts(1..=20);
         }
-        let thaws: Vec<_> = service.processes.iter().flat_map(|it| &it.pauses).map(|pause| pause.end).collect();
-        let moment = if !thaws.is_empty() && self.random.chance(40) {
+        let thaws = thaws(service);
+        let moment = if !thaws.is_empty() && self.random.chance(20) {
             self.random.pick(&thaws)
         } else if self.random.chance(if self.has(Ingredient::Waves) { 90 } else { 30 }) {
             self.random.pick(&moments(service))
@@ -108,16 +121,37 @@ impl Draw {
     }
 }
 
+/// Adds a pause to the first process that has room for it.
+fn add_pause(service: &mut Service, pause: Range<Duration>) {
+    let has_room = |process: &&mut Process| {
+        let is_free = process.pauses.iter().all(|other| !overlaps(other, &pause));
+        is_free && process.period.start <= pause.start && pause.end < process.period.end
+    };
+    if let Some(process) = service.processes.iter_mut().find(has_room) {
+        process.pauses.push(pause);
+    }
+}
+
+/// Adds a fault, unless its server has another at that time.
+fn add_fault(service: &mut Service, fault: Fault) {
+    if service.faults.iter().all(|other| other.server != fault.server || !overlaps(&other.period, &fault.period)) {
+        service.faults.push(fault);
+    }
+}
+
 fn moments(service: &Service) -> Vec<Duration> {
     let mut moments: Vec<_> = service.processes.iter().flat_map(|it| [it.period.start, it.period.end]).collect();
-    for operation in &service.operations {
-        match operation.load {
-            Load::Waves { every, .. } => {
-                moments.extend((0..).map(|wave| every * wave).take_while(|at| *at < operation.period.end));
-            }
-            Load::Batch { .. } => moments.push(operation.period.start + service.timeout),
-            _ => {}
-        }
-    }
+    moments.extend(service.operations.iter().flat_map(waves));
+    let batches = service.operations.iter().filter(|operation| matches!(operation.load, Load::Batch { .. }));
+    moments.extend(batches.map(|batch| batch.period.start + service.timeout));
     moments
+}
+
+fn waves(operation: &Operation) -> Vec<Duration> {
+    let Load::Waves { every, .. } = operation.load else { return Vec::new() };
+    (0..).map(|wave| every * wave).take_while(|at| *at < operation.period.end).collect()
+}
+
+fn thaws(service: &Service) -> Vec<Duration> {
+    service.processes.iter().flat_map(|process| &process.pauses).map(|pause| pause.end).collect()
 }

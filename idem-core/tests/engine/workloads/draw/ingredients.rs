@@ -27,8 +27,12 @@ pub(super) enum Ingredient {
     Disconnects,
     LatePolling,
     Settling,
+    /// Provider keys and their settling job are in use during a migration.
+    MovingPayments,
     // Load.
     Waves,
+    /// A wave has more calls than admission control lets in at once.
+    Crowds,
     HotKey,
     SmallJob,
     Batch,
@@ -36,6 +40,8 @@ pub(super) enum Ingredient {
     Surge,
     // The store and its faults.
     Pool,
+    /// The pool has the fewest connections that a store accepts, and is far from its server.
+    SmallPool,
     TwoShards,
     Cache,
     Migration,
@@ -48,10 +54,14 @@ pub(super) enum Ingredient {
     Full,
     Refusals,
     LongOutage,
+    /// Each of the first waves of calls meets a short fault.
+    Flapping,
     // Processes and time.
     SecondProcess,
     Block,
     Freeze,
+    /// A frozen process resumes while the store is down.
+    RoughThaw,
     Crash,
     Deploy,
     /// The service runs for several leases of the default length.
@@ -62,12 +72,17 @@ pub(super) enum Ingredient {
 const MENU: &[(Ingredient, u32, &[Ingredient])] = {
     use Ingredient as I;
     &[
-        (I::ProviderKey, 25, &[I::Settling]),
+        (I::MovingPayments, 5, &[I::ProviderKey, I::Migration]),
+        (I::RoughThaw, 5, &[I::Freeze]),
+        (I::Flapping, 10, &[I::Waves]),
+        (I::Crowds, 4, &[I::Waves, I::Stall]),
+        (I::SmallPool, 4, &[I::Pool, I::Burst]),
+        (I::ProviderKey, 22, &[I::Settling]),
         (I::Recover, 25, &[I::AtMostOnce, I::Mishaps]),
         (I::Settling, 8, &[I::AtMostOnce, I::Mishaps]),
         (I::MaxAttempts, 12, &[I::Mishaps]),
         (I::MaxRun, 8, &[I::LongBodies]),
-        (I::Freeze, 15, &[I::SecondProcess, I::LongBodies]),
+        (I::Freeze, 10, &[I::SecondProcess, I::LongBodies]),
         (I::LongBodies, 12, &[I::ShortLease]),
         (I::LongOutage, 25, &[]),
         (I::Replicated, 8, &[I::Failover]),
@@ -87,20 +102,20 @@ const MENU: &[(Ingredient, u32, &[Ingredient])] = {
         (I::Mismatches, 15, &[]),
         (I::Disconnects, 40, &[]),
         (I::LatePolling, 15, &[]),
-        (I::Waves, 25, &[]),
+        (I::Waves, 12, &[]),
         (I::SmallJob, 12, &[]),
         (I::Batch, 6, &[]),
-        (I::Burst, 4, &[]),
+        (I::Burst, 3, &[]),
         (I::Surge, 2, &[]),
         (I::Pool, 45, &[]),
         (I::TwoShards, 15, &[]),
         (I::Cache, 10, &[]),
-        (I::Migration, 18, &[]),
+        (I::Migration, 14, &[]),
         (I::Stall, 40, &[]),
         (I::Partition, 15, &[]),
         (I::Delay, 10, &[]),
         (I::Down, 30, &[]),
-        (I::Failover, 8, &[]),
+        (I::Failover, 12, &[]),
         (I::Full, 5, &[]),
         (I::Refusals, 8, &[]),
         (I::SecondProcess, 15, &[]),

@@ -6,19 +6,22 @@ use super::super::service::{Backend, BatchKind, Callers, Load, Operation, Plan, 
 use super::{AMPLE_LIMIT, Draw, Ingredient};
 
 const ENDPOINTS: [&str; 3] = ["charge", "notify", "ship"];
-/// The chance that an operation has an ingredient that is switched on.
-const ADOPTION_PERCENT: u32 = 75;
+/// The first endpoint has every ingredient that is switched on. The other operations have each with this chance.
+const ADOPTION_PERCENT: u32 = 70;
 /// An endpoint has about this many keys, however long the service runs.
 const MAX_KEYS: u32 = 60;
+const MAX_WAVES: u32 = 10;
 /// Together, the endpoints stay well below the store's capacity, even with their duplicates.
 const MAX_LOAD_PERCENT: u32 = 12;
+/// A burst has more calls than admission control lets in at once.
+const MIN_BURST: u32 = 100;
 const MISHAPS: [Plan; 6] =
     [Plan::LosesReply, Plan::Errs, Plan::Declines, Plan::FailsForGood, Plan::IsInDoubt, Plan::Panics];
 
 impl Draw {
     pub(super) fn operations(&mut self, backend: Backend) -> Vec<Operation> {
         let count = self.random.pick(&[1, 1, 2, 2, 3]);
-        let waves = self.has(Ingredient::Waves).then(|| self.timeouts(220..=400));
+        let waves = self.has(Ingredient::Waves).then(|| self.timeouts(250..=400).max(self.end / MAX_WAVES));
         let endpoint = |name: &&'static str| self.endpoint(name, backend, count, waves);
         let mut operations: Vec<_> = ENDPOINTS[..count as usize].iter().map(endpoint).collect();
         if self.has(Ingredient::HotKey) {
@@ -37,7 +40,7 @@ impl Draw {
     }
 
     fn adopts(&mut self, ingredient: Ingredient) -> bool {
-        self.has(ingredient) && self.random.chance(ADOPTION_PERCENT)
+        self.has(ingredient) && self.random.chance(self.adoption_percent)
     }
 
     /// Draws an operation with a light load and patient callers.
@@ -64,7 +67,7 @@ impl Draw {
     fn settings(&mut self) -> Vec<Setting> {
         let mut settings = Vec::new();
         let fails_open = self.adopts(Ingredient::RunUnprotected);
-        if self.adopts(Ingredient::AtMostOnce) && !(fails_open && self.random.chance(40)) {
+        if self.adopts(Ingredient::AtMostOnce) && !(fails_open && self.random.chance(30)) {
             settings.push(Setting::AtMostOnce);
             settings.extend(self.adopts(Ingredient::Recover).then_some(Setting::Recover));
         } else if fails_open {
@@ -95,14 +98,16 @@ impl Draw {
         let mut operation = self.operation(name);
         let shortest_interval = backend.time_for(operation.cost() * count * 100 / MAX_LOAD_PERCENT);
         let interval = self.random.percent_of(self.end / MAX_KEYS, 80..=200).max(shortest_interval);
+        let sizes = if self.has(Ingredient::Crowds) { 70..=90 } else { 3..=24 };
         operation.load = match waves {
-            Some(every) => Load::Waves { size: self.random.number(3..=24) / count + 1, every },
+            Some(every) => Load::Waves { size: self.random.number(sizes) / count + 1, every },
             None => Load::Steady(interval),
         };
         if self.adopts(Ingredient::LongBodies) {
             operation.long_body = Some(self.random.percent_of(self.lease, 60..=300));
         }
         operation.callers = self.callers(&operation);
+        self.adoption_percent = ADOPTION_PERCENT;
         operation
     }
 
@@ -135,7 +140,7 @@ impl Draw {
         let (size, width) = match ingredient {
             Ingredient::SmallJob => (share(10..=30), share(1..=2)),
             Ingredient::Batch => (share(400..=600), share(20..=100)),
-            _ => (share(200..=500), u32::MAX),
+            _ => (share(200..=500).max(MIN_BURST), u32::MAX),
         };
         let width = width.min(size);
         operation.load = Load::Batch { size, width, kind };

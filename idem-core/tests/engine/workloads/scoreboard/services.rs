@@ -18,6 +18,7 @@ const REDIS: Backend = Backend {
     round_trip: ms(2),
     jitter: ms(1),
     handshake: 3,
+    notices_resets: false,
     is_cached: false,
 };
 const POSTGRES: Backend = Backend { client: Client::Pooled(10), round_trip: ms(5), handshake: 4, ..REDIS };

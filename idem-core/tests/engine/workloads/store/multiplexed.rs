@@ -62,7 +62,7 @@ impl Multiplexed {
 
     async fn connection(self: &Arc<Self>) -> Option<Connection> {
         let attempt = match &mut self.state().link {
-            Link::Open(connection) => return Some(*connection),
+            Link::Open(connection) if !self.wire.is_known_closed(*connection) => return Some(*connection),
             Link::Failed { retry_at } if self.wire.host.now() < *retry_at => return None,
             Link::Opening(attempt) => attempt.clone(),
             link => {

@@ -69,6 +69,7 @@ impl Pool {
 
     /// Returns `None` if the request was abandoned.
     async fn run(&self, request: Request, caller: &mut Caller) -> Option<Result<Reply, StoreError>> {
+        self.idle().retain(|connection| !self.wire.is_known_closed(*connection));
         let idle = self.idle().pop();
         let connection = match idle {
             Some(connection) => Some(connection),
