@@ -60,8 +60,9 @@ use crate::transaction::CLAIM;
 ///
 /// Several runtimes can share a store, as actix-web's workers do. From the second runtime's first request on, those with
 /// a single thread send their statements from idem's own thread, so that a blocked one holds up no other. A multi-thread
-/// runtime sends its own, and must keep a worker running. The first runtime holds on to any connections that it is using
-/// at that moment, so call `Engine::ready` on your main runtime before you start the others.
+/// runtime sends its own, and must keep a worker running. If the first runtime has a single thread and requests in flight
+/// at that moment, even cancelled ones, they keep their connections until it runs again. So call `Engine::ready` on your
+/// main runtime before you start the others.
 ///
 /// Behind pgbouncer, give the store a database entry of its own, and follow the steps for
 /// [sqlx](crate::Adapter#pgbouncer). In a shared pool, open transactions can hold every server connection. Renewals

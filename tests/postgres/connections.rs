@@ -1,5 +1,10 @@
 //! How the store configures and replaces its connections.
 
+use std::pin::pin;
+use std::sync::mpsc;
+use std::thread;
+
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use idem::Engine;
 use idem::postgres::{PostgresStore, SCHEMA};
@@ -144,6 +149,28 @@ async fn a_dedicated_pool_sets_the_size_and_the_hooks() {
     assert!((1..=3).contains(&released), "{released}");
     pool.close().await;
     assert!(ship(&engine, "order").await.unwrap_err().is_retryable());
+}
+
+/// Such a connection would be silent for the other runtimes whenever the first one stops.
+#[tokio::test]
+async fn a_connection_that_the_first_runtime_is_using_when_a_second_arrives_is_not_reused() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let (sender, returned_by) = mpsc::channel();
+    let options = PgPoolOptions::new().after_release(move |_, _| {
+        let _ = sender.send(thread::current().id());
+        Box::pin(async { Ok(true) })
+    });
+    let engine = engine(&options.connect_lazy(&db.server.url()).unwrap());
+    let mut first = pin!(ship(&engine, "first"));
+    assert!(first.as_mut().now_or_never().is_none());
+    let second = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(ship(&engine, "second")).unwrap();
+    };
+    thread::scope(|scope| drop(scope.spawn(second)));
+    first.await.unwrap();
+    let threads: Vec<_> = returned_by.try_iter().collect();
+    assert!(!threads.is_empty() && !threads.contains(&thread::current().id()), "{threads:?}");
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use super::abandoned::{Abandoned, Budget, RUNNING, Stalled};
 use super::admission::{Admission, Permits, Priority};
 use super::group::Group;
 use super::runtimes::Runtimes;
-use super::statement::{Callers, Reply, Request, Returned, Statement, is_caused_by, receive};
+use super::statement::{Callers, Reply, Request, Returned, Statement, Waited, is_caused_by, receive};
 use crate::drivers::pool::{Pooled, SqlxPool};
 use crate::error::PostgresError;
 
@@ -114,10 +114,11 @@ impl Connections {
     /// sent.
     async fn dispatch(&self, statement: &Statement, queued_at: Instant, group: Option<&Arc<Group>>) -> Reply {
         let (caller, reply) = oneshot::channel();
-        let mut request = Request { statement: statement.clone(), caller, runtime: Handle::current().id() };
+        let runtime = self.runtimes.choose(&*self.pool);
+        let mut request = Request { statement: statement.clone(), caller, runtime: runtime.id() };
         let priority = statement.priority;
         if let Some(permits) = self.admission.try_admit(priority) {
-            self.spawn(ready(Some((request, Some(permits)))), group);
+            self.spawn(&runtime, ready(Waited::Admitted(request, permits)), group);
             return receive(reply).await;
         }
 
@@ -126,41 +127,38 @@ impl Connections {
         let admit = async move { admission.admit(priority, queued_at, timeout).await };
         if let Some(group) = group {
             let (_listed, wait) = group.list(request, admit);
-            self.spawn(wait, Some(group));
+            self.spawn(&runtime, wait, Some(group));
             return receive(reply).await;
         }
         let wait = async move {
             tokio::select! {
-                permits = admit => Some((request, permits)),
-                () = request.caller.closed() => None,
+                permits = admit => Waited::new(request, permits),
+                () = request.caller.closed() => Waited::Cancelled,
             }
         };
-        self.spawn(wait, None);
+        self.spawn(&runtime, wait, None);
         receive(reply).await
     }
 
-    /// Spawns the task that serves the request from `wait`, or sheds it if it has no permits.
+    /// Spawns the task that serves the request from `wait`.
     ///
     /// Because of the task, a caller that is not polled holds no connection, and one that is cancelled neither discards
     /// a healthy connection nor abandons the other members of its batch.
-    fn spawn(
-        &self,
-        wait: impl Future<Output = Option<(Request, Option<Permits>)>> + Send + 'static,
-        group: Option<&Arc<Group>>,
-    ) {
+    fn spawn(&self, runtime: &Handle, wait: impl Future<Output = Waited> + Send + 'static, group: Option<&Arc<Group>>) {
         let connections = self.clone();
         let group = group.cloned();
-        self.runtimes.choose(&*self.pool).spawn(async move {
-            let Some((mut request, permits)) = wait.await else { return };
-            let allowed = match permits {
-                Some(_) => connections.check_budget(&mut request).await,
-                None => Err(StoreError::Unavailable(Busy("no Postgres connection became available in time").into())),
-            };
-            match allowed {
-                Ok(()) => connections.serve(request, group.as_deref()).await,
-                Err(error) => drop(request.caller.send(Err(error))),
+        runtime.spawn(async move {
+            match wait.await {
+                Waited::Cancelled => {}
+                Waited::Shed(request) => {
+                    let busy = Busy("no Postgres connection became available in time");
+                    drop(request.caller.send(Err(StoreError::Unavailable(busy.into()))));
+                }
+                Waited::Admitted(mut request, permits) => match connections.check_budget(&mut request).await {
+                    Ok(()) => connections.serve(request, permits, group.as_deref()).await,
+                    Err(error) => drop(request.caller.send(Err(error))),
+                },
             }
-            drop(permits);
         });
     }
 
@@ -200,7 +198,7 @@ impl Connections {
     /// Runs `statement` with the permits of `request`, for as long as that request's caller waits.
     async fn serve_ahead_of(&self, request: &mut Request, statement: Statement) -> Reply {
         let (caller, reply) = oneshot::channel();
-        let serve = self.serve(Request { statement, caller, runtime: request.runtime }, None);
+        let serve = self.serve(Request { statement, caller, runtime: request.runtime }, Permits::new(), None);
         let reply = async {
             tokio::select! {
                 reply = receive(reply) => reply,
@@ -211,7 +209,7 @@ impl Connections {
     }
 
     /// Runs `request` on a connection, together with the waiting requests that it can take from `group`.
-    async fn serve(&self, mut request: Request, group: Option<&Group>) {
+    async fn serve(&self, mut request: Request, permits: Permits, group: Option<&Group>) {
         let checkout = self.supervise(self.pool.checkout(), self.pool.has_idle(), request.caller.closed());
         let mut connection = match checkout.await {
             Some(Ok(connection)) => connection,
@@ -247,10 +245,18 @@ impl Connections {
                 }
             }
         }
-        let _ = timeout(self.timeout, connection.release()).await;
-        if self.runtimes.is_misplaced(&*self.pool) {
-            self.pool.discard_idle();
-        }
+        self.release(connection, permits).await;
+    }
+
+    /// Returns `connection` to the pool, which takes a round trip, and then frees `permits`.
+    async fn release(&self, connection: Box<dyn Pooled>, permits: Permits) {
+        let ping = connection.release();
+        // This future owns both, so that whoever cancels it frees both.
+        let release = async move {
+            let _ = ping.await;
+            drop(permits);
+        };
+        let _ = timeout(self.timeout, self.runtimes.run_release(release)).await;
     }
 
     /// Discards `connection`, and the idle connections too, because they lead to the same server.

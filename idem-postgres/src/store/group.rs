@@ -19,8 +19,8 @@ use tokio::runtime;
 use tokio::sync::oneshot;
 
 use self::members::Candidate;
-use super::admission::Priority;
-use super::statement::{Callers, Request, Statement};
+use super::admission::{Permits, Priority};
+use super::statement::{Callers, Request, Statement, Waited};
 
 /// Calls `idem_swap` for each position of the five arrays, and returns one row per call. `$6` is the
 /// [tag](Statement::tag).
@@ -63,27 +63,27 @@ impl Group {
         members::may_share(size(statement))
     }
 
-    /// Lists `request` until the guard is dropped. The future returns it together with the output of `admit`, or `None`
-    /// if a leader has taken it or the guard has cancelled it.
-    pub(super) fn list<F: Future>(
+    /// Lists `request` until the guard is dropped. The future waits for `admit`, unless a leader takes the request or
+    /// the guard cancels it first.
+    pub(super) fn list<F: Future<Output = Option<Permits>>>(
         self: &Arc<Self>,
         request: Request,
         admit: F,
-    ) -> (Listed<'_>, impl Future<Output = Option<(Request, F::Output)>> + use<F>) {
+    ) -> (Listed<'_>, impl Future<Output = Waited> + use<F>) {
         let ticket = (request.statement.priority, self.next_ticket.fetch_add(1, Ordering::Relaxed));
         let (listed, unlisted) = oneshot::channel();
         self.waiting().insert(ticket, Waiter { request, _listed: listed });
         let group = Arc::clone(self);
         let wait = async move {
-            let admitted = tokio::select! {
+            let permits = tokio::select! {
                 biased;
-                _ = unlisted => return None,
-                admitted = admit => admitted,
+                _ = unlisted => return Waited::Cancelled,
+                permits = admit => permits,
             };
             // The list decides if both happen at once. In particular, a claim that a leader has taken is never shed,
             // because the engine would then assume that it was not sent.
-            let waiter = group.waiting().remove(&ticket)?;
-            Some((waiter.request, admitted))
+            let waiter = group.waiting().remove(&ticket);
+            waiter.map_or(Waited::Cancelled, |waiter| Waited::new(waiter.request, permits))
         };
         (Listed { group: self, ticket }, wait)
     }

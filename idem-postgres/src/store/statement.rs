@@ -8,7 +8,7 @@ use idem_core::store::StoreError;
 use tokio::runtime;
 use tokio::sync::oneshot;
 
-use super::admission::Priority;
+use super::admission::{Permits, Priority};
 use crate::error::PostgresError;
 
 /// The rows of a statement.
@@ -42,8 +42,26 @@ impl Statement {
 pub(super) struct Request {
     pub(super) statement: Statement,
     pub(super) caller: Caller,
-    /// The caller's runtime.
+    /// The runtime of the request's task, which may not be the caller's.
     pub(super) runtime: runtime::Id,
+}
+
+/// How a request's wait for its permits has ended.
+pub(super) enum Waited {
+    /// Its caller has stopped waiting, or a batch has taken the request.
+    Cancelled,
+    Shed(Request),
+    Admitted(Request, Permits),
+}
+
+impl Waited {
+    /// Admits `request` if it has got `permits`, and otherwise sheds it.
+    pub(super) fn new(request: Request, permits: Option<Permits>) -> Self {
+        match permits {
+            Some(permits) => Self::Admitted(request, permits),
+            None => Self::Shed(request),
+        }
+    }
 }
 
 /// The callers that wait for one statement.

@@ -3,11 +3,13 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use idem::postgres::PostgresStore;
 use idem::store::Store;
 use idem::store::protocol::{Claim, ClaimReply, Grant, ReleaseReply, RenewReply};
 use idem::{Engine, Error, ErrorKind};
+use tokio::runtime::Builder;
 use tokio::sync::Barrier;
 
 use super::{
@@ -157,7 +159,36 @@ async fn completions_do_not_share_with_claims() {
     assert_eq!(transactions(&db, "count(DISTINCT operation) > 1").await, 0);
 }
 
-/// A batch runs on its leader's runtime, so a blocked runtime would otherwise stall the others.
+/// Their statements are all sent from idem's own thread.
+#[tokio::test]
+async fn requests_of_current_thread_runtimes_share_a_commit() {
+    let Some(db) = start(&[]).await else { return };
+    let mut store = store(&db.server.url());
+    store.set_timeout(3 * LIMIT);
+    let gate = Gate::close(&db).await;
+    let first = claim("first");
+    let claims = claims("order", 30);
+    let workers = async {
+        // The first claim keeps the only connection until all the others are waiting.
+        gate.arrival().await;
+        let mut replies: Vec<_> = claims.iter().map(|claim| Box::pin(store.claim(claim))).collect();
+        for reply in &mut replies {
+            let worker = Builder::new_current_thread().build().unwrap();
+            let entered = worker.enter();
+            assert!(reply.now_or_never().is_none());
+            drop(entered);
+            worker.shutdown_background();
+        }
+        gate.open().await;
+        join_all(replies).await
+    };
+    let (first, replies) = tokio::join!(store.claim(&first), workers);
+    granted(first);
+    assert_eq!(replies.into_iter().map(granted).count(), 30);
+    assert_eq!(commits(&db, "order").await, 1);
+}
+
+/// A multi-thread runtime sends its own batches, so one that is blocked would otherwise stall the others.
 #[tokio::test]
 async fn requests_of_different_runtimes_do_not_share() {
     let Some(db) = start(&[]).await else { return };
@@ -168,7 +199,7 @@ async fn requests_of_different_runtimes_do_not_share() {
         let store = Arc::clone(&store);
         let barrier = Arc::clone(&barrier);
         tokio::task::spawn_blocking(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
             runtime.block_on(async {
                 barrier.wait().await;
                 let replies = claim_all(&store, &claims(prefix, 100)).await;
