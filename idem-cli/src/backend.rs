@@ -1,13 +1,14 @@
 //! Connection options, and access to the store that they name.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use idem::postgres::PostgresStore;
 use idem::redis::RedisStoreBuilder;
 use idem::{Engine, Policy, RedisStore, SqliteStore};
 use redis::{ConnectionAddr, ConnectionInfo};
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
+use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
 
 use crate::error::{Error, Exit};
 use crate::input;
@@ -78,9 +79,11 @@ impl Connection {
         let url = self.url.as_deref().map(str::trim).filter(|url| !url.is_empty());
         let url = url.ok_or_else(|| Exit::Usage.because("no store given: pass --url or set IDEM_URL"))?;
         _ = rustls::crypto::ring::default_provider().install_default();
+        let mut postgres = None;
         let (builder, location, warnings) = if url.starts_with("postgres://") || url.starts_with("postgresql://") {
-            let (store, location) = self.postgres(url)?;
-            (Engine::builder(store), location, Vec::new())
+            let (pool, location) = self.postgres(url)?;
+            postgres = Some(pool.connect_options());
+            (Engine::builder(PostgresStore::new(&pool)), location, Vec::new())
         } else if let Some(path) = url.strip_prefix("sqlite:") {
             (Engine::builder(self.sqlite(path)?), url.to_owned(), Vec::new())
         } else if !url.contains(":/") {
@@ -96,7 +99,7 @@ impl Connection {
         // Input is limited when it is read.
         let builder = builder.policy(Policy::new().max_result(usize::MAX)).store_timeout(self.timeout);
         let engine = builder.build().map_err(|error| Error::usage("--timeout", error))?;
-        Ok(Backend { engine, location, warnings })
+        Ok(Backend { engine, location, warnings, postgres })
     }
 
     fn sqlite(&self, path: &str) -> Result<SqliteStore, Error> {
@@ -111,7 +114,7 @@ impl Connection {
         Ok(SqliteStore::open_existing(path)?)
     }
 
-    fn postgres(&self, url: &str) -> Result<(PostgresStore, String), Error> {
+    fn postgres(&self, url: &str) -> Result<(PgPool, String), Error> {
         if self.redis != RedisOptions::default() {
             let advice = "for TLS with Postgres, add sslmode and sslrootcert to the URL";
             return Err(Exit::Usage.because(format!("{ONLY_REDIS}; {advice}")));
@@ -129,7 +132,7 @@ impl Connection {
         let port = options.get_port();
         let database = options.get_database().unwrap_or(options.get_username());
         let settings = options.get_options().map(|settings| format!(" ({settings})")).unwrap_or_default();
-        Ok((PostgresStore::new(&pool), format!("postgres://{host}:{port}/{database}{settings}")))
+        Ok((pool, format!("postgres://{host}:{port}/{database}{settings}")))
     }
 }
 
@@ -241,11 +244,13 @@ pub(crate) struct Backend {
     pub(crate) location: String,
     /// The likely mistakes in the URLs and the prefix.
     pub(crate) warnings: Vec<&'static str>,
+    /// How to connect, if the store is Postgres.
+    pub(crate) postgres: Option<Arc<PgConnectOptions>>,
 }
 
 impl Backend {
     pub(crate) fn is_postgres(&self) -> bool {
-        self.location.starts_with("postgres")
+        self.postgres.is_some()
     }
 
     /// Returns how many requests may be in flight at once.

@@ -47,7 +47,9 @@ use crate::transaction::CLAIM;
 /// ```
 ///
 /// [`Engine::ready`](idem_core::Engine::ready) checks that the server is writable, and that the schema and grants are
-/// in place.
+/// in place. [`Engine::preflight`](idem_core::Engine::preflight) also warns if the table has neither its primary key nor
+/// an equivalent index. It skips that check for a role that cannot read `pg_index`, `pg_attribute` or
+/// `pg_partitioned_table`.
 ///
 /// # Connections
 ///

@@ -14,6 +14,7 @@ mod keyless;
 mod migration;
 mod overload;
 mod pgbouncer;
+mod preflight;
 mod races;
 mod schema;
 mod standby;

@@ -188,3 +188,44 @@ fn doctor_mentions_an_optional_schema_upgrade_without_a_warning() {
     server.psql(idem::postgres::SCHEMA).unwrap();
     assert!(!shell.exits(0, "idem doctor 2>&1").contains("upgrade"));
 }
+
+#[test]
+fn doctor_warns_about_a_lost_primary_key() {
+    let Some(server) = postgres() else { return };
+    server.psql("ALTER TABLE idem_records DROP CONSTRAINT idem_records_pkey").unwrap();
+    let report = Shell::new(server.url()).json("idem doctor").remove(0);
+    assert!(report["warnings"].to_string().contains("ADD PRIMARY KEY (identity)"), "{report}");
+}
+
+#[test]
+fn doctor_mentions_records_that_expired_over_a_day_ago_without_a_warning() {
+    let Some(server) = postgres() else { return };
+    let shell = Shell::new(server.url());
+    let insert = |age| server.psql(&format!("INSERT INTO idem_records VALUES ('{age}', '', now() - interval '{age}')"));
+    insert("23 hours").unwrap();
+    assert!(!shell.exits(0, "idem doctor").contains("expired"));
+
+    insert("25 hours").unwrap();
+    shell.prints(0, "idem doctor", "CALL idem_sweep()");
+    shell.prints(0, "idem doctor --json", r#""warnings":[]"#);
+
+    server.psql(&format!("CREATE SCHEMA tenant; SET search_path = tenant; {}", idem::postgres::SCHEMA)).unwrap();
+    assert!(!shell.exits(0, r#"idem doctor --url "$IDEM_URL?options[search_path]=tenant""#).contains("expired"));
+    server.psql("CALL idem_sweep()").unwrap();
+    assert!(!shell.exits(0, "idem doctor").contains("expired"));
+}
+
+#[test]
+fn doctor_gives_up_a_long_search_for_expired_records() {
+    let Some(server) = postgres() else { return };
+    // Without the index, the search reads every row, and the policy makes that as slow as in a huge table.
+    let setup = "DROP INDEX idem_records_expiry;
+        INSERT INTO idem_records SELECT n, '', now() FROM generate_series(1, 1000) n;
+        CREATE ROLE ops LOGIN;
+        GRANT SELECT, INSERT, UPDATE, DELETE ON idem_records TO ops;
+        ALTER TABLE idem_records ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY slow ON idem_records USING (pg_sleep(0.1) IS NOT NULL)";
+    server.psql(setup).unwrap();
+    let shell = Shell::new(server.url().replace("postgres@", "ops@"));
+    shell.prints(0, "idem doctor --timeout 1m", "statement timeout");
+}

@@ -1,10 +1,10 @@
-//! Grades the server's settings for `Engine::preflight`.
+//! Grades the server's settings and checks the table's key, for `Engine::preflight`.
 
 use idem_core::preflight::Grade::{Loses, Survives, Unknown};
 use idem_core::preflight::{Fault, Preflight};
 use idem_core::store::StoreError;
 
-use super::connections::Connections;
+use super::connections::{Connections, NO_PRIVILEGE, sqlstate};
 use crate::row::Fields;
 
 /// Reads the settings that affect durability, and whether the schema is version 2.
@@ -17,8 +17,26 @@ const SETTINGS: &str = "
         || boolsend(current_setting('full_page_writes')::boolean)
         || boolsend(current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') <> 'local')
         || boolsend(current_setting('synchronous_commit') = 'off')
-        || boolsend(coalesce(pg_get_functiondef(to_regproc('idem_claim')) ~ 'idem schema 2[^0-9]', false))
+        || boolsend(EXISTS (SELECT FROM pg_proc WHERE oid = 'idem_claim'::regproc AND prosrc ~ 'idem schema 2[^0-9]'))
     FROM pg_class WHERE oid = 'idem_records'::regclass OR oid IN (SELECT relid FROM pg_partition_tree('idem_records'))";
+
+/// Returns whether two rows could have the same `identity`, in which case two claims can both insert theirs.
+///
+/// Each table that holds rows needs an index that `ON CONFLICT` can use, and no partition key may separate the rows of
+/// one `identity`. A key that is an expression, which appears as column 0, is assumed not to.
+const LACKS_KEY: &str = "
+    SELECT boolsend(bool_or(CASE relkind
+        WHEN 'r' THEN NOT EXISTS (
+            SELECT FROM pg_index WHERE indrelid = attrelid AND indnkeyatts = 1 AND indkey[0] = attnum
+                AND (indisunique OR indisexclusion) AND indisvalid AND indimmediate AND indpred IS NULL)
+        ELSE EXISTS (
+            SELECT FROM pg_partitioned_table WHERE partrelid = attrelid AND NOT partattrs::int2[] <@ ARRAY[0::int2, attnum])
+        END))
+    FROM pg_class JOIN pg_attribute ON attrelid = oid AND attname = 'identity'
+    WHERE oid = 'idem_records'::regclass OR oid IN (SELECT relid FROM pg_partition_tree('idem_records'))";
+
+const ADD_KEY: &str = "`idem_records` has no usable primary key on `identity`, so duplicates can run twice; keep one row \
+    per `identity`, drop any other primary key, and run `ALTER TABLE idem_records ADD PRIMARY KEY (identity)`";
 
 const UPGRADE: &str = "An optional upgrade to schema 3 makes calls faster. Apply schema.sql (`idem::postgres::SCHEMA`) \
     as the owner of idem's routines, with the service's search_path. If it keeps schema 2, its notice says why.";
@@ -60,5 +78,16 @@ pub(super) async fn check(connections: &Connections) -> Result<Preflight, StoreE
     if commits_asynchronously {
         preflight.warn("with `synchronous_commit = off`, a crash can undo your own commits, including calls with `tx`");
     }
+    if lacks_key(connections).await? {
+        preflight.warn(ADD_KEY);
+    }
     Ok(preflight)
+}
+
+async fn lacks_key(connections: &Connections) -> Result<bool, StoreError> {
+    match connections.read(LACKS_KEY, &[]).await {
+        // Calls don't need these catalogs, so a role that cannot read them must still pass.
+        Err(error) if sqlstate(&error) == Some(NO_PRIVILEGE) => Ok(false),
+        rows => Fields::first(rows?).flag(),
+    }
 }
