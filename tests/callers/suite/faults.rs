@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use idem::Error;
 use tokio::time::{Instant, sleep};
 
 use crate::shop::{AMPLE, Shop, TIMEOUT};
@@ -28,22 +27,18 @@ pub(crate) async fn calls_run_unprotected_throughout_a_long_outage(backend: &Bac
     for order in 0..10 {
         shop.charge(order).await;
     }
-    // These calls are not in the ledger, because they leave no record and so run again.
-    let is_protected = async |key: u32| {
-        shop.engine.operation("notify").key(&key).run(async |attempt| Ok::<_, Error>(attempt.is_protected())).await
-    };
 
     backend.set(Health::Down);
     let calls = (0..40).map(async |key| {
         sleep(TIMEOUT / 20 * key).await;
-        is_protected(key).await
+        shop.is_protected(key).await
     });
     assert_eq!(join_all(calls).await, vec![Ok(false); 40]);
 
     backend.set(Health::Up);
     let deadline = Instant::now() + AMPLE;
     for key in 100.. {
-        if is_protected(key).await == Ok(true) {
+        if shop.is_protected(key).await == Ok(true) {
             break;
         }
         assert!(Instant::now() < deadline, "the store stays out of reach");

@@ -3,6 +3,8 @@
 //! A scenario is the ordinary code of a service, and ends with [`shop::Shop::check`]. To add a store, write a function
 //! in `stores.rs` and list it below.
 
+#[cfg(feature = "all-stores")]
+mod cache;
 mod faults;
 mod load;
 mod polling;
@@ -24,8 +26,12 @@ macro_rules! on_stores {
                 load::a_shutdown_finishes_the_calls_in_flight,
                 runtimes::a_blocked_runtime_does_not_hold_up_a_healthy_one,
                 runtimes::a_runtime_is_blocked_before_it_has_connected,
+                runtimes::calls_begin_as_a_block_ends,
+                runtimes::a_runtime_is_blocked_for_longer_than_the_store_timeout,
+                runtimes::a_runtime_is_blocked_during_the_lookups_of_a_migration,
                 runtimes::a_runtime_sleeps_between_its_calls,
                 runtimes::the_first_runtime_goes_to_sleep,
+                runtimes::the_first_runtime_stops_as_soon_as_it_has_its_replies,
                 runtimes::sleeping_runtimes_take_turns,
                 faults::a_stall_shorter_than_the_store_timeout_repeats_no_call,
                 faults::calls_run_unprotected_throughout_a_long_outage,
@@ -48,3 +54,27 @@ macro_rules! scenarios {
 on_stores!(memory, redis, redis_pool);
 #[cfg(feature = "all-stores")]
 on_stores!(cached_redis, postgres, postgres_group_commit, sqlite);
+
+// These scenarios concern only some stores.
+
+mod redis_pool_with_a_short_timeout {
+    scenarios! { redis_pool: runtimes::a_block_outlasts_the_connect_timeout_of_a_pool, }
+}
+
+#[cfg(feature = "all-stores")]
+mod silent_redis {
+    scenarios! {
+        cached_redis:
+        cache::replays_from_the_cache_do_not_hide_an_outage,
+        cache::duplicates_of_a_running_call_do_not_hide_an_outage,
+    }
+}
+
+#[cfg(feature = "all-stores")]
+mod silent_postgres {
+    scenarios! {
+        cached_postgres:
+        cache::replays_from_the_cache_do_not_hide_an_outage,
+        cache::duplicates_of_a_running_call_do_not_hide_an_outage,
+    }
+}

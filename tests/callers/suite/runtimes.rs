@@ -1,12 +1,15 @@
 //! Runtimes that stop running, as an actix-web worker does in a blocking call, or a synchronous program between calls.
 
+use std::ops::Range;
 use std::pin::pin;
 use std::thread;
+use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all, maybe_done};
 use futures_util::{FutureExt as _, poll};
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::{block_in_place, yield_now};
+use tokio::task::{JoinSet, block_in_place, yield_now};
+use tokio::time::sleep;
 
 use crate::shop::{AMPLE, Shop, TIMEOUT};
 use crate::stores::Backend;
@@ -46,6 +49,91 @@ pub(crate) async fn a_runtime_is_blocked_before_it_has_connected(backend: &Backe
     block_in_place(|| runtime().block_on(new_worker));
 }
 
+/// Runs `calls` until they have begun to connect, blocks the runtime for `block`, and then awaits them and `late_calls`.
+async fn block_while_connecting(calls: impl Future, block: Duration, late_calls: impl Future) {
+    // The in-memory store replies at once.
+    let mut calls = pin!(maybe_done(calls));
+    let _ = poll!(&mut calls);
+    yield_now().await;
+    thread::sleep(block);
+    join(calls, late_calls).await;
+}
+
+/// A Redis pool gives up connecting after a second, and the store then backs off. The retry must wait for that, however
+/// short the store timeout is.
+pub(crate) async fn a_block_outlasts_the_connect_timeout_of_a_pool(backend: &Backend) {
+    let shop = Shop::open(backend, AMPLE);
+    join_all((0..10).map(|order| shop.charge(order))).await;
+    let replays_all = || {
+        let worker = Shop::failing_open(backend, Duration::from_millis(250));
+        let duplicates = join_all((0..10).map(|order| worker.charge(order)));
+        runtime().block_on(block_while_connecting(duplicates, Duration::from_millis(1100), async {}));
+        worker.runs() == 0 && worker.successes() == 10
+    };
+    // A busy machine can really miss so short a timeout, but not every time.
+    assert!(block_in_place(|| (0..10).any(|_| replays_all())), "duplicates ran or failed in every round");
+    shop.check(backend).await;
+}
+
+/// The attempt to connect has timed out during the block. The late calls either join it or find the store's backoff, so
+/// they learn of the failure without having waited.
+pub(crate) async fn calls_begin_as_a_block_ends(backend: &Backend) {
+    let shop = Shop::failing_open(backend, TIMEOUT);
+    // Another process, so that the duplicates are not cached.
+    let earlier = shop.restart(backend);
+    join_all((0..30).map(|order| earlier.charge(order))).await;
+    backend.set_latency(Duration::from_millis(5));
+    let charge_all = |orders: Range<u32>| join_all(orders.map(|order| shop.charge(order)));
+    let late_calls = join(charge_all(10..20), async {
+        sleep(Duration::from_millis(5)).await;
+        charge_all(20..30).await;
+    });
+    let new_worker = async {
+        block_while_connecting(charge_all(0..10), TIMEOUT * 6 / 10, late_calls).await;
+        shop.check(backend).await;
+    };
+    block_in_place(|| runtime().block_on(new_worker));
+}
+
+pub(crate) async fn a_runtime_is_blocked_for_longer_than_the_store_timeout(backend: &Backend) {
+    let shop = Shop::failing_open(backend, TIMEOUT);
+    let worker = async {
+        join_all((0..20).map(|order| shop.charge(order))).await;
+        block_as_charges_arrive(backend, &shop).await;
+        shop.check(backend).await;
+    };
+    block_in_place(|| runtime().block_on(worker));
+}
+
+/// The charges are new, because a duplicate is replayed even if its lookup fails.
+pub(crate) async fn a_runtime_is_blocked_during_the_lookups_of_a_migration(backend: &Backend) {
+    let shop = Shop::migrating(backend, TIMEOUT);
+    let worker = async {
+        join_all((0..20).map(|order| shop.mail(order))).await;
+        block_as_charges_arrive(backend, &shop).await;
+        shop.check(backend).await;
+    };
+    block_in_place(|| runtime().block_on(worker));
+}
+
+/// On Postgres, most of the charges wait for a connection, and are shed as soon as the runtime resumes.
+async fn block_as_charges_arrive(backend: &Backend, shop: &Shop) {
+    // A reply that arrived before the shedding would show the engine that the store is healthy.
+    backend.set_latency(TIMEOUT / 10);
+    // As in a server, each call has a task. It then sees the store's verdict before its own timeout.
+    let mut charges = JoinSet::new();
+    for order in 0..20 {
+        let shop = shop.clone();
+        charges.spawn(async move { shop.charge(order).await });
+    }
+    // This runs after the calls have begun, but before the store's tasks have sent anything.
+    let block = tokio::spawn(async { thread::sleep(TIMEOUT * 11 / 10) });
+    block.await.expect("the block ends");
+    sleep(TIMEOUT / 60).await;
+    backend.set_latency(Duration::ZERO);
+    charges.join_all().await;
+}
+
 pub(crate) async fn a_runtime_sleeps_between_its_calls(backend: &Backend) {
     let shop = Shop::open(backend, TIMEOUT);
     block_in_place(|| {
@@ -73,12 +161,31 @@ pub(crate) async fn the_first_runtime_goes_to_sleep(backend: &Backend) {
             first.block_on(async {
                 charges.await;
                 // The last connections return to their pool.
-                tokio::time::sleep(TIMEOUT / 10).await;
+                sleep(TIMEOUT / 10).await;
             });
             second.block_on(charge_all());
             second.block_on(shop.check(backend));
         });
     }
+}
+
+/// sqlx pings a connection before it takes it back, so the first runtime stops with those pings in flight.
+pub(crate) async fn the_first_runtime_stops_as_soon_as_it_has_its_replies(backend: &Backend) {
+    let shop = Shop::failing_open(backend, TIMEOUT);
+    // Claims can use six connections of a `PostgresStore`.
+    let charge_all = || join_all((0..6).map(|order| shop.charge(order)));
+    block_in_place(|| {
+        let [first, second] = [runtime(), runtime()];
+        first.block_on(async {
+            charge_all().await;
+            // Once every connection is idle, the duplicates get their replies together.
+            sleep(TIMEOUT / 10).await;
+        });
+        backend.set_latency(Duration::from_millis(25));
+        first.block_on(charge_all());
+        second.block_on(charge_all());
+        second.block_on(shop.check(backend));
+    });
 }
 
 /// Each thread of a synchronous server has a runtime, which runs only during that thread's calls.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use idem::call::Errors;
-use idem::{Attempt, Engine, Error, ErrorKind, OnOutage, Policy};
+use idem::{Attempt, Engine, EngineBuilder, Error, ErrorKind, Fallback, OnOutage, Policy};
 use tokio::time::sleep;
 
 use crate::stores::Backend;
@@ -44,17 +44,28 @@ pub(crate) struct Shop {
 impl Shop {
     /// Opens a shop whose operations run at most once.
     pub(crate) fn open(backend: &Backend, store_timeout: Duration) -> Self {
-        Self::with_policy(backend, store_timeout, POLICY.at_most_once())
+        Self::with_policy(backend.open(), store_timeout, POLICY.at_most_once())
     }
 
     /// Opens a shop whose operations run unprotected during an outage.
     pub(crate) fn failing_open(backend: &Backend, store_timeout: Duration) -> Self {
-        Self::with_policy(backend, store_timeout, POLICY.on_outage(OnOutage::RunUnprotected))
+        Self::with_policy(backend.open(), store_timeout, POLICY.on_outage(OnOutage::RunUnprotected))
     }
 
-    fn with_policy(backend: &Backend, store_timeout: Duration, policy: Policy) -> Self {
-        let engine = backend.open().policy(policy).store_timeout(store_timeout).build().expect("an engine");
+    /// Opens a shop whose charges first look for a record under an earlier name.
+    pub(crate) fn migrating(backend: &Backend, store_timeout: Duration) -> Self {
+        let builder = backend.open().fallback(Fallback::new().renamed("bill", "charge"));
+        Self::with_policy(builder, store_timeout, POLICY.at_most_once())
+    }
+
+    fn with_policy(builder: EngineBuilder, store_timeout: Duration, policy: Policy) -> Self {
+        let engine = builder.policy(policy).store_timeout(store_timeout).build().expect("an engine");
         Self { engine, ledger: Arc::default() }
+    }
+
+    /// Opens the shop in a new engine, as another process would.
+    pub(crate) fn restart(&self, backend: &Backend) -> Self {
+        Self { ledger: Arc::clone(&self.ledger), ..Self::open(backend, AMPLE) }
     }
 
     pub(crate) async fn charge(&self, order: u32) -> u32 {
@@ -78,6 +89,12 @@ impl Shop {
         assert_eq!(call.run(async |_| Err::<u64, _>(None)).await, Err(None));
     }
 
+    /// Makes a call, and returns whether it was protected. It is not in the ledger, because an unprotected call leaves no
+    /// record and so runs again.
+    pub(crate) async fn is_protected(&self, key: u32) -> Result<bool, Error> {
+        self.engine.operation("notify").key(&key).run(async |attempt| Ok(attempt.is_protected())).await
+    }
+
     /// Makes a call whose body does `work` and returns a unique receipt.
     pub(crate) async fn call<F: Future<Output = Result<(), Error>>>(&self, key: Key, work: impl FnOnce(Attempt) -> F) {
         static RECEIPTS: AtomicU64 = AtomicU64::new(0);
@@ -98,6 +115,11 @@ impl Shop {
         self.ledger().values().map(|history| history.runs).sum()
     }
 
+    /// Returns how many calls have returned a value.
+    pub(crate) fn successes(&self) -> usize {
+        self.ledger().values().flat_map(|history| &history.results).flatten().count()
+    }
+
     /// Exempts the failures of one `kind` from the check, and returns their number.
     pub(crate) fn allow(&self, kind: ErrorKind) -> usize {
         let remove = |history: &mut History| history.results.extract_if(.., |result| *result == Err(kind)).count();
@@ -108,7 +130,7 @@ impl Shop {
     /// call has returned its value. A key that is blocked although its body never started fails on both counts.
     pub(crate) async fn check(&self, backend: &Backend) {
         assert_eq!(self.engine.shutdown(3 * AMPLE).await, 0, "calls or writes are stuck");
-        let restarted = Self { ledger: Arc::clone(&self.ledger), ..Self::open(backend, AMPLE) };
+        let restarted = self.restart(backend);
         let keys: Vec<Key> = self.ledger().keys().copied().collect();
         assert!(!keys.is_empty(), "the scenario has made no call");
         stream::iter(keys).for_each_concurrent(32, |key| restarted.call(key, |_| provider())).await;

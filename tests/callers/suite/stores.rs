@@ -1,6 +1,8 @@
 //! The stores of the suite, and how each of them fails.
 
+use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use idem::store::protocol::{List, Page, Step, Stored};
 use idem::store::{RecordStore, Store, StoreError};
@@ -21,17 +23,20 @@ pub(crate) enum Health {
 pub(crate) struct Backend {
     open: Box<dyn Fn() -> EngineBuilder>,
     set_health: Box<dyn Fn(Health)>,
+    /// `None` without a network.
+    proxy: Option<Rc<Proxy>>,
 }
 
 impl Backend {
     fn new<S: Store>(open: impl Fn() -> S + 'static, set_health: impl Fn(Health) + 'static) -> Self {
-        Self { open: Box::new(move || Engine::builder(open())), set_health: Box::new(set_health) }
+        Self { open: Box::new(move || Engine::builder(open())), set_health: Box::new(set_health), proxy: None }
     }
 
     /// Puts a proxy in front of `server`, and passes the proxy's port to `open`.
     fn proxied<S: Store>(port: u16, server: impl Sized + 'static, open: impl Fn(u16) -> S + 'static) -> Self {
-        let proxy = Proxy::start(port).expect("a proxy");
+        let proxy = Rc::new(Proxy::start(port).expect("a proxy"));
         let port = proxy.port();
+        let shared = Rc::clone(&proxy);
         let set_health = move |health| {
             let _keep_running = &server;
             proxy.hold(Direction::ToServer, health == Health::Stalled);
@@ -40,7 +45,7 @@ impl Backend {
                 proxy.cut();
             }
         };
-        Self::new(move || open(port), set_health)
+        Self { proxy: Some(shared), ..Self::new(move || open(port), set_health) }
     }
 
     /// Opens another store on the same records, as a new process would.
@@ -50,6 +55,21 @@ impl Backend {
 
     pub(crate) fn set(&self, health: Health) {
         (self.set_health)(health);
+    }
+
+    /// Delays the replies of a server.
+    pub(crate) fn set_latency(&self, latency: Duration) {
+        if let Some(proxy) = &self.proxy {
+            proxy.delay(Direction::ToClient, latency);
+        }
+    }
+
+    /// Breaks the open connections to a server.
+    #[cfg(feature = "all-stores")]
+    pub(crate) fn disconnect(&self) {
+        if let Some(proxy) = &self.proxy {
+            proxy.cut();
+        }
     }
 }
 
@@ -78,6 +98,11 @@ pub(crate) fn cached_redis() -> Backend {
 #[cfg(feature = "all-stores")]
 pub(crate) fn postgres() -> Option<Backend> {
     on_postgres(idem::postgres::PostgresStore::new)
+}
+
+#[cfg(feature = "all-stores")]
+pub(crate) fn cached_postgres() -> Option<Backend> {
+    on_postgres(|pool| idem::CachedStore::new(idem::postgres::PostgresStore::new(pool), 1 << 20, crate::shop::AMPLE))
 }
 
 #[cfg(feature = "all-stores")]
