@@ -59,7 +59,7 @@ impl Draw {
         if self.has(Ingredient::Flapping) {
             for wave in service.operations.first().into_iter().flat_map(waves).take(MAX_FLAPS) {
                 let kind = self.random.pick(&[FaultKind::Down, FaultKind::Stall]);
-                faults.push((kind, wave.saturating_sub(self.timeouts(1..=3))..wave + self.timeouts(20..=90)));
+                faults.push((kind, wave.saturating_sub(self.timeouts(1..=3))..wave + self.timeouts(30..=100)));
             }
         }
         faults

@@ -74,8 +74,8 @@ const MENU: &[(Ingredient, u32, &[Ingredient])] = {
     &[
         (I::MovingPayments, 5, &[I::ProviderKey, I::Migration]),
         (I::RoughThaw, 5, &[I::Freeze]),
-        (I::Flapping, 10, &[I::Waves]),
-        (I::Crowds, 4, &[I::Waves, I::Stall]),
+        (I::Crowds, 4, &[I::Flapping]),
+        (I::Flapping, 8, &[I::Waves]),
         (I::SmallPool, 4, &[I::Pool, I::Burst]),
         (I::ProviderKey, 22, &[I::Settling]),
         (I::Recover, 25, &[I::AtMostOnce, I::Mishaps]),

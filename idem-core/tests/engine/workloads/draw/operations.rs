@@ -25,8 +25,10 @@ impl Draw {
         let endpoint = |name: &&'static str| self.endpoint(name, backend, count, waves);
         let mut operations: Vec<_> = ENDPOINTS[..count as usize].iter().map(endpoint).collect();
         if self.has(Ingredient::HotKey) {
-            let load = Load::HotKey(self.timeouts(5..=20));
-            operations.push(Operation { load, mishaps: Vec::new(), ..self.operation("hot") });
+            let hot = self.operation("hot");
+            let shortest_interval = backend.time_for(hot.cost() * 100 / MAX_LOAD_PERCENT);
+            let load = Load::HotKey(self.timeouts(5..=20).max(shortest_interval));
+            operations.push(Operation { load, mishaps: Vec::new(), ..hot });
         }
         for (size, name) in
             [(Ingredient::SmallJob, "job"), (Ingredient::Batch, "import"), (Ingredient::Burst, "export")]
@@ -98,7 +100,7 @@ impl Draw {
         let mut operation = self.operation(name);
         let shortest_interval = backend.time_for(operation.cost() * count * 100 / MAX_LOAD_PERCENT);
         let interval = self.random.percent_of(self.end / MAX_KEYS, 80..=200).max(shortest_interval);
-        let sizes = if self.has(Ingredient::Crowds) { 70..=90 } else { 3..=24 };
+        let sizes = if self.has(Ingredient::Crowds) { 80..=100 } else { 3..=24 };
         operation.load = match waves {
             Some(every) => Load::Waves { size: self.random.number(sizes) / count + 1, every },
             None => Load::Steady(interval),

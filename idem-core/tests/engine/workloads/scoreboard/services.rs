@@ -41,6 +41,7 @@ pub(super) fn all() -> Vec<(&'static str, Service)> {
         ("slow-loop", slow_loop()),
         ("surge", surge()),
         ("payout", payout()),
+        ("nested-batch", nested_batch()),
         ("refund-burst", refund_burst()),
         ("distant-burst", distant_burst()),
     ]
@@ -113,6 +114,13 @@ fn payout() -> Service {
     let payout = batch("payout", Load::Batch { size: 300, width: 20, kind: BatchKind::Payout }, refund());
     let import = batch("import", Load::Batch { size: 900, width: 200, kind: BatchKind::Flat }, notify());
     service(SMALL, vec![payout, import, Operation { load: Load::Steady(ms(200)), ..charge() }])
+}
+
+/// A job competes with an endpoint whose claims follow lookups, and so have the priority of the job's first calls.
+fn nested_batch() -> Service {
+    let job = batch("import", Load::Batch { size: 900, width: 150, kind: BatchKind::Nested }, notify());
+    let processes = vec![process(Stage::Moved, Duration::ZERO..END)];
+    Service { processes, ..service(SMALL, vec![job, Operation { load: Load::Steady(ms(200)), ..charge() }]) }
 }
 
 fn refund_burst() -> Service {
