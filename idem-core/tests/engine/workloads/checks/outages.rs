@@ -119,7 +119,8 @@ fn fails_in_time(run: &Run<'_>, call: &Call) -> bool {
         let confirmation = u32::from(run.operation(call).is_replicated());
         let rounds = 1 + lookups + confirmation + u32::from(run.operation(call).lease() < run.timeout * 2);
         let since = fault.period.start.max(call.began);
-        let was_loaded = may_seem_slow(run, call, &(since.saturating_sub(run.timeout * 2)..since));
+        let before = since.saturating_sub(run.timeout * 2)..since;
+        let was_loaded = may_seem_slow(run, call, &before) || run.is_busy(&before);
         // The margin covers a last try, and the wait for a concurrent claim in a cache.
         let margin = if run.service.backend.is_cached { run.timeout * 5 / 6 } else { run.timeout / 2 };
         let limit = run.timeout * if was_loaded { 3 } else { 1 } + margin;
