@@ -10,7 +10,6 @@
 //! | `round` ≤ `shed` | Each round of shed requests counts toward a stall |
 //! | 2 × `discovery` ≤ `unsent` | After one silent Sentinel or Cluster node, another can still reply |
 //! | 2 × `slow_commit` < `first_try` | A claim on SQLite waits for the previous commit as well as its own |
-//! | 2 × `shared_claim` ≤ `first_try` | A duplicate that has waited in the cache in vain still has time to query the store |
 //! | `CONNECT_BACKOFF` < `reconnect_pause` | The connect retry does not just get the last error again |
 //! | 2 × `first_try` < `unread_grant` | No reply of the store is that late, so the caller must have left it unread |
 //!
@@ -57,12 +56,6 @@ pub(crate) fn round(timeout: Duration) -> Duration {
     timeout / 3
 }
 
-/// Returns how long a claim waits in a `CachedStore` for the reply to a concurrent one.
-#[must_use]
-pub fn shared_claim(timeout: Duration) -> Duration {
-    timeout / 4
-}
-
 /// Returns the pause before a request that has timed out while connecting tries again. The margin over the backoff
 /// covers a store that notices its failure just after the request has.
 pub(crate) fn reconnect_pause(timeout: Duration) -> Duration {
@@ -89,7 +82,6 @@ mod tests {
             assert!(round(timeout) <= shed(timeout), "{timeout:?}");
             assert!(2 * discovery(timeout) <= unsent(timeout), "{timeout:?}");
             assert!(2 * slow_commit(timeout) < first_try(timeout), "{timeout:?}");
-            assert!(2 * shared_claim(timeout) <= first_try(timeout), "{timeout:?}");
             assert!(CONNECT_BACKOFF < reconnect_pause(timeout), "{timeout:?}");
             assert!(2 * first_try(timeout) < unread_grant(timeout), "{timeout:?}");
         }

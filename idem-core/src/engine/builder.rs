@@ -146,7 +146,7 @@ impl EngineBuilder {
     /// | One Sentinel or Cluster node during discovery | 1/5 | The other nodes decide |
     /// | A claim's wait for a Postgres connection or a SQLite lock | 1/3 | It is repeated, within the claim's limit |
     /// | A SQLite commit | 1/5 | idem logs a warning |
-    /// | A duplicate's wait for a concurrent claim in a `CachedStore` | 1/4 | It queries the store itself |
+    /// | The age of a claim in flight behind a `CachedStore` | 1/2 | Further duplicates query the store instead of waiting for it |
     /// | Continuous failures of a shard | 1 | Calls that may run unprotected stop retrying |
     /// | The latency that admission control adds to a request | 1/10 | It sends no more requests at a time. The same applies at a total latency of 3/10 |
     /// | The wait for admission on a store that has stopped replying | 1 | The call fails as in an outage. After overload, the limit is 3 |

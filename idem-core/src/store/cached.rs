@@ -44,15 +44,16 @@ pub struct CachedStore<S> {
     records: Cache<Identity, Cached, EntryWeighter>,
     max_age: Duration,
     in_flight: Mutex<ClaimsInFlight>,
-    /// How long a claim waits for a concurrent one, whose caller may have stopped polling it.
-    max_wait: Duration,
+    /// A claim that has been in flight for this long would have timed out if its caller were polling it.
+    stale_after: Duration,
     /// Counts the calls to `resolve` and `amend`, with which an operator changes a record. If the count changes while a
     /// request is in flight, its reply may describe the record before the change, so the reply is not cached.
     epoch: RwLock<u64>,
 }
 
-/// The identities with a claim in flight. Each token is cancelled when its claim gets a reply, fails or is dropped.
-type ClaimsInFlight = HashMap<Identity, CancellationToken>;
+/// The identities with a claim in flight, and when it began. Each token is cancelled when its claim gets a reply, fails
+/// or is dropped.
+type ClaimsInFlight = HashMap<Identity, (Instant, CancellationToken)>;
 
 /// A record that this process wrote or received, through a request that was sent at `since`.
 #[derive(Clone)]
@@ -86,7 +87,7 @@ impl<S: Store> CachedStore<S> {
             records: Cache::with_weighter(estimated_entries, max_bytes, EntryWeighter),
             max_age,
             in_flight: Mutex::default(),
-            max_wait: Duration::MAX,
+            stale_after: Duration::MAX,
             epoch: RwLock::default(),
         }
     }
@@ -112,17 +113,19 @@ impl<S: Store> CachedStore<S> {
         if age < self.max_age { cached.reply(request, age) } else { None }
     }
 
-    /// Registers a claim for `identity` as in flight. If another one already is, waits for it to end, up to
-    /// `max_wait`, and returns `None`.
+    /// Registers a claim for `identity` as in flight. If another one already is, waits for it to end unless it is
+    /// stale, and returns `None`.
     async fn register_or_wait<'a>(&'a self, identity: &'a Identity) -> Option<ClaimGuard<'a>> {
-        let other = match lock(&self.in_flight).entry(identity.clone()) {
+        let (began, other) = match lock(&self.in_flight).entry(identity.clone()) {
             Entry::Occupied(other) => other.get().clone(),
             Entry::Vacant(entry) => {
-                entry.insert(CancellationToken::new());
+                entry.insert((Instant::now(), CancellationToken::new()));
                 return Some(ClaimGuard { in_flight: &self.in_flight, identity });
             }
         };
-        let _ = tokio::time::timeout(self.max_wait, other.cancelled()).await;
+        if began.elapsed() < self.stale_after {
+            other.cancelled().await;
+        }
         None
     }
 }
@@ -135,8 +138,8 @@ struct ClaimGuard<'a> {
 
 impl Drop for ClaimGuard<'_> {
     fn drop(&mut self) {
-        let ended = lock(self.in_flight).remove(self.identity);
-        ended.expect("only this guard removes its entry").cancel();
+        let (_, ended) = lock(self.in_flight).remove(self.identity).expect("only this guard removes its entry");
+        ended.cancel();
     }
 }
 
@@ -183,7 +186,7 @@ impl Cached {
 
 impl<S: Store> Store for CachedStore<S> {
     fn set_timeout(&mut self, timeout: Duration) {
-        self.max_wait = timing::shared_claim(timeout);
+        self.stale_after = timing::first_try(timeout);
         self.store.set_timeout(timeout);
     }
 

@@ -15,6 +15,8 @@ pub(super) struct Schedule {
     give_up_at: Instant,
     has_timed_out: bool,
     has_reconnected: bool,
+    /// Whether a shed try was noticed late. Only the first gets new time, or a slow caller would never see an outage.
+    was_shed_late: bool,
 }
 
 /// Why a try has failed without reaching the store.
@@ -42,7 +44,14 @@ pub(super) enum Next {
 
 impl Schedule {
     pub(super) fn new(now: Instant, limit: Duration, max_wait: Duration) -> Self {
-        Self { limit, until: now + limit, give_up_at: now + max_wait, has_timed_out: false, has_reconnected: false }
+        Self {
+            limit,
+            until: now + limit,
+            give_up_at: now + max_wait,
+            has_timed_out: false,
+            has_reconnected: false,
+            was_shed_late: false,
+        }
     }
 
     /// Returns the timeout of a try while no earlier one has reached the store.
@@ -64,9 +73,13 @@ impl Schedule {
                 return Next::Reconnect;
             }
             Unsent::FirstConnectTimeout | Unsent::Final => return Next::Fail,
+            Unsent::ShedInOverload => self.restart(sent, now),
+            Unsent::ShedInOutage if self.is_noticed_late(sent, now) && !self.was_shed_late => {
+                self.was_shed_late = true;
+                self.restart(sent, now);
+            }
             // The try counts as the first timeout.
-            Unsent::ShedInOutage if !self.is_noticed_late(sent, now) => self.has_timed_out = true,
-            Unsent::ShedInOutage | Unsent::ShedInOverload => self.restart(sent, now),
+            Unsent::ShedInOutage => self.has_timed_out = true,
         }
         if sent < self.give_up_at && now < self.until { Next::Retry } else { Next::Fail }
     }
@@ -128,7 +141,7 @@ mod tests {
     /// Each try is sent when the previous one has failed.
     #[test]
     fn unsent_tries_are_repeated_according_to_their_cause() {
-        let cases: [&[(Unsent, u64, Next)]; 9] = [
+        let cases: [&[(Unsent, u64, Next)]; 10] = [
             &[(Final, 1, Fail)],
             &[(FirstConnectTimeout, 400, Reconnect), (FirstConnectTimeout, 860, Fail)],
             &[(FirstConnectTimeout, 3000, Reconnect), (Final, 3400, Fail)],
@@ -136,11 +149,12 @@ mod tests {
             &[(ShedInOutage, 333, Retry), (FirstConnectTimeout, 733, Reconnect)],
             // Progress starts the time again.
             &[(ShedInOverload, 900, Retry), (ShedInOutage, 1899, Retry), (ShedInOutage, 1900, Fail)],
-            // So does a failure that is noticed late.
+            // So does the first failure that is noticed late.
+            &[(ShedInOutage, 1001, Retry), (ShedInOutage, 2002, Fail)],
             &[(ShedInOutage, 1001, Retry), (ShedInOutage, 2000, Retry), (ShedInOutage, 2001, Fail)],
-            // Neither does beyond the longest wait.
+            // Nothing does beyond the longest wait.
             &[(ShedInOverload, 4999, Retry), (ShedInOverload, 5000, Retry), (ShedInOverload, 5333, Fail)],
-            &[(ShedInOutage, 5000, Retry), (ShedInOutage, 9000, Fail)],
+            &[(ShedInOverload, 5000, Retry), (ShedInOutage, 9000, Fail)],
         ];
         for tries in cases {
             let (mut schedule, at) = schedule();
