@@ -1,13 +1,15 @@
 //! Counts the services in which each ingredient had an effect, so that no check passes for lack of cases.
 
 use std::collections::BTreeMap;
+use std::mem::discriminant;
+use std::time::Duration;
 
 use idem_core::ErrorKind;
 use idem_core::protocol::{ClaimReply, CompleteReply, RenewReply};
 
-use super::checks::Run;
+use super::checks::{Grant, Run};
 use super::history::{BodyExit, Call, Ending, Role, Verdict};
-use super::service::Setting;
+use super::service::{FaultKind, Setting};
 use super::store::Reply;
 
 #[derive(Debug, Default)]
@@ -27,12 +29,31 @@ const ERRORS: [ErrorKind; 11] = [
     ErrorKind::NotDurable,
 ];
 
+const FAULTS: [FaultKind; 10] = [
+    FaultKind::Stall,
+    FaultKind::Slow(2),
+    FaultKind::Partition,
+    FaultKind::Delay(Duration::ZERO),
+    FaultKind::Down,
+    FaultKind::Failover,
+    FaultKind::Full,
+    FaultKind::Denied,
+    FaultKind::Misconfigured,
+    FaultKind::Corrupt,
+];
+
 impl Coverage {
     pub(super) fn of(run: &Run<'_>) -> Self {
         let has_error = |kind| run.history.calls.iter().any(|call| call.kind() == Some(kind));
         let errors = ERRORS.map(|kind| (format!("a call that fails with {kind:?}"), has_error(kind)));
+        let meets = |kind| {
+            let mut faults =
+                run.history.calls.iter().flat_map(|call| run.faults(call).filter(|it| it.period.contains(&call.began)));
+            faults.any(|fault| discriminant(&fault.kind) == discriminant(&kind))
+        };
+        let faults = FAULTS.map(|kind| (format!("a call during a fault like {kind:?}"), meets(kind)));
         let others = effects_on_calls(run).into_iter().chain(effects_on_records(run));
-        let effects = others.map(|(effect, is_present)| (effect.to_owned(), is_present)).chain(errors);
+        let effects = others.map(|(effect, is_present)| (effect.to_owned(), is_present)).chain(errors).chain(faults);
         Self(effects.map(|(effect, is_present)| (effect, usize::from(is_present))).collect())
     }
 
@@ -73,15 +94,8 @@ fn effects_on_calls(run: &Run<'_>) -> Vec<(&'static str, bool)> {
         ),
         ("a provider key that cannot be read", any(&Call::lacks_provider_key)),
         ("a detached call that outlives its caller", any(&|call| call.abandoned_at.is_some() && is_served(call))),
-        (
-            "a replay after waiting",
-            any(&|it| {
-                is_replayed(it)
-                    && it.ended > run.history.calls[source(it)].ended
-                    && it.began < run.history.calls[source(it)].claiming().end
-                    && !run.operation(it).wait().is_zero()
-            }),
-        ),
+        ("a replay after waiting", any(&|call| is_replayed(call) && has_waited(run, call))),
+        ("a replay from the cache", any(&|call| is_replayed(call) && call.ended == call.began)),
         ("a replay during a migration", any(&|call| is_replayed(call) && run.is_migrating(call))),
         ("a late poll", any(&|call| is_served(call) && run.operation(call).callers.polled_every.is_some())),
         (
@@ -108,8 +122,10 @@ fn effects_on_calls(run: &Run<'_>) -> Vec<(&'static str, bool)> {
     ]
 }
 
-fn source(call: &Call) -> usize {
-    if let Ending::Returned { source, .. } = call.ending { source } else { call.index }
+fn has_waited(run: &Run<'_>, call: &Call) -> bool {
+    let own = run.history.exchanges_of(&call.identity).filter(|exchange| exchange.call == Some(call.index));
+    let mut replies = own.filter_map(|exchange| exchange.reply());
+    !run.operation(call).wait().is_zero() && replies.any(|it| matches!(it, Reply::Claim(ClaimReply::InFlight { .. })))
 }
 
 fn effects_on_records(run: &Run<'_>) -> Vec<(&'static str, bool)> {
@@ -118,10 +134,11 @@ fn effects_on_records(run: &Run<'_>) -> Vec<(&'static str, bool)> {
         let mut settlements = run.history.keys.values().flat_map(|key| &key.settlements);
         settlements.any(|settlement| settlement.verdict == verdict && settlement.is_confirmed)
     };
-    let is_taken_over_in_a_pause = |grant: &super::checks::Grant<'_>| {
+    let is_taken_over_in_a_pause = |grant: &Grant<'_>| {
         grant.is_used && grant.superseded_at().is_some_and(|at| run.is_paused(grant.call, &(at..at)))
     };
     vec![
+        ("a second shard", run.history.exchanges.iter().any(|exchange| exchange.server == 1)),
         ("a withdrawn claim", run.grants().any(|grant| !grant.is_used)),
         ("an expired lease", run.grants().any(|grant| grant.expiries().next().is_some())),
         ("a takeover from a frozen process", run.grants().any(is_taken_over_in_a_pause)),

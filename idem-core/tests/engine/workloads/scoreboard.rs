@@ -17,10 +17,10 @@ use super::service::overlaps;
 
 const HEADER: &str = "\
 # Written by `IDEM_SCOREBOARD=overwrite cargo xtask test workloads::scoreboard`. ../README.md explains the columns.
-service                operation   calls served failed   late unprot repeat  block p50_ms p99_ms
+service                operation   calls served failed   late unprot repeat  block   sent p50_ms p99_ms
 ";
-/// The number of columns that count calls. The others are latencies.
-const COUNTS: usize = 7;
+/// The number of columns that count calls or requests. The others are latencies.
+const COUNTS: usize = 8;
 const TOLERANCE_PERCENT: u128 = 3;
 /// A latency may also move by this many milliseconds.
 const LATENCY_TOLERANCE: u128 = 10;
@@ -37,6 +37,8 @@ fn figures(run: &Run<'_>, operation: usize) -> Vec<u128> {
         charged_at(call).is_some_and(|own| others.any(|other| other < own))
     };
 
+    let name = run.service.operations[operation].name;
+    let requests = run.history.exchanges.iter().filter(|exchange| exchange.request.identity().name() == name);
     let mut latencies: Vec<_> = calls().filter(|call| is_disturbed(run, call)).map(latency).collect();
     latencies.sort();
     let percentile = |percent: usize| latencies.get(latencies.len() * percent / 100).map_or(0, Duration::as_millis);
@@ -48,6 +50,7 @@ fn figures(run: &Run<'_>, operation: usize) -> Vec<u128> {
         count(&Call::ran_unprotected),
         count(&is_repeat),
         count(&|call| call.kind() == Some(ErrorKind::UnknownOutcome)),
+        requests.count() as u128,
         percentile(50),
         percentile(99),
     ]
@@ -118,15 +121,15 @@ fn the_figures_are_as_recorded() {
 
 #[test]
 fn only_small_changes_are_tolerated() {
-    let recorded = "stall charge 100 100 0 0 0 0 0 20 1000";
+    let recorded = "stall charge 100 100 0 0 0 0 0 200 20 1000";
     for (measured, is_tolerated) in [
-        ("stall charge 100 97 0 0 0 0 0 30 1030", true),
-        ("stall charge 100 96 0 0 0 0 0 20 1000", false),
-        ("stall charge 100 100 0 0 0 0 1 20 1000", false),
-        ("stall charge 100 100 0 0 0 0 0 31 1000", false),
-        ("stall charge 100 100 0 0 0 0 0 20 960", false),
-        ("stall notify 100 100 0 0 0 0 0 20 1000", false),
-        ("stall charge 100 100 0 0 0 0 0 20", false),
+        ("stall charge 100 97 0 0 0 0 0 200 30 1030", true),
+        ("stall charge 100 96 0 0 0 0 0 200 20 1000", false),
+        ("stall charge 100 100 0 0 0 0 1 200 20 1000", false),
+        ("stall charge 100 100 0 0 0 0 0 200 31 1000", false),
+        ("stall charge 100 100 0 0 0 0 0 200 20 960", false),
+        ("stall notify 100 100 0 0 0 0 0 200 20 1000", false),
+        ("stall charge 100 100 0 0 0 0 0 200 20", false),
     ] {
         assert_eq!(agree(recorded, measured), is_tolerated, "{measured}");
     }

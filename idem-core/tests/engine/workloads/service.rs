@@ -302,6 +302,14 @@ impl Stage {
 }
 
 impl FaultKind {
+    /// Returns whether the outage policy applies to the requests that the fault makes fail.
+    pub(super) fn is_outage(self) -> bool {
+        match self {
+            Self::Stall | Self::Partition | Self::Delay(_) | Self::Down | Self::Failover | Self::Full => true,
+            Self::Slow(_) | Self::Denied | Self::Misconfigured | Self::Corrupt => false,
+        }
+    }
+
     /// Returns whether the server replies with an error that is no outage.
     pub(super) fn is_refusal(self) -> bool {
         matches!(self, Self::Denied | Self::Misconfigured | Self::Corrupt)

@@ -3,9 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use idem_core::timing::CONNECT_BACKOFF;
+use idem_core::protocol::Status;
+use idem_core::timing::{self, CONNECT_BACKOFF};
 
-use super::super::history::{Call, Exited, History};
+use super::super::history::{Call, Exited, History, Version};
 use super::super::process::Simulation;
 use super::super::service::{Client, Fault, FaultKind, Load, OLD_SERVER, Operation, Service, Setting, Stage, overlaps};
 use super::super::store::shard_of;
@@ -101,8 +102,17 @@ impl<'a> Run<'a> {
 
     /// Returns whether the store was down for the call in `period`, so that its outage policy applies.
     pub(super) fn meets_outage(&self, call: &Call, period: &Range<Duration>) -> bool {
-        let is_outage = |fault: &&Fault| !fault.kind.is_refusal() && !matches!(fault.kind, FaultKind::Slow(_));
+        // A server without memory still replays.
+        let is_outage =
+            |fault: &&Fault| fault.kind.is_outage() && !(fault.kind == FaultKind::Full && self.is_replay(call));
         self.faults_in(call, period).filter(is_outage).any(|fault| !self.is_harmless(fault, call))
+    }
+
+    /// Returns whether the call's key had a stored result throughout the call.
+    fn is_replay(&self, call: &Call) -> bool {
+        let latest = self.history.keys[&call.identity].versions.last();
+        let is_finished = |version: &Version| matches!(version.status, Some(Status::Completed | Status::Failed));
+        !self.is_migrating(call) && latest.is_some_and(|version| version.at < call.began && is_finished(version))
     }
 
     /// Returns whether one retry gets a call past a fault: a lost connection, or a stall well below `store_timeout`.
@@ -115,15 +125,19 @@ impl<'a> Run<'a> {
         };
         let backend = self.service.backend;
         let delay = length + backend.time_to_connect() + backend.latency() * 2 + self.time_for_waves();
-        // A grant is too late once two thirds of its lease have passed.
-        let budget = (self.timeout * 4 / 5).min(self.operation(call).lease() / 2);
+        delay < self.patience(call) && self.is_isolated(fault, call)
+    }
 
-        delay < budget && self.is_isolated(fault, call)
+    /// Returns how long a call certainly keeps trying: two attempts to connect, unless its grant would be too late by then.
+    pub(super) fn patience(&self, call: &Call) -> Duration {
+        (timing::unsent(self.timeout) * 2).min(self.operation(call).lease() / 2)
     }
 
     /// Returns whether a fault is the only trouble that a call has at that time, and the engine has forgotten any earlier.
     pub(super) fn is_isolated(&self, fault: &Fault, call: &Call) -> bool {
-        let vicinity = fault.period.start.saturating_sub(self.timeout * 5 / 4)..fault.period.end + self.timeout;
+        // The engine forgets a failure after one idle timeout, and requests are sent a little before the fault.
+        let memory = self.timeout + self.timeout / 4;
+        let vicinity = fault.period.start.saturating_sub(memory)..fault.period.end + self.timeout;
         // Refused connections fail at once, whereas other faults let requests fail for a while afterwards.
         let aftermath = |other: &Fault| if other.kind == FaultKind::Down { CONNECT_BACKOFF } else { self.recovery() };
         let nearby = self.faults(call).filter(|other| overlaps(&extend(&other.period, aftermath(other)), &vicinity));

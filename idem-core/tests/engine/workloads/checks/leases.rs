@@ -24,10 +24,10 @@ pub(super) const CHECKS: &[Check] = &[
     Check::Grant("an owner restores a record that the store has lost", restores_lost_record),
 ];
 
-/// A withdrawal is first resent after this time, and a shutdown waits only for that resend.
+/// A withdrawal is first resent after at least this time, and a shutdown waits only for that resend.
 const FIRST_RESEND: Duration = Duration::from_millis(200);
 /// A withdrawal is not resent in the last part of its lease.
-const LAST_RESEND: Duration = Duration::from_secs(1);
+const LAST_RESEND: Duration = Duration::from_millis(500);
 
 fn lease(run: &Run<'_>, grant: &Grant<'_>) -> Duration {
     run.operation(grant.call).lease()
@@ -67,13 +67,13 @@ fn expires_with_cause(run: &Run<'_>, grant: &Grant<'_>) -> bool {
         let renewable_until = expiry.saturating_sub(lease * 2 / 3) + renewal_lag(run, grant);
         // Nobody renews a claim whose call does not know that it has it.
         let is_unread = call.running().is_none_or(|running| !grant.is_used || running.start >= renewable_until);
-        crashed_at(grant).is_some_and(|at| at <= expiry)
-            || run.exit(call).at <= expiry
-            || max_run.is_some_and(|max_run| call.began + max_run <= renewable_until)
-            || grant.lost_at().is_some_and(|at| at <= expiry)
-            || blocked_time(run, grant, &last_lease) + renewal_lag(run, grant) >= lease * 2 / 3
-            || is_overtaken_for_good(run, grant)
-            || (is_unread && (!run.is_undisturbed(call, &(grant.sent_at..expiry)) || run.is_loaded(&last_lease)))
+        let is_delayed = !run.is_undisturbed(call, &(grant.sent_at..expiry)) || run.is_loaded(&last_lease);
+        let is_abandoned = (is_unread && is_delayed) || is_overtaken_for_good(run, grant);
+        let has_crashed = crashed_at(grant).is_some_and(|at| at <= expiry) || run.exit(call).at <= expiry;
+        let has_hung = max_run.is_some_and(|max_run| call.began + max_run <= renewable_until);
+        let is_lost = grant.lost_at().is_some_and(|at| at <= expiry);
+        let is_cut_off = blocked_time(run, grant, &last_lease) + renewal_lag(run, grant) >= lease * 2 / 3;
+        has_crashed || has_hung || is_lost || is_cut_off || is_abandoned
     };
     grant.expiries().all(has_cause)
 }
@@ -198,8 +198,9 @@ fn is_cancelled_in_time(run: &Run<'_>, grant: &Grant<'_>) -> bool {
     let lag = renewal_lag(run, grant);
     let expired_at = grant.expiries().next().filter(|_| run.has(call, Setting::CancelOnExpiry));
     // After `max_run`, an expiry during an outage looks like a pause too, and the check holds up the cancellation.
-    let is_unchecked = |at: &Duration| run.operation(call).max_run().is_none() || run.is_undisturbed(call, &(*at..*at));
-    let check = if expired_at.as_ref().is_none_or(is_unchecked) { Duration::ZERO } else { run.timeout * 5 };
+    let is_in_outage = expired_at.is_some_and(|at| !run.is_undisturbed(call, &(at..at)));
+    let is_checked = is_in_outage && run.operation(call).max_run().is_some();
+    let check = if is_checked { run.timeout * 5 } else { Duration::ZERO };
     // After a pause, the body first checks whether it can renew.
     let by_expiry = expired_at.filter(|at| !run.is_paused(call, &(*at..*at + lag))).map(|at| at + lag + check);
     let next_renewal = lease(run, grant) * 3 / 8 + run.recovery() + lag;

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use idem_core::ErrorKind;
-use idem_core::protocol::{ClaimReply, Renew};
+use idem_core::protocol::{ClaimReply, Renew, RenewReply};
+use idem_core::{ErrorKind, timing};
 
 use super::super::history::{BodyExit, Call, Ending, Exchange};
 use super::super::service::{Fault, FaultKind, Setting, overlaps};
@@ -23,6 +23,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check::Call("a caller waits for its result to be stored while its lease lasts", waits_for_write),
 ];
 
+/// A claim needs this many polls to fail: for its two round trips, its withdrawal, a repeated try and the last reply.
+const MAX_POLLS: u32 = 5;
 const MAX_RESULT_WAIT: Duration = Duration::from_secs(30);
 
 /// Returns whether a healthy store may count as failed, because the caller did not read its replies in time.
@@ -94,7 +96,8 @@ fn fails_open(run: &Run<'_>, call: &Call) -> bool {
     let grace = call.began.saturating_sub(run.timeout * 3)..call.began;
     let was_slow = may_seem_slow(run, call, &grace) || run.faults_in(call, &grace).count() > 1;
     let meets_last_replies = call.began <= outage.period.start + run.timeout / 3;
-    let is_seen_in_cache = run.service.backend.is_cached && run.history.duplicates_of(call).next().is_some();
+    let is_own_earlier = |other: &Call| other.process == call.process && other.index < call.index;
+    let is_seen_in_cache = run.service.backend.is_cached && run.history.duplicates_of(call).any(is_own_earlier);
     (is_in_grace && (was_slow || meets_last_replies)) || is_seen_in_cache || overload::may_be_refused(run, call)
 }
 
@@ -107,8 +110,7 @@ fn outlasts_the_start_of_a_stall(run: &Run<'_>, call: &Call) -> bool {
     let Some(stall) = run.faults_in(call, &claiming).find(is_lone_stall) else { return true };
     // The requests that the stall catches were sent before it.
     let since = stall.period.start.min(call.began).saturating_sub(run.service.backend.latency());
-    let patience = (run.timeout * 4 / 5).min(run.operation(call).lease() / 2);
-    claiming.end >= since + patience || may_seem_slow(run, call, &claiming)
+    claiming.end >= since + run.patience(call) || may_seem_slow(run, call, &claiming)
 }
 
 fn fails_in_time(run: &Run<'_>, call: &Call) -> bool {
@@ -121,14 +123,24 @@ fn fails_in_time(run: &Run<'_>, call: &Call) -> bool {
         let since = fault.period.start.max(call.began);
         let before = since.saturating_sub(run.timeout * 2)..since;
         let was_loaded = may_seem_slow(run, call, &before) || run.is_busy(&before);
-        // The margin covers a last try, and the wait for a concurrent claim in a cache.
-        let margin = if run.service.backend.is_cached { run.timeout * 5 / 6 } else { run.timeout / 2 };
-        let limit = run.timeout * if was_loaded { 3 } else { 1 } + margin;
+        // A last try can begin just before the limit. Behind a cache, it first waits for a concurrent claim.
+        let last_tries = if run.service.backend.is_cached { 2 } else { 1 };
+        let limit = run.timeout * if was_loaded { 3 } else { 1 } + timing::first_try(run.timeout) * last_tries;
+        let limit = limit + time_unpolled(run, call);
         let deadline = since + limit * rounds + run.operation(call).wait();
         claiming.end <= deadline || fault.period.end <= deadline
     };
     let mut outages = run.faults(call).filter(|fault| fault.kind.is_silence() && overlaps(&fault.period, &claiming));
-    outages.all(ends_in_time) || run.is_inattentive(call, &claiming)
+    outages.all(ends_in_time)
+}
+
+/// Returns how much longer a claim can take because its call is not polled.
+fn time_unpolled(run: &Run<'_>, call: &Call) -> Duration {
+    // Each pause or late poll can also start the claim's time again.
+    let pauses = run.pauses(call).iter().filter(|pause| overlaps(pause, &call.claiming()));
+    let paused: Duration = pauses.map(|pause| pause.end.saturating_sub(pause.start) + run.timeout).sum();
+    let polls = run.operation(call).callers.polled_every.map(|interval| interval * MAX_POLLS + run.timeout);
+    paused + polls.unwrap_or_default()
 }
 
 fn runs_early_in_long_outage(run: &Run<'_>, call: &Call) -> bool {
@@ -147,7 +159,7 @@ fn runs_early_in_long_outage(run: &Run<'_>, call: &Call) -> bool {
         || !has_kept_failing(run, call, &(known.start..call.began))
 }
 
-/// Returns whether the call's process has sent a new key to its server in each half timeout of `period`. The engine
+/// Returns whether the call's process has sent a new key to its server in every three quarters of a timeout in `period`. The engine
 /// knows of an outage only from such requests.
 fn has_kept_failing(run: &Run<'_>, call: &Call, period: &Range<Duration>) -> bool {
     let server = |call| total_outage(run, call).map(|outage| outage.server);
@@ -181,11 +193,16 @@ fn waits_for_write(run: &Run<'_>, call: &Call) -> bool {
 fn may_give_up(run: &Run<'_>, grant: &Grant<'_>, waiting: &Range<Duration>) -> bool {
     let call = grant.call;
     let operation = run.operation(call);
-    // The caller counts from the last renewal whose reply it has, and does not start a try that may end too late.
-    let is_known = |it: &&Exchange| it.received_at.is_some_and(|at| at <= waiting.start) && it.reply().is_some();
+    // The caller counts from when it began the last renewal whose reply it has, which is up to one timeout earlier.
+    let timeout = run.timeout.min(operation.lease() / 3);
+    let is_known = |renewal: &&Exchange| {
+        let is_in_time =
+            renewal.received_at.is_some_and(|at| at <= waiting.start && at < renewal.sent_at + timeout / 2);
+        is_in_time && matches!(renewal.reply(), Some(Reply::Renew(RenewReply::Renewed)))
+    };
     let renewals = grant.exchanges().filter(|it| matches!(it.request, Request::Renew(Renew { ttl: 1.., .. })));
     let renewed_at = renewals.filter(is_known).map(|it| it.sent_at).max().unwrap_or(call.began);
-    let valid_until = (renewed_at + operation.lease() / 2).saturating_sub(run.timeout);
+    let valid_until = (renewed_at + operation.lease() * 9 / 10).saturating_sub(timeout);
     let has_waited = waiting.end >= valid_until;
     !run.is_undisturbed(call, waiting) && (has_waited || operation.is_replicated() || grant.lost_at().is_some())
 }

@@ -65,11 +65,10 @@ fn allowance(run: &Run<'_>, call: &Call) -> Option<Duration> {
     let backend = run.service.backend;
     let mut queue = run.time_for_waves();
     for load in run.loads_in(&call.claiming()) {
-        // A call with lookups waits for the work that has begun, which may be the first calls of a whole job.
-        let begun = if run.is_migrating(call) { u32::MAX } else { 0 };
         let width = match load.load {
             Load::Batch { width, kind: BatchKind::Payout, .. } => width.min(PRIORITIZED_CALLS),
-            Load::Batch { .. } | Load::Surge(_) if begun > 0 => return None,
+            // A call with lookups waits for all the work that has begun, so only the scoreboard limits its latency.
+            _ if run.is_migrating(call) => return None,
             Load::Batch { width, kind: BatchKind::Nested, .. } => width.max(PRIORITIZED_CALLS),
             _ => 2 * BASE_WINDOW,
         };
@@ -128,9 +127,12 @@ fn sheds_load(run: &Run<'_>, process: usize) -> bool {
         return true;
     };
     let surge = &run.service.operations[index];
-    let is_simple = run.service.faults.is_empty()
-        && run.service.processes.len() == 1
-        && run.service.processes[process].pauses.is_empty()
+    let own = &run.service.processes[process];
+    let faults = run.service.faults.iter().map(|fault| &fault.period);
+    let is_simple = faults.chain(&own.pauses).all(|trouble| trouble.start > surge.period.end)
+        && own.period.end >= surge.period.end
+        && run.service.processes.iter().filter(|other| other.period.start <= surge.period.end).count() == 1
+        && own.period.start.is_zero()
         && run.loads_in(&surge.period).count() == 1;
     // Callers time out for a few seconds before refusals begin.
     let settled = surge.period.start + run.timeout * 6..surge.period.end.saturating_sub(run.timeout * 2);
@@ -138,5 +140,5 @@ fn sheds_load(run: &Run<'_>, process: usize) -> bool {
     let late = calls().filter(|call| call.abandoned_at.is_some()).count();
     let served =
         calls().filter(|call| call.abandoned_at.is_none() && !matches!(call.ending, Ending::Refused(_))).count();
-    !is_simple || (late * 20 <= calls().count() && served * 4 >= calls().count())
+    !is_simple || (served > 0 && late * 20 <= calls().count() && served * 4 >= calls().count())
 }

@@ -20,6 +20,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check::Call("a result that is reported as recorded was stored first", is_recorded_truthfully),
     Check::Call("a result is stored before its decoded copy is serialized", is_compared_after_write),
     Check::Call("a call conflicts only with a claim that holds its key", conflicts_with_cause),
+    Check::Call("a conflict says when to retry, which is within one lease", says_when_to_retry),
     Check::Call("a waiting call fails only at its limit", waits_until_its_limit),
     Check::Call("`max_attempts` limits how often a body runs", respects_max_attempts),
     Check::Call("every other error has its documented cause", fails_with_cause),
@@ -153,6 +154,11 @@ fn conflicts_with_cause(run: &Run<'_>, call: &Call) -> bool {
         (!is_own || !run.is_undisturbed(call, &lifetime)) && overlaps(&extend(&(grant.at..freed_at), lag), &lifetime)
     };
     run.grants_of_key(call).any(holds_key)
+}
+
+fn says_when_to_retry(run: &Run<'_>, call: &Call) -> bool {
+    let Some(error) = call.error().filter(|error| error.kind() == ErrorKind::InFlight) else { return true };
+    error.retry_after().is_some_and(|delay| !delay.is_zero() && delay <= run.operation(call).lease())
 }
 
 fn waits_until_its_limit(run: &Run<'_>, call: &Call) -> bool {

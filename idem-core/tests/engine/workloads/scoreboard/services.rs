@@ -37,12 +37,16 @@ pub(super) fn all() -> Vec<(&'static str, Service)> {
         ("redis-blocked", blocked(REDIS, ms(250), ms(1)..ms(1200))),
         ("postgres-blocked", blocked(POSTGRES, ms(1000), ms(3000)..ms(4200))),
         ("crash-and-freeze", crash_and_freeze()),
+        ("failover", failover()),
         ("migration", migration()),
         ("slow-loop", slow_loop()),
+        ("slow-loop-outage", slow_loop_outage()),
+        ("cached-herd", cached_herd()),
         ("surge", surge()),
         ("payout", payout()),
         ("nested-batch", nested_batch()),
         ("refund-burst", refund_burst()),
+        ("large-results", large_results()),
         ("distant-burst", distant_burst()),
     ]
 }
@@ -89,6 +93,15 @@ fn crash_and_freeze() -> Service {
     Service { processes, settling, ..service(REDIS, operations) }
 }
 
+/// The replica falls behind and is promoted, while long bodies run and their duplicates wait.
+fn failover() -> Service {
+    let settings =
+        vec![Setting::AtMostOnce, Setting::Lease(ms(4000)), Setting::Replicated(ms(100)), Setting::Wait(ms(5000))];
+    let callers = Callers { duplicate_percent: 40, ..Callers::default() };
+    let charge = Operation { settings, body: ms(3000), load: Load::Steady(ms(300)), callers, ..charge() };
+    Service { faults: vec![fault(FaultKind::Failover, 3000..5000)], ..service(REDIS, vec![charge, notify()]) }
+}
+
 fn migration() -> Service {
     let processes = vec![process(Stage::Overlap, Duration::ZERO..ms(4000)), process(Stage::Moved, ms(4000)..END)];
     let faults = vec![Fault { server: OLD_SERVER, ..fault(FaultKind::Stall, 6000..9000) }];
@@ -99,6 +112,19 @@ fn slow_loop() -> Service {
     let callers = Callers { polled_every: Some(ms(1500)), duplicate_percent: 50, ..Callers::default() };
     let import = Operation { name: "import", mishaps: vec![Plan::Declines], callers, ..notify() };
     service(POSTGRES, vec![import, charge()])
+}
+
+fn slow_loop_outage() -> Service {
+    let mut service = slow_loop();
+    // Only a call that fails closed keeps trying in a long outage.
+    service.operations[0].settings.clear();
+    Service { faults: vec![fault(FaultKind::Stall, 1000..60_000)], ..service }
+}
+
+/// A hundred duplicates at a time meet a cache in front of a slow link.
+fn cached_herd() -> Service {
+    let hot = Operation { name: "hot", load: Load::HotKey(ms(3)), period: ms(2000)..ms(3000), ..notify() };
+    service(Backend { round_trip: ms(300), handshake: 0, is_cached: true, ..REDIS }, vec![hot])
 }
 
 /// Twice as many calls arrive as the store can serve.
@@ -127,6 +153,13 @@ fn refund_burst() -> Service {
     let refunds = batch("refund", Load::Batch { size: 400, width: 400, kind: BatchKind::Flat }, refund());
     let backend = Backend { client: Client::Pooled(3), round_trip: ms(8), ..POSTGRES };
     service(backend, vec![refunds, Operation { load: Load::Steady(ms(400)), ..charge() }])
+}
+
+/// The bodies of a burst end together, and their large results compete with an endpoint.
+fn large_results() -> Service {
+    let report = Operation { settings: vec![Setting::LargeResult], body: ms(2000), ..charge() };
+    let reports = batch("report", Load::Batch { size: 500, width: 500, kind: BatchKind::Flat }, report);
+    service(SMALL, vec![reports, Operation { load: Load::Steady(ms(200)), ..charge() }])
 }
 
 /// Only a window that grows can fill this link.
