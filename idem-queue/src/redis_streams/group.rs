@@ -4,6 +4,7 @@ use std::mem;
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
+use idem_core::store::unique_id;
 use redis::aio::ConnectionLike;
 use redis::{Cmd, FromRedisValue, Script, ToRedisArgs, cmd};
 
@@ -62,7 +63,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> Group<C> {
             link,
             stream: stream.to_owned(),
             name: name.to_owned(),
-            consumer: format!("idem-{:016x}", rand::random::<u64>()),
+            consumer: format!("idem-{:032x}", unique_id()),
             visibility: Duration::from_secs(30),
             newest: Mutex::default(),
             acks: Mutex::default(),
