@@ -4,18 +4,20 @@ mod admission;
 mod flow;
 mod instruments;
 mod processor;
+mod request;
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use futures_util::future::{Fuse, FusedFuture};
+use futures_util::future::{Fuse, FusedFuture, join, join_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use idem_core::ErrorKind;
+use tokio::sync::SetOnce;
 use tokio::task::coop::consume_budget;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::ages::oldest_handler;
 use crate::disposition::Disposition;
@@ -28,10 +30,13 @@ use admission::{Admission, Step};
 use flow::Flow;
 use instruments::Instruments;
 use processor::{Processor, Work};
+use request::Request;
 
 const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The part of `CLOSE_TIMEOUT` that handing messages back may take, so that a source always has time to close.
+const HAND_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Receives messages from a [`Source`], runs a handler on each, and settles them according to [`Rules`].
 ///
@@ -58,12 +63,18 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 ///   next crash does not count against them. Both time limits are then one minute.
 /// - After five, the message is dead-lettered with the reason `crashed`, without running again.
 ///
-/// A crash also counts against messages that the broker delivers in the meantime. If several messages crash the
-/// process, a harmless one can therefore be dead-lettered with them, especially on a RabbitMQ classic queue. Prefer a
-/// quorum queue, and [redrive](crate::Redrive) the dead letters once you have fixed the crash.
+/// Any delivery that ends without being settled counts as a crash, including one whose connection was lost. A shutdown
+/// does not, even if it [times out](Self::shutdown_timeout). A panic that unwinds is caught, and counts as an ordinary
+/// failure.
 ///
-/// Any delivery that ends without being settled counts as a crash, including one whose connection was lost. A panic
-/// that unwinds is caught, and counts as an ordinary failure.
+/// A harmless message can still be dead-lettered as `crashed`, so [redrive](crate::Redrive) the dead letters once you
+/// have fixed the crash. It takes five crashes while a consumer holds the message, as in these cases:
+///
+/// - Many messages crash the process, as after a bad release. A suspect can then be held while a fatal message runs
+///   that is not a suspect yet.
+/// - The process keeps being killed during one long job, or other handlers outlast the time limits above.
+/// - The source keeps prefetching while a suspect runs, or trusts a delivery count that something else has raised.
+///   `RabbitMq::new` does both, and `RabbitMq::connect` normally does neither.
 ///
 /// # Monitoring
 ///
@@ -179,7 +190,12 @@ impl<S: Source, E> Consumer<S, E> {
 
     /// Sets how long running handlers may take to finish during shutdown. The default is 15 seconds.
     ///
-    /// Closing the source can take up to 10 more seconds.
+    /// The consumer then cancels them and hands their messages back, which counts as neither a crash nor a failure of
+    /// the message. [`run`](Self::run) returns [`QueueError::ShutdownTimeout`]. Handing messages back and closing the
+    /// source take up to 10 more seconds together.
+    ///
+    /// A cancelled idempotent function still counts as crashed for its key, unless it uses `detach` or `tx`. Deploys do
+    /// not dead-letter a message whose handler hangs, so set [`handler_timeout`](Self::handler_timeout) to end it.
     pub fn shutdown_timeout(mut self, limit: Duration) -> Self {
         self.shutdown_timeout = limit;
         self
@@ -208,26 +224,32 @@ impl<S: Source, E> Consumer<S, E> {
         require(self.handler_timeout != Some(Duration::ZERO), "`handler_timeout` must be positive")?;
         require(self.retry_budget > 0.0, "`retry_budget` must be positive")?;
         self.source.start(self.concurrency).await?;
-        let consumed = Box::pin(self.consume(handler, shutdown.map(drop))).await;
-        let closed = timeout(CLOSE_TIMEOUT, self.source.close()).await;
-        consumed.and(closed.unwrap_or(Err(QueueError::ShutdownTimeout)))
+        let exit = Box::pin(self.consume(handler, shutdown.map(drop))).await;
+        let deadline = exit.timed_out_at.unwrap_or_else(Instant::now) + CLOSE_TIMEOUT;
+        let closed = timeout_at(deadline, self.source.close()).await;
+        exit.error.map_or(closed.unwrap_or(Err(QueueError::ShutdownTimeout)), Err)
     }
 
-    async fn consume<H, M>(&self, mut handler: H, shutdown: impl Future<Output = ()>) -> Result<(), QueueError>
-    where
-        H: Handler<Error = E>,
-        E: HandlerError<M>,
-    {
-        let processor = Processor {
+    fn processor(&self) -> Processor<'_, S, E> {
+        Processor {
             source: &self.source,
             rules: &self.rules,
             handler_timeout: self.handler_timeout,
             hook: self.hook.as_ref(),
             unwritten: Mutex::default(),
+            cancelled: SetOnce::new(),
             oldest: oldest_handler(self.source.name()),
             flow: Mutex::new(Flow::new(self.pause_after, self.retry_budget)),
             instruments: Instruments::new(self.source.name()),
-        };
+        }
+    }
+
+    async fn consume<H, M>(&self, mut handler: H, shutdown: impl Future<Output = ()>) -> Exit
+    where
+        H: Handler<Error = E>,
+        E: HandlerError<M>,
+    {
+        let processor = self.processor();
         let mut running = FuturesUnordered::new();
         let mut shutdown = pin!(shutdown.fuse());
         // A terminated `Fuse` stays pending, so each of these futures is inactive until it is set.
@@ -241,6 +263,7 @@ impl<S: Source, E> Consumer<S, E> {
         let mut pause_guard = None;
         let probe_interval = self.rules.backoff.initial.min(MAX_PROBE_INTERVAL);
         let mut exit = Exit::default();
+        let mut stop = Some(Request::Stop);
         loop {
             consume_budget().await;
             // Collect every finished handler first, so that the next `receive` can fetch a whole batch.
@@ -252,27 +275,30 @@ impl<S: Source, E> Consumer<S, E> {
                 pause_guard = processor.instruments.pause(state);
                 next_probe.set(Fuse::terminated());
             }
-            let wanted = loop {
+            let request = loop {
                 let (work, delivery) = match admission.next(running.len(), exit.is_requested) {
                     Step::Start(delivery) => (processor.start(&mut handler, &delivery), delivery),
                     Step::Requeue(delivery, delay) => (Work::Settle(Disposition::Retry(delay)), delivery),
-                    Step::Drain => break usize::from(self.concurrency) - admission.len(),
+                    Step::Drain => break Request::receive(usize::from(self.concurrency) - admission.len()),
+                    Step::Pause => break Some(Request::Pause),
                     Step::Fetch if next_probe.is_terminated() => {
-                        break processor.flow().capacity(self.concurrency, running.len());
+                        break Request::receive(processor.flow().capacity(self.concurrency, running.len()));
                     }
-                    Step::Fetch | Step::Wait => break 0,
+                    Step::Fetch | Step::Wait => break None,
                 };
                 running.push(processor.process(delivery, work));
             };
             if exit.is_requested {
                 if running.is_empty() && receiving.is_terminated() {
-                    return exit.error.map_or(Ok(()), Err);
+                    return exit;
                 }
                 if deadline.is_terminated() {
                     deadline.set(sleep(self.shutdown_timeout).fuse());
                 }
-            } else if wanted > 0 && receiving.is_terminated() {
-                receiving.set(self.source.receive(wanted).fuse());
+            }
+            if receiving.is_terminated() {
+                let request = if exit.is_requested { stop.take() } else { request };
+                receiving.set(request.map_or_else(Fuse::terminated, |request| request.send(&self.source).fuse()));
             }
             tokio::select! {
                 biased;
@@ -283,11 +309,11 @@ impl<S: Source, E> Consumer<S, E> {
                 }
                 Some(result) = running.next() => exit.observe(result),
                 received = &mut receiving => match received {
-                    Ok(deliveries) => {
+                    Ok((request, deliveries)) => {
                         if pause_guard.is_some() && !deliveries.is_empty() {
                             next_probe.set(sleep(probe_interval).fuse());
                         }
-                        admission.receive(deliveries);
+                        admission.receive(request, deliveries);
                     }
                     Err(error) => exit.observe(Err(error)),
                 },
@@ -295,9 +321,22 @@ impl<S: Source, E> Consumer<S, E> {
                     extended_at = Instant::now();
                 }
                 () = &mut next_probe => {}
-                () = &mut deadline => return Err(exit.error.unwrap_or(QueueError::ShutdownTimeout)),
+                () = &mut deadline => break,
             }
         }
+        exit.time_out();
+        _ = processor.cancelled.set(());
+        let late_arrivals = async {
+            if !receiving.is_terminated()
+                && let Ok((request, deliveries)) = receiving.await
+            {
+                admission.receive(request, deliveries);
+                join_all(admission.held().map(|delivery| processor.hand_back(delivery))).await;
+            }
+        };
+        // The broker redelivers whatever is not handed back.
+        _ = timeout(HAND_BACK_TIMEOUT, join(running.count(), late_arrivals)).await;
+        exit
     }
 }
 
@@ -306,9 +345,15 @@ impl<S: Source, E> Consumer<S, E> {
 struct Exit {
     is_requested: bool,
     error: Option<QueueError>,
+    timed_out_at: Option<Instant>,
 }
 
 impl Exit {
+    fn time_out(&mut self) {
+        self.timed_out_at = Some(Instant::now());
+        self.error.get_or_insert(QueueError::ShutdownTimeout);
+    }
+
     fn observe(&mut self, result: Result<(), QueueError>) {
         let Err(error) = result else { return };
         self.is_requested = true;

@@ -35,6 +35,16 @@ pub enum Disposition {
     Stop(Error),
 }
 
+impl Disposition {
+    /// Lengthens the delay of a retry to at least `min`.
+    pub(crate) fn not_before(self, min: Duration) -> Self {
+        match self {
+            Self::Retry(delay) => Self::Retry(delay.max(min)),
+            other => other,
+        }
+    }
+}
+
 /// Why a message is dead-lettered. Its `Debug` output omits the error text and the identity.
 ///
 /// The consumer acknowledges the original only after the broker has confirmed the dead letter, so a crash in between

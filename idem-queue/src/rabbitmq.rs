@@ -10,8 +10,10 @@ pub(crate) mod publisher;
 mod queues;
 mod recovery;
 mod redrive;
+mod subscription;
 
 use std::error::Error;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, mem};
@@ -19,7 +21,6 @@ use std::{fmt, mem};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use lapin::Connection;
-use lapin::options::BasicCancelOptions;
 use lapin::protocol::constants::REPLY_SUCCESS;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -33,6 +34,7 @@ use broker::Broker;
 use errors::{is_deleted, is_refusal};
 use link::{Link, TICK, WARNING_TICKS, retry_with_backoff};
 use recovery::Subscriber;
+use subscription::{PAUSE_TIMEOUT, Subscription};
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(100);
 /// A retry, typically after a conflict, may wait in this process instead of a delay queue if it is due within this time
@@ -53,7 +55,9 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 ///     let properties = lapin::ConnectionProperties::default();
 ///     async move { lapin::Connection::connect(&url, properties).await }
 /// };
-/// let source = idem::queue::RabbitMq::connect(connect, "payments").await?;
+/// let source = idem::queue::RabbitMq::connect(connect, "payments")
+///     .await?
+///     .unsubscribe_on_shutdown(true);
 /// # Ok(())
 /// # }
 /// ```
@@ -81,8 +85,21 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// yourself a dead-letter exchange**. A work queue that the source declares moves such messages to `<queue>.dead`,
 /// where they lack [idem's headers](Reason#headers).
 ///
-/// Retries don't count toward the limit. Crashes do, and so do lost connections and messages that are in transit during
-/// a shutdown.
+/// Retries don't count toward the limit. Crashes do, and so do lost connections, messages that are in transit during a
+/// shutdown, and viewing a message in the management UI. The count restarts whenever the message is copied.
+///
+/// # Crashes
+///
+/// A source from [`connect`](Self::connect) counts each redelivery that it receives as one
+/// [crash](crate::Consumer#messages-that-crash-the-process), whatever `x-delivery-count` says. It stores the count in a
+/// copy, so a redelivered message moves to the back of the queue. If that copy fails, as during a resource alarm, the
+/// source trusts the broker's count.
+///
+/// While suspects run, such a source cancels its subscription, so that their crashes do not count against prefetched
+/// messages. If the queue has a single active consumer, the next one takes over. The source stays subscribed at a
+/// concurrency of one, and on a transient or auto-delete queue. To recognize those, it declares the queue once more
+/// before its first suspect, and the broker may log that as `precondition_failed`. **Give the consumer of an
+/// auto-delete queue the configure permission for it**, or cancelling can delete the queue.
 ///
 /// # Policies and broker settings
 ///
@@ -101,8 +118,8 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// prefetch count. Messages whose copies cannot be published, as during a resource alarm, also wait in the process, and
 /// can take up the whole prefetch count.
 ///
-/// Retries and shutdowns reorder messages. A retry can also wait behind a longer one in its delay queue, for up to four
-/// times its own delay or 250 ms, whichever is longer.
+/// Retries, redeliveries and shutdowns reorder messages. A retry can also wait behind a longer one in its delay queue,
+/// for up to four times its own delay or 250 ms, whichever is longer.
 ///
 /// # Properties and headers
 ///
@@ -122,15 +139,9 @@ pub struct RabbitMq {
     prefetch: u16,
     subscription: Mutex<Subscription>,
     held: std::sync::Mutex<Vec<Held>>,
-}
-
-#[derive(Default)]
-struct Subscription {
-    active: Option<Subscriber>,
-    /// The task that is subscribing, which outlives each call to `receive`.
-    pending: JoinSet<Result<Subscriber, QueueError>>,
-    /// When to repeat the warning that lapin is recovering the connection.
-    next_warning: Option<Instant>,
+    unsubscribes_on_shutdown: bool,
+    /// Whether a shutdown has ended the subscription early, so that no retry should wait in this process.
+    has_stopped: AtomicBool,
 }
 
 /// A retry that waits in the process. The prefetch count limits their number.
@@ -202,7 +213,26 @@ impl RabbitMq {
     }
 
     fn with_broker(broker: Broker) -> Self {
-        Self { broker: Arc::new(broker), prefetch: 0, subscription: Mutex::default(), held: Vec::new().into() }
+        Self {
+            broker: Arc::new(broker),
+            prefetch: 0,
+            subscription: Mutex::default(),
+            held: Vec::new().into(),
+            unsubscribes_on_shutdown: false,
+            has_stopped: AtomicBool::new(false),
+        }
+    }
+
+    /// Sets whether a shutdown cancels the subscription and hands prefetched messages back before it waits for the
+    /// running handlers. The default is `false`, so those messages wait until the handlers have finished.
+    ///
+    /// Leave this disabled if the queue has a single active consumer, and its successor must not overlap with the old
+    /// handlers. Also leave it disabled on an auto-delete queue, which would be deleted while they run. At a
+    /// concurrency of one, nothing is prefetched, and the source stays subscribed.
+    #[must_use]
+    pub fn unsubscribe_on_shutdown(mut self, enabled: bool) -> Self {
+        self.unsubscribes_on_shutdown = enabled;
+        self
     }
 
     /// Moves the current dead letters that `redrive` selects back to the queue, with their failure counts reset.
@@ -257,7 +287,7 @@ impl RabbitMq {
         let prefetch = self.prefetch;
         let mut pending = JoinSet::new();
         pending.spawn(async move { retry_with_backoff(|| broker.subscribe(prefetch, was_cancelled), is_fatal).await });
-        Subscription { pending, ..Subscription::default() }
+        Subscription::new(pending)
     }
 
     /// Waits for a delivery from the broker. This is cancel safe.
@@ -272,7 +302,7 @@ impl RabbitMq {
             };
             let (error, was_cancelled) = match consumer.next().await {
                 Some(Ok(delivery)) if delivery.poisoned() => continue,
-                Some(Ok(delivery)) => return Ok(convert(delivery)),
+                Some(Ok(delivery)) => return Ok(self.accept(delivery)),
                 Some(Err(error)) => (QueueError::client(error), false),
                 None => (QueueError::client("RabbitMQ cancelled the subscription"), channel.status().connected()),
             };
@@ -301,31 +331,68 @@ impl RabbitMq {
         Ok(())
     }
 
-    async fn unsubscribe(&self, mut subscriber: Subscriber) -> lapin::Result<()> {
-        let Subscriber { channel, consumer } = &mut subscriber;
-        channel.basic_cancel(consumer.tag(), BasicCancelOptions::default()).await?;
+    /// Ends a pause.
+    async fn resume(&self) {
+        let mut subscription = self.subscription.lock().await;
+        if let Err(error) = subscription.resume(self.name()).await {
+            tracing::warn!(queue = self.name(), %error, "failed to resume the RabbitMQ subscription; reconnecting");
+            *subscription = self.resubscribe(false, is_deleted);
+        }
+    }
+
+    /// Cancels the subscription, and returns the prefetched messages and the waiting retries to the broker.
+    async fn unsubscribe(&self) -> lapin::Result<()> {
+        let prefetched = self.subscription.lock().await.cancel().await?;
         let mut held = mem::take(&mut *self.held());
         let now = Instant::now();
-        while let Some(delivery) = consumer.next().await {
-            held.push(Held { due: now, delivery: convert(delivery?) });
-        }
+        held.extend(prefetched.into_iter().map(|delivery| Held { due: now, delivery: self.accept(delivery) }));
         // Hand the held messages back as copies. Closing the channel would requeue them too, but their next consumer
         // would count that redelivery as a crash.
         let copies = held
             .iter()
             .map(|Held { due, delivery }| self.broker.postpone(delivery, due.duration_since(now), delivery.crashes));
-        if let Some(error) = join_all(copies).await.into_iter().find_map(Result::err) {
+        let results = join_all(copies).await;
+        if let Some(error) = results.iter().find_map(|result| result.as_ref().err()) {
             tracing::warn!(queue = self.name(), %error, "failed to hand messages back; RabbitMQ will redeliver them");
         }
-        self.broker.unsubscribe_from_delays().await;
-        channel.close(REPLY_SUCCESS, "OK".into()).await
+        // If handlers are still running, `close` tries these again.
+        let failed = held.into_iter().zip(results).filter(|(_, result)| result.is_err());
+        self.held().extend(failed.map(|(held, _)| held));
+        Ok(())
+    }
+
+    /// Converts a delivery from the work queue. A source that republishes redeliveries counts their crashes itself.
+    fn accept(&self, delivery: lapin::message::Delivery) -> Delivery<Receipt> {
+        let mut delivery = convert(delivery);
+        if self.broker.link.reconnects() {
+            delivery.crashes = properties::observed_crashes(&delivery.receipt.inner);
+        }
+        delivery
+    }
+
+    /// Republishes a redelivered message with its crash count in a header, where the count survives the next crash.
+    /// Returns the delivery if it was not replaced with a copy.
+    async fn store_crashes(&self, mut delivery: Delivery<Receipt>) -> Option<Delivery<Receipt>> {
+        let inner = &delivery.receipt.inner;
+        // A source with only one connection avoids copies. Publishing during a resource alarm would block that
+        // connection, and stall a consumer that was restarted to relieve the alarm. It copies only a message whose
+        // delivery count was inflated in a delay queue, so that later crashes are counted exactly.
+        let needs_copy = if self.broker.link.reconnects() { inner.redelivered } else { properties::is_inflated(inner) };
+        if needs_copy {
+            if self.broker.postpone(&delivery, Duration::ZERO, delivery.crashes).await.is_ok() {
+                return None;
+            }
+            // Without a copy, only the broker's count can stop a fatal message.
+            delivery.crashes = properties::reported_crashes(inner);
+        }
+        Some(delivery)
     }
 }
 
 fn convert(mut delivery: lapin::message::Delivery) -> Delivery<Receipt> {
     let payload = mem::take(&mut delivery.data);
     let (message, history) = properties::decode(&delivery, payload);
-    let crashes = properties::crashes(&delivery);
+    let crashes = properties::reported_crashes(&delivery);
     let is_first = properties::is_first(&delivery);
     let receipt = Receipt { inner: Arc::new(delivery), received_at: Instant::now() };
     Delivery { crashes, is_first, ..Delivery::new(message, history, receipt) }
@@ -352,21 +419,13 @@ impl Source for RabbitMq {
         if let Some(delivery) = self.take_due() {
             return Ok(vec![delivery]);
         }
+        self.resume().await;
         for _ in 0..=self.prefetch {
             let Ok(delivery) = timeout(RECEIVE_TIMEOUT, self.next()).await else {
                 self.check_recovery().await?;
                 break;
             };
-            let delivery = delivery?;
-            // A classic queue flags a redelivery but does not count it, so republish the message with its crash count
-            // in a header, where the count survives the next crash. Skip this if the source has only one connection.
-            // Publishing during a resource alarm would block that connection, and stall a consumer that was restarted
-            // to relieve the alarm.
-            let is_uncounted = self.broker.link.reconnects() && properties::is_uncounted(&delivery.receipt.inner);
-            // A message whose delivery count was inflated in a delay queue is republished too. The copy starts with a
-            // fresh delivery count, so that later crashes are counted exactly.
-            let needs_copy = is_uncounted || properties::is_inflated(&delivery.receipt.inner);
-            if !needs_copy || self.broker.postpone(&delivery, Duration::ZERO, delivery.crashes).await.is_err() {
+            if let Some(delivery) = self.store_crashes(delivery?).await {
                 return Ok(vec![delivery]);
             }
         }
@@ -386,7 +445,7 @@ impl Source for RabbitMq {
         // free for other messages.
         let Delivery { crashes, history, .. } = delivery;
         let has_counts = *crashes > 0 || history.crashes > 0 || history.failures > 0 || history.verdict.is_some();
-        let has_room = self.held().len() < usize::from(self.prefetch / 2);
+        let has_room = self.held().len() < usize::from(self.prefetch / 2) && !self.has_stopped.load(Ordering::Relaxed);
         if !has_counts && has_room && due <= delivery.receipt.received_at + SHORT_WAIT {
             self.hold(delivery, due);
         } else if let Err(error) = self.broker.postpone(delivery, delay, 0).await
@@ -402,19 +461,63 @@ impl Source for RabbitMq {
         self.broker.dead_letter(delivery, reason.headers()).await
     }
 
+    async fn pause(&self) -> Result<Vec<Delivery<Receipt>>, QueueError> {
+        // At a concurrency of one, the suspect fills the prefetch window, and a single active consumer keeps its turn.
+        if !self.broker.link.reconnects() || self.prefetch == 1 {
+            return Ok(Vec::new());
+        }
+        let cancelling = async {
+            if self.broker.may_auto_delete().await? {
+                return Ok(Vec::new());
+            }
+            self.subscription.lock().await.cancel().await.map_err(QueueError::client)
+        };
+        let Ok(Ok(prefetched)) = timeout(PAUSE_TIMEOUT, Box::pin(cancelling)).await else {
+            // The next `receive` replaces the subscription if it has ended.
+            tracing::warn!(queue = self.name(), "failed to pause the RabbitMQ subscription");
+            return Ok(Vec::new());
+        };
+        let stored = prefetched.into_iter().map(|delivery| self.store_crashes(self.accept(delivery)));
+        Ok(join_all(stored).await.into_iter().flatten().collect())
+    }
+
+    async fn stop(&self) -> Result<(), QueueError> {
+        if self.unsubscribes_on_shutdown && self.prefetch > 1 {
+            self.has_stopped.store(true, Ordering::Relaxed);
+            if let Err(error) = self.unsubscribe().await {
+                tracing::warn!(queue = self.name(), %error, "failed to cancel the RabbitMQ subscription");
+            }
+        }
+        Ok(())
+    }
+
+    async fn hand_back(&self, delivery: &Delivery<Receipt>) -> Result<(), QueueError> {
+        // `close` copies the message once the subscription has ended. An earlier copy could be on its way back to this
+        // source at that moment, and the broker would then mark it as redelivered.
+        self.hold(delivery, Instant::now());
+        Ok(())
+    }
+
     async fn close(&mut self) -> Result<(), QueueError> {
-        let Subscription { active, mut pending, .. } = mem::take(self.subscription.get_mut());
+        let Subscription { active, pending, .. } = self.subscription.get_mut();
         pending.abort_all();
-        let subscribed = pending.join_next().await.and_then(|joined| joined.ok()?.ok());
+        if let Some(Ok(Ok(subscriber))) = pending.join_next().await {
+            *active = Some(subscriber);
+        }
         let mut result = Ok(());
-        if let Some(subscriber) = active.or(subscribed) {
-            let closing = Box::pin(self.unsubscribe(subscriber));
+        if let Some(channel) = active.as_ref().map(|active| active.channel.clone()) {
+            let closing = Box::pin(async {
+                self.unsubscribe().await?;
+                self.broker.unsubscribe_from_delays().await;
+                channel.close(REPLY_SUCCESS, "OK".into()).await
+            });
             if let link @ Link::Fixed(connection) = &self.broker.link {
                 result = link.request(connection, "close", closing).await;
             } else {
                 close_or_warn(self.name(), closing).await;
             }
         }
+        *self.subscription.get_mut() = Subscription::default();
         self.broker.release().await;
         result
     }

@@ -64,6 +64,7 @@ pub struct Rules<E> {
     pub(crate) backoff: Backoff,
     permanent: fn(&E) -> bool,
     transient: fn(&E) -> bool,
+    retry_after: fn(&E) -> Option<Duration>,
 }
 
 /// The classification of one result, before the message's history is considered.
@@ -106,6 +107,7 @@ impl<E> Rules<E> {
             backoff: Backoff::DEFAULT,
             permanent: |_| false,
             transient: |_| false,
+            retry_after: |_| None,
         }
     }
 
@@ -174,6 +176,45 @@ impl<E> Rules<E> {
         self
     }
 
+    /// Reads the shortest retry delay from a handler error, such as the `Retry-After` of a 429 response.
+    ///
+    /// The message waits for this delay or for its backoff, whichever is longer, but for at most one hour. That also
+    /// applies if the error is [`transient`](Self::transient), or if the consumer's retry budget is exhausted. The
+    /// error counts as it would without this rule, and the consumer keeps running other messages. `delay` is not called
+    /// for idem's own errors.
+    ///
+    /// On Kafka, the delay holds up the record's partition, and a rebalance may retry the record sooner. On RabbitMQ, a
+    /// crash or a lost connection does the same to a retry that
+    /// [waits in the process](https://docs.rs/idem-rs/latest/idem/queue/struct.RabbitMq.html#prefetch-and-ordering).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use idem::queue::{Disposition, History, Rules};
+    ///
+    /// #[derive(Debug, thiserror::Error)]
+    /// #[error("the provider responded with {status}")]
+    /// struct ApiError {
+    ///     status: u16,
+    ///     retry_after: Option<Duration>,
+    /// }
+    ///
+    /// let rules = Rules::<ApiError>::new()
+    ///     .transient(|error| error.status == 429)
+    ///     .retry_after(|error| error.retry_after);
+    ///
+    /// let delay = Duration::from_secs(120);
+    /// let result: Result<(), _> = Err(ApiError { status: 429, retry_after: Some(delay) });
+    /// assert_eq!(rules.decide(&result, &mut History::default()), Disposition::Retry(delay));
+    /// ```
+    #[must_use]
+    pub fn retry_after(mut self, delay: fn(&E) -> Option<Duration>) -> Self {
+        self.retry_after = delay;
+        self
+    }
+
     /// Returns the disposition for `result` and updates `history`, which the caller must preserve across retries.
     ///
     /// Call this if something else owns the loop, as on AWS Lambda. It considers one message at a time: pauses, crash
@@ -198,7 +239,16 @@ impl<E> Rules<E> {
     where
         E: HandlerError<M>,
     {
-        self.apply(self.classify(result), history)
+        self.apply(self.classify(result), history).not_before(self.requested_delay(result))
+    }
+
+    /// Returns the delay that [`retry_after`](Self::retry_after) reads from `result`, or zero.
+    pub(crate) fn requested_delay<T, M>(&self, result: &Result<T, E>) -> Duration
+    where
+        E: HandlerError<M>,
+    {
+        let own_error = result.as_ref().err().filter(|error| Error::extract(E::as_error(error)).is_none());
+        own_error.and_then(self.retry_after).unwrap_or_default().min(Backoff::LIMIT)
     }
 
     pub(crate) fn classify<T, M>(&self, result: &Result<T, E>) -> Verdict

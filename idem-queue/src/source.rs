@@ -35,9 +35,9 @@ impl<R> Delivery<R> {
 
 /// A queue that delivers each message at least once.
 ///
-/// The [`Consumer`](crate::Consumer) settles each delivery with [`ack`](Self::ack) or [`retry`](Self::retry). The
-/// broker must redeliver a message whose consumer exits before that. Settling a delivery that the broker has already
-/// reassigned is not an error.
+/// The [`Consumer`](crate::Consumer) settles each delivery with [`ack`](Self::ack), [`retry`](Self::retry) or
+/// [`hand_back`](Self::hand_back). The broker must redeliver a message whose consumer exits before that. Settling a
+/// delivery that the broker has already reassigned is not an error.
 ///
 /// Unless a method says otherwise, an error stops the consumer.
 ///
@@ -92,6 +92,29 @@ pub trait Source: Send + Sync {
     /// Restarts the delivery's visibility timeout. An error is logged, and the handler continues.
     fn extend(&self, _delivery: &Delivery<Self::Receipt>) -> impl Future<Output = Result<(), QueueError>> + Send {
         async { Ok(()) }
+    }
+
+    /// Stops prefetching until the next [`receive`](Self::receive), and returns the deliveries that have arrived.
+    ///
+    /// The consumer calls this instead of `receive` before it runs a message that
+    /// [may crash the process](crate::Consumer#messages-that-crash-the-process), because the crash would also count
+    /// against prefetched messages. The default does nothing.
+    fn pause(&self) -> impl Future<Output = Result<Vec<Delivery<Self::Receipt>>, QueueError>> + Send {
+        async { Ok(Vec::new()) }
+    }
+
+    /// Lets the source give prefetched messages to other consumers while a shutdown waits for running handlers.
+    ///
+    /// Called at most once, after the last [`receive`](Self::receive). The default does nothing.
+    fn stop(&self) -> impl Future<Output = Result<(), QueueError>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Returns a message to the broker at the shutdown timeout, with its current history and without counting a crash.
+    ///
+    /// A source may leave that to [`close`](Self::close), which follows. The default is a retry without a delay.
+    fn hand_back(&self, delivery: &Delivery<Self::Receipt>) -> impl Future<Output = Result<(), QueueError>> + Send {
+        self.retry(delivery, Duration::ZERO)
     }
 
     /// Flushes acknowledgements, returns prefetched messages to the broker and unsubscribes.

@@ -2,14 +2,15 @@
 //! dead-lettered.
 //!
 //! A crash counts against every message that the consumer held. A message with repeated crashes is a *suspect*, and
-//! runs alone. If crashes continue, the consumer first requeues the other held messages, its *neighbors*, so that the
-//! next crash does not count against them.
+//! runs alone, while the source prefetches nothing. If crashes continue, the consumer first requeues the other held
+//! messages, its *neighbors*, so that the next crash does not count against them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::request::Request;
 use crate::history::History;
 use crate::source::Delivery;
 
@@ -41,6 +42,8 @@ pub(super) enum Step<R> {
     Fetch,
     /// Fetch what the source has prefetched, regardless of free capacity.
     Drain,
+    /// Stop the source from prefetching, and fetch what has arrived.
+    Pause,
     Wait,
 }
 
@@ -50,6 +53,8 @@ pub(super) struct Admission<R> {
     concurrency: usize,
     /// Whether a message can start without first checking the source's prefetched messages for suspects.
     is_drained: bool,
+    /// Whether the source has stopped prefetching, which lasts until it is asked for messages again.
+    is_paused: bool,
     /// When other messages may start again, even if the suspect is still running.
     alone_until: Option<Instant>,
     waiting_since: Option<Instant>,
@@ -64,14 +69,18 @@ impl<R> Admission<R> {
             held: VecDeque::new(),
             concurrency: concurrency.into(),
             is_drained: false,
+            is_paused: false,
             alone_until: None,
             waiting_since: None,
             slow: (0, 0),
         }
     }
 
-    pub(super) fn receive(&mut self, deliveries: Vec<Delivery<R>>) {
-        self.is_drained = deliveries.is_empty() || self.held.len() + deliveries.len() >= self.concurrency;
+    /// Holds the deliveries that the source has returned for `request`.
+    pub(super) fn receive(&mut self, request: Request, deliveries: Vec<Delivery<R>>) {
+        self.is_paused = request == Request::Pause;
+        self.is_drained =
+            self.is_paused || deliveries.is_empty() || self.held.len() + deliveries.len() >= self.concurrency;
         for mut delivery in deliveries {
             delivery.history.crashes = delivery.history.crashes.saturating_add(delivery.crashes);
             self.held.push_back(delivery);
@@ -118,6 +127,10 @@ impl<R> Admission<R> {
         // starting anything, because a crash would also count against a message that is still waiting there.
         if !self.is_drained && !is_suspect_running && !is_stopping {
             return Step::Drain;
+        }
+        // Settling a neighbor or a harmless suspect would make the broker refill that buffer with unknown messages.
+        if is_suspect && !self.is_paused {
+            return Step::Pause;
         }
         if is_suspect
             && crashes >= REQUEUE_OTHERS_CRASHES

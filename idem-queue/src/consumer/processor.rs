@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use idem_core::metrics::oldest::Oldest;
+use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::admission::{Admission, MAX_CRASHES, cap_crashes};
@@ -40,6 +41,8 @@ pub(super) struct Processor<'a, S, E> {
     /// The full reasons of dead letters that could not be written, kept for the next attempt to write them. The
     /// redelivered message's history carries only the reason code, without the error text.
     pub(super) unwritten: Mutex<HashMap<u64, Reason>>,
+    /// Set at the shutdown timeout, which cancels the running handlers.
+    pub(super) cancelled: SetOnce<()>,
     pub(super) instruments: Instruments,
     pub(super) oldest: Arc<Oldest>,
 }
@@ -102,17 +105,21 @@ impl<S: Source, E> Processor<'_, S, E> {
                 let _running = self.oldest.register(Instant::now());
                 let deciding = handling.map(|result| {
                     let error = result.as_ref().err().map(HandlerError::as_error);
-                    self.decide(self.rules.classify(&result), error, message, &mut history)
+                    let min_delay = self.rules.requested_delay(&result);
+                    self.decide(self.rules.classify(&result), error, min_delay, message, &mut history)
                 });
+                // `select!` drops the handler before it runs a branch, so it has ended when its message returns.
                 tokio::select! {
                     biased;
                     decided = AssertUnwindSafe(deciding).catch_unwind() => decided.map_err(|panic| panicked(&*panic)),
                     verdict = self.handler_deadline() => Err(verdict),
+                    _ = self.cancelled.wait() => return self.hand_back(&delivery).await,
                     never = self.keep_extending(&delivery) => match never {},
                 }
             }
         };
-        let disposition = decided.unwrap_or_else(|verdict| self.decide(verdict, None, message, &mut history));
+        let disposition =
+            decided.unwrap_or_else(|verdict| self.decide(verdict, None, Duration::ZERO, message, &mut history));
         delivery.history = history;
         self.settle(&mut delivery, disposition).await
     }
@@ -121,6 +128,7 @@ impl<S: Source, E> Processor<'_, S, E> {
         &self,
         verdict: Verdict,
         error: Option<&(dyn StdError + 'static)>,
+        min_delay: Duration,
         message: &Message,
         history: &mut History,
     ) -> Disposition {
@@ -147,6 +155,7 @@ impl<S: Source, E> Processor<'_, S, E> {
             _ => self.rules.apply(verdict, history),
         };
         drop(flow);
+        let disposition = disposition.not_before(min_delay);
         if let Some((hook, description)) = &report {
             hook.call(&Failure { message, error, description, disposition: &disposition });
         }
@@ -194,6 +203,12 @@ impl<S: Source, E> Processor<'_, S, E> {
         if let Err(error) = self.source.extend(delivery).await {
             tracing::warn!(queue = self.source.name(), %error, "failed to extend a visibility timeout");
         }
+    }
+
+    pub(super) async fn hand_back(&self, delivery: &Delivery<S::Receipt>) -> Result<(), QueueError> {
+        self.instruments.retried.increment(1);
+        // Boxed, because the future of every delivery would otherwise have room for this rare one.
+        Box::pin(self.source.hand_back(delivery)).await
     }
 
     async fn settle(&self, delivery: &mut Delivery<S::Receipt>, disposition: Disposition) -> Result<(), QueueError> {

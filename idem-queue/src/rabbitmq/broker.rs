@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use lapin::options::BasicAckOptions;
 use lapin::{BasicProperties, Connection};
+use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
 use super::delays::DelayQueue;
@@ -35,6 +36,8 @@ pub(super) struct Broker {
     /// connection that publishes, which would also block acks.
     pub(super) publisher: RabbitMqPublisher,
     delays: Vec<DelayQueue>,
+    /// Cached, because the broker logs an error for each check.
+    may_auto_delete: OnceCell<bool>,
     /// Whether an ack is still pending long after its channel was lost. lapin normally fails unsent frames before it
     /// reconnects, so such an ack means that lapin is waiting to write to the broken socket, and will never recover.
     has_stuck_ack: AtomicBool,
@@ -49,6 +52,7 @@ impl Broker {
             queue: queue.to_owned(),
             dead_queue: format!("{queue}.dead"),
             delays: DelayQueue::all(queue),
+            may_auto_delete: OnceCell::new(),
             has_stuck_ack: AtomicBool::new(false),
         })
     }
@@ -79,6 +83,15 @@ impl Broker {
     async fn exists(&self, name: &str) -> Result<bool, QueueError> {
         let connection = self.link.get().await?;
         self.link.request(&connection, "declare", Box::pin(queues::exists(&connection, name))).await
+    }
+
+    /// Returns whether cancelling the subscription may delete the work queue with its messages.
+    pub(super) async fn may_auto_delete(&self) -> Result<bool, QueueError> {
+        let check = || async {
+            let connection = self.link.get().await?;
+            queues::may_auto_delete(&connection, &self.queue).await.map_err(QueueError::client)
+        };
+        self.may_auto_delete.get_or_try_init(check).await.copied()
     }
 
     /// Declares the queues again if the broker has lost its data, but fails if someone has deleted the work queue.

@@ -135,7 +135,14 @@ fn count(delivery: &lapin::message::Delivery, name: &str) -> u32 {
     number(delivery, name).unwrap_or(0)
 }
 
-pub(super) fn crashes(delivery: &lapin::message::Delivery) -> u32 {
+/// Counts a redelivery as one crash. The broker's count also rises when an operator views the message, and on a classic
+/// queue, the header is a leftover from another queue.
+pub(super) fn observed_crashes(delivery: &lapin::message::Delivery) -> u32 {
+    count(delivery, CRASHES_HEADER).saturating_add(delivery.redelivered.into())
+}
+
+/// Trusts the broker's count, which is the only one that rises if a redelivered message is not republished.
+pub(super) fn reported_crashes(delivery: &lapin::message::Delivery) -> u32 {
     let counted = if is_inflated(delivery) { 1 } else { count(delivery, DELIVERY_COUNT_HEADER).max(1) };
     count(delivery, CRASHES_HEADER).saturating_add(if delivery.redelivered { counted } else { 0 })
 }
@@ -148,11 +155,6 @@ pub(super) fn is_inflated(delivery: &lapin::message::Delivery) -> bool {
     delivery.redelivered
         && count(delivery, DELIVERY_COUNT_HEADER) > 1
         && origin().is_some_and(|queue| str::from_utf8(&queue).is_ok_and(DelayQueue::is_long))
-}
-
-/// Returns whether this is a redelivery from a classic queue, which has a flag instead of a count.
-pub(super) fn is_uncounted(delivery: &lapin::message::Delivery) -> bool {
-    delivery.redelivered && header(delivery, DELIVERY_COUNT_HEADER).is_none()
 }
 
 pub(super) fn is_first(delivery: &lapin::message::Delivery) -> bool {

@@ -3,7 +3,7 @@
 use lapin::options::{BasicConsumeOptions, BasicQosOptions, QueueDeclareOptions};
 use lapin::protocol::{AMQPErrorKind, AMQPSoftError};
 use lapin::types::{AMQPValue, FieldTable};
-use lapin::{Connection, ErrorKind};
+use lapin::{Channel, Connection, ErrorKind};
 
 use super::recovery::Subscriber;
 
@@ -39,6 +39,10 @@ pub(super) async fn ensure(connection: &Connection, name: &str, target: Option<&
 pub(super) async fn subscribe(connection: &Connection, name: &str, prefetch: u16) -> lapin::Result<Subscriber> {
     let channel = connection.create_channel().await?;
     channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
+    consume(channel, name).await
+}
+
+pub(super) async fn consume(channel: Channel, name: &str) -> lapin::Result<Subscriber> {
     // Run the request in a spawned task, so that it completes even if the caller is cancelled. If it were cancelled,
     // lapin would leak the subscription and its connection.
     let name = name.into();
@@ -64,6 +68,21 @@ pub(super) async fn exists(connection: &Connection, name: &str) -> lapin::Result
         Err(error) if not_found(&error).is_some_and(|text| text.contains("no queue '")) => Ok(false),
         result => result.map(|_| true),
     }
+}
+
+/// Returns whether the broker may delete the queue when its last subscriber cancels.
+///
+/// AMQP does not show a queue's settings, but the refusal of a declaration names the first one that differs. The broker
+/// compares `durable` first and `auto_delete` second, so nothing is known about a transient queue. A user who may not
+/// declare the queue learns nothing either, but is assumed to consume a queue that is meant to last.
+pub(super) async fn may_auto_delete(connection: &Connection, name: &str) -> lapin::Result<bool> {
+    // Fail if the queue is missing, because the declaration would create it.
+    count(connection, name).await?;
+    let channel = connection.create_channel().await?;
+    let declared = channel.queue_declare(name.into(), QueueDeclareOptions::durable(), FieldTable::default()).await;
+    let Err(error) = declared else { return Ok(false) };
+    let ErrorKind::ProtocolError(refusal) = error.kind() else { return Err(error) };
+    Ok(["arg 'durable'", "arg 'auto_delete'"].iter().any(|setting| refusal.get_message().as_str().contains(setting)))
 }
 
 /// Returns the broker's text for a `NOT_FOUND` error.
