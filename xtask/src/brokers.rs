@@ -10,10 +10,13 @@ use crate::{conda, kafka, suite};
 pub(crate) const SQS: [&str; 2] = ["--manifest-path", "examples/sqs/Cargo.toml"];
 /// Parts of the names of the tests that need a broker.
 pub(crate) const FILTERS: [&str; 3] = ["kafka", "rabbitmq", "each_payment_is_booked_once"];
+/// Part of the names of the slow tests whose messages end the worker's process.
+const EXITS: &str = "::exits::";
+const RABBITMQ: &str = "rabbitmq-server=4.2";
 
 pub(crate) fn rabbitmq_and_kafka() -> Result<Outcome, Error> {
     Features::get().require_brokers()?;
-    let rabbitmq = conda::prefix("rabbitmq-server=4.2")?;
+    let rabbitmq = conda::prefix(RABBITMQ)?;
     let kafka = kafka::jars()?;
     check_some(suite::named(&FILTERS)?.env("IDEM_RABBITMQ", rabbitmq).env("IDEM_KAFKA", kafka))
 }
@@ -21,7 +24,16 @@ pub(crate) fn rabbitmq_and_kafka() -> Result<Outcome, Error> {
 pub(crate) fn slow_kafka() -> Result<Outcome, Error> {
     Features::get().require_brokers()?;
     let kafka = kafka::jars()?;
-    check_some(suite::tests(&["--test", "queue", "--", "--ignored", "kafka::"])?.env("IDEM_KAFKA", kafka))
+    let mut test = suite::tests(&["--test", "queue", "--", "--ignored", "kafka::", "--skip", EXITS])?;
+    check_some(test.env("IDEM_KAFKA", kafka))
+}
+
+pub(crate) fn exits() -> Result<Outcome, Error> {
+    Features::get().require_brokers()?;
+    let rabbitmq = conda::prefix(RABBITMQ)?;
+    let kafka = kafka::jars()?;
+    let mut test = suite::tests(&["--test", "queue", "--", "--ignored", EXITS])?;
+    check_some(test.env("IDEM_RABBITMQ", rabbitmq).env("IDEM_KAFKA", kafka))
 }
 
 /// Checks the CLI without its broker features, where it must say how to get them.

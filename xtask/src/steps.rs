@@ -68,6 +68,8 @@ pub(crate) enum Step {
     Sqs,
     /// The slow tests on Apache Kafka, with killed consumers and brokers
     Kafka,
+    /// Workers on every broker, with messages that end their process
+    Exits,
     /// Upgrades and migrations beside the releases before the previous one
     Releases,
     /// 2,000 seeds of the engine's simulation, in an optimized build
@@ -111,6 +113,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Semver,
     Step::Sqs,
     Step::Kafka,
+    Step::Exits,
     Step::Releases,
     Step::Simulation,
 ];
@@ -193,6 +196,7 @@ impl Step {
             Self::PlainCli => brokers::plain_cli(),
             Self::Sqs => brokers::sqs(),
             Self::Kafka => brokers::slow_kafka(),
+            Self::Exits => brokers::exits(),
             Self::Releases => check_some(&mut tests(&["--test", "deploys", "--", "--ignored"])?),
             Self::Semver => release::semver(),
             Self::Archives => check(&mut published::package()),

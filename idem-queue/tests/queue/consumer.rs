@@ -2,6 +2,7 @@
 
 mod crashes;
 mod properties;
+mod shutdowns;
 
 use std::cell::Cell;
 use std::future::{pending, ready};
@@ -27,6 +28,9 @@ struct State {
     delays: Vec<Duration>,
     unsettled: usize,
     peak: usize,
+    /// What the next pause returns.
+    prefetched: Vec<Delivery<()>>,
+    pauses: usize,
 }
 
 impl Queue {
@@ -84,6 +88,13 @@ impl Source for Queue {
     async fn dead_letter(&self, _: &Delivery<()>, reason: &Reason) -> Result<(), QueueError> {
         self.state().dead.push(reason.code());
         Ok(())
+    }
+
+    async fn pause(&self) -> Result<Vec<Delivery<()>>, QueueError> {
+        let mut state = self.state();
+        state.pauses += 1;
+        state.unsettled += state.prefetched.len();
+        Ok(state.prefetched.split_off(0))
     }
 }
 
@@ -277,6 +288,16 @@ async fn retries_beyond_the_budget_are_postponed() {
         queue.consumer().retry_budget(budget).run(handler, queue.settled(1000)).await.unwrap();
         let prompt = queue.state().delays.iter().filter(|delay| **delay < ms(30_000)).count();
         assert!(expected.contains(&prompt), "{prompt}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_requested_delay_holds_within_and_beyond_the_budget() {
+    for error in [|| AppError::Unavailable, || AppError::Failed] {
+        let queue = Queue::of(200);
+        let consumer = queue.consumer().rules(app_rules().retry_after(|_| Some(ms(120_000))));
+        consumer.run(json(|_: u32| fail_if(true, error())), sleep(ms(100_000))).await.unwrap();
+        assert_eq!(queue.state().delays, [ms(120_000); 200]);
     }
 }
 

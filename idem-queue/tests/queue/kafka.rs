@@ -31,6 +31,7 @@ use rdkafka::{ClientConfig, TopicPartitionList};
 use test_support::expect_within;
 
 use self::apache::{Apache, PROTOCOLS};
+use crate::suite::exits::exit_tests;
 use crate::suite::{Broker, Ledger, consumer, next, numbers, shared_tests};
 use crate::{AppError, ms, until};
 
@@ -122,6 +123,7 @@ async fn backlog(config: &ClientConfig, topic: &str) -> usize {
 }
 
 shared_tests!(Apache);
+exit_tests!(super::Apache);
 
 /// Pads the messages so that a hundred overflow a partition's buffer.
 fn large(count: u32) -> Vec<Message> {

@@ -24,7 +24,7 @@ mod released_rabbitmq;
 mod rules;
 #[cfg(any(feature = "lapin", feature = "rdkafka", feature = "redis-streams"))]
 mod suite;
-#[cfg(any(feature = "lapin", feature = "rdkafka", all(feature = "outbox", feature = "redis-streams")))]
+#[cfg(any(feature = "lapin", feature = "rdkafka", feature = "redis-streams"))]
 mod worker;
 
 use std::time::Duration;

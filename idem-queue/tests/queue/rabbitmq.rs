@@ -1,8 +1,11 @@
 //! The RabbitMQ adapter on a real node.
 
+mod crashes;
 mod faults;
+mod members;
 mod messages;
 mod redrive;
+mod shutdowns;
 mod stalls;
 
 use std::future::{pending, ready};
@@ -44,6 +47,12 @@ impl Rabbit {
         // Delay queues exist only once they have been used.
         assert!(queue.is_ok() || suffix.starts_with(".retry"), "{queue:?}");
         queue.map_or(0, |queue| queue.message_count() as usize)
+    }
+
+    async fn subscribers(&self) -> u32 {
+        let channel = self.connection.create_channel().await.unwrap();
+        let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
+        channel.queue_declare(self.queue.clone().into(), passive, FieldTable::default()).await.unwrap().consumer_count()
     }
 
     async fn declare_classic(&self, suffix: &str, arguments: FieldTable) {

@@ -1,5 +1,8 @@
 //! The Redis Streams adapter on a real server.
 
+#[cfg(unix)]
+mod clones;
+mod connected;
 mod deliveries;
 mod groups;
 mod outages;

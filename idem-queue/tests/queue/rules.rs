@@ -162,3 +162,26 @@ fn a_dead_letter_keeps_the_causes_of_its_error() {
     let headers = reason(first(anyhow::anyhow!("timed out").context("calling the bank").context("paying"))).headers();
     assert!(headers.contains(&("idem-dead-error", "paying: calling the bank: timed out".to_owned())));
 }
+
+#[test]
+fn a_requested_delay_is_a_minimum_of_at_most_an_hour_and_changes_no_count() {
+    let decide = |rules: &Rules<AppError>, error, history: &mut History| rules.decide(&Err::<(), _>(error), history);
+    let rules = app_rules().retry_after(|_| Some(Duration::MAX));
+    let hour = Disposition::Retry(Duration::from_secs(3600));
+    let history = &mut History::default();
+    for error in [AppError::Unavailable, AppError::Unavailable, AppError::Failed, AppError::Failed] {
+        assert_eq!(decide(&rules, error, history), hour);
+    }
+    assert_eq!(reason(decide(&rules, AppError::Failed, history)).code(), "max_failures");
+    assert_eq!(reason(decide(&rules, AppError::Invalid, &mut History::default())).code(), "permanent");
+
+    let rules = app_rules().retry_after(|_| Some(Duration::ZERO));
+    assert_ne!(decide(&rules, AppError::Failed, &mut History::default()), Disposition::Retry(Duration::ZERO));
+}
+
+#[tokio::test]
+async fn no_delay_is_read_from_idems_own_errors() {
+    let rules = app_rules().retry_after(|error| panic!("{error}"));
+    let result = Err::<(), _>(AppError::Idem(conflict().await));
+    assert!(matches!(rules.decide(&result, &mut History::default()), Disposition::Retry(_)));
+}

@@ -1,6 +1,8 @@
 //! The scenarios that every adapter must pass.
 
+pub(crate) mod exits;
 mod redrives;
+mod shutdowns;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -13,12 +15,15 @@ use idem::{Engine, RedisStore};
 use idem_queue::{Consumer, Delivery, Disposition, Message, Reason, Redrive, RedriveReport, Source, json};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use test_support::{Proxy, RedisServer};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 pub(crate) use self::redrives::{
     a_message_keeps_its_age_through_redrives, a_redrive_leaves_old_dead_letters,
     a_redrive_leaves_the_messages_that_have_run, retries_and_outages_count_toward_the_age,
 };
+pub(crate) use self::shutdowns::deploys_that_cancel_a_handler_add_no_crash_and_no_failure;
+#[cfg(any(feature = "lapin", feature = "redis-streams"))]
+pub(crate) use self::shutdowns::new_messages_do_not_wait_for_a_consumer_that_is_shutting_down;
 use crate::{AppError, app_rules, ms, until};
 
 /// One queue on a private broker.
@@ -53,6 +58,8 @@ macro_rules! shared_tests {
             terminal_results_run_once_and_hold_up_nothing,
             a_message_that_turns_unparsable_after_a_crash_may_have_run,
             a_failing_dead_letter_write_keeps_the_message,
+            a_retry_waits_for_the_delay_in_its_error,
+            deploys_that_cancel_a_handler_add_no_crash_and_no_failure,
             shutdown_settles_running_handlers_and_leaves_the_rest
         );
     };
@@ -317,4 +324,18 @@ pub(crate) async fn a_message_that_turns_unparsable_after_a_crash_may_have_run(b
         assert_eq!(dead[0].header("idem-dead-may-have-run"), Some(&b"true"[..]));
     };
     consumer(broker.source().await).run(json(|_: String| ledger.book(0)), done).await.unwrap();
+}
+
+pub(crate) async fn a_retry_waits_for_the_delay_in_its_error(broker: &impl Broker) {
+    broker.publish(&numbers(1)).await;
+    let runs = RefCell::new(Vec::new());
+    let handler = |_: Message| async {
+        runs.borrow_mut().push(Instant::now());
+        if runs.borrow().len() == 1 { Err(AppError::Failed) } else { Ok(()) }
+    };
+    let rules = app_rules().backoff(ms(1), ms(1)).retry_after(|_| Some(ms(800)));
+    consumer(broker.source().await).rules(rules).run(handler, until(async || runs.borrow().len() > 1)).await.unwrap();
+    let runs = runs.take();
+    // The brokers' clocks count whole milliseconds.
+    assert!(runs[1] - runs[0] >= ms(790), "{:?}", runs[1] - runs[0]);
 }

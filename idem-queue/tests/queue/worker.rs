@@ -17,6 +17,10 @@ impl Worker {
         Self(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap())
     }
 
+    pub(crate) fn is_running(&mut self) -> bool {
+        self.0.try_wait().unwrap().is_none()
+    }
+
     /// Sends `SIGTERM`, and expects the worker to exit successfully.
     #[cfg(all(feature = "outbox", feature = "redis-streams"))]
     pub(crate) fn terminate(mut self) {

@@ -56,6 +56,19 @@ async fn the_likeliest_culprit_runs_first_and_its_neighbors_wait_at_the_broker()
     assert_eq!(queue.state().delays, [ms(30_000); 2]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_source_is_paused_once_for_each_group_of_suspects_and_for_no_other_message() {
+    let queue = Queue::of(4);
+    for ((due, delivery), (after, crashes)) in queue.state().waiting.iter_mut().zip([(0, 2), (1, 1), (2, 2), (0, 2)]) {
+        *due += ms(after * 1000);
+        delivery.crashes = crashes;
+    }
+    let (_, late) = queue.state().waiting.pop().unwrap();
+    queue.state().prefetched.push(late);
+    queue.consumer().run(json(|_: u32| ready(Ok(()))), queue.settled(4)).await.unwrap();
+    assert_eq!(queue.state().pauses, 2);
+}
+
 /// Delivers a message with four crashes to a handler that fails with `error`, and then again after `further_crashes`.
 /// Returns the reasons of the dead letters.
 async fn dead_letters_after(error: AppError, further_crashes: u32) -> Vec<&'static str> {

@@ -11,6 +11,7 @@ use test_support::KafkaServer;
 
 use super::{PARTITIONS, backlog};
 use crate::suite::Broker;
+use crate::suite::exits::Remote;
 use crate::until;
 
 /// Shared by the tests that do not kill it.
@@ -137,5 +138,17 @@ impl Broker for Apache {
 
     async fn backlog(&self) -> usize {
         backlog(&self.config, &self.topic).await
+    }
+}
+
+impl Remote for Apache {
+    fn address(&self) -> [String; 2] {
+        [SERVER.bootstrap_servers(), self.topic.clone()]
+    }
+
+    async fn attach(server: &str, queue: &str) -> impl Source {
+        let mut broker = Self::named(server, queue, EAGER).impatient();
+        broker.config.set("session.timeout.ms", "6000").set("max.poll.interval.ms", "6000");
+        broker.member()
     }
 }
