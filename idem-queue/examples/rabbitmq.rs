@@ -23,7 +23,7 @@ async fn main() -> anyhow::Result<()> {
         let url = url.clone();
         async move { Connection::connect(&url, ConnectionProperties::default()).await }
     };
-    let source = RabbitMq::connect(connect.clone(), "idem-example").await?;
+    let source = RabbitMq::connect(connect.clone(), "idem-example").await?.unsubscribe_on_shutdown(true);
     RabbitMqPublisher::connect(connect, "").await?.publish("idem-example", &receipts::samples()).await?;
     receipts::consume(source).await
 }
