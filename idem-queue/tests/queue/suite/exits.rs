@@ -10,7 +10,7 @@ use idem_queue::{Consumer, Disposition, Source, json};
 use tempfile::NamedTempFile;
 use tokio::time::{Instant, sleep};
 
-use super::{Broker, numbers, peek};
+use super::{Broker, next, numbers};
 use crate::worker::Worker;
 use crate::{AppError, ms};
 
@@ -100,8 +100,15 @@ pub(crate) async fn only_fatal_messages_are_dead_lettered<B: Remote>(count: usiz
     // An exit may have interrupted the writing of the last dead letters.
     workers.retain_mut(Worker::is_running);
     workers.resize_with(count, || Worker::spawn(&[&server, &queue, log]));
-    for letter in peek(broker.dead_letter_source().await, FATAL.len()).await {
-        assert!(FATAL.contains(&serde_json::from_slice(&letter.payload).unwrap()));
-        assert_eq!(letter.header("idem-dead-reason"), Some(&b"crashed"[..]));
+    let mut letters = broker.dead_letter_source().await;
+    letters.start(1).await.unwrap();
+    let mut written = BTreeSet::new();
+    while written.len() < FATAL.len() {
+        let letter = next(&letters).await;
+        assert_eq!(letter.message.header("idem-dead-reason"), Some(&b"crashed"[..]));
+        written.insert(serde_json::from_slice::<u32>(&letter.message.payload).unwrap());
+        letters.ack(&letter).await.unwrap();
     }
+    letters.close().await.unwrap();
+    assert_eq!(written, FATAL.into());
 }
