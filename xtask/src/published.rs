@@ -29,7 +29,8 @@ const APART: [&str; 5] = [
     "macros,cache,compression,messagepack,conformance,chrono,jiff,time,ulid,uuid,postgres,tokio-postgres,outbox,axum,\
      tls-native-tls",
     "redis-streams,tls-rustls-webpki-roots",
-    "opentelemetry,testing,lapin,rdkafka,sqlx-09,deadpool-postgres,tonic,actix-web,redis-credentials,cluster,sentinel",
+    "opentelemetry,testing,lapin,rdkafka,sqlx-09,outbox-sqlx-09,deadpool-postgres,tonic,actix-web,redis-credentials,\
+     cluster,sentinel",
 ];
 
 /// Packages of this workspace that are never published.

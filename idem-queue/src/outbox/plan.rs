@@ -12,9 +12,9 @@ use std::collections::{HashSet, VecDeque};
 use std::mem::take;
 use std::time::Duration;
 
-use sqlx::PgConnection;
 use tokio::time::Instant;
 
+use super::driver::{self as sqlx, PgConnection};
 use super::rows::{self, OrderKey, Row};
 
 pub(super) const MAX_ROWS: usize = 100;

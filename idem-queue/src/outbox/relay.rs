@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use idem_core::metrics::facade::gauge;
 use idem_core::metrics::{OUTBOX_OLDEST_SECONDS, describe_metrics};
-use sqlx::{Executor as _, PgPool};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::driver::{self as sqlx, Executor as _, PgPool};
 use super::plan::{Lane, MAX_ROWS, Plan};
 use super::publish::{Report, publish};
 use super::rows;
@@ -17,6 +17,8 @@ use crate::backoff::Backoff;
 use crate::error::{QueueError, require};
 use crate::source::Publisher;
 
+/// The module path names the sqlx version, and a log filter should not depend on that.
+const LOG_TARGET: &str = "idem_queue::outbox::relay";
 /// Limits a whole round, in case the database stops responding.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
 /// The relay's backoff while the database or the broker is down. Each row also has its own backoff.
@@ -53,11 +55,10 @@ const ELECT: &str = "
 /// # Examples
 ///
 /// ```
-/// use idem::queue::Publisher;
-/// use idem::queue::outbox::Relay;
+/// use idem::queue::{Publisher, outbox};
 ///
 /// async fn relay(pool: sqlx::PgPool, publisher: impl Publisher) -> anyhow::Result<()> {
-///     Ok(Relay::new(pool, publisher).run(idem::shutdown_signal()?).await?)
+///     Ok(outbox::Relay::new(pool, publisher).run(idem::shutdown_signal()?).await?)
 /// }
 /// ```
 #[must_use = "a relay does nothing until `run` is awaited"]
@@ -150,13 +151,21 @@ impl<P: Publisher> Relay<P> {
                 Round::Busy => (Duration::ZERO, 0),
                 Round::Postponed(error) if self.publisher.is_closed() => return Err(error),
                 Round::Postponed(error) => {
-                    tracing::warn!(%error, "the outbox relay could not publish some rows and will retry them");
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        %error,
+                        "the outbox relay could not publish some rows and will retry them"
+                    );
                     (Duration::ZERO, 0)
                 }
                 Round::Failed(error) => {
                     // Discard the plan, because it has moved past rows that may still be unpublished.
                     plan = Plan::default();
-                    tracing::warn!(%error, "the outbox relay's transaction failed and will be retried");
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        %error,
+                        "the outbox relay's transaction failed and will be retried"
+                    );
                     (OUTAGE_BACKOFF.delay(failures), failures.saturating_add(1))
                 }
             };

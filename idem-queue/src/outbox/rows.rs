@@ -2,9 +2,8 @@
 
 use std::collections::HashMap;
 
-use sqlx::postgres::PgRow;
-use sqlx::{PgConnection, Row as _};
-
+use super::driver::postgres::PgRow;
+use super::driver::{self as sqlx, PgConnection, Row as _};
 use crate::backoff::Backoff;
 use crate::error::QueueError;
 use crate::message::Message;

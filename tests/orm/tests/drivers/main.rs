@@ -2,6 +2,7 @@
 
 #[path = "../../../postgres/driver_suite.rs"]
 mod driver_suite;
+mod outbox;
 mod sea;
 
 use idem::postgres::{PostgresError, PostgresStore, SCHEMA};
