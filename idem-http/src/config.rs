@@ -41,6 +41,8 @@ pub(crate) struct Warnings {
     pub(crate) overrides: [Once; 6],
     pub(crate) hung: Throttle,
     pub(crate) unread_failure: Throttle,
+    pub(crate) large_request: Throttle,
+    pub(crate) event_stream: Throttle,
 }
 
 #[derive(Clone)]

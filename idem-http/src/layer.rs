@@ -300,8 +300,8 @@ impl IdempotencyLayer {
         self.with(|config| config.render = Some(Arc::new(move |problem, parts| render(problem, parts).map(Body::new))))
     }
 
-    /// Sets the size limit, in bytes, for the body of a request with a key. A larger one fails with 413. The default is
-    /// 2 MiB.
+    /// Sets the size limit, in bytes, for the body of a request with a key. A larger one fails with 413, and the
+    /// layer logs a warning at most once a minute. The default is 2 MiB.
     ///
     /// The layer reads the whole body into memory before it calls the handler, so a broken upload has no side effect.
     /// An upload fails if no data arrives for five minutes. This limit is independent of axum's `DefaultBodyLimit`, so
@@ -362,16 +362,22 @@ impl IdempotencyLayer {
     }
 
     /// Stores server-sent events like any other [streaming response](crate#streaming-responses), so that a retry
-    /// receives every event without running the handler again. Use it for a finite stream, such as a model's answer.
+    /// receives every event without running the handler again. Use it for a finite stream, such as a language
+    /// model's response.
     ///
     /// By default, a `text/event-stream` response is not stored, because it may never end. It is dropped when its client
-    /// disconnects, and duplicates get 500. With this option:
+    /// disconnects, duplicates get 500, and the layer logs a warning at most once a minute. With this option:
     ///
     /// - **The stream must end**, so give it a deadline. After a disconnect, the layer reads it for up to five minutes,
     ///   so that work at its end still happens. If it takes longer, fails, or is dropped by `cancel_on_disconnect`,
     ///   duplicates get 500. A panic blocks the key. actix-web notices a disconnect only when it next writes.
-    /// - **A retry gets 409 until then**, unless the policy waits. It then receives all events at once, from the first
-    ///   one on, regardless of `Last-Event-ID`. An error that the stream reports in an event is replayed too.
+    /// - **A stream that ends without an error is stored as complete**, so end it with an error on a deadline or a
+    ///   shutdown. If the handler is safe to repeat, use [`StreamFailed`](crate::StreamFailed), so that a retry runs
+    ///   again instead of getting 500.
+    /// - **A retry gets 409 while the stream runs**, unless the policy waits. It then receives all events at once,
+    ///   from the first one on, regardless of `Last-Event-ID`. A client that reconnects by itself must therefore clear
+    ///   what it has received, or it shows the first events twice. An error that the stream reports in an event is
+    ///   replayed too.
     /// - **A stream beyond [`max_result`](idem_core::Policy::max_result) is not stored.** A connected client still
     ///   receives all of it, but the rest is dropped after a disconnect, and duplicates get 500. The default of 1 MiB
     ///   holds only a few thousand JSON events.
@@ -563,6 +569,8 @@ impl IdempotencyLayer {
                 overrides: [const { Once::new() }; 6],
                 hung: Throttle::default(),
                 unread_failure: Throttle::default(),
+                large_request: Throttle::default(),
+                event_stream: Throttle::default(),
             }),
             policy: engine.policy(),
             storage: None,

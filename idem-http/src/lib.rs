@@ -151,6 +151,9 @@
 //! - Bodies that fail, or that outlast the five minutes. If the head has not been sent yet, the first client gets the
 //!   problem too.
 //!
+//! **A stream that ends without an error is stored as complete**, so end it with an error on a deadline or a shutdown.
+//! If the handler is safe to repeat, use [`StreamFailed`], after which a retry runs again.
+//!
 //! # gRPC
 //!
 //! Give the layer a [name](IdempotencyLayer::name), and pass it to tonic's `Server::builder().layer(…)`. Clients send
@@ -270,6 +273,7 @@ mod request;
 mod response;
 mod run;
 mod service;
+mod stream_failed;
 mod target;
 mod timeout;
 mod upload;
@@ -287,5 +291,6 @@ pub use self::layer::IdempotencyLayer;
 pub use self::problem::Problem;
 pub use self::response::KeptResponse;
 pub use self::service::Idempotency;
+pub use self::stream_failed::StreamFailed;
 pub use self::verdict::Verdict;
 pub use self::webhook::webhook_key;

@@ -16,6 +16,7 @@ use crate::grpc::StatusReader;
 use crate::media;
 use crate::relay::Relay;
 use crate::response::{self, KeptResponse};
+use crate::stream_failed::StreamFailed;
 use crate::verdict::{FromProblem, Verdict};
 
 /// How long a stream is read after its client has disconnected. Without a limit, an endless one would hold its claim
@@ -96,7 +97,11 @@ pub(crate) async fn record(
     if status.is_none() {
         let verdict = explicit.unwrap_or_else(|| classify(response.status()));
         let may_be_endless = !stores_event_streams && media::starts_with(response.headers(), "text/event-stream");
-        if verdict != Verdict::Keep || may_be_endless {
+        if verdict != Verdict::Keep {
+            return (verdict, Recorded::unread(response));
+        }
+        if may_be_endless {
+            warn_about_event_stream(config);
             return (verdict, Recorded::unread(response));
         }
     }
@@ -120,6 +125,7 @@ pub(crate) async fn record(
     let is_too_large = reader.is_too_large();
     let Reader { body, data, sent, excess, status, .. } = reader;
     let mut data = data.freeze();
+    let mut failure = None;
     let (rest, kept) = match end {
         Some(End::Complete(trailers)) => {
             let whole = Whole { data, trailers };
@@ -135,12 +141,31 @@ pub(crate) async fn record(
             (Ok(rest), kept)
         }
         Some(End::TooLarge) => (Ok(body), Err(EncodeError::TooLarge { max })),
+        Some(End::Failed(error)) if StreamFailed::find(&*error).is_some() => {
+            failure = Some(config.ambiguous_failure_verdict());
+            // Pass the error on even if the head is unsent. The problem for a failed body would tell the client not to
+            // retry.
+            (Ok(Body::chunked(Some(Err(error)))), Ok(Kept::nothing()))
+        }
         Some(End::Failed(error)) => (Err(error), Ok(Kept::nothing())),
         None => (Err("the client disconnected".into()), Ok(Kept::nothing())),
     };
     data.advance(sent);
     let unsent = rest.map(|rest| Response::from_parts(parts, rest.prepend(excess).prepend(data)));
-    (status.map_or(Verdict::Keep, |status| status.verdict(config, classify)), Recorded::Fresh { unsent, kept })
+    let verdict = failure.or_else(|| status.map(|status| status.verdict(config, classify)));
+    (verdict.unwrap_or(Verdict::Keep), Recorded::Fresh { unsent, kept })
+}
+
+/// Warns when the stream is sent, because the record does not tell a duplicate why it has no response.
+fn warn_about_event_stream(config: &Config) {
+    // Under `discard_result`, the option would not store the stream either.
+    if !config.discards_response() && config.warnings.event_stream.is_due() {
+        tracing::warn!(
+            layer = config.name.as_deref(),
+            "an event stream was not stored, so a retry of its request gets 500; if the stream ends, set the layer's \
+             `store_event_streams`"
+        );
+    }
 }
 
 enum End {

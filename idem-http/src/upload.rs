@@ -65,6 +65,14 @@ pub(crate) async fn receive(
         }
     }
     if config.max_request.is_some() || config.comparison().covers_body() {
+        if config.warnings.large_request.is_due() {
+            tracing::warn!(
+                layer = config.name.as_deref(),
+                limit = max,
+                "a request with an idempotency key got 413, because its body is too large to buffer; to accept it, \
+                 raise the layer's `max_request`"
+            );
+        }
         return Err(Problem::too_large());
     }
     // Draining an unread body is unnecessary in three cases: actix-web drains it by itself, HTTP/2 can reset a single

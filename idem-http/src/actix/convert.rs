@@ -22,6 +22,7 @@ use send_wrapper::SendWrapper;
 use crate::body::{Body, BoxError};
 use crate::nesting::Protection;
 use crate::request::Pattern;
+use crate::stream_failed::StreamFailed;
 use crate::verdict::{FromProblem, Verdict};
 
 pub(super) fn request_head(request: &ServiceRequest) -> Result<Parts, http::Error> {
@@ -149,8 +150,11 @@ impl HttpBody for FromActix {
         if matches!(self.0.size(), BodySize::None) {
             return Poll::Ready(None);
         }
-        // The body's error type is not `Send`, so convert the error to a string.
-        Pin::new(&mut *self.0).poll_next(cx).map_ok(Frame::data).map_err(|error| error.to_string().into())
+        // The body's error type is not `Send`, so convert the error to a string, unless the layer must recognize it.
+        Pin::new(&mut *self.0).poll_next(cx).map_ok(Frame::data).map_err(|error| match StreamFailed::find(&*error) {
+            Some(failed) => failed.clone().into(),
+            None => error.to_string().into(),
+        })
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -272,6 +272,48 @@ async fn a_retried_event_stream_gets_every_event_if_any_layer_stores_those() {
     }
 }
 
+/// A single layer, an inner one that leaves the response to the outer one, and an inner one with its own record.
+const STREAM_STACKS: [fn(IdempotencyLayer) -> Vec<IdempotencyLayer>; 3] =
+    [plain, |outer| vec![outer.clone().required(), outer], |outer| vec![outer.clone().omit_headers(|_| false), outer]];
+
+/// Starts an event stream, and lets it end with `StreamFailed` after its first event.
+async fn cut_stream(service: &Service, disconnects: bool) {
+    let mut response = service.post("/shop/cut-events", "k").send().await.expect("a response");
+    assert_eq!(response.chunk().await.expect("an event").expect("an event"), "a");
+    let connected = (!disconnects).then_some(response);
+    service.shop.gate.add_permits(2);
+    if let Some(response) = connected {
+        response.bytes().await.expect_err("the stream fails");
+    }
+}
+
+#[tokio::test]
+async fn a_retry_runs_again_after_stream_failed() {
+    for (stack, disconnects) in STREAM_STACKS.into_iter().flat_map(|stack| [(stack, false), (stack, true)]) {
+        let layers = |layer: IdempotencyLayer| stack(layer.store_event_streams());
+        on_each(layers, async |service, _| {
+            cut_stream(&service, disconnects).await;
+            let replay = settled(&service, "cut-events").await;
+            assert_eq!((replay.text(), replay.is_replay(), service.runs()), ("ab", true, 2));
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn stream_failed_blocks_the_key_under_at_most_once() {
+    for (stack, disconnects) in STREAM_STACKS.into_iter().flat_map(|stack| [(stack, false), (stack, true)]) {
+        let layers =
+            |layer: IdempotencyLayer| stack(layer.store_event_streams().policy(Policy::inherit().at_most_once()));
+        on_each(layers, async |service, _| {
+            cut_stream(&service, disconnects).await;
+            settled(&service, "cut-events").await.assert_problem(409, "unknown_outcome");
+            assert_eq!(service.runs(), 1);
+        })
+        .await;
+    }
+}
+
 #[tokio::test]
 async fn a_process_without_the_option_replays_an_inner_layers_event_stream() {
     let server = redis();

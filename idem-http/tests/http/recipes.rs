@@ -5,6 +5,8 @@
 mod actix_service;
 #[path = "../../recipes/comparison.rs"]
 mod comparison;
+#[path = "../../recipes/event_stream.rs"]
+mod event_stream;
 #[path = "../../examples/retrying_client.rs"]
 #[expect(dead_code, reason = "the tests replace `main`")]
 mod retrying_client;
@@ -17,13 +19,15 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use actix_web::test::{TestRequest, call_service, init_service, read_body};
 use axum::middleware::map_response;
 use axum::response::{IntoResponse as _, Response};
+use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
-use idem::Engine;
+use idem::{Engine, Policy};
+use tokio::sync::Notify;
 use tower_http::decompression::RequestDecompressionLayer;
 
 use crate::direct::{JSON, call, counter, matches, post, shared, typed};
 use crate::grpc_status::{METHOD, Order, connect, order, shop};
-use crate::support::{routes, serve};
+use crate::support::{LONG, engine, layer, redis, routes, send, serve};
 
 #[tokio::test]
 async fn a_json_rpc_call_may_have_a_new_id() {
@@ -113,4 +117,40 @@ async fn a_function_returns_a_tonic_status_without_a_wrapper() {
     idem::test_engine!();
     assert_eq!(charge(1, 5).await.expect("a result"), 5);
     assert_eq!(charge(1, 6).await.expect_err("a mismatch").code(), tonic::Code::InvalidArgument);
+}
+
+#[tokio::test]
+async fn a_retry_gets_the_whole_answer_after_a_deploy_has_cut_its_stream() {
+    let server = redis();
+    // The model of a process stalls after `count` of its three words.
+    let start = async |count: usize| {
+        let engine = engine(&server, Policy::new());
+        let signal = Arc::new(Notify::new());
+        let stop = Arc::clone(&signal);
+        let handler = move || {
+            let words = stream::iter(["a", "b", "c"]).enumerate().then(move |(at, word)| async move {
+                if at == count {
+                    std::future::pending::<()>().await;
+                }
+                Ok(word.to_owned())
+            });
+            let stop = Arc::clone(&stop);
+            std::future::ready(event_stream::answer(words, async move { stop.notified().await }))
+        };
+        let route = axum::routing::post(handler).route_layer(layer(&engine).name("chat").store_event_streams());
+        (serve(axum::Router::new().route("/chat", route)).await, engine, signal)
+    };
+
+    let (old, old_engine, signal) = start(1).await;
+    let mut response = old.post("/chat", "k").send().await.unwrap();
+    assert_eq!(response.chunk().await.unwrap().unwrap(), "data: a\n\n");
+    signal.notify_one();
+    response.bytes().await.expect_err("the stream fails");
+    assert_eq!(old_engine.shutdown(LONG).await, 0);
+
+    let (new, ..) = start(3).await;
+    for is_replay in [false, true] {
+        let answer = send(new.post("/chat", "k")).await;
+        assert_eq!((answer.text(), answer.is_replay()), ("data: a\n\ndata: b\n\ndata: c\n\n", is_replay));
+    }
 }

@@ -180,3 +180,36 @@ async fn a_discarded_result_is_deduplicated_without_an_alert() {
     outcomes.sort_unstable();
     assert_eq!(outcomes, ["executed", "replayed"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_is_too_large_logs_the_option_once_a_minute() {
+    let app = app(|_| "done").layer(shared().name("uploads"));
+    let log = logged(async {
+        for seconds in [0, 1, 60] {
+            tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;
+            assert_eq!(call(&app, post("/"), vec![0_u8; 3 << 20]).await.status, 413);
+        }
+    })
+    .await;
+    assert_eq!(log.matches("`max_request`").count(), 2, "{log}");
+}
+
+#[tokio::test]
+async fn an_unstored_event_stream_logs_the_option_once_if_that_would_store_it() {
+    for (layer, status, warnings) in [
+        (shared(), StatusCode::OK, 1),
+        (shared(), StatusCode::BAD_GATEWAY, 0),
+        (shared().store_event_streams(), StatusCode::OK, 0),
+        (shared().policy(idem::Policy::inherit().discard_result()), StatusCode::OK, 0),
+    ] {
+        let app = app(move |_| (status, [("content-type", "text/event-stream")], "data: a\n\n")).layer(layer);
+        let log = logged(async {
+            for key in ["the-first-long-key", "the-second-long-key"] {
+                let request = http::Request::post("/").header("idempotency-key", key);
+                assert_eq!(call(&app, request, "").await.status, status.as_u16());
+            }
+        })
+        .await;
+        assert_eq!(log.matches("`store_event_streams`").count(), warnings, "{log}");
+    }
+}

@@ -9,6 +9,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::iter;
 use http_body_util::BodyExt as _;
 use idem::Policy;
+use idem::http::StreamFailed;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::direct::{app, call, post, shared, start};
@@ -111,4 +112,25 @@ async fn a_stream_that_fails_does_not_end_cleanly() {
         let error = start(&app, post("/"), "").await.into_body().collect().await.expect_err("it fails");
         assert!(error.to_string().contains(if panics { "panicked" } else { "disk" }), "{error}");
     }
+}
+
+#[tokio::test]
+async fn stream_failed_is_recognized_in_a_wrapper_and_before_the_head_is_sent() {
+    #[derive(Debug, thiserror::Error)]
+    #[error("middleware")]
+    struct Wrapper(#[source] StreamFailed);
+
+    let item = |run| if run == 1 { Err(Wrapper(StreamFailed::new("a deadline"))) } else { Ok(format!("run {run}")) };
+    let app = app(move |run| Body::from_stream(iter([item(run)]))).layer(shared());
+    start(&app, post("/"), "").await.into_body().collect().await.expect_err("it fails");
+    call(&app, post("/"), "another request").await.assert_problem(422, "mismatch");
+    assert_eq!(call(&app, post("/"), "").await.text(), "run 2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_stream_with_an_ordinary_error_does_not_run_again() {
+    let events = || slowly([Ok("a".to_owned()), Err(io::Error::other("a deploy"))].into_iter());
+    let app = app(move |_| ([("content-type", "text/event-stream")], events())).layer(shared().store_event_streams());
+    start(&app, post("/"), "").await.into_body().collect().await.expect_err("it fails");
+    call(&app, post("/"), "").await.assert_problem(500, "result_not_kept");
 }

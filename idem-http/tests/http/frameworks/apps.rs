@@ -1,11 +1,10 @@
 //! One application, served by axum and by actix-web. Nested layers are listed from the inside out.
 
-use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt as _, iter};
-use idem::http::{IdempotencyLayer, Verdict};
+use idem::http::{IdempotencyLayer, StreamFailed, Verdict};
 use idem::{Attempt, idempotent};
 
 use crate::support::{Service, Shop};
@@ -17,7 +16,7 @@ const EVENT_STREAM: (&str, &str) = ("content-type", "text/event-stream");
 struct Reply {
     status: u16,
     verdict: Option<Verdict>,
-    body: Result<Bytes, BoxStream<'static, io::Result<Bytes>>>,
+    body: Result<Bytes, BoxStream<'static, Result<Bytes, StreamFailed>>>,
 }
 
 #[idempotent(name = "step", key = 1 + number)]
@@ -40,12 +39,16 @@ async fn act(shop: Shop, action: &str, attempt: Option<Attempt>, body: Bytes) ->
             let has_attempt = attempt.is_some_and(|attempt| attempt.identity() == Attempt::current().identity());
             text(200, format!("{run} {has_attempt} {:?}", step(7).await))
         }
-        "stream" | "events" => {
+        "stream" | "events" | "cut-events" => {
+            let is_cut = action == "cut-events" && run == 1;
             let chunks = iter(["a", "", "b"]).then(move |chunk| {
                 let shop = shop.clone();
                 async move {
                     if chunk == "b" {
                         pass_gate(&shop).await;
+                        if is_cut {
+                            return Err(StreamFailed::new("a deploy"));
+                        }
                     }
                     Ok(Bytes::from(chunk))
                 }
@@ -67,7 +70,7 @@ pub(crate) async fn axum(layers: Vec<IdempotencyLayer>) -> Service {
     let handler = async |State(shop), Path(action): Path<String>, attempt: Option<Extension<Attempt>>, body| {
         let Reply { status, verdict, body } = act(shop, &action, attempt.map(|attempt| attempt.0), body).await;
         let headers = [("location", "/1"), ("set-cookie", "session=secret")];
-        let content_type = (action == "events").then_some([EVENT_STREAM]);
+        let content_type = action.ends_with("events").then_some([EVENT_STREAM]);
         let body = body.map_or_else(Body::from_stream, Body::from);
         (StatusCode::from_u16(status).expect("a status"), verdict.map(Extension), headers, content_type, body)
     };
@@ -100,7 +103,7 @@ pub(crate) fn actix(layers: Vec<IdempotencyLayer>) -> Service {
         actix_web::rt::spawn(async {});
         let mut response = HttpResponse::build(StatusCode::from_u16(status).expect("a status"));
         response.insert_header(("location", "/1")).insert_header(("set-cookie", "session=secret"));
-        if *action == "events" {
+        if action.ends_with("events") {
             response.insert_header(EVENT_STREAM);
         }
         if let Some(verdict) = verdict {
