@@ -10,7 +10,7 @@ pub mod manual;
 mod signal;
 
 // Runs the README's examples as doctests.
-#[cfg(all(doctest, feature = "macros"))]
+#[cfg(all(doctest, feature = "axum", feature = "macros", feature = "redis"))]
 #[doc = include_str!("../README.md")]
 mod readme {}
 
