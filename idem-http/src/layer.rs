@@ -51,6 +51,7 @@ fn stateless_type_id<F: 'static>(_: &F) -> Option<TypeId> {
     (size_of::<F>() == 0).then(TypeId::of::<F>)
 }
 
+/// # Creating a layer
 impl IdempotencyLayer {
     /// Creates a layer whose keys are scoped to a client, so that no client can get another's response.
     ///
@@ -128,7 +129,10 @@ impl IdempotencyLayer {
     pub fn shared(engine: &Engine) -> Self {
         Self::with_scope(engine, None)
     }
+}
 
+/// # Common options
+impl IdempotencyLayer {
     /// Sets the operation name. Records are stored under it, so name every layer and keep the name stable.
     ///
     /// Several routes can share a name. A key that is reused on another of them then fails with 422, because the path
@@ -238,7 +242,10 @@ impl IdempotencyLayer {
         let layer = self.with_storage(|storage| storage.policy = Some(webhook::policy(&engine, storage.policy)));
         layer.with(|config| config.is_webhook = true)
     }
+}
 
+/// # Accepting requests
+impl IdempotencyLayer {
     /// Sets the header that carries the key. The default is `Idempotency-Key`.
     #[must_use]
     pub fn header(self, header: HeaderName) -> Self {
@@ -249,69 +256,6 @@ impl IdempotencyLayer {
     #[must_use]
     pub fn methods(self, methods: impl IntoIterator<Item = Method>) -> Self {
         self.with(|config| config.methods = methods.into_iter().collect())
-    }
-
-    /// Classifies responses that carry no [`Verdict`] of their own. A gRPC status is passed as its
-    /// [HTTP equivalent](crate#grpc).
-    ///
-    /// ```
-    /// use idem::Engine;
-    /// use idem::http::{IdempotencyLayer, Verdict};
-    ///
-    /// // Store server errors too.
-    /// let layer = IdempotencyLayer::shared(&Engine::in_memory())
-    ///     .name("api")
-    ///     .verdict(|status| if status.is_server_error() { Verdict::Keep } else { status.into() });
-    /// ```
-    ///
-    /// Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), a 408 or 504 blocks the key even if this function returns
-    /// `Release` or `Reject`. Under [`Policy::at_most_once`], so does any 5xx for which it returns `Release`. To allow
-    /// a retry, put the verdict in the response's extensions.
-    #[must_use]
-    pub fn verdict(self, verdict: fn(StatusCode) -> Verdict) -> Self {
-        self.with_storage(|storage| storage.verdict = Some(verdict))
-    }
-
-    /// Renders the layer's own errors in your service's format, instead of as RFC 9457 [problems](Problem).
-    ///
-    /// ```
-    /// use axum::{Json, response::IntoResponse};
-    /// use idem::{Engine, http::IdempotencyLayer};
-    /// use serde_json::json;
-    ///
-    /// let layer = IdempotencyLayer::shared(&Engine::in_memory()).name("api").render_errors(|problem, _request| {
-    ///     let error = json!({
-    ///         "code": problem.code(),
-    ///         "message": problem.title(),
-    ///         "retryable": problem.is_retryable(),
-    ///     });
-    ///     (problem.status(), Json(error)).into_response()
-    /// });
-    /// ```
-    ///
-    /// The layer adds `Retry-After` and `Cache-Control` if they are missing. gRPC clients need a `grpc-status` header,
-    /// so they get the default rendering if the response has none. Responses from the handler are not passed to
-    /// `render`.
-    #[must_use]
-    pub fn render_errors<B>(self, render: impl Fn(Problem, &Parts) -> Response<B> + Send + Sync + 'static) -> Self
-    where
-        B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
-    {
-        self.with(|config| config.render = Some(Arc::new(move |problem, parts| render(problem, parts).map(Body::new))))
-    }
-
-    /// Sets the size limit, in bytes, for the body of a request with a key. A larger one fails with 413, and the
-    /// layer logs a warning at most once a minute. The default is 2 MiB.
-    ///
-    /// The layer reads the whole body into memory before it calls the handler, so a broken upload has no side effect.
-    /// An upload fails if no data arrives for five minutes. This limit is independent of axum's `DefaultBodyLimit`, so
-    /// raise both to accept larger bodies.
-    ///
-    /// If you don't set a limit, a body above 2 MiB that is [not compared](Self::compare_nothing) is streamed instead
-    /// of rejected.
-    #[must_use]
-    pub fn max_request(self, bytes: usize) -> Self {
-        self.with(|config| config.max_request = Some(bytes))
     }
 
     /// Responds with 400 to keys for which `accepts` returns `false`, such as the `undefined` of a faulty JavaScript
@@ -349,6 +293,44 @@ impl IdempotencyLayer {
                 None => Arc::new(decide),
             });
         })
+    }
+
+    /// Sets the size limit, in bytes, for the body of a request with a key. A larger one fails with 413, and the
+    /// layer logs a warning at most once a minute. The default is 2 MiB.
+    ///
+    /// The layer reads the whole body into memory before it calls the handler, so a broken upload has no side effect.
+    /// An upload fails if no data arrives for five minutes. This limit is independent of axum's `DefaultBodyLimit`, so
+    /// raise both to accept larger bodies.
+    ///
+    /// If you don't set a limit, a body above 2 MiB that is [not compared](Self::compare_nothing) is streamed instead
+    /// of rejected.
+    #[must_use]
+    pub fn max_request(self, bytes: usize) -> Self {
+        self.with(|config| config.max_request = Some(bytes))
+    }
+}
+
+/// # Storing and sending responses
+impl IdempotencyLayer {
+    /// Classifies responses that carry no [`Verdict`] of their own. A gRPC status is passed as its
+    /// [HTTP equivalent](crate#grpc).
+    ///
+    /// ```
+    /// use idem::Engine;
+    /// use idem::http::{IdempotencyLayer, Verdict};
+    ///
+    /// // Store server errors too.
+    /// let layer = IdempotencyLayer::shared(&Engine::in_memory())
+    ///     .name("api")
+    ///     .verdict(|status| if status.is_server_error() { Verdict::Keep } else { status.into() });
+    /// ```
+    ///
+    /// Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), a 408 or 504 blocks the key even if this function returns
+    /// `Release` or `Reject`. Under [`Policy::at_most_once`], so does any 5xx for which it returns `Release`. To allow
+    /// a retry, put the verdict in the response's extensions.
+    #[must_use]
+    pub fn verdict(self, verdict: fn(StatusCode) -> Verdict) -> Self {
+        self.with_storage(|storage| storage.verdict = Some(verdict))
     }
 
     /// Omits the response headers and trailers for which `omits` returns `true` from records and replays.
@@ -403,6 +385,37 @@ impl IdempotencyLayer {
         self.with(|config| config.replay_header = Some((name, value)))
     }
 
+    /// Renders the layer's own errors in your service's format, instead of as RFC 9457 [problems](Problem).
+    ///
+    /// ```
+    /// use axum::{Json, response::IntoResponse};
+    /// use idem::{Engine, http::IdempotencyLayer};
+    /// use serde_json::json;
+    ///
+    /// let layer = IdempotencyLayer::shared(&Engine::in_memory()).name("api").render_errors(|problem, _request| {
+    ///     let error = json!({
+    ///         "code": problem.code(),
+    ///         "message": problem.title(),
+    ///         "retryable": problem.is_retryable(),
+    ///     });
+    ///     (problem.status(), Json(error)).into_response()
+    /// });
+    /// ```
+    ///
+    /// The layer adds `Retry-After` and `Cache-Control` if they are missing. gRPC clients need a `grpc-status` header,
+    /// so they get the default rendering if the response has none. Responses from the handler are not passed to
+    /// `render`.
+    #[must_use]
+    pub fn render_errors<B>(self, render: impl Fn(Problem, &Parts) -> Response<B> + Send + Sync + 'static) -> Self
+    where
+        B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        self.with(|config| config.render = Some(Arc::new(move |problem, parts| render(problem, parts).map(Body::new))))
+    }
+}
+
+/// # Comparing requests
+impl IdempotencyLayer {
     /// Adds request headers to the [comparison](crate#comparing-requests), so that a duplicate with other values fails
     /// with 422.
     ///
@@ -458,7 +471,10 @@ impl IdempotencyLayer {
     pub fn compare_nothing(self) -> Self {
         self.with_comparison(|comparison| comparison.content = Content::Nothing)
     }
+}
 
+/// # Running the handler
+impl IdempotencyLayer {
     /// Cancels the handler when the client disconnects or an outer timeout expires, as happens without the layer.
     ///
     /// This counts as a crash: duplicates get 409 until the lease expires, and then [`Policy::on_crash`] applies. By
@@ -494,7 +510,10 @@ impl IdempotencyLayer {
     pub fn keep_current_engine(self) -> Self {
         self.with(|config| config.keeps_engine = true)
     }
+}
 
+/// # Other routers and changes of route
+impl IdempotencyLayer {
     /// Supplies the matched route and the original URI, for routers other than axum 0.8 and actix-web.
     ///
     /// The route is a pattern such as `/orders/{id}` or `/orders/:id`. Never return the path, because the engine
@@ -550,7 +569,9 @@ impl IdempotencyLayer {
     pub fn overlap(self) -> Self {
         self.with(|config| config.overlaps = true)
     }
+}
 
+impl IdempotencyLayer {
     fn with_scope(engine: &Engine, scope: Option<Arc<(Scope, Option<TypeId>)>>) -> Self {
         Self(Arc::new(Config {
             engine: engine.clone(),

@@ -262,6 +262,7 @@ impl RabbitMq {
 
     /// Moves up to `limit` dead letters of any reason and age back to the queue, and returns how many it moved.
     #[deprecated(since = "0.1.4", note = "use `redrive_with`, which selects dead letters by reason and age")]
+    #[doc(hidden)]
     pub async fn redrive(&self, limit: usize) -> Result<usize, QueueError> {
         Ok(Box::pin(redrive::run(&self.broker, Selection::everything(limit))).await?.total_selected())
     }

@@ -249,6 +249,7 @@ impl<C: ConnectionLike + Clone + Send + Sync> RedisStreams<C> {
 
     /// Moves up to `limit` dead letters of any reason and age back to this group, and returns how many it moved.
     #[deprecated(since = "0.1.4", note = "use `redrive_with`, which selects dead letters by reason and age")]
+    #[doc(hidden)]
     pub async fn redrive(&self, limit: usize) -> Result<usize, QueueError> {
         Ok(self.group.redrive(Selection::everything(limit)).await.map_err(Failure::into_error)?.total_selected())
     }

@@ -163,6 +163,7 @@ impl RedisStore {
     /// # Errors
     ///
     /// Returns [`StoreError::Corrupt`] if the key holds anything else, and another [`StoreError`] if the request fails.
+    #[doc(hidden)]
     pub async fn record(&self, identity: &Identity) -> Result<Option<Record>, StoreError> {
         let key = self.keyspace.key(identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;

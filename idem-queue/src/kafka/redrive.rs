@@ -73,6 +73,7 @@ impl<C: ClientContext + 'static> Kafka<C> {
     /// This method writes no marker records, so it copies the same dead letters again once Kafka has expired the
     /// redrive's offsets, by default after seven days.
     #[deprecated(since = "0.1.4", note = "use `redrive_with`, which selects dead letters by reason and age")]
+    #[doc(hidden)]
     pub async fn redrive(&self, limit: usize) -> Result<usize, QueueError> {
         Ok(self.copy_back(Selection::everything(limit), false).await?.total_selected())
     }
