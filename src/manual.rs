@@ -44,4 +44,10 @@ page!(operating_redis, "operating-redis.md", features: ["redis-credentials"]);
 page!(observability, "observability.md");
 page!(cli, "cli.md");
 page!(performance, "performance.md", images: ["diagrams/first-calls.svg"]);
+page!(benchmarks, "benchmarks.md");
 page!(custom_stores, "custom-stores.md", features: ["conformance"]);
+
+// The longer recipes
+page!(queued_webhooks, "queued-webhooks.md");
+page!(long_jobs, "long-jobs.md");
+page!(encrypted_results, "encrypted-results.md");

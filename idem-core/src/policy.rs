@@ -140,6 +140,10 @@ impl Policy {
     /// If the lease expires while the process is stopped or blocked, idem checks with the store that the call still
     /// owns its key before it polls the body again. If the store does not reply within four times `store_timeout`, the
     /// body continues. On Linux, time during which the host was suspended also counts against the lease.
+    ///
+    /// The check is skipped if renewals were already failing in the second half of the lease, unless the host was
+    /// suspended. idem then attributes the expiry to an outage, in which waiting for the store would only make the body
+    /// miss its own timeouts.
     #[must_use]
     pub const fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;

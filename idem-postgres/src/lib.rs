@@ -28,6 +28,10 @@ pub use store::PostgresStore;
 /// It is safe to run at every startup, from many processes at once and under load. It installs into the first schema of
 /// the `search_path`, so each service or tenant can have its own table.
 ///
+/// Its text changes between releases, so do not pass this constant to a migration tool. Copy `schema.sql` instead, and
+/// add a new migration for each upgrade. If an applied migration changes, sqlx and refinery fail, and diesel silently
+/// keeps the old schema.
+///
 /// idem requires Postgres 14 or later, although its tests run on only one version. Use the `UTF8` encoding, because a
 /// call fails with `Config` if the database cannot represent its key.
 ///
@@ -36,11 +40,15 @@ pub use store::PostgresStore;
 /// Installing needs `CREATE` on the schema, and upgrading also needs ownership of idem's routines. From schema 2 on, any
 /// role can run the script. The Postgres page of the manual lists the grants that calls need.
 ///
+/// **A role that gets default privileges on new tables, such as Supabase's `anon`, can read and delete records.** Revoke
+/// its privileges on `idem_records` and `idem_versions`, or install into a schema that it cannot use.
+///
 /// # Upgrading from schema 2
 ///
 /// Schema 3 only makes the routines faster, so this upgrade is optional, and releases that use schema 2 work on both.
-/// It changes no rows or grants, and takes no table lock. If Postgres refuses to replace any routine, the script changes
-/// nothing, and succeeds with a notice that gives the reason.
+/// It changes no rows or grants, and takes no table lock. Run the script as the routines' owner, with the service's
+/// `search_path`. If Postgres refuses to replace any routine, the script changes nothing, and succeeds with a notice
+/// that gives the reason. `idem doctor` then mentions the upgrade.
 ///
 /// The script also keeps schema 2 if you have given a routine `SECURITY DEFINER` or a setting such as `search_path`,
 /// because replacing it would remove those. To upgrade, reset them, run the script and set them again, all in one

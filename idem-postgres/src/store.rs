@@ -60,6 +60,9 @@ use crate::transaction::CLAIM;
 /// as the address leads to a writable server. Opening a connection may take five seconds longer than the engine's
 /// `store_timeout`. The call that needed it has failed by then, but later calls can use it.
 ///
+/// **The address must lead only to the primary.** A standby can answer a lookup from outdated data, so an address that
+/// also leads to one can repeat calls while an operation is being [renamed](idem_core::Fallback::renamed).
+///
 /// Several runtimes can share a store, as actix-web's workers do. From the second runtime's first request on, those with
 /// a single thread send their statements from idem's own thread, so that a blocked one holds up no other. A multi-thread
 /// runtime sends its own, and must keep a worker running. If the first runtime has a single thread and requests in flight

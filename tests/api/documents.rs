@@ -168,7 +168,7 @@ fn the_guides_table_of_errors_is_true() {
     let yes = |is: bool| if is { "yes" } else { "no" };
     for kind in kinds {
         let name = format!("{kind:?}");
-        let name = name.split('(').next().unwrap_or_default();
+        let name = name.split_once('(').map_or_else(|| name.clone(), |(variant, _)| format!("{variant}(_)"));
         let status = kind.status();
         let retry = yes(kind.is_retryable());
         let ran = yes(kind.may_have_run());
@@ -191,7 +191,9 @@ fn read(path: impl AsRef<Path>) -> String {
 fn each_recipe_that_is_no_doctest_has_a_test_with_the_same_code() {
     let tests = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/api/recipes"), "rs");
     let tests: Vec<_> = tests.iter().map(|path| normalized(&read(path))).collect();
-    let page = read("docs/recipes.md");
+    let page = ["recipes", "queued-webhooks", "long-jobs", "encrypted-results"]
+        .map(|name| read(format!("docs/{name}.md")))
+        .concat();
     let recipes: Vec<_> = page.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     assert_eq!(recipes.len(), tests.len());
     for recipe in recipes {
