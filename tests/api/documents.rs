@@ -168,7 +168,7 @@ fn the_guides_table_of_errors_is_true() {
     let yes = |is: bool| if is { "yes" } else { "no" };
     for kind in kinds {
         let name = format!("{kind:?}");
-        let name = name.split_once('(').map_or_else(|| name.clone(), |(variant, _)| format!("{variant}(_)"));
+        let name = name.split('(').next().unwrap_or_default();
         let status = kind.status();
         let retry = yes(kind.is_retryable());
         let ran = yes(kind.may_have_run());

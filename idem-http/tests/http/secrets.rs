@@ -197,10 +197,10 @@ async fn a_request_that_is_too_large_logs_the_option_once_a_minute() {
 #[tokio::test]
 async fn an_unstored_event_stream_logs_the_option_once_if_that_would_store_it() {
     for (layer, status, warnings) in [
-        (shared(), StatusCode::OK, 1),
-        (shared(), StatusCode::BAD_GATEWAY, 0),
-        (shared().store_event_streams(), StatusCode::OK, 0),
-        (shared().policy(idem::Policy::inherit().discard_result()), StatusCode::OK, 0),
+        (shared(), http::StatusCode::OK, 1),
+        (shared(), http::StatusCode::BAD_GATEWAY, 0),
+        (shared().store_event_streams(), http::StatusCode::OK, 0),
+        (shared().policy(Policy::inherit().discard_result()), http::StatusCode::OK, 0),
     ] {
         let app = app(move |_| (status, [("content-type", "text/event-stream")], "data: a\n\n")).layer(layer);
         let log = logged(async {
