@@ -98,8 +98,8 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// While suspects run, such a source cancels its subscription, so that their crashes do not count against prefetched
 /// messages. If the queue has a single active consumer, the next one takes over. The source stays subscribed at a
 /// concurrency of one, and on a transient or auto-delete queue. To recognize those, it declares the queue once more
-/// before its first suspect, and the broker may log that as `precondition_failed`. **Give the consumer of an
-/// auto-delete queue the configure permission for it**, or cancelling can delete the queue.
+/// before its first suspect, and the broker may log that as `precondition_failed`. Without the configure permission
+/// for the queue, the source cannot tell its kind, and stays subscribed too.
 ///
 /// # Policies and broker settings
 ///

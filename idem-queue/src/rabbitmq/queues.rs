@@ -74,7 +74,7 @@ pub(super) async fn exists(connection: &Connection, name: &str) -> lapin::Result
 ///
 /// AMQP does not show a queue's settings, but the refusal of a declaration names the first one that differs. The broker
 /// compares `durable` first and `auto_delete` second, so nothing is known about a transient queue. A user who may not
-/// declare the queue learns nothing either, but is assumed to consume a queue that is meant to last.
+/// declare the queue learns nothing either.
 pub(super) async fn may_auto_delete(connection: &Connection, name: &str) -> lapin::Result<bool> {
     // Fail if the queue is missing, because the declaration would create it.
     count(connection, name).await?;
@@ -82,7 +82,9 @@ pub(super) async fn may_auto_delete(connection: &Connection, name: &str) -> lapi
     let declared = channel.queue_declare(name.into(), QueueDeclareOptions::durable(), FieldTable::default()).await;
     let Err(error) = declared else { return Ok(false) };
     let ErrorKind::ProtocolError(refusal) = error.kind() else { return Err(error) };
-    Ok(["arg 'durable'", "arg 'auto_delete'"].iter().any(|setting| refusal.get_message().as_str().contains(setting)))
+    let names = |setting: &str| refusal.get_message().as_str().contains(setting);
+    let differs_elsewhere = names("inequivalent arg") && !names("arg 'durable'") && !names("arg 'auto_delete'");
+    Ok(!differs_elsewhere)
 }
 
 /// Returns the broker's text for a `NOT_FOUND` error.

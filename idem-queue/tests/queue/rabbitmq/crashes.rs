@@ -202,12 +202,12 @@ async fn a_suspect_does_not_delete_an_auto_delete_queue() {
 }
 
 #[tokio::test]
-async fn a_user_who_may_not_declare_queues_can_pause() {
+async fn a_user_who_may_not_declare_queues_stays_subscribed() {
     SERVER.control(&["add_user", "worker", "secret"]).unwrap();
     SERVER.control(&["set_permissions", "worker", "^$", ".*", ".*"]).unwrap();
     let broker = Classic::start().await.0;
     let source = RabbitMq::connect(dial(&SERVER.url().replace("//", "//worker:secret@")), &broker.queue).await;
-    assert_eq!(subscribers_during_a_suspect(&broker, source.unwrap(), 4).await, 0);
+    assert_eq!(subscribers_during_a_suspect(&broker, source.unwrap(), 4).await, 1);
 }
 
 #[tokio::test]
