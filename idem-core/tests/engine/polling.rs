@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use idem_core::{Engine, ErrorKind, Policy, StoreErrorKind};
+use idem_core::{CachedStore, Engine, ErrorKind, Policy, StoreErrorKind};
 use tokio::time::sleep;
 
 use crate::support::server::{FAILS_OPEN, SECOND, Server, call, ran_once};
@@ -69,4 +69,13 @@ async fn the_retry_of_a_claim_waits_for_a_store_that_sheds_it_but_makes_progress
     sleep(SECOND / 100).await;
     trouble(&store.0.claims, &[&[Trouble::Unheard], &[Trouble::Shed; 8][..]].concat());
     assert!(ran_once(&call(engine, 0, SECOND).await));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_duplicate_behind_a_cache_does_not_wait_for_a_claim_that_nobody_polls() {
+    let store = CachedStore::new(Server::new(8, 5), 1 << 20, 60 * SECOND);
+    let engine = Engine::builder(store).policy(FAILS_OPEN).build().unwrap();
+    let mut unpolled = Box::pin(call(engine.clone(), 0, Duration::ZERO));
+    assert!(unpolled.as_mut().now_or_never().is_none());
+    assert!(ran_once(&call(engine, 0, Duration::ZERO).await));
 }
