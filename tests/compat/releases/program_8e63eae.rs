@@ -13,6 +13,9 @@ use tower::ServiceExt as _;
 const _: fn(&sqlx::PgPool) -> idem::postgres::PostgresStore = |pool| PostgresStore::new(pool);
 const _: fn(IdempotencyLayer) -> IdempotencyLayer = IdempotencyLayer::store_event_streams;
 
+/// Later releases hide this method from their documentation, so `cargo-semver-checks` no longer protects it.
+const _: () = _ = idem::RedisStore::record;
+
 #[tokio::test]
 async fn a_retry_receives_the_events_of_the_first_request() {
     static RUNS: AtomicU32 = AtomicU32::new(0);
