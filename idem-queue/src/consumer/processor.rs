@@ -113,7 +113,7 @@ impl<S: Source, E> Processor<'_, S, E> {
                     biased;
                     decided = AssertUnwindSafe(deciding).catch_unwind() => decided.map_err(|panic| panicked(&*panic)),
                     verdict = self.handler_deadline() => Err(verdict),
-                    _ = self.cancelled.wait() => return self.hand_back(&delivery).await,
+                    &() = self.cancelled.wait() => return self.hand_back(&delivery).await,
                     never = self.keep_extending(&delivery) => match never {},
                 }
             }

@@ -158,7 +158,7 @@ impl Drop for Entry {
         let history = &mut self.0.process.host.enter().history;
         let call = &mut history.calls[self.0.index];
         call.ended = self.0.now();
-        call.is_killed = history.exits[call.process].has_exited;
+        call.is_killed = history.exits[call.process].has_happened;
     }
 }
 

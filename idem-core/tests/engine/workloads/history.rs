@@ -32,7 +32,7 @@ pub(super) struct Key {
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Exited {
-    pub(super) has_exited: bool,
+    pub(super) has_happened: bool,
     /// When the process began to shut down or crashed. A pause can make that later than planned.
     pub(super) stopped_at: Duration,
     pub(super) at: Duration,

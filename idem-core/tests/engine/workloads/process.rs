@@ -93,7 +93,7 @@ async fn run(world: Arc<World>, index: usize, arrivals: Vec<Arrival>) {
             Some(process.engine.shutdown(limit).await)
         }
     };
-    host.enter().history.exits[index] = Exited { has_exited: true, stopped_at, at: host.now(), unfinished };
+    host.enter().history.exits[index] = Exited { has_happened: true, stopped_at, at: host.now(), unfinished };
 }
 
 fn engine(host: &Host) -> Engine {

@@ -138,9 +138,9 @@ fn fails_in_time(run: &Run<'_>, call: &Call) -> bool {
 fn time_unpolled(run: &Run<'_>, call: &Call) -> Duration {
     // Each pause or late poll can also start the claim's time again.
     let pauses = run.pauses(call).iter().filter(|pause| overlaps(pause, &call.claiming()));
-    let paused: Duration = pauses.map(|pause| pause.end.saturating_sub(pause.start) + run.timeout).sum();
+    let stopped: Duration = pauses.map(|pause| pause.end.saturating_sub(pause.start) + run.timeout).sum();
     let polls = run.operation(call).callers.polled_every.map(|interval| interval * MAX_POLLS + run.timeout);
-    paused + polls.unwrap_or_default()
+    stopped + polls.unwrap_or_default()
 }
 
 fn runs_early_in_long_outage(run: &Run<'_>, call: &Call) -> bool {

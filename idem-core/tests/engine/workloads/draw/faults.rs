@@ -149,7 +149,7 @@ fn moments(service: &Service) -> Vec<Duration> {
 
 fn waves(operation: &Operation) -> Vec<Duration> {
     let Load::Waves { every, .. } = operation.load else { return Vec::new() };
-    (0..).map(|wave| every * wave).take_while(|at| *at < operation.period.end).collect()
+    (0..u32::MAX).map(|wave| every * wave).take_while(|at| *at < operation.period.end).collect()
 }
 
 fn thaws(service: &Service) -> Vec<Duration> {
