@@ -98,9 +98,9 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 ///
 /// While suspects run, such a source cancels its subscription, so that their crashes do not count against prefetched
 /// messages. If the queue has a single active consumer, the next one takes over. The source stays subscribed at a
-/// concurrency of one, and on a transient or auto-delete queue. To recognize those, it declares the queue once more
-/// before its first suspect, and the broker may log that as `precondition_failed`. Without the configure permission
-/// for the queue, the source cannot tell its kind, and stays subscribed too.
+/// concurrency of one, and on a queue that is transient, auto-delete or declared with `x-expires`. To recognize those,
+/// it declares the queue once more before its first suspect, and the broker may log that as `precondition_failed`.
+/// **Give the consumer of such a queue the configure permission for it**, or cancelling can delete the queue.
 ///
 /// # Policies and broker settings
 ///
@@ -228,8 +228,8 @@ impl RabbitMq {
     /// running handlers. The default is `false`, so those messages wait until the handlers have finished.
     ///
     /// Leave this disabled if the queue has a single active consumer, and its successor must not overlap with the old
-    /// handlers. Also leave it disabled on an auto-delete queue, which would be deleted while they run. At a
-    /// concurrency of one, nothing is prefetched, and the source stays subscribed.
+    /// handlers. Also leave it disabled on a queue that is auto-delete or expires, which could be deleted while they
+    /// run. At a concurrency of one, nothing is prefetched, and the source stays subscribed.
     #[must_use]
     pub fn unsubscribe_on_shutdown(mut self, enabled: bool) -> Self {
         self.unsubscribes_on_shutdown = enabled;
@@ -442,7 +442,7 @@ impl Source for RabbitMq {
             return Ok(Vec::new());
         }
         let cancelling = async {
-            if self.broker.may_auto_delete().await? {
+            if self.broker.needs_subscriber().await? {
                 return Ok(Vec::new());
             }
             self.subscription.lock().await.cancel().await.map_err(QueueError::client)

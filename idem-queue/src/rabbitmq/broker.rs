@@ -37,7 +37,7 @@ pub(super) struct Broker {
     pub(super) publisher: RabbitMqPublisher,
     delays: Vec<DelayQueue>,
     /// Cached, because the broker logs an error for each check.
-    may_auto_delete: OnceCell<bool>,
+    needs_subscriber: OnceCell<bool>,
     /// Whether an ack is still pending long after its channel was lost. lapin normally fails unsent frames before it
     /// reconnects, so such an ack means that lapin is waiting to write to the broken socket, and will never recover.
     has_stuck_ack: AtomicBool,
@@ -52,7 +52,7 @@ impl Broker {
             queue: queue.to_owned(),
             dead_queue: format!("{queue}.dead"),
             delays: DelayQueue::all(queue),
-            may_auto_delete: OnceCell::new(),
+            needs_subscriber: OnceCell::new(),
             has_stuck_ack: AtomicBool::new(false),
         })
     }
@@ -86,12 +86,12 @@ impl Broker {
     }
 
     /// Returns whether cancelling the subscription may delete the work queue with its messages.
-    pub(super) async fn may_auto_delete(&self) -> Result<bool, QueueError> {
+    pub(super) async fn needs_subscriber(&self) -> Result<bool, QueueError> {
         let check = || async {
             let connection = self.link.get().await?;
-            queues::may_auto_delete(&connection, &self.queue).await.map_err(QueueError::client)
+            queues::needs_subscriber(&connection, &self.queue).await.map_err(QueueError::client)
         };
-        self.may_auto_delete.get_or_try_init(check).await.copied()
+        self.needs_subscriber.get_or_try_init(check).await.copied()
     }
 
     /// Declares the queues again if the broker has lost its data, but fails if someone has deleted the work queue.

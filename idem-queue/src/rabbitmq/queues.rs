@@ -73,18 +73,18 @@ pub(super) async fn exists(connection: &Connection, name: &str) -> lapin::Result
 /// Returns whether the broker may delete the queue when its last subscriber cancels.
 ///
 /// AMQP does not show a queue's settings, but the refusal of a declaration names the first one that differs. The broker
-/// compares `durable` first and `auto_delete` second, so nothing is known about a transient queue. A user who may not
-/// declare the queue learns nothing either.
-pub(super) async fn may_auto_delete(connection: &Connection, name: &str) -> lapin::Result<bool> {
+/// compares `durable`, `auto_delete` and `x-expires` first and in that order, so nothing is known about a transient
+/// queue. A user who may not declare the queue learns nothing either, but could not replace it once it was deleted, and
+/// so is assumed to consume a queue that lasts.
+pub(super) async fn needs_subscriber(connection: &Connection, name: &str) -> lapin::Result<bool> {
     // Fail if the queue is missing, because the declaration would create it.
     count(connection, name).await?;
     let channel = connection.create_channel().await?;
     let declared = channel.queue_declare(name.into(), QueueDeclareOptions::durable(), FieldTable::default()).await;
     let Err(error) = declared else { return Ok(false) };
     let ErrorKind::ProtocolError(refusal) = error.kind() else { return Err(error) };
-    let names = |setting: &str| refusal.get_message().as_str().contains(setting);
-    let differs_elsewhere = names("inequivalent arg") && !names("arg 'durable'") && !names("arg 'auto_delete'");
-    Ok(!differs_elsewhere)
+    let settings = ["arg 'durable'", "arg 'auto_delete'", "arg 'x-expires'"];
+    Ok(settings.iter().any(|setting| refusal.get_message().as_str().contains(setting)))
 }
 
 /// Returns the broker's text for a `NOT_FOUND` error.

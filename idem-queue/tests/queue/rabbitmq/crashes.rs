@@ -5,7 +5,7 @@ use std::future::pending;
 
 use idem_queue::{Message, RabbitMq, Source, json};
 use lapin::options::{BasicGetOptions, BasicRejectOptions, QueueDeclareOptions};
-use lapin::types::FieldTable;
+use lapin::types::{AMQPValue, FieldTable};
 use test_support::Proxy;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -202,12 +202,24 @@ async fn a_suspect_does_not_delete_an_auto_delete_queue() {
 }
 
 #[tokio::test]
-async fn a_user_who_may_not_declare_queues_stays_subscribed() {
+async fn a_suspect_does_not_let_a_queue_expire() {
+    let broker = Quorum::start().await.0;
+    broker.delete("").await;
+    let mut arguments = FieldTable::default();
+    arguments.insert("x-expires".into(), AMQPValue::LongInt(600_000));
+    arguments.insert("x-max-length".into(), AMQPValue::LongInt(1_000));
+    let channel = broker.connection.create_channel().await.unwrap();
+    channel.queue_declare(broker.queue.clone().into(), QueueDeclareOptions::durable(), arguments).await.unwrap();
+    assert_eq!(subscribers_during_a_suspect(&broker, connect(&broker).await, 4).await, 1);
+}
+
+#[tokio::test]
+async fn a_user_who_may_not_declare_queues_can_pause() {
     SERVER.control(&["add_user", "worker", "secret"]).unwrap();
     SERVER.control(&["set_permissions", "worker", "^$", ".*", ".*"]).unwrap();
     let broker = Classic::start().await.0;
     let source = RabbitMq::connect(dial(&SERVER.url().replace("//", "//worker:secret@")), &broker.queue).await;
-    assert_eq!(subscribers_during_a_suspect(&broker, source.unwrap(), 4).await, 1);
+    assert_eq!(subscribers_during_a_suspect(&broker, source.unwrap(), 4).await, 0);
 }
 
 #[tokio::test]
