@@ -61,12 +61,17 @@ impl Connector {
         &self,
         wrap: impl FnOnce(MultiplexedConnection, Info, Duration) -> T,
     ) -> Result<T, RequestError> {
-        let opened = match watch_for_block(self.handshake()).await {
-            // The block may have used up a timeout. To report that would fail the calls that have arrived meanwhile.
-            (Err(_), true) => self.handshake().await,
-            (opened, _) => opened,
+        let opening = async {
+            let (client, info, round_trip) = match watch_for_block(self.handshake()).await {
+                // The block may have used up a timeout. Reporting that would fail the calls that arrived meanwhile.
+                (Err(_), true) => self.handshake().await?,
+                (opened, _) => opened?,
+            };
+            Ok(wrap(client, info, round_trip))
         };
-        opened.map(|(client, info, round_trip)| wrap(client, info, round_trip))
+        // Don't mistake a panic in the client library for an unreachable server.
+        let opened = AssertUnwindSafe(opening).catch_unwind().await;
+        opened.map_err(|panic| RequestError::panicked(&*panic))?
     }
 
     async fn handshake(&self) -> Result<(MultiplexedConnection, Info, Duration), RequestError> {
@@ -79,12 +84,8 @@ impl Connector {
             self.accept(&mut client, &info).await?;
             Ok((client, info, round_trip))
         };
-        // Don't mistake a panic in the client library for an unreachable server.
-        match tokio::time::timeout(CONNECT_TIMEOUT, AssertUnwindSafe(Box::pin(opening)).catch_unwind()).await {
-            Ok(Ok(opened)) => opened,
-            Ok(Err(panic)) => Err(RequestError::panicked(&*panic)),
-            Err(_) => Err(RequestError::connect_timeout()),
-        }
+        let opened = tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(opening)).await;
+        opened.map_err(|_| RequestError::connect_timeout())?
     }
 
     async fn accept(&self, client: &mut MultiplexedConnection, info: &Info) -> Result<(), RequestError> {
