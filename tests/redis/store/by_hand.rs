@@ -1,4 +1,4 @@
-//! What docs/operating-redis.md does by hand, with `redis-cli`.
+//! What docs/decisions/record-layout.md does by hand, with `redis-cli`.
 
 use std::process::Command;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use idem_redis::RedisStore;
 use test_support::RedisServer;
 use tokio::time::{sleep, timeout};
 
-const DOCUMENT: &str = include_str!("../../../docs/operating-redis.md");
+const DOCUMENT: &str = include_str!("../../../docs/decisions/record-layout.md");
 const LEASE: Duration = Duration::from_secs(1);
 
 /// What the documented search prints, on this server.
