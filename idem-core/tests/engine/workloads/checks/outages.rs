@@ -23,8 +23,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check::Call("a caller waits for its result to be stored while its lease lasts", waits_for_write),
 ];
 
-/// A claim needs this many polls to fail: for its two round trips, its withdrawal, a repeated try and the last reply.
-const MAX_POLLS: u32 = 5;
+/// A claim needs this many polls to fail: for its two round trips, its withdrawal, a repeated try and the last reply,
+/// and for two more tries if it notices late that it was shed.
+const MAX_POLLS: u32 = 7;
 const MAX_RESULT_WAIT: Duration = Duration::from_secs(30);
 
 /// Returns whether a healthy store may count as failed, because the caller did not read its replies in time.
@@ -49,7 +50,18 @@ fn fails_closed_with_cause(run: &Run<'_>, call: &Call) -> bool {
         || run.meets_outage(call, &claiming)
         || run.faults_in(call, &claiming).any(|it| it.kind.is_refusal() || matches!(it.kind, FaultKind::Slow(_)))
         || is_callers_fault(run, call)
+        || follows_late_duplicate(run, call)
         || overload::may_be_refused(run, call)
+}
+
+/// Returns whether the call may have spent its time behind a cache, waiting for a duplicate that is polled late.
+fn follows_late_duplicate(run: &Run<'_>, call: &Call) -> bool {
+    let is_concurrent = |other: &Call| {
+        other.index != call.index && other.process == call.process && overlaps(&other.claiming(), &call.claiming())
+    };
+    run.service.backend.is_cached
+        && run.operation(call).callers.polled_every.is_some()
+        && run.history.duplicates_of(call).any(is_concurrent)
 }
 
 fn can_be_retried(_: &Run<'_>, call: &Call) -> bool {
