@@ -467,7 +467,7 @@ impl Source for RabbitMq {
     }
 
     async fn hand_back(&self, delivery: &Delivery<Receipt>) -> Result<(), QueueError> {
-        // `close` copies the message once the subscription has ended. An earlier copy could be on its way back to this
+        // `close` copies the message once the subscription has ended. An earlier copy could be in flight to this
         // source at that moment, and the broker would then mark it as redelivered.
         self.hold(delivery, Instant::now());
         Ok(())

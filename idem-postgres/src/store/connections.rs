@@ -251,7 +251,7 @@ impl Connections {
     /// Returns `connection` to the pool, which takes a round trip, and then frees `permits`.
     async fn release(&self, connection: Box<dyn Pooled>, permits: Permits) {
         let ping = connection.release();
-        // This future owns both, so that whoever cancels it frees both.
+        // This future owns the connection and the permits, so dropping it releases them together.
         let release = async move {
             let _ = ping.await;
             drop(permits);
