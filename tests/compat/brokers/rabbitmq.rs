@@ -207,3 +207,6 @@ async fn first_failures_of_99ffc32_are_read_and_written() {
         assert_eq!(headers.inner()["idem-first-failure"], text(&first_failure));
     }
 }
+
+/// The option that ce13f3a added.
+const _: fn(RabbitMq, bool) -> RabbitMq = RabbitMq::unsubscribe_on_shutdown;

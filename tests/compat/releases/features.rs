@@ -41,3 +41,10 @@ fn features_of_37d4830_are_still_declared() {
         assert!(manifest.contains("\nactix-web = ["), "the feature `actix-web` was removed");
     }
 }
+
+#[test]
+fn features_of_ce13f3a_are_still_declared() {
+    for manifest in [include_str!("../../../Cargo.toml"), include_str!("../../../idem-queue/Cargo.toml")] {
+        assert!(manifest.contains("\noutbox-sqlx-09 = ["), "the feature `outbox-sqlx-09` was removed");
+    }
+}
