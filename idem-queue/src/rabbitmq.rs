@@ -35,7 +35,7 @@ use broker::Broker;
 use errors::{is_deleted, is_refusal};
 use link::{Link, TICK, WARNING_TICKS, retry_with_backoff};
 use recovery::Subscriber;
-use subscription::{PAUSE_TIMEOUT, Subscription};
+use subscription::Subscription;
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(100);
 /// A retry, typically after a conflict, may wait in this process instead of a delay queue if it is due within this time
@@ -76,6 +76,9 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// write permission on `amq.default`. The original is acknowledged only after the broker has confirmed the copy. If
 /// that confirmation is lost, the copy can become a duplicate.
 ///
+/// The source checks that each of these queues exists with a passive declaration. From RabbitMQ 4.2.6, that needs a
+/// permission on the queue. Releases 4.2.6 and 4.3.0 require the configure permission, whereas 4.2.7 accepts any.
+///
 /// If the work queue is deleted, its consumers stop with an error, because declaring it again would not restore its
 /// bindings. Declare and bind it before you restart them. If the broker comes back with none of the queues, a source
 /// from [`connect`](Self::connect) logs a warning and declares them again.
@@ -91,22 +94,35 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 ///
 /// # Crashes
 ///
-/// A source from [`connect`](Self::connect) counts each redelivery that it receives as one
-/// [crash](crate::Consumer#messages-that-crash-the-process), whatever `x-delivery-count` says. It stores the count in a
-/// copy, so a redelivered message moves to the back of the queue. If that copy fails, as during a resource alarm, the
-/// source trusts the broker's count.
+/// A source from [`connect`](Self::connect) counts a message's redeliveries as
+/// [crashes](crate::Consumer#messages-that-crash-the-process). How it does so depends on the type of the work queue.
 ///
-/// While suspects run, such a source cancels its subscription, so that their crashes do not count against prefetched
-/// messages. If the queue has a single active consumer, the next one takes over. The source stays subscribed at a
-/// concurrency of one, and on a queue that is transient, auto-delete or declared with `x-expires`. To recognize those,
-/// it declares the queue once more before its first suspect, and the broker may log that as `precondition_failed`.
-/// **Give the consumer of such a queue the configure permission for it**, or cancelling can delete the queue.
+/// A **quorum queue** counts them itself, so a redelivered message keeps its place and its expiration. That count also
+/// rises when an operator views the message, which makes it a suspect from the second view on. When the count would
+/// dead-letter a message, the source replaces it with a copy that has further chances to run alone. A message that
+/// crashes the process therefore does so up to eight times.
+///
+/// A **classic queue** does not count them, so the source stores the count in a copy, and a redelivered message moves to
+/// the back of the queue. While suspects run, the source also cancels its subscription, so that their crashes do not
+/// count against prefetched messages. It keeps declaring the queue meanwhile, so that an `expires` policy does not
+/// delete it. [`stay_subscribed_for_suspects`](Self::stay_subscribed_for_suspects) disables the cancellation.
+///
+/// The source also stays subscribed at a concurrency of one, and on a queue that is transient, auto-delete or declared
+/// with `x-expires`. **It recognizes such a queue only if its user has the configure permission for it.** Otherwise,
+/// cancelling can delete an auto-delete queue.
+///
+/// AMQP does not show a queue's type or settings, so the source learns them from up to two requests that the broker
+/// refuses, and logs as `precondition_failed`. It sends each once, when it receives its first redelivery or suspect.
+///
+/// If a copy fails, as during a resource alarm, the source trusts the broker's count.
 ///
 /// # Policies and broker settings
 ///
 /// - Exclude all of these queues from `expires` policies. Such a policy deletes `<queue>.dead`, and deletes the other
 ///   queues once no consumer runs.
 /// - Exclude `<queue>.dead` from `message-ttl` policies, which delete dead letters.
+/// - Exclude the delay queues from `delivery-limit` policies. A waiting retry is requeued a few times, so a low limit
+///   returns it to the work queue early.
 /// - If `<queue>.dead` was declared by you or by idem 0.1.2, set `overflow: reject-publish` on it. Otherwise, a
 ///   `max-length` policy deletes the oldest dead letters.
 /// - A message must be settled within the broker's `consumer_timeout`, which is 30 minutes by default, or the channel
@@ -141,6 +157,7 @@ pub struct RabbitMq {
     subscription: Mutex<Subscription>,
     held: std::sync::Mutex<Vec<Held>>,
     unsubscribes_on_shutdown: bool,
+    stays_subscribed_for_suspects: bool,
     /// Whether a shutdown has ended the subscription early, so that no retry should wait in this process.
     has_stopped: AtomicBool,
 }
@@ -220,6 +237,7 @@ impl RabbitMq {
             subscription: Mutex::default(),
             held: Vec::new().into(),
             unsubscribes_on_shutdown: false,
+            stays_subscribed_for_suspects: false,
             has_stopped: AtomicBool::new(false),
         }
     }
@@ -233,6 +251,23 @@ impl RabbitMq {
     #[must_use]
     pub fn unsubscribe_on_shutdown(mut self, enabled: bool) -> Self {
         self.unsubscribes_on_shutdown = enabled;
+        self
+    }
+
+    /// Sets whether the source stays subscribed to a classic queue while a [suspect](Self#crashes) runs. The default is
+    /// `false`. On a quorum queue, it always stays subscribed.
+    ///
+    /// By default, a source from [`connect`](Self::connect) cancels that subscription, which has two side effects:
+    ///
+    /// - If the queue has a single active consumer, the next one takes over while this one's handlers are running.
+    /// - The resumed subscription has a new prefetch count, so messages can wait behind this source's long jobs while
+    ///   other workers are idle.
+    ///
+    /// Enable this to avoid both, and on an auto-delete queue for which the user lacks the configure permission. In
+    /// return, harmless messages can be dead-lettered as `crashed` if several others crash the process at once.
+    #[must_use]
+    pub fn stay_subscribed_for_suspects(mut self, enabled: bool) -> Self {
+        self.stays_subscribed_for_suspects = enabled;
         self
     }
 
@@ -437,23 +472,7 @@ impl Source for RabbitMq {
     }
 
     async fn pause(&self) -> Result<Vec<Delivery<Receipt>>, QueueError> {
-        // At a concurrency of one, the suspect fills the prefetch window, and a single active consumer keeps its turn.
-        if !self.broker.link.reconnects() || self.prefetch == 1 {
-            return Ok(Vec::new());
-        }
-        let cancelling = async {
-            if self.broker.needs_subscriber().await? {
-                return Ok(Vec::new());
-            }
-            self.subscription.lock().await.cancel().await.map_err(QueueError::client)
-        };
-        let Ok(Ok(prefetched)) = timeout(PAUSE_TIMEOUT, Box::pin(cancelling)).await else {
-            // The next `receive` replaces the subscription if it has ended.
-            tracing::warn!(queue = self.name(), "failed to pause the RabbitMQ subscription");
-            return Ok(Vec::new());
-        };
-        let stored = prefetched.into_iter().map(|delivery| self.store_crashes(self.accept(delivery)));
-        Ok(join_all(stored).await.into_iter().flatten().collect())
+        Ok(self.pause_for_suspect().await)
     }
 
     async fn stop(&self) -> Result<(), QueueError> {

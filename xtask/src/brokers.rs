@@ -32,7 +32,7 @@ pub(crate) fn exits() -> Result<Outcome, Error> {
     Features::get().require_brokers()?;
     let rabbitmq = conda::prefix(RABBITMQ)?;
     let kafka = kafka::jars()?;
-    let mut test = suite::tests(&["--test", "queue", "--", "--ignored", EXITS])?;
+    let mut test = suite::tests(&["--test", "queue", "--", "--ignored", EXITS, "rabbitmq::"])?;
     check_some(test.env("IDEM_RABBITMQ", rabbitmq).env("IDEM_KAFKA", kafka))
 }
 

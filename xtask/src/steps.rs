@@ -68,7 +68,7 @@ pub(crate) enum Step {
     Sqs,
     /// The slow tests on Apache Kafka, with killed consumers and brokers
     Kafka,
-    /// Workers on every broker, with messages that end their process
+    /// Workers on every broker, with messages that end their process, and the slow tests on `RabbitMQ`
     Exits,
     /// Upgrades and migrations beside the releases before the previous one
     Releases,

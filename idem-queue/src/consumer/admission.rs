@@ -2,8 +2,8 @@
 //! dead-lettered.
 //!
 //! A crash counts against every message that the consumer held. A message with repeated crashes is a *suspect*, and
-//! runs alone, while the source prefetches nothing. If crashes continue, the consumer first requeues the other held
-//! messages, its *neighbors*, so that the next crash does not count against them.
+//! runs alone, while the source may pause its prefetching. If crashes continue, the consumer first requeues the other
+//! held messages, its *neighbors*, so that the next crash does not count against them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::source::Delivery;
 /// A message with at least this many crashes runs alone. A single crash is usually caused by a deploy or a host
 /// failure.
 const RUN_ALONE_CRASHES: u32 = 2;
-const REQUEUE_OTHERS_CRASHES: u32 = 3;
-pub(super) const MAX_CRASHES: u32 = 5;
+pub(crate) const REQUEUE_OTHERS_CRASHES: u32 = 3;
+pub(crate) const MAX_CRASHES: u32 = 5;
 
 /// The redelivery delay of a requeued neighbor, which keeps it from being prefetched again while the suspect runs.
 const NEIGHBOR_DELAY: Duration = Duration::from_secs(30);

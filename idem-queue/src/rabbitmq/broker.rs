@@ -1,6 +1,7 @@
 //! The requests that a source makes: declaring, subscribing, acknowledging and copying.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use super::delays::DelayQueue;
 use super::errors::{Deleted, is_refusal};
 use super::link::{Link, TICK, WARNING_TICKS};
 use super::publisher::{POLL_INTERVAL, RabbitMqPublisher};
+use super::queues::Kind;
 use super::recovery::Subscriber;
 use super::{Receipt, deaths, properties, queues};
 use crate::error::{QueueError, require};
@@ -23,6 +25,10 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits the wait for the delay queues, so that an unresponsive one cannot keep the consumer from subscribing to the
 /// work queue.
 const DELAY_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Limits the wait for the queue's type, which holds up the consumer.
+const KIND_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a paused source declares its queue.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Room for the headers that the broker adds to a copy. lapin closes a connection that receives an oversized frame.
 const BROKER_HEADER_BYTES: usize = 2048;
 /// The number of ticks for which an ack may stay pending after its channel was lost.
@@ -38,6 +44,8 @@ pub(super) struct Broker {
     delays: Vec<DelayQueue>,
     /// Cached, because the broker logs an error for each check.
     needs_subscriber: OnceCell<bool>,
+    /// Cached for the same reason.
+    kind: OnceCell<Kind>,
     /// Whether an ack is still pending long after its channel was lost. lapin normally fails unsent frames before it
     /// reconnects, so such an ack means that lapin is waiting to write to the broken socket, and will never recover.
     has_stuck_ack: AtomicBool,
@@ -53,6 +61,7 @@ impl Broker {
             dead_queue: format!("{queue}.dead"),
             delays: DelayQueue::all(queue),
             needs_subscriber: OnceCell::new(),
+            kind: OnceCell::new(),
             has_stuck_ack: AtomicBool::new(false),
         })
     }
@@ -92,6 +101,29 @@ impl Broker {
             queues::needs_subscriber(&connection, &self.queue).await.map_err(QueueError::client)
         };
         self.needs_subscriber.get_or_try_init(check).await.copied()
+    }
+
+    /// Returns the type of the work queue. If the broker cannot be reached, the next call tries again.
+    pub(super) async fn kind(&self) -> Kind {
+        let check = || async {
+            let connection = self.link.get().await?;
+            queues::kind(&connection, &self.queue).await.map_err(QueueError::client)
+        };
+        match timeout(KIND_TIMEOUT, Box::pin(self.kind.get_or_try_init(check))).await {
+            Ok(Ok(kind)) => *kind,
+            _ => Kind::Unknown,
+        }
+    }
+
+    /// Keeps declaring the work queue passively, so that an `expires` policy does not delete it while it has no
+    /// subscriber.
+    pub(super) async fn keep_queue_in_use(self: Arc<Self>) {
+        loop {
+            sleep(KEEP_ALIVE_INTERVAL).await;
+            if let Err(error) = self.exists(&self.queue).await {
+                tracing::warn!(queue = self.queue, %error, "failed to declare the queue of a paused subscription");
+            }
+        }
     }
 
     /// Declares the queues again if the broker has lost its data, but fails if someone has deleted the work queue.

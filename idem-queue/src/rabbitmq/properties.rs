@@ -147,6 +147,11 @@ pub(super) fn reported_crashes(delivery: &lapin::message::Delivery) -> u32 {
     count(delivery, CRASHES_HEADER).saturating_add(if delivery.redelivered { counted } else { 0 })
 }
 
+/// Returns whether this is a redelivery whose count does not come from a delay queue.
+pub(super) fn has_delivery_count(delivery: &lapin::message::Delivery) -> bool {
+    delivery.redelivered && count(delivery, DELIVERY_COUNT_HEADER) > 0 && !is_inflated(delivery)
+}
+
 /// Returns whether the broker's delivery count may include deliveries from a delay queue. Sources subscribe to their
 /// delay queues, and each one that exits while it holds a waiting retry raises that retry's count. Those increments
 /// cannot be told apart from crashes.

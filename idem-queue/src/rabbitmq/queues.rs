@@ -7,6 +7,15 @@ use lapin::{Channel, Connection, ErrorKind};
 
 use super::recovery::Subscriber;
 
+/// The type of a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Classic,
+    Quorum,
+    /// The broker did not say, or named another type.
+    Unknown,
+}
+
 pub(super) fn long_string(bytes: impl AsRef<[u8]>) -> AMQPValue {
     AMQPValue::LongString(bytes.as_ref().into())
 }
@@ -43,12 +52,15 @@ pub(super) async fn subscribe(connection: &Connection, name: &str, prefetch: u16
 }
 
 pub(super) async fn consume(channel: Channel, name: &str) -> lapin::Result<Subscriber> {
+    consume_with(channel, name, FieldTable::default()).await
+}
+
+async fn consume_with(channel: Channel, name: &str, arguments: FieldTable) -> lapin::Result<Subscriber> {
     // Run the request in a spawned task, so that it completes even if the caller is cancelled. If it were cancelled,
     // lapin would leak the subscription and its connection.
     let name = name.into();
     let subscribing = tokio::spawn(async move {
-        let consumer =
-            channel.basic_consume(name, "".into(), BasicConsumeOptions::default(), FieldTable::default()).await?;
+        let consumer = channel.basic_consume(name, "".into(), BasicConsumeOptions::default(), arguments).await?;
         Ok(Subscriber { channel, consumer })
     });
     subscribing.await.map_err(std::io::Error::from)?
@@ -87,8 +99,32 @@ pub(super) async fn needs_subscriber(connection: &Connection, name: &str) -> lap
     Ok(settings.iter().any(|setting| refusal.get_message().as_str().contains(setting)))
 }
 
+/// Returns the type of a queue.
+///
+/// AMQP does not show it, but the broker names it when it refuses a subscription with an argument for streams. Unlike
+/// a declaration, that needs only the read permission, and does not depend on the queue's other settings.
+pub(super) async fn kind(connection: &Connection, name: &str) -> lapin::Result<Kind> {
+    let channel = connection.create_channel().await?;
+    // A broker that accepts the subscription then sends at most one message, which it requeues when the channel closes.
+    channel.basic_qos(1, BasicQosOptions::default()).await?;
+    let mut arguments = FieldTable::default();
+    arguments.insert("x-stream-offset".into(), long_string("next"));
+    let Err(error) = consume_with(channel, name, arguments).await else { return Ok(Kind::Unknown) };
+    let Some(refusal) = soft_error(&error, AMQPSoftError::PRECONDITIONFAILED) else { return Err(error) };
+    Ok(match refusal.rsplit(' ').next() {
+        Some("rabbit_classic_queue") => Kind::Classic,
+        Some("rabbit_quorum_queue") => Kind::Quorum,
+        _ => Kind::Unknown,
+    })
+}
+
 /// Returns the broker's text for a `NOT_FOUND` error.
 fn not_found(error: &lapin::Error) -> Option<&str> {
+    soft_error(error, AMQPSoftError::NOTFOUND)
+}
+
+/// Returns the broker's text if `error` has the given `code`.
+fn soft_error(error: &lapin::Error, code: AMQPSoftError) -> Option<&str> {
     let ErrorKind::ProtocolError(error) = error.kind() else { return None };
-    (*error.kind() == AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND)).then(|| error.get_message().as_str())
+    (*error.kind() == AMQPErrorKind::Soft(code)).then(|| error.get_message().as_str())
 }

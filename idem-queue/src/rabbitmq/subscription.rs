@@ -22,6 +22,8 @@ pub(super) struct Subscription {
     pub(super) pending: JoinSet<Result<Subscriber, QueueError>>,
     /// When to repeat the warning that lapin is recovering the connection.
     pub(super) next_warning: Option<Instant>,
+    /// The task that keeps the queue from expiring during a pause.
+    pub(super) keep_alive: JoinSet<()>,
     /// Whether `active` was cancelled and read to its end. Reading it again would wait forever.
     is_cancelled: bool,
 }
@@ -56,6 +58,7 @@ impl Subscription {
             self.active = Some(subscribed.map_err(QueueError::client)?.map_err(QueueError::client)?);
             self.is_cancelled = false;
         }
+        self.keep_alive.shutdown().await;
         Ok(())
     }
 }

@@ -4,6 +4,8 @@ mod crashes;
 mod faults;
 mod members;
 mod messages;
+mod pauses;
+mod redeliveries;
 mod redrive;
 mod shutdowns;
 mod stalls;
@@ -59,6 +61,19 @@ impl Rabbit {
         let channel = self.connection.create_channel().await.unwrap();
         let name = format!("{}{suffix}", self.queue);
         channel.queue_declare(name.into(), QueueDeclareOptions::durable(), arguments).await.unwrap();
+    }
+
+    /// Replaces the work queue with a quorum queue that has one more setting.
+    async fn declare_quorum_with(&self, name: &str, value: AMQPValue) {
+        self.delete("").await;
+        let mut arguments = FieldTable::default();
+        arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
+        arguments.insert("x-dead-letter-exchange".into(), AMQPValue::LongString("".into()));
+        let dead = format!("{}.dead", self.queue);
+        arguments.insert("x-dead-letter-routing-key".into(), AMQPValue::LongString(dead.into()));
+        arguments.insert(name.into(), value);
+        let channel = self.connection.create_channel().await.unwrap();
+        channel.queue_declare(self.queue.clone().into(), QueueDeclareOptions::durable(), arguments).await.unwrap();
     }
 
     async fn delete(&self, suffix: &str) {

@@ -16,7 +16,8 @@ use crate::{AppError, ms};
 
 const MESSAGES: u32 = 300;
 const FATAL: [u32; 6] = [25, 75, 125, 175, 225, 275];
-/// Each fatal message takes five exits, and a few more if its count was capped or, on Kafka, not yet watched.
+/// Each fatal message takes five exits, or eight on a quorum queue. It takes a few more if its count was capped or, on
+/// Kafka, not yet watched.
 const MAX_EXITS: usize = 10 * FATAL.len();
 
 /// A queue that another process can consume.
