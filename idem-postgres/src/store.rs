@@ -48,8 +48,8 @@ use crate::transaction::CLAIM;
 ///
 /// [`Engine::ready`](idem_core::Engine::ready) checks that the server is writable, and that the schema and grants are
 /// in place. [`Engine::preflight`](idem_core::Engine::preflight) also warns if the table has neither its primary key nor
-/// an equivalent index. It skips that check for a role that cannot read `pg_index`, `pg_attribute` or
-/// `pg_partitioned_table`.
+/// an equivalent index. If that check fails, as for a role that cannot read `pg_index`, `pg_attribute` or
+/// `pg_partitioned_table`, it logs a warning and continues.
 ///
 /// # Connections
 ///

@@ -91,3 +91,35 @@ async fn a_role_with_restricted_catalogs_passes_preflight() {
     let report = engine.preflight().await.unwrap();
     assert!(report.suggestion.is_some(), "it still finds schema 2");
 }
+
+#[tokio::test]
+async fn the_key_is_checked_beside_the_array_operators_of_intarray() {
+    const PARTS: &str = "CREATE TABLE a PARTITION OF idem_records (PRIMARY KEY (identity)) \
+        FOR VALUES WITH (MODULUS 1, REMAINDER 0)";
+    let Some(db) = Db::start(&[]).await else { return };
+    db.run("CREATE EXTENSION intarray").await;
+    assert_eq!(warnings(&engine(&db.pool)).await, [""; 0]);
+    assert!(warns(&db, "", "").await);
+    assert!(!warns(&db, "PARTITION BY HASH (identity)", PARTS).await);
+    assert!(warns(&db, "PARTITION BY HASH (identity, expires_at)", PARTS).await);
+}
+
+#[tokio::test]
+async fn an_sql_error_fails_preflight_only_if_it_would_fail_calls() {
+    let Some(db) = Db::start(&[]).await else { return };
+    // A table that shadows a catalog makes the query for the key invalid, and an overload that for the schema version.
+    db.run("CREATE SCHEMA shadow; CREATE TABLE shadow.pg_index ()").await;
+    db.run("CREATE FUNCTION idem_claim() RETURNS int LANGUAGE sql AS 'SELECT 1'").await;
+    db.run("CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA shadow TO app").await;
+    db.run("ALTER ROLE app SET search_path = public, shadow, pg_catalog").await;
+    let engine = engine(&pool(&db.server.url().replace("postgres@", "app@")));
+    let denied = engine.preflight().await.unwrap_err().to_string();
+    assert!(denied.contains("grant"), "{denied}");
+
+    db.run("GRANT SELECT, INSERT, UPDATE, DELETE ON idem_records TO app").await;
+    assert_eq!(warnings(&engine).await, [""; 0]);
+
+    db.run("DROP TABLE idem_records").await;
+    let missing = engine.preflight().await.unwrap_err().to_string();
+    assert!(missing.contains("apply schema.sql"), "{missing}");
+}

@@ -4,10 +4,10 @@ use idem_core::preflight::Grade::{Loses, Survives, Unknown};
 use idem_core::preflight::{Fault, Preflight};
 use idem_core::store::StoreError;
 
-use super::connections::{Connections, NO_PRIVILEGE, sqlstate};
+use super::connections::{Connections, sqlstate};
 use crate::row::Fields;
 
-/// Reads the settings that affect durability, and whether the schema is version 2.
+/// Reads the settings that affect durability.
 ///
 /// The store raises `synchronous_commit` from `off` to `on` for its own writes, so `local` is the only value with which
 /// those writes do not wait for synchronous standbys.
@@ -17,8 +17,9 @@ const SETTINGS: &str = "
         || boolsend(current_setting('full_page_writes')::boolean)
         || boolsend(current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') <> 'local')
         || boolsend(current_setting('synchronous_commit') = 'off')
-        || boolsend(EXISTS (SELECT FROM pg_proc WHERE oid = 'idem_claim'::regproc AND prosrc ~ 'idem schema 2[^0-9]'))
     FROM pg_class WHERE oid = 'idem_records'::regclass OR oid IN (SELECT relid FROM pg_partition_tree('idem_records'))";
+
+const HAS_SCHEMA_2: &str = "SELECT boolsend(EXISTS (SELECT FROM pg_proc WHERE oid = 'idem_claim'::regproc AND prosrc ~ 'idem schema 2[^0-9]'))";
 
 /// Returns whether two rows could have the same `identity`, in which case two claims can both insert theirs.
 ///
@@ -30,7 +31,8 @@ const LACKS_KEY: &str = "
             SELECT FROM pg_index WHERE indrelid = attrelid AND indnkeyatts = 1 AND indkey[0] = attnum
                 AND (indisunique OR indisexclusion) AND indisvalid AND indimmediate AND indpred IS NULL)
         ELSE EXISTS (
-            SELECT FROM pg_partitioned_table WHERE partrelid = attrelid AND NOT partattrs::int2[] <@ ARRAY[0::int2, attnum])
+            SELECT FROM pg_partitioned_table, unnest(partattrs) AS part
+            WHERE partrelid = attrelid AND part <> 0 AND part <> attnum)
         END))
     FROM pg_class JOIN pg_attribute ON attrelid = oid AND attname = 'identity'
     WHERE oid = 'idem_records'::regclass OR oid IN (SELECT relid FROM pg_partition_tree('idem_records'))";
@@ -42,10 +44,12 @@ const UPGRADE: &str = "An optional upgrade to schema 3 makes calls faster. Apply
     as the owner of idem's routines, with the service's search_path. If it keeps schema 2, its notice says why.";
 
 pub(super) async fn check(connections: &Connections) -> Result<Preflight, StoreError> {
+    // These come first, so that `SETTINGS` still fails if their error was due to the connection or a missing table.
+    let has_schema_2 = advisory(connections, "schema version", HAS_SCHEMA_2).await?;
+    let lacks_key = advisory(connections, "primary key", LACKS_KEY).await?;
     let mut row = Fields::first(connections.read(SETTINGS, &[]).await?);
     let [is_logged, fsync, full_page_writes, awaits_standbys, commits_asynchronously] =
         [row.flag()?, row.flag()?, row.flag()?, row.flag()?, row.flag()?];
-    let has_schema_2 = row.flag()?;
     let mut preflight = Preflight::new();
     preflight.suggestion = has_schema_2.then_some(UPGRADE);
     preflight.report(Fault::FullMemory, Survives, "Postgres does not evict rows");
@@ -78,16 +82,18 @@ pub(super) async fn check(connections: &Connections) -> Result<Preflight, StoreE
     if commits_asynchronously {
         preflight.warn("with `synchronous_commit = off`, a crash can undo your own commits, including calls with `tx`");
     }
-    if lacks_key(connections).await? {
+    if lacks_key {
         preflight.warn(ADD_KEY);
     }
     Ok(preflight)
 }
 
-async fn lacks_key(connections: &Connections) -> Result<bool, StoreError> {
-    match connections.read(LACKS_KEY, &[]).await {
-        // Calls don't need these catalogs, so a role that cannot read them must still pass.
-        Err(error) if sqlstate(&error) == Some(NO_PRIVILEGE) => Ok(false),
-        rows => Fields::first(rows?).flag(),
+/// Runs a check whose only purpose is advice. Calls don't depend on its query, so an SQL error counts as no finding.
+async fn advisory(connections: &Connections, check: &'static str, sql: &'static str) -> Result<bool, StoreError> {
+    let rows = connections.read(sql, &[]).await;
+    if let Some(sqlstate) = rows.as_ref().err().and_then(sqlstate) {
+        tracing::warn!(check, sqlstate, "preflight skipped a check whose query Postgres rejected");
+        return Ok(false);
     }
+    Fields::first(rows?).flag()
 }
