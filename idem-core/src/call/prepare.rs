@@ -47,6 +47,7 @@ impl Call {
             ttl: policy.unfinished_ttl(may_be_unknown || policy.on_crash != OnCrash::Rerun),
             on_crash: policy.on_crash,
             max_attempts: policy.max_attempts.map(u32::from),
+            max_result: policy.max_result,
         };
         let locations = (has_key && (self.earlier.is_some() || !engine.fallbacks().is_empty())).then(|| {
             let first_scope = self.operation.first_scope.as_deref();

@@ -86,7 +86,7 @@ impl Pending {
         policy: &Policy,
     ) -> Result<(Moment, ClaimReply), StoreError> {
         let reply = {
-            let limit = self.engine.store().timeout_for(policy.max_result);
+            let limit = self.engine.store().timeout_for(claim.max_result);
             let terms = Terms { priority, limit, fails_open: policy.fails_open() };
             self.engine.request(claim, &claim.identity, terms, &self.instruments, &mut self.progress)
         };

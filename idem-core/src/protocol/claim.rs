@@ -31,6 +31,8 @@ pub struct Claim {
     pub on_crash: OnCrash,
     /// The maximum number of attempts.
     pub max_attempts: Option<u32>,
+    /// The size of the largest result that the reply is expected to carry, which decides how long the engine waits.
+    pub(crate) max_result: usize,
 }
 
 /// What a call does when it finds a crashed attempt, whose side effect may or may not have happened.

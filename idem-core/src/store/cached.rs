@@ -10,6 +10,7 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use tokio_util::sync::CancellationToken;
 
+use super::client::timeout_for;
 use super::{Cause, Store, StoreError};
 use crate::clock::Instant;
 use crate::durability::Durability;
@@ -32,6 +33,9 @@ use crate::timing;
 /// After an operator changes or forgets a record, other processes may return the stale result for up to `max_age`. A
 /// call with different arguments always queries the store.
 ///
+/// Make this the outermost store. Through another wrapper, the engine takes cached replies for replies of the server,
+/// and notices an outage late.
+///
 /// ```
 /// use idem::{CachedStore, Engine, MemoryStore};
 /// use std::time::Duration;
@@ -44,16 +48,16 @@ pub struct CachedStore<S> {
     records: Cache<Identity, Cached, EntryWeighter>,
     max_age: Duration,
     in_flight: Mutex<ClaimsInFlight>,
-    /// A claim that has been in flight for this long would have timed out if its caller were polling it.
-    stale_after: Duration,
+    /// The engine's store timeout, if it is known.
+    timeout: Option<Duration>,
     /// Counts the calls to `resolve` and `amend`, with which an operator changes a record. If the count changes while a
     /// request is in flight, its reply may describe the record before the change, so the reply is not cached.
     epoch: RwLock<u64>,
 }
 
-/// The identities with a claim in flight, and when it began. Each token is cancelled when its claim gets a reply, fails
-/// or is dropped.
-type ClaimsInFlight = HashMap<Identity, (Instant, CancellationToken)>;
+/// The identities with a claim in flight, and when it becomes stale. Each token is cancelled when its claim gets a
+/// reply, fails or is dropped.
+type ClaimsInFlight = HashMap<Identity, (Option<Instant>, CancellationToken)>;
 
 /// A record that this process wrote or received, through a request that was sent at `since`.
 #[derive(Clone)]
@@ -87,7 +91,7 @@ impl<S: Store> CachedStore<S> {
             records: Cache::with_weighter(estimated_entries, max_bytes, EntryWeighter),
             max_age,
             in_flight: Mutex::default(),
-            stale_after: Duration::MAX,
+            timeout: None,
             epoch: RwLock::default(),
         }
     }
@@ -113,17 +117,24 @@ impl<S: Store> CachedStore<S> {
         if age < self.max_age { cached.reply(request, age) } else { None }
     }
 
-    /// Registers a claim for `identity` as in flight. If another one already is, waits for it to end unless it is
-    /// stale, and returns `None`.
-    async fn register_or_wait<'a>(&'a self, identity: &'a Identity) -> Option<ClaimGuard<'a>> {
-        let (began, other) = match lock(&self.in_flight).entry(identity.clone()) {
+    /// Returns when `request` times out if it is sent now. If it is still in flight then, nobody is polling it.
+    fn stale_at(&self, request: &Claim) -> Option<Instant> {
+        let limit = timeout_for(self.timeout?, request.max_result);
+        Some(Instant::now() + timing::first_try(limit))
+    }
+
+    /// Registers `request` as in flight. If another claim for its identity already is, waits for that to end unless it
+    /// is stale, and returns `None`.
+    async fn register_or_wait<'a>(&'a self, request: &'a Claim) -> Option<ClaimGuard<'a>> {
+        let identity = &request.identity;
+        let (stale_at, other) = match lock(&self.in_flight).entry(identity.clone()) {
             Entry::Occupied(other) => other.get().clone(),
             Entry::Vacant(entry) => {
-                entry.insert((Instant::now(), CancellationToken::new()));
+                entry.insert((self.stale_at(request), CancellationToken::new()));
                 return Some(ClaimGuard { in_flight: &self.in_flight, identity });
             }
         };
-        if began.elapsed() < self.stale_after {
+        if stale_at.is_none_or(|stale_at| Instant::now() < stale_at) {
             other.cancelled().await;
         }
         None
@@ -186,7 +197,7 @@ impl Cached {
 
 impl<S: Store> Store for CachedStore<S> {
     fn set_timeout(&mut self, timeout: Duration) {
-        self.stale_after = timing::first_try(timeout);
+        self.timeout = Some(timeout);
         self.store.set_timeout(timeout);
     }
 
@@ -206,7 +217,7 @@ impl<S: Store> Store for CachedStore<S> {
         if let Some(reply) = self.cached_reply(request) {
             return Ok(reply);
         }
-        let _guard = self.register_or_wait(&request.identity).await;
+        let _guard = self.register_or_wait(request).await;
         if let Some(reply) = self.cached_reply(request) {
             return Ok(reply);
         }

@@ -34,7 +34,7 @@ impl Client {
 
     /// Returns the timeout for a request that transfers up to `bytes` of a result. Large results get extra time.
     pub(crate) fn timeout_for(&self, bytes: usize) -> Duration {
-        self.timeout + transfer_time(bytes)
+        timeout_for(self.timeout, bytes)
     }
 
     /// Checks that the store can serve calls.
@@ -77,6 +77,11 @@ impl Client {
             reply.unwrap_or_else(|elapsed| Err(StoreError::Ambiguous(elapsed.into())))
         })
     }
+}
+
+/// Extends the store `timeout` for a request that transfers up to `bytes` of a result.
+pub(super) fn timeout_for(timeout: Duration, bytes: usize) -> Duration {
+    timeout + transfer_time(bytes)
 }
 
 /// Returns the extra time that a request gets for transferring a result of `bytes`.

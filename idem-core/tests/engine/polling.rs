@@ -1,10 +1,12 @@
 //! Calls that are polled rarely, as by a slow loop over a buffered stream.
 
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use idem_core::{CachedStore, Engine, ErrorKind, Policy, StoreErrorKind};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::support::server::{FAILS_OPEN, SECOND, Server, call, ran_once};
 use crate::support::watched::{Trouble, Watched, trouble};
@@ -77,5 +79,25 @@ async fn a_duplicate_behind_a_cache_does_not_wait_for_a_claim_that_nobody_polls(
     let engine = Engine::builder(store).policy(FAILS_OPEN).build().unwrap();
     let mut unpolled = Box::pin(call(engine.clone(), 0, Duration::ZERO));
     assert!(unpolled.as_mut().now_or_never().is_none());
+    let started = Instant::now();
     assert!(ran_once(&call(engine, 0, Duration::ZERO).await));
+    assert!(started.elapsed() < SECOND * 6 / 10, "it waits for one try, {:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn duplicates_behind_a_cache_share_one_slow_transfer_of_a_large_result() {
+    let server = Server::new(16, 5);
+    let policy = Policy::new().max_result(64 << 20);
+    assert!(ran_once(&call(server.engine(policy), 0, Duration::ZERO).await));
+    server.0.result_millis.store(1600, SeqCst);
+    server.0.requests.store(0, SeqCst);
+
+    let store = CachedStore::new(server.clone(), 1 << 20, 60 * SECOND);
+    let engine = Engine::builder(store).policy(policy).build().unwrap();
+    let duplicates = (0..12).map(async |index| {
+        sleep(SECOND / 10 * index).await;
+        call(engine.clone(), 0, Duration::ZERO).await
+    });
+    assert!(join_all(duplicates).await.into_iter().all(|result| result.unwrap().is_replayed()));
+    assert_eq!(server.0.requests.load(SeqCst), 1);
 }
