@@ -107,9 +107,10 @@ async fn the_key_is_checked_beside_the_array_operators_of_intarray() {
 #[tokio::test]
 async fn an_sql_error_fails_preflight_only_if_it_would_fail_calls() {
     let Some(db) = Db::start(&[]).await else { return };
-    // A table that shadows a catalog makes the query for the key invalid, and an overload that for the schema version.
+    // A table that shadows a catalog makes the query for the key invalid.
     db.run("CREATE SCHEMA shadow; CREATE TABLE shadow.pg_index ()").await;
-    db.run("CREATE FUNCTION idem_claim() RETURNS int LANGUAGE sql AS 'SELECT 1'").await;
+    // The query for the schema version needs this function.
+    db.run("REVOKE EXECUTE ON FUNCTION textregexeq FROM PUBLIC").await;
     db.run("CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA shadow TO app").await;
     db.run("ALTER ROLE app SET search_path = public, shadow, pg_catalog").await;
     let engine = engine(&pool(&db.server.url().replace("postgres@", "app@")));
