@@ -77,7 +77,7 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// that confirmation is lost, the copy can become a duplicate.
 ///
 /// The source checks that each of these queues exists with a passive declaration. From RabbitMQ 4.2.6, that needs a
-/// permission on the queue. Releases 4.2.6 and 4.3.0 require the configure permission, whereas 4.2.7 accepts any.
+/// permission on the queue. Releases 4.2.6 and 4.3.0 require the configure permission, whereas 4.2.7 and 4.3.1 accept any.
 ///
 /// If the work queue is deleted, its consumers stop with an error, because declaring it again would not restore its
 /// bindings. Declare and bind it before you restart them. If the broker comes back with none of the queues, a source
@@ -97,10 +97,13 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// A source from [`connect`](Self::connect) counts a message's redeliveries as
 /// [crashes](crate::Consumer#messages-that-crash-the-process). How it does so depends on the type of the work queue.
 ///
-/// A **quorum queue** counts them itself, so a redelivered message keeps its place and its expiration. That count also
-/// rises when an operator views the message, which makes it a suspect from the second view on. When the count would
-/// dead-letter a message, the source replaces it with a copy that has further chances to run alone. A message that
-/// crashes the process therefore does so up to eight times.
+/// A **quorum queue** counts them itself, so a redelivered message keeps its place and its expiration. When that count
+/// would dead-letter a message, the source replaces it with a copy that has further chances to run alone. A message that
+/// crashes the process therefore does so eight times, or more often if other such messages reset its count.
+///
+/// The broker's count also rises when an operator views a message. From the second view on, the message is a suspect,
+/// which runs alone and holds up the others. Views dead-letter it only if they make the source copy it three times
+/// before it runs.
 ///
 /// A **classic queue** does not count them, so the source stores the count in a copy, and a redelivered message moves to
 /// the back of the queue. While suspects run, the source also cancels its subscription, so that their crashes do not
@@ -112,7 +115,8 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// cancelling can delete an auto-delete queue.
 ///
 /// AMQP does not show a queue's type or settings, so the source learns them from up to two requests that the broker
-/// refuses, and logs as `precondition_failed`. It sends each once, when it receives its first redelivery or suspect.
+/// refuses. The broker logs them as `precondition_failed`, and lapin as a closed channel. The source sends each once,
+/// when it receives its first redelivery or suspect.
 ///
 /// If a copy fails, as during a resource alarm, the source trusts the broker's count.
 ///

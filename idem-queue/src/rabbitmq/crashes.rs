@@ -35,8 +35,8 @@ impl RabbitMq {
             // delivery count was inflated in a delay queue, so that later crashes are counted exactly.
             properties::is_inflated(inner)
         } else if self.is_counted(inner).await {
-            // The broker's count includes an operator's views, so it can make the message a suspect, but must not
-            // dead-letter it. Beyond that, each copy adds one crash.
+            // The broker's count includes an operator's views, so it can only make the message a suspect. Beyond
+            // that, each copy adds one crash.
             let earlier = delivery.history.crashes;
             let credible = reported.min(REQUEUE_OTHERS_CRASHES.saturating_sub(earlier));
             delivery.crashes = delivery.crashes.max(credible);

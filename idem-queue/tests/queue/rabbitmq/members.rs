@@ -64,6 +64,8 @@ impl<const IS_CLASSIC: bool> Broker for Connected<IS_CLASSIC> {
 }
 
 impl<const IS_CLASSIC: bool> Remote for Connected<IS_CLASSIC> {
+    const EXITS: usize = if IS_CLASSIC { 5 } else { 8 };
+
     fn address(&self) -> [String; 2] {
         [SERVER.url(), self.0.queue.clone()]
     }

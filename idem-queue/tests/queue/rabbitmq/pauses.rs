@@ -139,7 +139,8 @@ async fn the_single_active_consumer_of_a_quorum_queue_keeps_its_turn() {
     let broker = Quorum::start().await.0;
     broker.declare_quorum_with("x-single-active-consumer", AMQPValue::Boolean(true)).await;
     let active = started(connect(&broker).await).await;
-    until(async || broker.subscribers().await == 1).await;
+    broker.publish(&numbers(1)).await;
+    let _suspect = next(&active).await;
     // Unlike a source from `connect`, this one has subscribed once it has started.
     let standby = started(broker.open("").await).await;
 

@@ -16,12 +16,15 @@ use crate::{AppError, ms};
 
 const MESSAGES: u32 = 300;
 const FATAL: [u32; 6] = [25, 75, 125, 175, 225, 275];
-/// Each fatal message takes five exits, or eight on a quorum queue. It takes a few more if its count was capped or, on
-/// Kafka, not yet watched.
-const MAX_EXITS: usize = 10 * FATAL.len();
+/// A fatal message takes this many further exits at most, on average, if its count was capped or, on Kafka, not yet
+/// watched.
+const EXTRA_EXITS: usize = 5;
 
 /// A queue that another process can consume.
 pub(crate) trait Remote: Broker {
+    /// The exits that a fatal message takes if it is the only one.
+    const EXITS: usize = 5;
+
     /// Returns the server's address and the queue's name.
     fn address(&self) -> [String; 2];
     async fn attach(server: &str, queue: &str) -> impl Source;
@@ -89,7 +92,7 @@ pub(crate) async fn only_fatal_messages_are_dead_lettered<B: Remote>(count: usiz
     let settled = || BTreeSet::from_iter([recorded(log, "done"), recorded(log, "dead")].concat()).len();
     let mut workers: Vec<Worker> = Vec::new();
     while settled() < MESSAGES as usize {
-        assert!(recorded(log, "exit").len() <= MAX_EXITS, "the fatal messages are not stopped");
+        assert!(recorded(log, "exit").len() <= (B::EXITS + EXTRA_EXITS) * FATAL.len(), "the fatal messages are not stopped");
         assert!(started.elapsed() < ms(1_800_000), "only {} messages were settled", settled());
         workers.retain_mut(Worker::is_running);
         workers.resize_with(count, || Worker::spawn(&[&server, &queue, log]));
