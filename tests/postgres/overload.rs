@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use idem::postgres::PostgresStore;
 use idem::store::StoreErrorKind;
-use idem::{Engine, Error, ErrorKind, Identity, Loss, Outcome, Policy};
+use idem::{Engine, Error, ErrorKind, Identity, Loss, OnOutage, Outcome, Policy};
 use sqlx::Executor;
 use test_support::{Direction, Proxy};
 
@@ -47,6 +47,32 @@ async fn overload_delays_claims_and_no_live_body_loses_its_lease() {
     });
     keeps_its_lease(&engine, join_all(callers)).await;
     assert!(succeeded.get() > shed.get(), "{succeeded:?} succeeded and {shed:?} were shed");
+}
+
+/// Applies `fault`, and sends a burst over a slow link, so that most of its claims are shed. Returns how many of the 120
+/// calls ran unprotected.
+async fn unprotected_in_a_burst(db: &Db, fault: &str) -> usize {
+    db.run(fault).await;
+    let proxy = Proxy::start(db.server.port()).unwrap();
+    proxy.delay(Direction::ToClient, Duration::from_millis(120));
+    let builder = Engine::builder(PostgresStore::new(&pool(&url(proxy.port()))));
+    let policy = Policy::new().on_outage(OnOutage::RunUnprotected);
+    let engine = builder.policy(policy).store_timeout(Duration::from_secs(3)).build().unwrap();
+    let results = join_all((0..120).map(async |order| ship(&engine, &order.to_string()).await)).await;
+    results.iter().flatten().filter(|outcome| !outcome.is_recorded()).count()
+}
+
+#[tokio::test]
+async fn errors_of_a_misconfigured_server_show_that_it_is_not_down() {
+    let Some(db) = Db::start(&[]).await else { return };
+    assert_eq!(unprotected_in_a_burst(&db, "DROP TABLE idem_records").await, 0);
+}
+
+#[tokio::test]
+async fn a_read_only_server_is_down_under_load_too() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let read_only = "ALTER DATABASE postgres SET default_transaction_read_only = on";
+    assert_eq!(unprotected_in_a_burst(&db, read_only).await, 120);
 }
 
 #[tokio::test]

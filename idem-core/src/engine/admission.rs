@@ -214,12 +214,22 @@ impl Admission {
 impl Slot {
     /// Notes the reply to a request that was `sent` at the given time.
     pub(super) fn on_reply(&self, sent: Instant) {
+        self.note_reply(sent, |window, latency| window.on_reply(self.flight, latency));
+    }
+
+    /// Notes that the server has replied with an error that is no outage. That shows that it is alive, but not how much
+    /// work it can take.
+    pub(super) fn on_refusal(&self, sent: Instant) {
+        self.note_reply(sent, |_, _| {});
+    }
+
+    fn note_reply(&self, sent: Instant, adapt: impl FnOnce(&mut Window, f32)) {
         let now = Instant::now();
         let latency = (now - sent).as_secs_f32() / self.admission.timeout.as_secs_f32();
         let mut shards = self.admission.lock();
         let shard = self.admission.shard(&mut shards, self.shard_id);
         shard.health.on_reply(latency, shard.window.load(), now);
-        shard.window.on_reply(self.flight, latency);
+        adapt(&mut shard.window, latency);
     }
 
     /// Notes an error that looks like an outage, and returns the one for the call. A stalled shard's queues fail too.
@@ -261,11 +271,14 @@ impl Slot {
         }
     }
 
-    /// Returns whether a request has timed out while connecting to a shard that seemed healthy when it was `sent`.
-    pub(super) fn is_first_connect_timeout(&self, sent: Instant, error: &StoreError) -> bool {
-        matches!(error, StoreError::Unavailable(_))
-            && self.symptom(error, sent.elapsed()) == Symptom::Timeout
-            && self.admission.lock().get(&self.shard_id).is_some_and(|shard| !shard.health.was_failing_at(sent))
+    /// Returns whether a request that was `sent` at the given time has timed out while connecting.
+    pub(super) fn is_connect_timeout(&self, sent: Instant, error: &StoreError) -> bool {
+        matches!(error, StoreError::Unavailable(_)) && self.symptom(error, sent.elapsed()) == Symptom::Timeout
+    }
+
+    /// Returns whether a request had failed since the shard's last reply at the given time.
+    pub(super) fn was_failing_at(&self, at: Instant) -> bool {
+        self.admission.lock().get(&self.shard_id).is_some_and(|shard| shard.health.was_failing_at(at))
     }
 
     /// Returns whether the shard's requests have kept failing for a whole `store_timeout`.

@@ -84,7 +84,12 @@ impl Admitted<'_> {
                 Ok(reply)
             }
             Err(error) if error.is_outage() => Err(slot.on_failure(sent, error)),
-            Err(error) => Err(error),
+            Err(error) => {
+                if matches!(error, StoreError::Config(_) | StoreError::Corrupt(_) | StoreError::Denied(_)) {
+                    slot.on_refusal(sent);
+                }
+                Err(error)
+            }
         }
     }
 
@@ -96,8 +101,8 @@ impl Admitted<'_> {
     /// Returns why the try that began at `sent` has failed with `error`.
     fn unsent(&self, sent: Instant, error: &StoreError) -> Unsent {
         let slot = self.slot.as_ref();
-        if slot.is_some_and(|slot| slot.is_first_connect_timeout(sent, error)) {
-            Unsent::FirstConnectTimeout
+        if let Some(slot) = slot.filter(|slot| slot.is_connect_timeout(sent, error)) {
+            if slot.was_failing_at(sent) { Unsent::LaterConnectTimeout } else { Unsent::FirstConnectTimeout }
         } else if !error.is_busy() {
             Unsent::Final
         } else if !error.is_outage() {
@@ -120,7 +125,11 @@ impl Admitted<'_> {
     /// whether it is an outage if it has found another cause, or if the store has gone down after an overload.
     fn combine(&self, first: StoreError, latest: StoreError) -> StoreError {
         let has_gone_down = !first.is_outage() && self.slot.as_ref().is_some_and(Slot::is_disconnected);
-        if !latest.is_outage() || has_gone_down { StoreError::Ambiguous(latest.into()) } else { first }
+        match latest {
+            _ if latest.is_outage() && !has_gone_down => first,
+            StoreError::Ambiguous(_) => latest,
+            _ => StoreError::Ambiguous(latest.into()),
+        }
     }
 }
 

@@ -62,16 +62,25 @@ impl Connector {
         wrap: impl FnOnce(MultiplexedConnection, Info, Duration) -> T,
     ) -> Result<T, RequestError> {
         let opening = async {
-            let (client, info, round_trip) = match watch_for_block(self.handshake()).await {
-                // The block may have used up a timeout. Reporting that would fail the calls that arrived meanwhile.
-                (Err(_), true) => self.handshake().await?,
-                (opened, _) => opened?,
-            };
+            let (client, info, round_trip) = self.handshake_despite_blocks().await?;
             Ok(wrap(client, info, round_trip))
         };
         // Don't mistake a panic in the client library for an unreachable server.
         let opened = AssertUnwindSafe(opening).catch_unwind().await;
         opened.map_err(|panic| RequestError::panicked(&*panic))?
+    }
+
+    /// Repeats a handshake whose timeout a blocked runtime may have used up. Reporting that failure would fail the calls
+    /// that arrived meanwhile.
+    async fn handshake_despite_blocks(&self) -> Result<(MultiplexedConnection, Info, Duration), RequestError> {
+        let mut is_first = true;
+        loop {
+            match watch_for_block(self.handshake()).await {
+                // Other errors are repeated only once, so that a runtime that is often blocked still reports them.
+                (Err(error), true) if is_first || error.is_connect_timeout() => is_first = false,
+                (opened, _) => return opened,
+            }
+        }
     }
 
     async fn handshake(&self) -> Result<(MultiplexedConnection, Info, Duration), RequestError> {

@@ -57,6 +57,14 @@ on_stores!(cached_redis, postgres, postgres_group_commit, sqlite);
 
 // These scenarios concern only some stores.
 
+mod restarted_redis {
+    scenarios! {
+        redis_pool:
+        runtimes::a_runtime_is_blocked_while_it_connects_after_an_outage,
+        runtimes::a_runtime_is_blocked_twice_while_it_connects,
+    }
+}
+
 mod redis_pool_with_a_short_timeout {
     scenarios! { redis_pool: runtimes::a_block_outlasts_the_connect_timeout_of_a_pool, }
 }

@@ -9,10 +9,10 @@ use futures_util::future::{join, join_all, maybe_done};
 use futures_util::{FutureExt as _, poll};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinSet, block_in_place, yield_now};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::shop::{AMPLE, Shop, TIMEOUT};
-use crate::stores::Backend;
+use crate::stores::{Backend, Health};
 
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().expect("a runtime")
@@ -44,6 +44,44 @@ pub(crate) async fn a_runtime_is_blocked_before_it_has_connected(backend: &Backe
         assert!(poll!(&mut charges).is_pending());
         thread::sleep(TIMEOUT * 6 / 10);
         charges.await;
+        shop.check(backend).await;
+    };
+    block_in_place(|| runtime().block_on(new_worker));
+}
+
+/// No reply has shown the engine that the outage has ended.
+pub(crate) async fn a_runtime_is_blocked_while_it_connects_after_an_outage(backend: &Backend) {
+    let shop = Shop::failing_open(backend, TIMEOUT);
+    let earlier = shop.restart(backend);
+    join_all((0..20).map(|order| earlier.charge(order))).await;
+    backend.set(Health::Down);
+    assert_eq!(shop.is_protected(0).await, Ok(false));
+    backend.set(Health::Up);
+    let new_worker = async {
+        let duplicates = join_all((0..20).map(|order| shop.charge(order)));
+        block_while_connecting(duplicates, TIMEOUT * 6 / 10, async {}).await;
+        shop.check(backend).await;
+    };
+    block_in_place(|| runtime().block_on(new_worker));
+}
+
+/// The first block makes the store try again to connect, and the second one uses up the timeout of that try too.
+pub(crate) async fn a_runtime_is_blocked_twice_while_it_connects(backend: &Backend) {
+    /// Outlasts the second after which a Redis pool gives up connecting.
+    const BLOCK: Duration = Duration::from_millis(1100);
+    let shop = Shop::failing_open(backend, TIMEOUT);
+    let earlier = shop.restart(backend);
+    join_all((0..20).map(|order| earlier.charge(order))).await;
+    backend.set(Health::Stalled);
+    // Otherwise the handshake could end before the runtime has noticed its timeout.
+    backend.set_latency(Duration::from_millis(25));
+    let new_worker = async {
+        let first = shop.is_protected(0);
+        block_while_connecting(timeout(Duration::from_millis(1), first), BLOCK, async {}).await;
+        sleep(BLOCK / 20).await;
+        thread::sleep(BLOCK);
+        backend.set(Health::Up);
+        join_all((0..20).map(|order| shop.charge(order))).await;
         shop.check(backend).await;
     };
     block_in_place(|| runtime().block_on(new_worker));

@@ -1,5 +1,6 @@
 //! Decides how long a claim or a lookup keeps trying, without clocks or I/O.
 
+use std::mem;
 use std::time::Duration;
 
 use crate::clock::Instant;
@@ -25,6 +26,9 @@ pub(super) enum Unsent {
     /// Connecting has timed out, although the shard seemed healthy when the try began. A runtime that is blocked, or
     /// busy starting a burst, cannot finish its handshake, so this does not prove an outage.
     FirstConnectTimeout,
+    /// Connecting has timed out, and the shard has not replied since an earlier failure. That outage may have ended, so
+    /// the try is repeated if its runtime was blocked.
+    LaterConnectTimeout,
     /// The store has shed the try while it was replying to others.
     ShedInOverload,
     /// The store has shed the try, and is not replying. That may be a brief stall.
@@ -68,11 +72,9 @@ impl Schedule {
     /// Notes that a try has failed without reaching the store.
     pub(super) fn on_unsent(&mut self, cause: Unsent, sent: Instant, now: Instant) -> Next {
         match cause {
-            Unsent::FirstConnectTimeout if !self.has_reconnected => {
-                self.has_reconnected = true;
-                return Next::Reconnect;
-            }
-            Unsent::FirstConnectTimeout | Unsent::Final => return Next::Fail,
+            Unsent::FirstConnectTimeout => return self.reconnect_once(),
+            Unsent::LaterConnectTimeout if self.was_blocked(sent, now) => return self.reconnect_once(),
+            Unsent::LaterConnectTimeout | Unsent::Final => return Next::Fail,
             Unsent::ShedInOverload => self.restart(sent, now),
             Unsent::ShedInOutage if self.is_noticed_late(sent, now) && !self.was_shed_late => {
                 self.was_shed_late = true;
@@ -82,6 +84,16 @@ impl Schedule {
             Unsent::ShedInOutage => self.has_timed_out = true,
         }
         if sent < self.give_up_at && now < self.until { Next::Retry } else { Next::Fail }
+    }
+
+    fn reconnect_once(&mut self) -> Next {
+        if mem::replace(&mut self.has_reconnected, true) { Next::Fail } else { Next::Reconnect }
+    }
+
+    /// Returns whether a try has outlasted its own timeout, which would have ended it on a runtime that was running. The
+    /// margin covers a store whose own limit is the same.
+    fn was_blocked(&self, sent: Instant, now: Instant) -> bool {
+        now - sent > self.first_wait() * 21 / 20
     }
 
     /// Notes that the try in the caller's future has failed without a reply.
@@ -128,7 +140,7 @@ impl Schedule {
 #[cfg(test)]
 mod tests {
     use super::Next::{Fail, Reconnect, Retry};
-    use super::Unsent::{Final, FirstConnectTimeout, ShedInOutage, ShedInOverload};
+    use super::Unsent::{Final, FirstConnectTimeout, LaterConnectTimeout, ShedInOutage, ShedInOverload};
     use super::*;
 
     /// A schedule with a limit of one second and a longest wait of five, and its clock in milliseconds.
@@ -141,8 +153,12 @@ mod tests {
     /// Each try is sent when the previous one has failed.
     #[test]
     fn unsent_tries_are_repeated_according_to_their_cause() {
-        let cases: [&[(Unsent, u64, Next)]; 10] = [
+        let cases: [&[(Unsent, u64, Next)]; 13] = [
             &[(Final, 1, Fail)],
+            // After an earlier failure, only a try on a blocked runtime is repeated.
+            &[(LaterConnectTimeout, 400, Fail)],
+            &[(LaterConnectTimeout, 525, Fail)],
+            &[(LaterConnectTimeout, 526, Reconnect), (LaterConnectTimeout, 3000, Fail)],
             &[(FirstConnectTimeout, 400, Reconnect), (FirstConnectTimeout, 860, Fail)],
             &[(FirstConnectTimeout, 3000, Reconnect), (Final, 3400, Fail)],
             &[(ShedInOutage, 333, Retry), (ShedInOutage, 666, Retry), (ShedInOutage, 1000, Fail)],
