@@ -84,8 +84,11 @@ impl Lease {
         self.deadline().saturating_duration_since(Instant::now())
     }
 
-    /// Returns whether at least a third of the lease remains, which is enough to start the body.
+    /// Returns whether at least a third of the lease remains, which is enough to start the body. A lost claim has none.
     pub(crate) fn has_time_to_start(&self) -> bool {
+        if self.loss() == Some(Loss::Lost) {
+            return false;
+        }
         if clock::has_passed(self.deadline() - self.length / 3) {
             clock::suspended();
         }
@@ -218,6 +221,7 @@ mod tests {
         lease.extend(Moment::now());
         assert_eq!(lease.loss(), Some(Loss::Lost));
         assert_eq!(lease.remaining(), Duration::ZERO);
+        assert!(!lease.has_time_to_start());
         assert_eq!(lease.lost(Loss::Lost).await, Loss::Lost);
     }
 
