@@ -1,4 +1,4 @@
-//! The multiples of `store_timeout` on which the engine and the stores must agree. Not public API.
+//! The time limits on which the engine, the stores and the simulation must agree. Not public API.
 //!
 //! The engine learns about a store only from how and when its requests fail. These relations keep that unambiguous:
 //!
@@ -20,6 +20,23 @@ use std::time::Duration;
 
 /// After its first failure to connect, the Redis store repeats that error for up to this long.
 pub const CONNECT_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The Redis store retires a connection once cancelled requests have waited this long since its last reply.
+pub const SILENCE_LIMIT: Duration = Duration::from_millis(250);
+const MAX_SILENCE_LIMIT: Duration = Duration::from_secs(4);
+
+/// Returns how long a Redis connection of the given `age` may stay silent. Its `initial` limit applies only at first.
+#[must_use]
+pub fn silence_limit(initial: Duration, age: Duration) -> Duration {
+    if age < initial * 4 { initial } else { SILENCE_LIMIT }
+}
+
+/// Returns the initial limit of a connection that replaces one that was silent for `limit`. The time doubles while
+/// reconnecting doesn't help, as on a paused server.
+#[must_use]
+pub fn next_silence_limit(limit: Duration) -> Duration {
+    (limit * 2).min(MAX_SILENCE_LIMIT)
+}
 
 /// Returns how long the engine waits for the first try of a claim or a lookup, which leaves time for one retry.
 #[must_use]

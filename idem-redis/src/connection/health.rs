@@ -8,14 +8,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
+use idem_core::timing::{self, SILENCE_LIMIT};
 use redis::{Arg, Cmd};
 
 use crate::error::RequestError;
-
-/// A connection is retired once cancelled requests have waited this long since its last reply.
-pub(super) const SILENCE_LIMIT: Duration = Duration::from_millis(250);
-
-const MAX_SILENCE_LIMIT: Duration = Duration::from_secs(4);
 
 /// A connection may stay silent for an extra microsecond per byte in flight, to allow for the transfer. This is the
 /// most that can be added.
@@ -57,14 +53,13 @@ impl Health {
         self.generation.0.load(Relaxed) == self.initial_generation && !self.is_silent.load(Relaxed)
     }
 
-    /// Returns how long this connection's replacement may stay silent before it is retired. The time doubles while
-    /// reconnecting doesn't help, as on a paused server.
+    /// Returns how long this connection's replacement may stay silent before it is retired.
     pub(super) fn next_silence_limit(&self) -> Duration {
-        if self.is_silent.load(Relaxed) { (self.silence_limit() * 2).min(MAX_SILENCE_LIMIT) } else { SILENCE_LIMIT }
+        if self.is_silent.load(Relaxed) { timing::next_silence_limit(self.silence_limit()) } else { SILENCE_LIMIT }
     }
 
     fn silence_limit(&self) -> Duration {
-        if self.created.elapsed() < self.initial_silence_limit * 4 { self.initial_silence_limit } else { SILENCE_LIMIT }
+        timing::silence_limit(self.initial_silence_limit, self.created.elapsed())
     }
 
     /// Counts a pipeline as in flight until the matching call of [`on_acknowledged`](Self::on_acknowledged).

@@ -14,6 +14,7 @@ use std::time::Duration;
 use idem_core::Durability;
 use idem_core::metrics::CONNECTIONS;
 use idem_core::metrics::facade::{Gauge, gauge};
+use idem_core::timing::SILENCE_LIMIT;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, Value};
 use tokio::sync::{mpsc, oneshot};
@@ -22,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::fsync::FsyncState;
 use super::backoff::Backoff;
 use super::connector::Connector;
-use super::health::{Generation, Health, SILENCE_LIMIT};
+use super::health::{Generation, Health};
 use crate::error::{RedisCause, RequestError};
 use crate::info::Info;
 

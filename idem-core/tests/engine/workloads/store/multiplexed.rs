@@ -27,7 +27,17 @@ pub(super) struct Multiplexed {
 #[derive(Default)]
 struct State {
     link: Link,
-    last_reply: Duration,
+    /// Describes the latest connection that was opened.
+    silence: Silence,
+}
+
+#[derive(Default)]
+struct Silence {
+    /// The connection's initial limit.
+    limit: Duration,
+    /// How long cancelled requests have waited since the last reply. Overlapping waits count once.
+    waited: Duration,
+    counted_until: Duration,
 }
 
 #[derive(Default)]
@@ -36,6 +46,8 @@ enum Link {
     Closed,
     Opening(Shared<BoxFuture<'static, Option<Connection>>>),
     Open(Connection),
+    /// The connection was retired after it had been silent for this limit.
+    Silent(Duration),
     Failed {
         retry_at: Duration,
     },
@@ -51,11 +63,12 @@ impl Multiplexed {
         let connection = timeout(patience, self.connection()).await.ok().flatten();
         let connection = connection.ok_or_else(|| StoreError::Unavailable("cannot connect".into()))?;
 
-        let _waiting = Waiting { client: self, connection, since: self.wire.host.now() };
+        let mut waiting = Waiting { client: self, connection, since: Some(self.wire.host.now()) };
         let reply = self.wire.exchange(connection, request).await;
+        waiting.since = None;
         match reply {
             Err(StoreError::Ambiguous(_)) => self.retire(connection),
-            _ => self.state().last_reply = self.wire.host.now(),
+            _ => self.on_reply(connection),
         }
         reply
     }
@@ -66,7 +79,12 @@ impl Multiplexed {
             Link::Failed { retry_at } if self.wire.host.now() < *retry_at => return None,
             Link::Opening(attempt) => attempt.clone(),
             link => {
-                let attempt = tokio::spawn(Arc::clone(self).open()).map(|opened| opened.ok()?).boxed().shared();
+                let silence_limit = match link {
+                    Link::Silent(limit) => timing::next_silence_limit(*limit),
+                    _ => timing::SILENCE_LIMIT,
+                };
+                let attempt =
+                    tokio::spawn(Arc::clone(self).open(silence_limit)).map(|opened| opened.ok()?).boxed().shared();
                 *link = Link::Opening(attempt.clone());
                 attempt
             }
@@ -74,27 +92,54 @@ impl Multiplexed {
         attempt.await
     }
 
-    async fn open(self: Arc<Self>) -> Option<Connection> {
+    async fn open(self: Arc<Self>, silence_limit: Duration) -> Option<Connection> {
         let host = &self.wire.host;
         let limit = CONNECT_TIMEOUT.max(host.service().timeout);
-        let started = host.now();
-        let mut opened = timeout(limit, self.wire.connect()).await.ok().flatten();
         let pauses = &host.service().processes[host.index].pauses;
-        let is_block = |pause: &Range<Duration>| {
-            pause.end > started && pause.end <= host.now() && pause.end >= pause.start + BLOCK
+        let opened = loop {
+            let started = host.now();
+            let opened = timeout(limit, self.wire.connect()).await;
+            let is_block = |pause: &Range<Duration>| {
+                pause.end > started && pause.end <= host.now() && pause.end >= pause.start + BLOCK
+            };
+            if matches!(opened, Ok(Some(_))) || !pauses.iter().any(is_block) {
+                break opened.ok().flatten();
+            }
         };
-        if opened.is_none() && pauses.iter().any(is_block) {
-            opened = timeout(limit, self.wire.connect()).await.ok().flatten();
-        }
-        self.state().link = opened.map_or(Link::Failed { retry_at: host.now() + BACKOFF }, Link::Open);
+        let link = opened.map_or(Link::Failed { retry_at: host.now() + BACKOFF }, Link::Open);
+        *self.state() = State { link, silence: Silence { limit: silence_limit, ..Silence::default() } };
         opened
     }
 
     fn retire(&self, connection: Connection) {
-        let mut state = self.state();
-        if matches!(state.link, Link::Open(current) if current == connection) {
+        if let Some(mut state) = self.state_of(connection) {
             state.link = Link::Closed;
         }
+    }
+
+    fn on_reply(&self, connection: Connection) {
+        if let Some(mut state) = self.state_of(connection) {
+            state.silence.waited = Duration::ZERO;
+            state.silence.counted_until = self.wire.host.now();
+        }
+    }
+
+    /// Retires the connection once cancelled requests have waited long enough without any reply.
+    fn on_cancelled(&self, connection: Connection, since: Duration) {
+        let Some(mut state) = self.state_of(connection) else { return };
+        let now = self.wire.host.now();
+        let silence = &mut state.silence;
+        silence.waited += now.saturating_sub(since.max(silence.counted_until));
+        silence.counted_until = now;
+        let limit = timing::silence_limit(silence.limit, now.saturating_sub(connection.0));
+        if silence.waited >= limit {
+            state.link = Link::Silent(limit);
+        }
+    }
+
+    /// Returns the state, unless `connection` has been retired.
+    fn state_of(&self, connection: Connection) -> Option<MutexGuard<'_, State>> {
+        Some(self.state()).filter(|state| matches!(state.link, Link::Open(current) if current == connection))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -102,19 +147,18 @@ impl Multiplexed {
     }
 }
 
-/// Retires the connection if a request is cancelled after a long time without any reply.
+/// Reports a request that is cancelled while it waits for its reply.
 struct Waiting<'a> {
     client: &'a Multiplexed,
     connection: Connection,
-    since: Duration,
+    /// `None` once the request has ended.
+    since: Option<Duration>,
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        let host = &self.client.wire.host;
-        let silent_since = self.since.max(self.client.state().last_reply);
-        if host.now().saturating_sub(silent_since) >= host.service().timeout / 4 {
-            self.client.retire(self.connection);
+        if let Some(since) = self.since {
+            self.client.on_cancelled(self.connection, since);
         }
     }
 }
