@@ -348,7 +348,8 @@ impl Policy {
     /// [`LeaseLost`](crate::ErrorKind::LeaseLost).
     ///
     /// With [`Loss::Expired`], the body is cancelled as soon as its lease expires. A long store outage then leaves
-    /// every running body with an unknown outcome.
+    /// every running body with an unknown outcome. After [`max_run`](Self::max_run), an outage delays the cancellation
+    /// by about four times `store_timeout`.
     #[must_use]
     pub const fn cancel_on(mut self, loss: Loss) -> Self {
         self.cancel_on = Some(loss);

@@ -77,7 +77,8 @@ impl Attempt {
     ///
     /// If the store loses the counter, the key reverts to the first one. If the provider has seen that key, it repeats
     /// its reply and refuses other cards until the key expires. If it has not, as after an empty lookup, it charges
-    /// again.
+    /// again. The claim's [durability level](crate::Policy::claim_durability) also protects the counter. No level
+    /// protects the finding of `rejected`. If that is lost before an attempt has read it, the key does not change.
     ///
     /// # Errors
     ///

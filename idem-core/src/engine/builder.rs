@@ -142,14 +142,14 @@ impl EngineBuilder {
     /// | The first try of a claim or a result | 1/2 | The request is repeated. A result's next try gets at least twice as long |
     /// | Any other request | 1 | It is repeated. A renewal gets at most a third of its lease |
     /// | Connecting to Redis | 2/5 | The request fails unsent. Allow a timeout of about 10 s for a server on another continent |
-    /// | The pause before the first calls of an outage connect again | 1/16 | They try once more. The pause is at least 62 ms |
+    /// | The pause before the first calls of an outage connect again | 1/16 | They try once more, as do later calls whose runtime was blocked. The pause is at least 62 ms |
     /// | One Sentinel or Cluster node during discovery | 1/5 | The other nodes decide |
     /// | A claim's wait for a Postgres connection or a SQLite lock | 1/3 | It is repeated, within the claim's limit |
     /// | A SQLite commit | 1/5 | idem logs a warning |
     /// | The age of a claim in flight behind a `CachedStore` | 1/2 | Further duplicates query the store instead of waiting for it |
-    /// | Continuous failures of a shard | 1 | Calls that may run unprotected stop retrying |
+    /// | Continuous failures of a shard | 1 | Calls that may run unprotected stop retrying, unless they were sent or have waited for a duplicate behind a `CachedStore` |
     /// | The latency that admission control adds to a request | 1/10 | It sends no more requests at a time. The same applies at a total latency of 3/10 |
-    /// | The wait for admission on a store that has stopped replying | 1 | The call fails as in an outage. After overload, the limit is 3 |
+    /// | The wait for admission on a store that has stopped replying | 1 | The call fails as in an outage. After overload, the limit is 3. If requests were already waiting for a Postgres connection, it can be 2/3 |
     /// | The wait for admission while an operation's callers keep giving up | 1/3 | The call is refused. At a wait of 1/5, new calls are refused at once |
     /// | The time without such a refusal | 5 | Refusals end |
     /// | The wait for admission otherwise | 30 | The call fails with a retryable `Store` error |

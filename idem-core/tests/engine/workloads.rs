@@ -2,6 +2,7 @@
 
 mod body;
 mod call;
+mod campaign;
 mod checks;
 mod coverage;
 mod draw;
@@ -14,16 +15,13 @@ mod scoreboard;
 mod service;
 mod settling;
 mod store;
+mod tally;
 mod traffic;
 mod world;
 
-use std::num::NonZero;
 use std::ops::Range;
-use std::sync::Mutex;
-use std::thread;
 
-use self::checks::Run;
-use self::coverage::Coverage;
+use self::campaign::Campaign;
 use self::process::Simulation;
 
 const DEFAULT_FIRST_SEED: u64 = 1;
@@ -36,58 +34,34 @@ fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
 }
 
-/// The seeds that are left to run, and what the others have shown.
-struct Campaign {
-    seeds: Range<u64>,
-    coverage: Coverage,
-    /// A description of each failed seed.
-    failures: Vec<String>,
-}
-
-impl Campaign {
-    fn next_seed(&mut self) -> Option<u64> {
-        self.seeds.next().filter(|_| self.failures.len() < MAX_FAILURES)
-    }
-}
-
-fn run_seeds(campaign: &Mutex<Campaign>) {
-    let lock = || campaign.lock().expect("no thread panics while it holds the lock");
-    for seed in std::iter::from_fn(|| lock().next_seed()) {
-        let simulation = Simulation::run(draw::service(seed));
-        let run = Run::new(&simulation);
-        let broken = checks::broken(&run);
-        let coverage = Coverage::of(&run);
-
-        let mut campaign = lock();
-        campaign.coverage.add(coverage);
-        if !broken.is_empty() {
-            campaign.failures.push(format!(
-                "PROPTEST_RNG_SEED={seed} IDEM_WORKLOADS=1\n{}{}",
-                run.service,
-                broken.concat()
-            ));
-        }
-    }
+fn seeds() -> Range<u64> {
+    let first = variable("PROPTEST_RNG_SEED", DEFAULT_FIRST_SEED);
+    let count = variable("IDEM_WORKLOADS", DEFAULT_SEEDS);
+    first..first.checked_add(count).expect("the last seed must fit in 64 bits")
 }
 
 #[test]
 fn ordinary_services_keep_their_guarantees() {
-    let first = variable("PROPTEST_RNG_SEED", DEFAULT_FIRST_SEED);
-    let count = variable("IDEM_WORKLOADS", DEFAULT_SEEDS);
-    let seeds = first..first.checked_add(count).expect("the last seed must fit in 64 bits");
-    let campaign = Mutex::new(Campaign { seeds, coverage: Coverage::default(), failures: Vec::new() });
-    thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(1, NonZero::get) {
-            scope.spawn(|| run_seeds(&campaign));
-        }
-    });
-
-    let Campaign { coverage, failures, .. } = campaign.into_inner().expect("no thread has panicked");
-    println!("{coverage:#?}");
-    assert!(failures.is_empty(), "these services broke a check:\n{}", failures.join("\n"));
-    if count >= DEFAULT_SEEDS {
-        coverage.assert_complete();
+    let seeds = seeds();
+    let is_full = seeds.end - seeds.start >= DEFAULT_SEEDS;
+    let campaign = Campaign::run(seeds, MAX_FAILURES);
+    if is_full {
+        println!("{:#?}\n{}", campaign.coverage, campaign.tally);
     }
+    assert!(campaign.failures.is_empty(), "these services broke a check:\n{}", campaign.failures.join("\n"));
+    if is_full {
+        campaign.coverage.assert_complete();
+        campaign.tally.assert_each_has_held();
+    }
+}
+
+/// `cargo xtask seeds` runs this, with seeds that may never have run before.
+#[test]
+#[ignore = "run by `cargo xtask seeds`"]
+fn survey() {
+    let campaign = Campaign::run(seeds(), usize::MAX);
+    println!("{}\n{}", campaign.tally, campaign.tally.failures_by_check());
+    assert!(!campaign.tally.has_critical_failure(), "a seed has broken a check of results or payments");
 }
 
 #[test]

@@ -16,7 +16,7 @@ use super::provider::Response;
 use super::service::{BatchKind, Load, Operation, Plan, Setting};
 use super::traffic::Arrival;
 
-const LABEL: &str = "charge";
+pub(super) const LABEL: &str = "charge";
 /// The text of a receipt that the settling job has stored.
 const SETTLED: &str = "settled";
 const LARGE_RESULT: usize = 600;

@@ -6,59 +6,102 @@ mod leases;
 mod outages;
 mod overload;
 mod payments;
+mod planted;
 mod results;
+mod ruling;
 mod shutdown;
+mod storage;
+mod withdrawals;
+
+use std::collections::BTreeSet;
 
 use idem_core::Identity;
 
 pub(super) use self::causes::Run;
 pub(super) use self::grants::Grant;
+use self::ruling::Ruling;
 use super::history::Call;
 use super::report;
 
-const CHECKS: [&[Check]; 6] =
-    [results::CHECKS, payments::CHECKS, leases::CHECKS, outages::CHECKS, overload::CHECKS, shutdown::CHECKS];
+/// The checks of results and payments. No seed may break one.
+const CRITICAL: [&[Check]; 3] = [results::CHECKS, storage::CHECKS, payments::CHECKS];
+/// The checks of when things happen. Their limits are estimates, which a rare conjunction of faults can exceed.
+const OTHERS: [&[Check]; 5] =
+    [leases::CHECKS, withdrawals::CHECKS, outages::CHECKS, overload::CHECKS, shutdown::CHECKS];
 
-/// A statement, and a function that returns whether it holds for each call, granted claim or process.
+/// A statement, and a function that tests it for each call, granted claim or process.
 enum Check {
-    Call(&'static str, fn(&Run<'_>, &Call) -> bool),
-    Grant(&'static str, fn(&Run<'_>, &Grant<'_>) -> bool),
-    Process(&'static str, fn(&Run<'_>, usize) -> bool),
+    Call(&'static str, fn(&Run<'_>, &Call) -> Ruling),
+    Grant(&'static str, fn(&Run<'_>, &Grant<'_>) -> Ruling),
+    Process(&'static str, fn(&Run<'_>, usize) -> Ruling),
 }
 
-/// Describes each statement that a run breaks, with the timeline of the first key concerned.
+/// What one check has found in one run.
+pub(super) struct Findings {
+    pub(super) statement: &'static str,
+    pub(super) is_critical: bool,
+    pub(super) has_held: bool,
+    pub(super) excuses: BTreeSet<&'static str>,
+    /// Describes the first violation, with the timeline of its key.
+    pub(super) violation: Option<String>,
+}
+
+/// Returns the findings of every check, always in the same order.
+pub(super) fn judge(run: &Run<'_>) -> Vec<Findings> {
+    let critical = CRITICAL.into_iter().flatten().map(|check| check.judge(run, true));
+    let others = OTHERS.into_iter().flatten().map(|check| check.judge(run, false));
+    critical.chain(others).collect()
+}
+
+/// Describes each statement that a run breaks.
 pub(super) fn broken(run: &Run<'_>) -> Vec<String> {
-    let describe = |check: &Check| {
-        let (statement, violations) = check.violations(run);
-        let (subject, key) = violations.first()?;
-        let timeline = key.map(|key| report::timeline(run.history, key)).unwrap_or_default();
-        Some(format!("BROKEN by {subject} and {} others: {statement}\n{timeline}", violations.len() - 1))
-    };
-    CHECKS.into_iter().flatten().filter_map(describe).collect()
+    judge(run).into_iter().filter_map(|findings| findings.violation).collect()
 }
 
 impl Check {
-    /// Returns the statement, and what breaks it with its key. For a process, that is the key of its last request.
-    fn violations<'a>(&self, run: &Run<'a>) -> (&'static str, Vec<(String, Option<&'a Identity>)>) {
+    fn statement(&self) -> &'static str {
+        let (Self::Call(statement, _) | Self::Grant(statement, _) | Self::Process(statement, _)) = self;
+        statement
+    }
+
+    fn judge(&self, run: &Run<'_>, is_critical: bool) -> Findings {
+        let rulings = self.rulings(run);
+        let excuse = |ruling: &Ruling| if let Ruling::Excused(excuse) = ruling { Some(*excuse) } else { None };
+        let violation = rulings.iter().position(|ruling| *ruling == Ruling::Broken).map(|first| {
+            let others = rulings.iter().filter(|ruling| **ruling == Ruling::Broken).count() - 1;
+            let (subject, key) = self.subject(run, first);
+            let timeline = key.map(|key| report::timeline(run.history, key)).unwrap_or_default();
+            format!("BROKEN by {subject} and {others} others: {}\n{timeline}", self.statement())
+        });
+        Findings {
+            statement: self.statement(),
+            is_critical,
+            has_held: rulings.contains(&Ruling::Held),
+            excuses: rulings.iter().filter_map(excuse).collect(),
+            violation,
+        }
+    }
+
+    fn rulings(&self, run: &Run<'_>) -> Vec<Ruling> {
         match *self {
-            Self::Call(statement, holds) => {
-                let calls = run.history.calls.iter().filter(|call| !holds(run, call));
-                (statement, calls.map(|call| (format!("call {}", call.index), Some(&call.identity))).collect())
+            Self::Call(_, test) => run.history.calls.iter().map(|call| test(run, call)).collect(),
+            Self::Grant(_, test) => run.grants().map(|grant| test(run, grant)).collect(),
+            Self::Process(_, test) => (0..run.history.exits.len()).map(|process| test(run, process)).collect(),
+        }
+    }
+
+    /// Names the subject of the ruling with this index, and returns its key. For a process, that is the key of its last
+    /// request.
+    fn subject<'a>(&self, run: &Run<'a>, index: usize) -> (String, Option<&'a Identity>) {
+        match self {
+            Self::Call(..) => (format!("call {index}"), Some(&run.history.calls[index].identity)),
+            Self::Grant(..) => {
+                let call = run.grants().nth(index).expect("each grant has a ruling").call;
+                (format!("a claim of call {}", call.index), Some(&call.identity))
             }
-            Self::Grant(statement, holds) => {
-                let calls = run.grants().filter(|grant| !holds(run, grant)).map(|grant| grant.call);
-                (
-                    statement,
-                    calls.map(|call| (format!("a claim of call {}", call.index), Some(&call.identity))).collect(),
-                )
-            }
-            Self::Process(statement, holds) => {
-                let last_key = |process| {
-                    let last = run.history.exchanges.iter().rfind(|exchange| exchange.process == process);
-                    last.map(|exchange| exchange.request.identity())
-                };
-                let processes = (0..run.history.exits.len()).filter(|process| !holds(run, *process));
-                (statement, processes.map(|process| (format!("p{process}"), last_key(process))).collect())
+            Self::Process(..) => {
+                let last = run.history.exchanges.iter().rfind(|exchange| exchange.process == index);
+                (format!("p{index}"), last.map(|exchange| exchange.request.identity()))
             }
         }
     }

@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use self::ingredients::{Ingredient, Ingredients};
 use super::random::Random;
-use super::service::{Backend, Client, Exit, Process, Service, Settling, Stage};
+use super::service::{Backend, Client, DEFAULT_LEASE, Exit, Process, Service, Settling, Stage};
 
 /// A shutdown with this limit has time for every call and write.
 pub(super) const AMPLE_LIMIT: Duration = Duration::from_secs(1800);
-const DEFAULT_LEASE: Duration = Duration::from_secs(30);
+/// One seed in so many has a surge and no other trouble, which chance alone would hardly ever draw.
+const LONE_SURGE_EVERY: u64 = 100;
 
 struct Draw {
     random: Random,
@@ -49,7 +50,10 @@ pub(super) fn service(seed: u64) -> Service {
 impl Draw {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, "service");
-        let ingredients = Ingredients::draw(&mut random);
+        let mut ingredients = Ingredients::draw(&mut random);
+        if seed.is_multiple_of(LONE_SURGE_EVERY) {
+            ingredients.isolate_surge();
+        }
         let is_long = ingredients.has(Ingredient::LongRun);
         let timeouts = if is_long { [1000, 1000, 2000, 5000].as_slice() } else { &[250, 500, 1000, 1000, 2000, 5000] };
         let timeout = Duration::from_millis(random.pick(timeouts));

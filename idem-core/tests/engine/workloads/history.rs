@@ -16,6 +16,7 @@ use super::store::{Reply, Request};
 pub(super) struct History {
     pub(super) calls: Vec<Call>,
     pub(super) exchanges: Vec<Exchange>,
+    pub(super) pool_waits: Vec<PoolWait>,
     pub(super) keys: HashMap<Identity, Key>,
     /// Indexed by process.
     pub(super) exits: Vec<Exited>,
@@ -142,6 +143,16 @@ pub(super) struct Exchange {
     pub(super) received_at: Option<Duration>,
 }
 
+/// A request's wait for a connection of its pool.
+pub(super) struct PoolWait {
+    pub(super) server: usize,
+    pub(super) process: usize,
+    pub(super) identity: Identity,
+    pub(super) period: Range<Duration>,
+    /// Whether the pool gave the request up.
+    pub(super) is_shed: bool,
+}
+
 /// A record after a write.
 #[derive(Debug)]
 pub(super) struct Version {
@@ -211,9 +222,10 @@ impl History {
         self.calls_of(&call.identity).filter(|other| other.index != call.index && other.began <= call.ended)
     }
 
-    /// Returns when failovers have undone writes to a key.
-    pub(super) fn losses_of(&self, identity: &Identity) -> impl Iterator<Item = Duration> + use<'_> {
-        self.keys[identity].versions.iter().filter(|version| version.exchange.is_none()).map(|version| version.at)
+    /// Returns the versions to which failovers have reverted a record.
+    pub(super) fn losses_of(&self, identity: &Identity) -> impl Iterator<Item = &Version> + use<'_> {
+        let versions = self.keys.get(identity).into_iter().flat_map(|key| &key.versions);
+        versions.filter(|version| version.exchange.is_none())
     }
 }
 

@@ -15,7 +15,9 @@ pub(super) fn timeline(history: &History, identity: &Identity) -> String {
     let key = &history.keys[identity];
     let mut events: Vec<_> = history.calls_of(identity).flat_map(events_of_call).collect();
     events.extend(history.exchanges_of(identity).map(|exchange| (exchange.sent_at, describe_exchange(exchange))));
-    events.extend(history.losses_of(identity).map(|at| (at, "a failover undoes the latest writes".to_owned())));
+    events.extend(history.losses_of(identity).map(|loss| (loss.at, "a failover undoes the latest writes".to_owned())));
+    let sheds = history.pool_waits.iter().filter(|wait| wait.is_shed && wait.identity == *identity);
+    events.extend(sheds.map(|shed| (shed.period.end, format!("p{} sheds a request", shed.process))));
     events.extend(key.settlements.iter().map(|settlement| (settlement.period.start, format!("{settlement:?}"))));
     events.sort_by_key(|(at, _)| *at);
 

@@ -2,7 +2,7 @@
 //!
 //! Most regressions break no check, but make a figure worse. `IDEM_SCOREBOARD=overwrite` rewrites the file.
 
-mod services;
+pub(super) mod services;
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -71,7 +71,7 @@ fn measure() -> String {
     let mut table = HEADER.to_owned();
     for (name, service) in services::all() {
         let simulation = Simulation::run(service);
-        let run = Run::new(&simulation);
+        let run = Run::new(simulation.service(), &simulation.history);
         let broken = checks::broken(&run);
         assert!(broken.is_empty(), "{name}:\n{}{}", run.service, broken.concat());
         for (index, operation) in run.service.operations.iter().enumerate() {

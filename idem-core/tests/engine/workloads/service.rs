@@ -10,7 +10,9 @@ use idem_core::{Durability, Loss, OnConflict, OnCrash, OnOutage, OnUnrecorded, P
 /// The index of the server that a migration moves away from. It is the only one for a process at [`Stage::Old`].
 pub(super) const OLD_SERVER: usize = 2;
 pub(super) const SERVERS: usize = 3;
+pub(super) const DEFAULT_LEASE: Duration = Duration::from_secs(30);
 
+#[derive(Clone)]
 pub(super) struct Service {
     /// Seeds the traffic, the network and the engine's jitter.
     pub(super) seed: u64,
@@ -250,21 +252,31 @@ impl Operation {
         self.settings.iter().fold(Policy::inherit(), |policy, setting| setting.apply(policy))
     }
 
+    /// Returns the value of the setting that `select` recognizes. The checks don't ask the `Policy`, whose setters they
+    /// also test.
+    fn find<T>(&self, select: fn(Setting) -> Option<T>) -> Option<T> {
+        self.settings.iter().copied().find_map(select)
+    }
+
     pub(super) fn lease(&self) -> Duration {
-        self.policy().get_lease()
+        self.find(|it| if let Setting::Lease(lease) = it { Some(lease) } else { None }).unwrap_or(DEFAULT_LEASE)
     }
 
     /// Returns how long a call waits for a concurrent one.
     pub(super) fn wait(&self) -> Duration {
-        if let OnConflict::Wait(limit) = self.policy().get_on_conflict() { limit } else { Duration::ZERO }
+        self.find(|it| if let Setting::Wait(limit) = it { Some(limit) } else { None }).unwrap_or_default()
     }
 
     pub(super) fn max_run(&self) -> Option<Duration> {
-        self.policy().get_max_run()
+        self.find(|it| if let Setting::MaxRun(limit) = it { Some(limit) } else { None })
+    }
+
+    pub(super) fn max_attempts(&self) -> Option<usize> {
+        self.find(|it| if let Setting::MaxAttempts(limit) = it { Some(limit as usize) } else { None })
     }
 
     pub(super) fn is_replicated(&self) -> bool {
-        self.policy().get_claim_durability() != Durability::Acknowledged
+        self.settings.iter().any(|setting| matches!(setting, Setting::Replicated(_)))
     }
 
     /// Returns the load that a first call puts on a server, in requests.

@@ -19,6 +19,7 @@ use idem_core::{Durability, Identity, Store};
 
 use self::multiplexed::Multiplexed;
 use self::pooled::Pool;
+pub(super) use self::pooled::connections_for_claims;
 pub(super) use self::records::{Reply, Request};
 use self::servers::Fate;
 pub(super) use self::servers::Servers;

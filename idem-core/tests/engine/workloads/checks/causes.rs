@@ -3,14 +3,15 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use idem_core::Identity;
 use idem_core::protocol::Status;
 use idem_core::timing::{self, CONNECT_BACKOFF};
 
-use super::super::history::{Call, Exited, History, Version};
-use super::super::process::Simulation;
+use super::super::history::{Call, Exchange, Exited, History, PoolWait, Version};
 use super::super::service::{Client, Fault, FaultKind, Load, OLD_SERVER, Operation, Service, Setting, Stage, overlaps};
 use super::super::store::shard_of;
 use super::grants::{self, Grant};
+use super::payments::PROVIDER_KEYS;
 
 /// The longest pause between two tries of a write.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
@@ -34,9 +35,7 @@ pub(super) fn extend(period: &Range<Duration>, by: Duration) -> Range<Duration> 
 }
 
 impl<'a> Run<'a> {
-    pub(in super::super) fn new(simulation: &'a Simulation) -> Self {
-        let service = simulation.service();
-        let history = &simulation.history;
+    pub(in super::super) fn new(service: &'a Service, history: &'a History) -> Self {
         let load = |(index, operation): (usize, &'a Operation)| {
             let calls = history.calls.iter().filter(|call| call.operation == index);
             let end = calls.map(|call| call.ended).max()? + service.timeout;
@@ -77,12 +76,65 @@ impl<'a> Run<'a> {
         self.history.calls_of(&call.identity).flat_map(|other| &self.grants[other.index])
     }
 
-    /// Returns the faults of the servers that a call's claim needs.
-    pub(in super::super) fn faults(&self, call: &Call) -> impl Iterator<Item = &'a Fault> + use<'a> {
+    /// Returns the servers that a call's claim needs.
+    fn servers(&self, call: &Call) -> [Option<usize>; 2] {
         let stage = self.service.processes[call.process].stage;
         let shard = (stage != Stage::Old).then(|| shard_of(&call.identity, self.service.backend.shards));
         let old = (stage != Stage::Plain).then_some(OLD_SERVER);
-        self.service.faults.iter().filter(move |fault| [shard, old].contains(&Some(fault.server)))
+        [shard, old]
+    }
+
+    /// Returns the faults of the servers that a call's claim needs.
+    pub(in super::super) fn faults(&self, call: &Call) -> impl Iterator<Item = &'a Fault> + use<'a> {
+        let servers = self.servers(call);
+        self.service.faults.iter().filter(move |fault| servers.contains(&Some(fault.server)))
+    }
+
+    /// Returns the requests that the call's process has sent to the call's servers.
+    pub(super) fn neighbors(&self, call: &Call) -> impl Iterator<Item = &'a Exchange> + use<'a> {
+        let process = call.process;
+        let servers = self.servers(call);
+        self.history.exchanges.iter().filter(move |it| it.process == process && servers.contains(&Some(it.server)))
+    }
+
+    /// Returns the periods in which a reply from the call's servers may have waited for a caller of its process that
+    /// is polled late. The engine counts that time as latency.
+    pub(super) fn late_reads(&self, call: &Call) -> impl Iterator<Item = Range<Duration>> {
+        self.neighbors(call).filter_map(|exchange| {
+            let received_at = exchange.received_at?;
+            let name = exchange.request.identity().name();
+            // The record of a provider key does not show its operation.
+            let may_be_sender = |operation: &&Operation| {
+                operation.name == name || (name == PROVIDER_KEYS && operation.has(Setting::ProviderKey))
+            };
+            let senders = self.service.operations.iter().filter(may_be_sender);
+            let interval = senders.filter_map(|operation| operation.callers.polled_every).max()?;
+            Some(received_at..received_at + interval)
+        })
+    }
+
+    /// Returns the waits for a connection while the call was claiming. Those of a duplicate in its process count too.
+    pub(super) fn pool_waits(&self, call: &Call) -> impl Iterator<Item = &'a PoolWait> {
+        let claiming = call.claiming();
+        self.history.pool_waits.iter().filter(move |wait| {
+            let is_meanwhile = claiming.start <= wait.period.start && wait.period.end <= claiming.end;
+            is_meanwhile && wait.process == call.process && wait.identity == call.identity
+        })
+    }
+
+    /// Returns whether a call's writes to `server` need not reach its durability level. By default, the old store of a
+    /// migration is exempt.
+    pub(super) fn is_exempt_from_level(&self, call: &Call, server: usize) -> bool {
+        server == OLD_SERVER && self.is_migrating(call)
+    }
+
+    /// Returns when failovers have undone writes to `record` that the durability level of `call` does not protect.
+    pub(super) fn unprotected_losses(&self, call: &Call, record: &Identity) -> impl Iterator<Item = Duration> {
+        let is_unprotected = move |loss: &&Version| {
+            let is_exempt = |other| self.is_exempt_from_level(other, loss.server);
+            !self.operation(call).is_replicated() || self.history.calls_of(&call.identity).any(is_exempt)
+        };
+        self.history.losses_of(record).filter(is_unprotected).map(|loss| loss.at)
     }
 
     /// Returns how long new calls can still fail after a fault has ended.
@@ -102,15 +154,17 @@ impl<'a> Run<'a> {
 
     /// Returns whether the store was down for the call in `period`, so that its outage policy applies.
     pub(super) fn meets_outage(&self, call: &Call, period: &Range<Duration>) -> bool {
-        // A server without memory still replays.
-        let is_outage =
-            |fault: &&Fault| fault.kind.is_outage() && !(fault.kind == FaultKind::Full && self.is_replay(call));
+        // A server without memory still replays, unless its errors have failed the queue in which the call waits.
+        let was_sent = || self.history.exchanges_of(&call.identity).any(|exchange| exchange.call == Some(call.index));
+        let is_served = || self.is_replay(call) && (!self.is_busy(period) || was_sent());
+        let is_outage = |fault: &&Fault| fault.kind.is_outage() && !(fault.kind == FaultKind::Full && is_served());
         self.faults_in(call, period).filter(is_outage).any(|fault| !self.is_harmless(fault, call))
     }
 
     /// Returns whether the call's key had a stored result throughout the call.
     fn is_replay(&self, call: &Call) -> bool {
-        let latest = self.history.keys[&call.identity].versions.last();
+        let servers = self.servers(call);
+        let latest = self.history.keys[&call.identity].versions.iter().rfind(|it| servers.contains(&Some(it.server)));
         let is_finished = |version: &Version| matches!(version.status, Some(Status::Completed | Status::Failed));
         !self.is_migrating(call) && latest.is_some_and(|version| version.at < call.began && is_finished(version))
     }
@@ -179,7 +233,11 @@ impl<'a> Run<'a> {
 
     /// Returns whether the call may not have been polled promptly in `period`.
     pub(in super::super) fn is_inattentive(&self, call: &Call, period: &Range<Duration>) -> bool {
-        self.operation(call).callers.polled_every.is_some() || self.is_paused(call, period)
+        self.is_polled_late(call) || self.is_paused(call, period)
+    }
+
+    pub(super) fn is_polled_late(&self, call: &Call) -> bool {
+        self.operation(call).callers.polled_every.is_some()
     }
 
     /// Returns the batches and surges that load the store in `period`.
@@ -217,10 +275,10 @@ impl<'a> Run<'a> {
         self.obstacles(call).iter().fold(since, postpone) + length
     }
 
-    /// Returns whether another call of the same key and process was claiming at the same time.
-    pub(super) fn has_concurrent_duplicate(&self, call: &Call) -> bool {
+    /// Returns whether a cache may have made the call wait for the claim of a duplicate in its process.
+    pub(super) fn shares_claim_behind_cache(&self, call: &Call) -> bool {
         let mut duplicates = self.history.duplicates_of(call).filter(|other| other.process == call.process);
-        duplicates.any(|other| overlaps(&other.claiming(), &call.claiming()))
+        self.service.backend.is_cached && duplicates.any(|other| overlaps(&other.claiming(), &call.claiming()))
     }
 
     /// Returns whether a call may have ignored some records, because one of the stores of a migration was down.

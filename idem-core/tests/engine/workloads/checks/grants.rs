@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use idem_core::protocol::{ClaimReply, Status};
+use idem_core::ErrorKind;
+use idem_core::protocol::{ClaimReply, Complete, CompleteReply, Renew, RenewReply, Status};
 use idem_core::record::Token;
 
-use super::super::history::{Call, Exchange, History, Version};
+use super::super::history::{Body, BodyExit, Call, Exchange, History, Version};
 use super::super::store::{Reply, Request};
 
 pub(in super::super) struct Grant<'a> {
@@ -16,7 +17,7 @@ pub(in super::super) struct Grant<'a> {
     /// Whether the call's body or lookup ran under this claim.
     pub(in super::super) is_used: bool,
     history: &'a History,
-    token: Token,
+    pub(super) token: Token,
     /// The versions of the record from the grant on.
     versions: Vec<&'a Version>,
 }
@@ -57,6 +58,36 @@ impl<'a> Grant<'a> {
         self.history.exchanges_of(&self.call.identity).filter(|exchange| exchange.request.token() == Some(self.token))
     }
 
+    /// Returns the renewals that would extend the lease.
+    pub(super) fn extensions(&self) -> impl Iterator<Item = &'a Exchange> {
+        self.exchanges().filter(|exchange| matches!(exchange.request, Request::Renew(Renew { ttl: 1.., .. })))
+    }
+
+    /// Returns the requests that carry the claim's result.
+    pub(super) fn results(&self) -> impl Iterator<Item = (&'a Exchange, &'a Complete)> {
+        self.exchanges().filter_map(|exchange| match &exchange.request {
+            Request::Complete(result) => Some((exchange, result)),
+            _ => None,
+        })
+    }
+
+    /// Returns the body that ran under this claim.
+    pub(super) fn body(&self) -> Option<&'a Body> {
+        self.call.body.as_ref().filter(|_| self.is_used)
+    }
+
+    /// Returns when the call stopped renewing without an outcome, which counts as a crash.
+    pub(super) fn crashed_at(&self) -> Option<Duration> {
+        let call = self.call;
+        let has_outcome = match (&call.body, &call.lookup) {
+            (Some(body), _) => !matches!(body.exit, BodyExit::Dropped | BodyExit::Panicked),
+            (None, Some(lookup)) => lookup.has_returned,
+            (None, None) => true,
+        };
+        let is_given_up = matches!(call.kind(), Some(ErrorKind::LeaseLost | ErrorKind::UnknownOutcome));
+        (self.is_used && (!has_outcome || is_given_up)).then_some(call.ended)
+    }
+
     fn was_received(&self) -> bool {
         self.exchanges().any(|exchange| matches!(exchange.request, Request::Claim(_)) && exchange.received_at.is_some())
     }
@@ -79,7 +110,12 @@ impl<'a> Grant<'a> {
                 is_held && version.owner == Some(self.token) && version.expires_at.saturating_sub(SLOP) <= replaced_at;
             has_expired.then_some(version.expires_at.min(replaced_at))
         };
-        self.versions.iter().enumerate().filter_map(expiry)
+        // A delayed copy of the claim that is granted later has the same token, but is another grant.
+        let is_copy = |version: &Version| {
+            version.owner == Some(self.token) && matches!(self.writer(version), Some(Request::Claim(_)))
+        };
+        let own = self.versions.iter().enumerate().take_while(move |(position, it)| *position == 0 || !is_copy(it));
+        own.filter_map(expiry)
     }
 
     /// Returns when the lease expires according to what the store held at the given time.
@@ -108,6 +144,18 @@ impl<'a> Grant<'a> {
     /// Returns when a failover first undid a write after the grant.
     pub(super) fn lost_at(&self) -> Option<Duration> {
         self.versions.iter().find(|version| version.exchange.is_none()).map(|version| version.at)
+    }
+
+    /// Returns whether the failover brought back another claim whose lease was still valid when this one's owner was
+    /// refused. The store cannot tell it from a claim that was made after the failover.
+    pub(super) fn is_lost_to_a_live_claim(&self) -> bool {
+        let Some(older) = self.versions.iter().find(|version| version.exchange.is_none()) else { return false };
+        let is_refused = |exchange: &Exchange| {
+            let is_lost =
+                matches!(exchange.reply(), Some(Reply::Renew(RenewReply::Lost) | Reply::Complete(CompleteReply::Lost)));
+            is_lost && exchange.applied_at.is_some_and(|at| (older.at..=older.expires_at).contains(&at))
+        };
+        older.owner != Some(self.token) && self.exchanges().any(is_refused)
     }
 
     fn first(&self, selects: impl Fn(&Request) -> bool) -> Option<Duration> {

@@ -1,9 +1,14 @@
 //! What the provider's ledger may hold, and which keys the provider may receive.
 
+use std::ops::Range;
 use std::time::Duration;
 
+use idem_core::{Identity, Key};
+
+use super::super::body::LABEL;
 use super::super::history::{BodyExit, Call, Settlement, Verdict};
 use super::super::service::{FaultKind, Setting, overlaps};
+use super::Ruling::{self, Held, NotApplicable};
 use super::causes::extend;
 use super::results::is_record_lost;
 use super::{Check, Run};
@@ -14,21 +19,39 @@ pub(super) const CHECKS: &[Check] = &[
     Check::Call("`with_provider_key` outlasts three timeouts of outage, and 30 of overload", gets_its_key),
 ];
 
-/// Returns whether a failover may have lost a counter or a finding of provider keys before the given time.
-fn may_lose_counter(run: &Run<'_>, call: &Call, before: Duration) -> bool {
-    let mut failovers = run.service.faults.iter().filter(|fault| fault.kind == FaultKind::Failover);
-    run.has(call, Setting::ProviderKey) && failovers.any(|failover| failover.period.end <= before)
+/// The operation whose records are the counters and findings of provider keys.
+pub(super) const PROVIDER_KEYS: &str = "idem.provider_key";
+
+/// Returns the record that numbers the provider keys of a call's order.
+pub(super) fn counter_of(call: &Call) -> Identity {
+    let key = Key::of(&call.identity.downstream_key(LABEL)).expect("a valid key");
+    Identity::new(PROVIDER_KEYS, None, &key)
 }
 
-fn is_charged_once(run: &Run<'_>, call: &Call) -> bool {
+/// Returns the record that says that the earlier attempts of a call's order had no side effect.
+fn finding_of(call: &Call) -> Identity {
+    let key = Key::of(&("finding", call.identity.downstream_key(PROVIDER_KEYS))).expect("a valid key");
+    Identity::new(PROVIDER_KEYS, None, &key)
+}
+
+/// Returns whether a failover has lost the order's own counter in `period`. A durability level prevents that.
+fn is_counter_lost(run: &Run<'_>, call: &Call, period: &Range<Duration>) -> bool {
+    run.unprotected_losses(call, &counter_of(call)).any(|at| overlaps(&(at..at), period))
+}
+
+fn has_unprotected_call(run: &Run<'_>, call: &Call) -> bool {
+    !run.history.calls_of(&call.identity).all(|other| run.is_protected(other))
+}
+
+fn is_charged_once(run: &Run<'_>, call: &Call) -> Ruling {
     let is_guarded = run.has(call, Setting::AtMostOnce) || run.has(call, Setting::ProviderKey);
-    let Some(charge) = call.charge().filter(|_| is_guarded && call.has_charged()) else { return true };
+    let Some(charge) = call.charge().filter(|_| is_guarded && call.has_charged()) else { return NotApplicable };
+    let calls = || run.history.calls_of(&call.identity);
     let earlier_charges = run.history.duplicates_of(call).filter(|other| other.has_charged());
     let Some(first) = earlier_charges.filter_map(Call::charge).map(|it| it.at).filter(|at| *at <= charge.at).min()
     else {
-        return true;
+        return if calls().count() > 1 { Held } else { NotApplicable };
     };
-    let calls = || run.history.calls_of(&call.identity);
     // A lookup that found nothing while the first request was still to come is a wrong resolution.
     let is_premature = |at: Duration| at <= first;
     let has_expired = run.grants_of_key(call).any(|grant| grant.expiries().any(is_premature));
@@ -41,44 +64,57 @@ fn is_charged_once(run: &Run<'_>, call: &Call) -> bool {
     };
     let mut findings = calls().filter_map(|other| other.lookup.as_ref()?.finding);
     let settlements = run.history.keys[&call.identity].settlements.iter();
+    let until_charge = Duration::ZERO..charge.at;
 
-    settlements.filter(|settlement| settlement.period.start <= charge.at).any(is_wrong)
-        || (has_expired && findings.any(|(at, is_found)| !is_found && is_premature(at)))
-        || !calls().all(|other| run.is_protected(other))
-        || is_record_lost(run, call, &(Duration::ZERO..charge.at))
-        || may_lose_counter(run, call, charge.at)
+    Ruling::Broken
+        .excuse("a wrong resolution", || settlements.filter(|it| it.period.start <= charge.at).any(is_wrong))
+        .excuse("a lookup preceded the request", || {
+            has_expired && findings.any(|(at, is_found)| !is_found && is_premature(at))
+        })
+        .excuse("a call ran unprotected", || has_unprotected_call(run, call))
+        .excuse("the store lost the record", || is_record_lost(run, call, &until_charge))
+        .excuse("the store lost the counter", || is_counter_lost(run, call, &until_charge))
 }
 
-fn uses_a_fresh_key(run: &Run<'_>, call: &Call) -> bool {
-    let Some(key) = call.charge().and_then(|charge| charge.key.as_ref()) else { return true };
+fn uses_a_fresh_key(run: &Run<'_>, call: &Call) -> Ruling {
+    let Some((key, sent_at)) = call.charge().and_then(|it| Some((it.key.as_ref()?, it.at))) else {
+        return NotApplicable;
+    };
     let start = call.claiming().end;
-    if !run.history.calls_of(&call.identity).all(|other| run.is_protected(other)) || may_lose_counter(run, call, start)
-    {
-        return true;
-    }
-    let is_spent = |other: &Call| {
-        let Some(body) = &other.body else { return false };
-        let has_same_key = body.charge.as_ref().is_some_and(|charge| charge.key.as_ref() == Some(key));
+    let differs_from = |other: &Call| {
+        let Some((body, earlier)) = other.body.as_ref().zip(other.charge()) else { return NotApplicable };
         let is_declined = body.exit == BodyExit::Rejected && body.period.end <= start;
         let mut settlements = run.history.keys[&call.identity].settlements.iter();
         let is_rejected = settlements.any(|settlement| {
             let is_between = body.period.end <= settlement.period.start && settlement.period.end <= call.began;
             settlement.verdict == Verdict::Rejected && settlement.is_confirmed && is_between
         });
-        has_same_key && (is_declined || is_rejected)
+        if !is_declined && !is_rejected {
+            return NotApplicable;
+        }
+        let since = earlier.at..sent_at;
+        // No durability level applies to `rejected`.
+        let is_finding_lost = || run.history.losses_of(&finding_of(call)).any(|loss| since.contains(&loss.at));
+        Ruling::of(earlier.key.as_ref() != Some(key))
+            .excuse("a call ran unprotected", || has_unprotected_call(run, call))
+            .excuse("the store lost the counter", || is_counter_lost(run, call, &since))
+            .excuse("the store lost the finding", || !is_declined && is_finding_lost())
     };
-    !run.history.duplicates_of(call).any(is_spent)
+    Ruling::worst(run.history.duplicates_of(call).map(differs_from))
 }
 
-fn gets_its_key(run: &Run<'_>, call: &Call) -> bool {
-    let Some(body) = &call.body else { return true };
-    let BodyExit::LacksProviderKey(since) = body.exit else { return true };
+fn gets_its_key(run: &Run<'_>, call: &Call) -> Ruling {
+    let Some(body) = &call.body else { return NotApplicable };
+    let BodyExit::LacksProviderKey(since) = body.exit else { return NotApplicable };
     let tried = since..body.period.end;
     // The counters are spread over all shards.
     let faults = || run.service.faults.iter().filter(|fault| overlaps(&extend(&fault.period, run.recovery()), &tried));
-    // A pause that falls between two tries uses up the patience as an outage does.
-    let is_outage = faults().any(|fault| !matches!(fault.kind, FaultKind::Slow(_))) || run.is_paused(call, &tried);
-    let patience = if is_outage { 3 } else { 30 };
-    let lacks_replica = run.operation(call).is_replicated() && faults().any(|fault| fault.kind == FaultKind::Failover);
-    faults().any(|fault| fault.kind.is_refusal()) || lacks_replica || tried.end >= tried.start + run.timeout * patience
+    let has_tried_for = |timeouts| tried.end >= tried.start + run.timeout * timeouts;
+    let is_outage = faults().any(|fault| !matches!(fault.kind, FaultKind::Slow(_)));
+    Ruling::of(has_tried_for(if is_outage { 3 } else { 30 }))
+        .excuse("a pause used up its time", || has_tried_for(3) && run.is_paused(call, &tried))
+        .excuse("the server refused it", || faults().any(|fault| fault.kind.is_refusal()))
+        .excuse("no replica confirmed the counter", || {
+            run.operation(call).is_replicated() && faults().any(|fault| fault.kind == FaultKind::Failover)
+        })
 }

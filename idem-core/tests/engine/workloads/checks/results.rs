@@ -8,6 +8,7 @@ use idem_core::protocol::Status;
 
 use super::super::history::{Body, BodyExit, Call, Ending, Verdict};
 use super::super::service::{FaultKind, Setting, overlaps};
+use super::Ruling::{self, Broken, Held, NotApplicable};
 use super::causes::extend;
 use super::{Check, Grant, Run};
 
@@ -27,8 +28,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check::Call("a call panics or is dropped only by its own doing", ends_with_cause),
 ];
 
-fn has_claim(run: &Run<'_>, call: &Call) -> bool {
-    call.protected_body().is_none() || run.grant(call).is_some()
+fn has_claim(run: &Run<'_>, call: &Call) -> Ruling {
+    call.protected_body().map_or(NotApplicable, |_| Ruling::of(run.grant(call).is_some()))
 }
 
 /// Returns the protected bodies of `call`'s key that began before the given time.
@@ -44,7 +45,7 @@ fn earlier_bodies<'a>(
 }
 
 /// Returns whether a body has ended in a way that blocks its key.
-fn leaves_unknown(run: &Run<'_>, call: &Call, body: &Body) -> bool {
+pub(super) fn leaves_unknown(run: &Run<'_>, call: &Call, body: &Body) -> bool {
     match body.exit {
         BodyExit::InDoubt => true,
         BodyExit::Failed | BodyExit::LacksProviderKey(_) => run.has(call, Setting::AtMostOnce),
@@ -54,20 +55,17 @@ fn leaves_unknown(run: &Run<'_>, call: &Call, body: &Body) -> bool {
 
 /// Returns whether a failover has lost a write to the key in `period`, which a durability level would have prevented.
 pub(super) fn is_record_lost(run: &Run<'_>, call: &Call, period: &Range<Duration>) -> bool {
-    let is_replicated = run.operation(call).is_replicated();
-    // By default, the old store of a migration is exempt from the level.
-    let is_covered = is_replicated && !run.service.processes.iter().any(|process| process.stage.is_migrating());
-    !is_covered && run.history.losses_of(&call.identity).any(|at| overlaps(&(at..at), period))
+    run.unprotected_losses(call, &call.identity).any(|at| overlaps(&(at..at), period))
 }
 
 /// Other checks decide whether the expiry of a lease, or an unknown outcome, had a cause in turn.
-fn repeats_with_cause(run: &Run<'_>, call: &Call) -> bool {
-    let Some(body) = call.body.as_ref().filter(|_| run.is_protected(call)) else { return true };
+fn repeats_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
+    let Some(body) = call.body.as_ref().filter(|_| run.is_protected(call)) else { return NotApplicable };
     let start = body.period.start;
     let Some((last, last_body)) = earlier_bodies(run, call, start).max_by_key(|(_, body)| body.period.start) else {
-        return true;
+        return NotApplicable;
     };
-    let Some(grant) = run.grant(last) else { return true };
+    let Some(grant) = run.grant(last) else { return NotApplicable };
     let has_ended = last_body.period.end <= start;
     let is_unknown = has_ended && leaves_unknown(run, last, last_body);
     let has_failed = matches!(last_body.exit, BodyExit::Rejected | BodyExit::Failed | BodyExit::LacksProviderKey(_));
@@ -77,119 +75,144 @@ fn repeats_with_cause(run: &Run<'_>, call: &Call) -> bool {
     let settlements = &run.history.keys[&call.identity].settlements;
     let is_rejected =
         settlements.iter().any(|it| it.verdict != Verdict::Completed && overlaps(&it.period, &(grant.at..start)));
-
-    (has_ended && has_failed && !is_unknown)
+    let has_cause = (has_ended && has_failed && !is_unknown)
         || (looks_crashed && reruns)
-        || ((looks_crashed || is_unknown) && (found_nothing || is_rejected))
-        || is_record_lost(run, call, &(grant.at..start))
+        || ((looks_crashed || is_unknown) && (found_nothing || is_rejected));
+
+    // The call's own claim is the older one if its body was slow to start.
+    let first_grant_at = run.grant(call).map_or(grant.at, |own| own.at.min(grant.at));
+    Ruling::of(has_cause).excuse("the store lost the record", || is_record_lost(run, call, &(first_grant_at..start)))
 }
 
-fn is_blocked_with_cause(run: &Run<'_>, call: &Call) -> bool {
+fn is_blocked_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
     if call.kind() != Some(ErrorKind::UnknownOutcome) {
-        return true;
+        return NotApplicable;
     }
     let refuses = run.has(call, Setting::AtMostOnce) || run.has(call, Setting::RefuseOnCrash);
     let looks_crashed = run.grants_of_key(call).flat_map(Grant::expiries).any(|at| at <= call.ended);
     let mut bodies = run.history.duplicates_of(call).filter_map(|other| Some((other, other.protected_body()?)));
     let is_unknown = bodies.any(|(other, body)| body.period.end <= call.ended && leaves_unknown(run, other, body));
+    if !(is_unknown || refuses && looks_crashed) {
+        return Broken;
+    }
     // A call with `recover` is refused only if its own claim or lookup took too long.
-    let can_recover = run.has(call, Setting::Recover) && run.is_undisturbed(call, &(call.began..call.ended));
-    let has_hung = run.grant(call).is_some_and(|_| run.operation(call).max_run().is_some());
-    ((refuses && looks_crashed) || is_unknown) && (!can_recover || has_hung)
+    Ruling::of(!run.has(call, Setting::Recover))
+        .excuse("a fault or a pause delayed `recover`", || !run.is_undisturbed(call, &(call.began..call.ended)))
+        .excuse("`recover` outlasted `max_run`", || {
+            run.grant(call).is_some() && run.operation(call).max_run().is_some()
+        })
 }
 
-fn returns_own_result(run: &Run<'_>, call: &Call) -> bool {
-    let Ending::Returned { source, .. } = call.ending else { return true };
+fn returns_own_result(run: &Run<'_>, call: &Call) -> Ruling {
+    let Ending::Returned { source, .. } = call.ending else { return NotApplicable };
     let source = &run.history.calls[source];
     let has_result = source.body.as_ref().is_some_and(|body| matches!(body.exit, BodyExit::Succeeded | BodyExit::Kept));
     let has_recovered = source.lookup.as_ref().is_some_and(|lookup| matches!(lookup.finding, Some((_, true))));
     let is_settled = run.history.keys[&call.identity].settlements.iter().any(|it| it.verdict == Verdict::Completed);
     let is_same_request = source.arguments == call.arguments && (has_result || has_recovered);
-    source.identity == call.identity && (is_same_request || (is_settled && source.has_charged()))
+    Ruling::of(source.identity == call.identity && (is_same_request || (is_settled && source.has_charged())))
 }
 
-fn agrees_with_duplicates(run: &Run<'_>, call: &Call) -> bool {
-    let Ending::Returned { source, is_recorded: true, .. } = call.ending else { return true };
-    let agrees = |other: &Call| match other.ending {
-        Ending::Returned { source: other_source, is_recorded: true, is_durable } if other_source != source => {
-            // A cache may replay a result that the store has lost.
-            let is_confirmed = is_durable && !run.service.backend.is_cached;
-            let is_lost = run.history.losses_of(&call.identity).next().is_some();
-            let is_split = run.history.calls_of(&call.identity).any(|any| run.may_ignore_a_store(any));
-            is_split || is_record_lost(run, call, &(Duration::ZERO..Duration::MAX)) || (is_lost && !is_confirmed)
-        }
-        _ => true,
+fn agrees_with_duplicates(run: &Run<'_>, call: &Call) -> Ruling {
+    let Ending::Returned { source, is_recorded: true, .. } = call.ending else { return NotApplicable };
+    let agrees = |other: &Call| {
+        let Ending::Returned { source: other_source, is_recorded: true, is_durable } = other.ending else {
+            return NotApplicable;
+        };
+        // A cache may replay a result that the store has lost.
+        let is_confirmed = is_durable && !run.service.backend.is_cached;
+        Ruling::of(other_source == source)
+            .excuse("a call ignored a store", || {
+                run.history.calls_of(&call.identity).any(|it| run.may_ignore_a_store(it))
+            })
+            .excuse("the store lost the record", || is_record_lost(run, call, &(Duration::ZERO..call.ended)))
+            .excuse("the store lost an unconfirmed result", || {
+                !is_confirmed && run.history.losses_of(&call.identity).any(|loss| loss.at <= call.ended)
+            })
     };
-    run.history.duplicates_of(call).filter(|other| other.ended <= call.ended).all(agrees)
+    Ruling::worst(run.history.duplicates_of(call).filter(|other| other.ended <= call.ended).map(agrees))
 }
 
-/// Returns whether the store held a result for the key at some time until `at`.
-fn was_stored_by(run: &Run<'_>, call: &Call, at: Duration) -> bool {
+/// Returns when the store first held a result for the key.
+pub(super) fn stored_at(run: &Run<'_>, call: &Call) -> Option<Duration> {
     let mut versions = run.history.keys[&call.identity].versions.iter();
-    versions.any(|version| version.at <= at && matches!(version.status, Some(Status::Completed | Status::Failed)))
+    versions.find(|version| matches!(version.status, Some(Status::Completed | Status::Failed))).map(|it| it.at)
 }
 
-fn is_recorded_truthfully(run: &Run<'_>, call: &Call) -> bool {
-    let Ending::Returned { source, is_recorded: true, .. } = call.ending else { return true };
+fn was_stored_by(run: &Run<'_>, call: &Call, at: Duration) -> bool {
+    stored_at(run, call).is_some_and(|stored_at| stored_at <= at)
+}
+
+fn is_recorded_truthfully(run: &Run<'_>, call: &Call) -> Ruling {
+    let Ending::Returned { source, is_recorded: true, .. } = call.ending else { return NotApplicable };
     let is_own_write_stored = run.grant(call).and_then(Grant::ended_at).is_some_and(|at| at <= call.ended);
-    if source == call.index { is_own_write_stored } else { was_stored_by(run, call, call.ended) }
+    Ruling::of(if source == call.index { is_own_write_stored } else { was_stored_by(run, call, call.ended) })
 }
 
-fn is_compared_after_write(run: &Run<'_>, call: &Call) -> bool {
-    call.compared_at.is_none_or(|at| was_stored_by(run, call, at))
+fn is_compared_after_write(run: &Run<'_>, call: &Call) -> Ruling {
+    call.compared_at.map_or(NotApplicable, |at| Ruling::of(was_stored_by(run, call, at)))
 }
 
-fn conflicts_with_cause(run: &Run<'_>, call: &Call) -> bool {
+fn conflicts_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
     if call.kind() != Some(ErrorKind::InFlight) {
-        return true;
+        return NotApplicable;
     }
     let lifetime = call.began..call.ended;
-    let holds_key = |grant: &Grant<'_>| {
+    let holds_key = |grant: &Grant<'_>, lag: Duration| {
         let freed_at = [grant.ended_at(), grant.superseded_at()].into_iter().flatten().min();
         let freed_at = freed_at.filter(|_| grant.lost_at().is_none()).unwrap_or(Duration::MAX);
-        // A cache keeps the process's own claim until the reply to its outcome, or else for one lease.
-        let is_cached = run.service.backend.is_cached && grant.call.process == call.process;
-        let lag = if is_cached { run.operation(call).lease() } else { Duration::ZERO };
-        let is_own = grant.call.index == call.index;
-        (!is_own || !run.is_undisturbed(call, &lifetime)) && overlaps(&extend(&(grant.at..freed_at), lag), &lifetime)
+        overlaps(&extend(&(grant.at..freed_at), lag), &lifetime)
     };
-    run.grants_of_key(call).any(holds_key)
+    let is_disturbed = !run.is_undisturbed(call, &lifetime);
+    let is_own = |grant: &Grant<'_>| grant.call.index == call.index;
+    let candidates = || run.grants_of_key(call).filter(|grant| !is_own(grant) || is_disturbed);
+    // A cache keeps the process's own claim until the reply to its outcome, or else for one lease.
+    let is_cached =
+        |grant: &Grant<'_>| grant.call.process == call.process && holds_key(grant, run.operation(call).lease());
+    Ruling::of(candidates().any(|grant| !is_own(grant) && holds_key(grant, Duration::ZERO)))
+        .excuse("it found its own delayed claim", || candidates().any(|grant| holds_key(grant, Duration::ZERO)))
+        .excuse("the cache still held the claim", || run.service.backend.is_cached && candidates().any(is_cached))
 }
 
-fn says_when_to_retry(run: &Run<'_>, call: &Call) -> bool {
-    let Some(error) = call.error().filter(|error| error.kind() == ErrorKind::InFlight) else { return true };
-    error.retry_after().is_some_and(|delay| !delay.is_zero() && delay <= run.operation(call).lease())
+fn says_when_to_retry(run: &Run<'_>, call: &Call) -> Ruling {
+    let Some(error) = call.error().filter(|error| error.kind() == ErrorKind::InFlight) else { return NotApplicable };
+    Ruling::of(error.retry_after().is_some_and(|delay| !delay.is_zero() && delay <= run.operation(call).lease()))
 }
 
-fn waits_until_its_limit(run: &Run<'_>, call: &Call) -> bool {
-    call.kind() != Some(ErrorKind::InFlight) || call.ended >= call.began + run.operation(call).wait()
+fn waits_until_its_limit(run: &Run<'_>, call: &Call) -> Ruling {
+    let wait = run.operation(call).wait();
+    if call.kind() != Some(ErrorKind::InFlight) || wait.is_zero() {
+        return NotApplicable;
+    }
+    Ruling::of(call.ended >= call.began + wait)
 }
 
-fn respects_max_attempts(run: &Run<'_>, call: &Call) -> bool {
-    let Some(limit) = run.operation(call).policy().get_max_attempts() else { return true };
-    let limit = limit.get() as usize;
-    let key = &run.history.keys[&call.identity];
+fn respects_max_attempts(run: &Run<'_>, call: &Call) -> Ruling {
+    let Some(limit) = run.operation(call).max_attempts() else { return NotApplicable };
     if call.kind() == Some(ErrorKind::Exhausted) {
         // A claim counts unless it is withdrawn in time.
         let counts = |grant: &&Grant<'_>| {
-            let is_withdrawn = grant.call.body.is_none() || !grant.is_used;
             let is_undone = grant.ended_at().is_some_and(|at| at <= call.began) && grant.lost_at().is_none();
-            grant.at <= call.ended && !(is_withdrawn && is_undone)
+            grant.at <= call.ended && !(grant.body().is_none() && is_undone)
         };
-        return run.grants_of_key(call).filter(counts).count() >= limit;
+        return Ruling::of(run.grants_of_key(call).filter(counts).count() >= limit);
     }
-    let is_reset = !key.settlements.is_empty() || run.history.losses_of(&call.identity).next().is_some();
-    let Some(body) = call.body.as_ref().filter(|_| run.is_protected(call) && !is_reset) else { return true };
+    let Some(body) = call.body.as_ref().filter(|_| run.is_protected(call)) else { return NotApplicable };
+    let start = body.period.start;
     // Each store of a migration counts for itself.
     let server = |call| run.grant(call).map(|grant| grant.server);
-    earlier_bodies(run, call, body.period.start).filter(|(other, _)| server(other) == server(call)).count() < limit
+    let earlier = earlier_bodies(run, call, start).filter(|(other, _)| server(other) == server(call)).count();
+    let settlements = &run.history.keys[&call.identity].settlements;
+    Ruling::of(earlier < limit)
+        .excuse("a resolution reset the count", || settlements.iter().any(|it| it.period.start <= start))
+        .excuse("the store lost the record", || run.history.losses_of(&call.identity).any(|loss| loss.at <= start))
 }
 
-fn fails_with_cause(run: &Run<'_>, call: &Call) -> bool {
-    let Some(kind) = call.kind() else { return true };
+fn fails_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
+    let Some(kind) = call.kind() else { return NotApplicable };
     let lifetime = call.began..call.ended;
     let meets = |kind| run.faults_in(call, &lifetime).any(|fault| fault.kind == kind);
-    match kind {
+    Ruling::of(match kind {
         ErrorKind::Mismatch => run.history.duplicates_of(call).any(|other| other.arguments != call.arguments),
         ErrorKind::ResultNotKept => run.has(call, Setting::DiscardResult) && was_stored_by(run, call, call.ended),
         ErrorKind::Config => meets(FaultKind::Misconfigured),
@@ -197,22 +220,24 @@ fn fails_with_cause(run: &Run<'_>, call: &Call) -> bool {
         ErrorKind::NotDurable => {
             call.body.is_none() && (!run.is_undisturbed(call, &lifetime) || run.is_busy(&lifetime))
         }
-        ErrorKind::Exhausted => run.operation(call).policy().get_max_attempts().is_some(),
+        ErrorKind::Exhausted => run.operation(call).max_attempts().is_some(),
         // These have checks of their own.
         ErrorKind::InFlight
         | ErrorKind::UnknownOutcome
         | ErrorKind::LeaseLost
         | ErrorKind::Store(_)
         | ErrorKind::ShutDown
-        | ErrorKind::Unrecorded => true,
+        | ErrorKind::Unrecorded => return NotApplicable,
         _ => false,
-    }
+    })
 }
 
-fn ends_with_cause(run: &Run<'_>, call: &Call) -> bool {
+fn ends_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
+    let is_detached = run.has(call, Setting::Detach);
     match call.ending {
-        Ending::Panicked => call.body.as_ref().is_some_and(|body| body.exit == BodyExit::Panicked),
-        Ending::Dropped if run.has(call, Setting::Detach) => call.is_killed,
-        _ => true,
+        Ending::Panicked => Ruling::of(call.body.as_ref().is_some_and(|body| body.exit == BodyExit::Panicked)),
+        Ending::Dropped if is_detached => Broken.excuse("its process exited", || call.is_killed),
+        _ if is_detached && call.abandoned_at.is_some() => Held,
+        _ => NotApplicable,
     }
 }

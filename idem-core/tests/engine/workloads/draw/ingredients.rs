@@ -2,7 +2,7 @@
 
 use super::super::random::Random;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Ingredient {
     // The attribute's arguments and the methods of `Policy`.
     AtMostOnce,
@@ -138,6 +138,14 @@ impl Ingredients {
             }
         }
         Self(chosen)
+    }
+
+    /// Switches on a surge, and switches off the other loads, the faults and the further processes.
+    pub(super) fn isolate_surge(&mut self) {
+        use Ingredient as I;
+        let is_option = |ingredient: &I| *ingredient <= I::Settling;
+        self.0.retain(|it| is_option(it) || matches!(it, I::Pool | I::SmallPool | I::Cache));
+        self.0.push(I::Surge);
     }
 
     pub(super) fn has(&self, ingredient: Ingredient) -> bool {

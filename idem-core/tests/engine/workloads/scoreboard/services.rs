@@ -11,7 +11,7 @@ use super::super::service::{
 
 const END: Duration = Duration::from_secs(12);
 
-const REDIS: Backend = Backend {
+pub(in super::super) const REDIS: Backend = Backend {
     client: Client::Multiplexed,
     shards: 1,
     capacity: 5000,
@@ -48,6 +48,8 @@ pub(super) fn all() -> Vec<(&'static str, Service)> {
         ("refund-burst", refund_burst()),
         ("large-results", large_results()),
         ("distant-burst", distant_burst()),
+        ("misconfigured-burst", misconfigured_burst()),
+        ("blocked-after-outage", blocked_after_outage()),
     ]
 }
 
@@ -168,7 +170,19 @@ fn distant_burst() -> Service {
     service(Backend { round_trip: ms(80), ..REDIS }, vec![import])
 }
 
-fn service(backend: Backend, operations: Vec<Operation>) -> Service {
+/// The pool sheds most claims, and the server replies to the others with an error that is no outage.
+fn misconfigured_burst() -> Service {
+    let import = batch("import", Load::Batch { size: 300, width: 300, kind: BatchKind::Flat }, notify());
+    let backend = Backend { client: Client::Pooled(4), round_trip: ms(30), ..POSTGRES };
+    Service { faults: vec![fault(FaultKind::Misconfigured, 0..10_000)], ..service(backend, vec![import]) }
+}
+
+/// One wave of calls meets an outage, and the next one is blocked while it connects.
+fn blocked_after_outage() -> Service {
+    Service { faults: vec![fault(FaultKind::Down, 0..500)], ..blocked(REDIS, ms(1000), ms(3001)..ms(3700)) }
+}
+
+pub(in super::super) fn service(backend: Backend, operations: Vec<Operation>) -> Service {
     let processes = vec![process(Stage::Plain, Duration::ZERO..END)];
     Service { seed: 1, timeout: ms(1000), backend, operations, processes, faults: Vec::new(), settling: None }
 }
@@ -178,7 +192,7 @@ fn process(stage: Stage, period: Range<Duration>) -> Process {
 }
 
 /// README's payment.
-fn charge() -> Operation {
+pub(in super::super) fn charge() -> Operation {
     Operation {
         name: "charge",
         settings: vec![Setting::AtMostOnce, Setting::Detach],

@@ -8,6 +8,7 @@ use idem_core::timing;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::super::history::PoolWait;
 use super::{Connection, Reply, Request, Wire};
 
 /// An attempt to connect continues for this long after its request has timed out.
@@ -23,9 +24,13 @@ pub(super) struct Pool {
     idle: Mutex<Vec<Connection>>,
 }
 
+pub(in super::super) fn connections_for_claims(connections: usize) -> usize {
+    connections - (connections / 4).max(2)
+}
+
 impl Pool {
     pub(super) fn new(wire: Wire, connections: usize) -> Arc<Self> {
-        let claims = connections - (connections / 4).max(2);
+        let claims = connections_for_claims(connections);
         let queues = [claims, connections - 1, connections].map(|permits| Arc::new(Semaphore::new(permits)));
         Arc::new(Self { wire, queues, idle: Mutex::default() })
     }
@@ -42,12 +47,23 @@ impl Pool {
             permits = self.admit(&request, queued_at) => permits,
             () = caller.closed() => return,
         };
+        self.record_wait(&request, queued_at, permits.is_none());
         let reply = match permits {
             Some(_) => self.run(request, &mut caller).await,
             None => Some(Err(StoreError::Unavailable(Busy("no connection became available in time").into()))),
         };
         if let Some(reply) = reply {
             drop(caller.send(reply));
+        }
+    }
+
+    fn record_wait(&self, request: &Request, queued_at: Instant, is_shed: bool) {
+        let Wire { host, server } = &self.wire;
+        let period = host.now().saturating_sub(queued_at.elapsed())..host.now();
+        if !period.is_empty() {
+            let identity = request.identity().clone();
+            let wait = PoolWait { server: *server, process: host.index, identity, period, is_shed };
+            host.enter().history.pool_waits.push(wait);
         }
     }
 

@@ -1,0 +1,149 @@
+//! Shows that each check of results and payments can fail.
+//!
+//! Each case runs a small service, and then falsifies its history or its description, as a faulty engine would.
+
+use std::time::Duration;
+
+use idem_core::protocol::ClaimReply;
+use idem_core::{Error, ErrorKind};
+
+use super::super::history::{Body, BodyExit, Call, Ending, History, Version};
+use super::super::process::Simulation;
+use super::super::provider::Response;
+use super::super::scoreboard::services;
+use super::super::service::{Fault, FaultKind, Operation, Plan, Service, Setting};
+use super::super::store::{Reply, Request};
+use super::payments::counter_of;
+use super::{CRITICAL, Ruling, Run};
+
+const REPLICATED: Setting = Setting::Replicated(Duration::from_millis(100));
+
+/// The start of a check's statement, the settings of the service, and the falsification.
+type Case = (&'static str, &'static [Setting], fn(&mut Service, &mut History));
+
+const CASES: &[Case] = &[
+    ("a protected body runs under a claim", &[], |_, history| {
+        for exchange in &mut history.exchanges {
+            exchange.reply = Some(Ok(Reply::Claim(ClaimReply::Stale)));
+        }
+    }),
+    ("a body runs again only", &[], |service, _| service.operations[0].settings.push(Setting::AtMostOnce)),
+    ("a key is blocked only", &[Setting::AtMostOnce], |service, _| service.operations[0].settings.clear()),
+    ("a call returns the result of its own key", &[], |_, history| replay(history).arguments += 1),
+    ("all calls that return a recorded result", &[], |_, history| {
+        let call = replay(history);
+        call.ending = Ending::Returned { source: call.index, is_recorded: true, is_durable: true };
+    }),
+    ("a result that is reported as recorded", &[], |_, history| {
+        let call = find(history, |call| body_exit(call) == Some(BodyExit::Succeeded));
+        call.ended = call.began;
+    }),
+    ("a result is stored before its decoded copy", &[], |_, history| {
+        let call = find(history, |call| call.compared_at.is_some());
+        call.compared_at = Some(call.began);
+    }),
+    ("a call conflicts only", &[], |_, history| {
+        let conflict = conflict(history);
+        history.calls.iter_mut().rfind(|call| is_replay(call)).unwrap().ending = Ending::Refused(conflict);
+    }),
+    ("a conflict says when to retry", &[], |service, _| {
+        service.operations[0].settings.push(Setting::Lease(Duration::from_millis(100)));
+    }),
+    ("a waiting call fails only", &[], |service, _| {
+        service.operations[0].settings.push(Setting::Wait(Duration::from_secs(5)));
+    }),
+    ("`max_attempts` limits", &[], |service, _| service.operations[0].settings.push(Setting::MaxAttempts(1))),
+    ("every other error", &[Setting::DiscardResult], |service, _| service.operations[0].settings.clear()),
+    ("a call panics or is dropped only", &[], |_, history| replay(history).ending = Ending::Panicked),
+    ("a result is stored for its retention", &[], |_, history| {
+        for exchange in &mut history.exchanges {
+            if let Request::Complete(result) = &mut exchange.request {
+                result.retention /= 2;
+            }
+        }
+    }),
+    ("a result is stored unless", &[], |service, _| service.operations[0].settings.push(Setting::DiscardResult)),
+    ("under a durability level", &[], |service, _| service.operations[0].settings.push(REPLICATED)),
+    ("a result that is reported as durable", &[], |service, _| service.operations[0].settings.push(REPLICATED)),
+    ("`at_most_once` and provider keys", &[], |service, _| service.operations[0].settings.push(Setting::ProviderKey)),
+    ("a provider key changes", &[Setting::ProviderKey], |_, history| {
+        for charge in history.calls.iter_mut().filter_map(|call| call.body.as_mut()?.charge.as_mut()) {
+            charge.key = Some("the same".to_owned());
+        }
+    }),
+    ("`with_provider_key` outlasts", &[Setting::ProviderKey], |_, history| {
+        let body = find(history, |call| call.body.is_some()).body.as_mut().unwrap();
+        body.exit = BodyExit::LacksProviderKey(body.period.start);
+    }),
+];
+
+/// Runs a healthy service whose bodies sometimes fail, and whose callers send many duplicates.
+fn simulate(settings: &[Setting]) -> (Service, History) {
+    let mishaps = vec![Plan::LosesReply, Plan::Declines];
+    let mut operation = Operation { settings: settings.to_vec(), mishaps, ..services::charge() };
+    operation.period.end = Duration::from_secs(5);
+    operation.callers.duplicate_percent = 70;
+    let service = services::service(services::REDIS, vec![operation]);
+    (service.clone(), Simulation::run(service).history)
+}
+
+fn find(history: &mut History, selects: fn(&Call) -> bool) -> &mut Call {
+    history.calls.iter_mut().find(|call| selects(call)).expect("the service has such a call")
+}
+
+fn body_exit(call: &Call) -> Option<BodyExit> {
+    call.body.as_ref().map(|Body { exit, .. }| *exit)
+}
+
+fn is_replay(call: &Call) -> bool {
+    matches!(call.ending, Ending::Returned { source, .. } if source != call.index)
+}
+
+fn replay(history: &mut History) -> &mut Call {
+    find(history, is_replay)
+}
+
+fn conflict(history: &mut History) -> Error {
+    find(history, |call| call.kind() == Some(ErrorKind::InFlight)).error().cloned().expect("a conflict is an error")
+}
+
+/// Returns the most serious ruling of the check whose statement begins with `start`.
+fn ruling(start: &str, service: &Service, history: &History) -> Ruling {
+    let check = CRITICAL.into_iter().flatten().find(|check| check.statement().starts_with(start));
+    Ruling::worst(check.expect(start).rulings(&Run::new(service, history)))
+}
+
+#[test]
+fn each_check_of_results_and_payments_fails_on_a_falsified_run() {
+    for check in CRITICAL.into_iter().flatten() {
+        let statement = check.statement();
+        let (_, settings, falsify) = CASES.iter().find(|case| statement.starts_with(case.0)).expect(statement);
+        let (mut service, mut history) = simulate(settings);
+        assert!(ruling(statement, &service, &history) <= Ruling::Held, "{statement}");
+        falsify(&mut service, &mut history);
+        assert_eq!(ruling(statement, &service, &history), Ruling::Broken, "{statement}");
+    }
+}
+
+#[test]
+fn only_the_loss_of_its_own_unreplicated_counter_excuses_a_second_charge() {
+    const CHARGED_ONCE: &str = "`at_most_once` and provider keys";
+    let (mut service, mut history) = simulate(&[]);
+    service.operations[0].settings.push(Setting::ProviderKey);
+    let at = Duration::ZERO;
+    service.faults.push(Fault { server: 0, kind: FaultKind::Failover, period: at..at });
+    assert_eq!(ruling(CHARGED_ONCE, &service, &history), Ruling::Broken);
+
+    let is_charge = |call: &&Call| call.charge().is_some_and(|charge| matches!(charge.response, Response::Charged(_)));
+    let counters: Vec<_> = history.calls.iter().filter(is_charge).map(counter_of).collect();
+    for counter in counters {
+        history.add_version(
+            &counter,
+            Version { server: 0, at, exchange: None, status: None, owner: None, expires_at: at },
+        );
+    }
+    assert_eq!(ruling(CHARGED_ONCE, &service, &history), Ruling::Excused("the store lost the counter"));
+
+    service.operations[0].settings.push(REPLICATED);
+    assert_eq!(ruling(CHARGED_ONCE, &service, &history), Ruling::Broken);
+}
