@@ -1,5 +1,6 @@
-# A new major version of a dependency can break README's program, or leave its metrics empty, without any commit here.
-name: Newest dependencies
+# These checks can fail without any commit here. A new major version of a dependency can break README's program or leave
+# its metrics empty, and a fresh seed of the simulation can find a fault.
+name: Daily
 
 on:
   schedule:
@@ -27,6 +28,17 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo xtask release-check --only install --only sqlite
+
+  seeds:
+    name: 20,000 fresh seeds of the simulation
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: cargo xtask seeds
 
   advisories:
     name: Security advisories, and yanked or unmaintained crates

@@ -22,6 +22,7 @@ mod picture;
 mod published;
 mod readme;
 mod release;
+mod seeds;
 mod servers;
 mod setup;
 mod skipped;
@@ -53,6 +54,8 @@ enum Task {
     ReleaseCheck(checks::Args),
     /// Inject faults on every topology, and check the history against the guarantees
     Chaos(chaos::Args),
+    /// Run fresh seeds of the engine's simulation, or a given range, and group the failures by check
+    Seeds(seeds::Args),
     /// Measure throughput, latency and memory use
     Bench(bench::Args),
     /// Count the instructions and allocations per call, and compare them with other commits
@@ -70,6 +73,7 @@ fn main() -> ExitCode {
         Task::Ci(args) => Ok(checks::run(&args, steps::CI, None)),
         Task::ReleaseCheck(args) => Ok(checks::run(&args, steps::RELEASE, None)),
         Task::Chaos(args) => chaos::run(&args),
+        Task::Seeds(args) => seeds::run(&args),
         Task::Bench(args) => bench::run(&args),
         Task::Count(args) => count::run(&args),
         Task::BuildTime(args) => build_time::run(&args),

@@ -6,7 +6,7 @@ use crate::cargo::{Outcome, UNOPTIMIZED_LIBRDKAFKA, cargo, check, check_some, cl
 use crate::error::Error;
 use crate::features::Features;
 use crate::suite::tests;
-use crate::{bench, brokers, chaos, lua, published, release, servers, setup, suite};
+use crate::{bench, brokers, chaos, lua, published, release, seeds, servers, setup, suite};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Step {
@@ -158,10 +158,7 @@ impl Step {
             }
             Self::Payments => check_some(&mut tests(&["--test", "api", "--", PAYMENTS])?),
             Self::Workloads => check_some(&mut tests(&["--test", "engine", "--", WORKLOADS])?),
-            Self::Simulation => {
-                let mut test = cargo(&["test", "--release", "--package", "idem-core", "--test", "engine", WORKLOADS]);
-                check_some(test.env("IDEM_WORKLOADS", RELEASE_SEEDS))
-            }
+            Self::Simulation => check_some(seeds::optimized(&[WORKLOADS]).env("IDEM_WORKLOADS", RELEASE_SEEDS)),
             Self::Fmt => {
                 check(&mut cargo(&["fmt", "--all", "--check"]))?.and(cargo(&["fmt", "--check"]).args(brokers::SQS))
             }

@@ -92,7 +92,10 @@ pub(crate) async fn only_fatal_messages_are_dead_lettered<B: Remote>(count: usiz
     let settled = || BTreeSet::from_iter([recorded(log, "done"), recorded(log, "dead")].concat()).len();
     let mut workers: Vec<Worker> = Vec::new();
     while settled() < MESSAGES as usize {
-        assert!(recorded(log, "exit").len() <= (B::EXITS + EXTRA_EXITS) * FATAL.len(), "the fatal messages are not stopped");
+        assert!(
+            recorded(log, "exit").len() <= (B::EXITS + EXTRA_EXITS) * FATAL.len(),
+            "the fatal messages are not stopped"
+        );
         assert!(started.elapsed() < ms(1_800_000), "only {} messages were settled", settled());
         workers.retain_mut(Worker::is_running);
         workers.resize_with(count, || Worker::spawn(&[&server, &queue, log]));
