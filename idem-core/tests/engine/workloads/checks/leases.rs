@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use idem_core::ErrorKind;
-use idem_core::protocol::{CompleteReply, RenewReply};
+use idem_core::protocol::{Complete, CompleteReply, RenewReply};
 
 use super::super::history::{BodyExit, Call, Ending, Exchange};
 use super::super::service::{Client, Setting, overlaps};
-use super::super::store::Reply;
+use super::super::store::{Reply, Request};
 use super::Ruling::{self, Broken, Held, NotApplicable};
 use super::causes::extend;
 use super::results::leaves_unknown;
@@ -215,8 +215,9 @@ fn restores_with_result(run: &Run<'_>, grant: &Grant<'_>) -> Ruling {
 }
 
 fn restores_only_in_time(run: &Run<'_>, grant: &Grant<'_>) -> Ruling {
-    let is_restoration = |exchange: &&Exchange| {
-        matches!(exchange.reply(), Some(Reply::Renew(RenewReply::Restored) | Reply::Complete(CompleteReply::Restored)))
+    let may_restore = |exchange: &&Exchange| {
+        let is_result = matches!(exchange.request, Request::Complete(Complete { restore: true, .. }));
+        is_result || matches!(exchange.reply(), Some(Reply::Renew(RenewReply::Restored)))
     };
     let is_in_lease = |restoration: &Exchange| {
         let is_known = |renewal: &&Exchange| renewal.received_at.is_some_and(|at| at <= restoration.sent_at);
@@ -226,5 +227,5 @@ fn restores_only_in_time(run: &Run<'_>, grant: &Grant<'_>) -> Ruling {
         Ruling::of(restoration.sent_at <= expiry)
             .excuse("it was paused or polled late", || run.is_inattentive(grant.call, &(expiry..expiry)))
     };
-    Ruling::worst(grant.exchanges().filter(is_restoration).map(is_in_lease))
+    Ruling::worst(grant.exchanges().filter(may_restore).map(is_in_lease))
 }

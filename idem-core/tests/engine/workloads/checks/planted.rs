@@ -64,6 +64,9 @@ const CASES: &[Case] = &[
     }),
     ("a result is stored unless", &[], |service, _| service.operations[0].settings.push(Setting::DiscardResult)),
     ("under a durability level", &[], |service, _| service.operations[0].settings.push(REPLICATED)),
+    ("a new provider key is sent only", &[Setting::ProviderKey], |service, _| {
+        service.operations[0].settings.push(REPLICATED);
+    }),
     ("a result that is reported as durable", &[], |service, _| service.operations[0].settings.push(REPLICATED)),
     ("`at_most_once` and provider keys", &[], |service, _| service.operations[0].settings.push(Setting::ProviderKey)),
     ("a provider key changes", &[Setting::ProviderKey], |_, history| {
