@@ -29,6 +29,7 @@ page!(errors, "errors.md");
 page!(recovery, "recovery.md");
 page!(payments, "payments.md");
 page!(recipes, "recipes.md");
+page!(scheduled_jobs, "scheduled-jobs.md");
 page!(http, "http.md", features: ["axum"]);
 page!(postgres, "postgres.md", features: ["postgres"]);
 page!(sqlite, "sqlite.md", features: ["sqlite"]);

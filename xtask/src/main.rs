@@ -16,6 +16,7 @@ mod count;
 mod demo;
 mod error;
 mod features;
+mod jobs;
 mod kafka;
 mod lua;
 mod picture;

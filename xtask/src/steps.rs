@@ -6,7 +6,7 @@ use crate::cargo::{Outcome, UNOPTIMIZED_LIBRDKAFKA, cargo, check, check_some, cl
 use crate::error::Error;
 use crate::features::Features;
 use crate::suite::tests;
-use crate::{bench, brokers, chaos, lua, published, release, seeds, servers, setup, suite};
+use crate::{bench, brokers, chaos, jobs, lua, published, release, seeds, servers, setup, suite};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Step {
@@ -66,6 +66,8 @@ pub(crate) enum Step {
     AllDocs,
     /// The SQS example, against moto
     Sqs,
+    /// The manual's scheduled job on three replicas, under tokio-cron-scheduler and apalis-cron
+    Jobs,
     /// The slow tests on Apache Kafka, with killed consumers and brokers
     Kafka,
     /// Workers on every broker, with messages that end their process, and the slow tests on `RabbitMQ`
@@ -112,6 +114,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::AllDocs,
     Step::Semver,
     Step::Sqs,
+    Step::Jobs,
     Step::Kafka,
     Step::Exits,
     Step::Releases,
@@ -159,15 +162,17 @@ impl Step {
             Self::Payments => check_some(&mut tests(&["--test", "api", "--", PAYMENTS])?),
             Self::Workloads => check_some(&mut tests(&["--test", "engine", "--", WORKLOADS])?),
             Self::Simulation => check_some(seeds::optimized(&[WORKLOADS]).env("IDEM_WORKLOADS", RELEASE_SEEDS)),
-            Self::Fmt => {
-                check(&mut cargo(&["fmt", "--all", "--check"]))?.and(cargo(&["fmt", "--check"]).args(brokers::SQS))
-            }
+            Self::Fmt => check(&mut cargo(&["fmt", "--all", "--check"]))?
+                .and(cargo(&["fmt", "--check"]).args(brokers::SQS))?
+                .and(cargo(&["fmt", "--check"]).args(jobs::MANIFEST)),
             Self::Lua => check(&mut lua::lint()?),
             Self::Published => published::check_adoption(),
             Self::Lowest => published::check_lowest(),
             Self::Clippy => {
                 let features = Features::get().all();
-                check(&mut clippy(&["--workspace", "--features", &features]))?.and(&mut clippy(&bench::PEER))
+                check(&mut clippy(&["--workspace", "--features", &features]))?
+                    .and(&mut clippy(&bench::PEER))?
+                    .and(&mut clippy(&jobs::MANIFEST))
             }
             Self::Doc => {
                 let features = Features::get().all();
@@ -192,6 +197,7 @@ impl Step {
             Self::Brokers => brokers::rabbitmq_and_kafka(),
             Self::PlainCli => brokers::plain_cli(),
             Self::Sqs => brokers::sqs(),
+            Self::Jobs => jobs::check(),
             Self::Kafka => brokers::slow_kafka(),
             Self::Exits => brokers::exits(),
             Self::Releases => check_some(&mut tests(&["--test", "deploys", "--", "--ignored"])?),

@@ -1,0 +1,15 @@
+//! The manual's scheduled job, whose package is outside the workspace.
+
+use crate::cargo::{Outcome, cargo, check_some};
+use crate::error::Error;
+use crate::{setup, threads};
+
+pub(crate) const MANIFEST: [&str; 2] = ["--manifest-path", "tests/jobs/Cargo.toml"];
+
+/// Runs replicas of the job under each scheduler.
+pub(crate) fn check() -> Result<Outcome, Error> {
+    setup::build_tools()?;
+    let mut test = cargo(&["test", "--test", "replicas"]);
+    test.args(MANIFEST).env("IDEM_REDIS_SERVER", setup::redis_server()?);
+    check_some(test.env("RUST_TEST_THREADS", threads::for_tests().to_string()))
+}
