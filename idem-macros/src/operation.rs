@@ -409,7 +409,10 @@ fn require_no_await_or_return(words: &Words, keyword: &str) -> Result<()> {
 fn require_stable(key: &Words) -> Result<()> {
     let Some(word) = key.volatile() else { return Ok(()) };
     let message = if CLOCKS.iter().any(|clock| word == clock) {
-        format!("`{word}` reads the clock, so a retry could get a different key; pass the date or time as an argument")
+        format!(
+            "`{word}` reads the clock, so a retry or another replica could get a different key; take the scheduled time, \
+             or the current one rounded to the job's period, and pass the date or time as an argument"
+        )
     } else {
         format!(
             "`{word}` differs on every call, so duplicates would never be detected; generate the key in the client or \

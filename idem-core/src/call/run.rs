@@ -171,7 +171,8 @@ impl Drop for Run {
                 parent: self.span.tracing_span(),
                 operation = self.claim.request.identity.name(),
                 "a running body was dropped, which counts as a crash, so a duplicate may repeat its side effect or find the \
-                 key blocked; let calls finish with `detach`, and await `Engine::shutdown` before the process exits"
+                 key blocked; put a timeout inside the body instead of around the call, use `detach` if callers disconnect, \
+                 and await `Engine::shutdown` before the process exits"
             );
         }
     }

@@ -102,6 +102,7 @@ fn the_error_for_a_key_that_reads_the_clock_suggests_a_date_argument() {
     for key in [quote!(Utc::now().date_naive()), quote!((job, OffsetDateTime::now_utc().date()))] {
         let message = error(quote!(key = #key), quote! { async fn f(job: u8) -> R { todo!() } });
         assert!(message.ends_with("pass the date or time as an argument"), "{message}");
+        assert!(message.contains("the scheduled time, or the current one rounded"), "{message}");
     }
 }
 
