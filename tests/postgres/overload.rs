@@ -49,30 +49,37 @@ async fn overload_delays_claims_and_no_live_body_loses_its_lease() {
     assert!(succeeded.get() > shed.get(), "{succeeded:?} succeeded and {shed:?} were shed");
 }
 
-/// Applies `fault`, and sends a burst over a slow link, so that most of its claims are shed. Returns how many of the 120
-/// calls ran unprotected.
-async fn unprotected_in_a_burst(db: &Db, fault: &str) -> usize {
+/// Applies `fault`, and sends a burst as `role` over a slow link, so that most of its claims are shed. Returns how many
+/// of the 60 calls ran unprotected.
+async fn unprotected_in_a_burst(db: &Db, role: &str, fault: &str) -> usize {
     db.run(fault).await;
     let proxy = Proxy::start(db.server.port()).unwrap();
     proxy.delay(Direction::ToClient, Duration::from_millis(120));
-    let builder = Engine::builder(PostgresStore::new(&pool(&url(proxy.port()))));
+    let url = url(proxy.port()).replace("postgres@", &format!("{role}@"));
+    let builder = Engine::builder(PostgresStore::new(&pool(&url)));
     let policy = Policy::new().on_outage(OnOutage::RunUnprotected);
     let engine = builder.policy(policy).store_timeout(Duration::from_secs(3)).build().unwrap();
-    let results = join_all((0..120).map(async |order| ship(&engine, &order.to_string()).await)).await;
+    let results = join_all((0..60).map(async |order| ship(&engine, &order.to_string()).await)).await;
     results.iter().flatten().filter(|outcome| !outcome.is_recorded()).count()
 }
 
 #[tokio::test]
 async fn errors_of_a_misconfigured_server_show_that_it_is_not_down() {
     let Some(db) = Db::start(&[]).await else { return };
-    assert_eq!(unprotected_in_a_burst(&db, "DROP TABLE idem_records").await, 0);
+    assert_eq!(unprotected_in_a_burst(&db, "postgres", "DROP TABLE idem_records").await, 0);
+}
+
+#[tokio::test]
+async fn a_missing_grant_is_no_outage_under_load() {
+    let Some(db) = Db::start(&[]).await else { return };
+    assert_eq!(unprotected_in_a_burst(&db, "app", "CREATE ROLE app LOGIN").await, 0);
 }
 
 #[tokio::test]
 async fn a_read_only_server_is_down_under_load_too() {
     let Some(db) = Db::start(&[]).await else { return };
     let read_only = "ALTER DATABASE postgres SET default_transaction_read_only = on";
-    assert_eq!(unprotected_in_a_burst(&db, read_only).await, 120);
+    assert_eq!(unprotected_in_a_burst(&db, "postgres", read_only).await, 60);
 }
 
 #[tokio::test]

@@ -154,7 +154,7 @@ impl Swapper {
         // An uncached statement is prepared and executed in two round trips. Wrap it in a transaction, because
         // pgbouncer could otherwise send the two to different server connections.
         let in_transaction = !connections.caches_statements;
-        let statement = Statement { in_transaction, tag, ..Statement::new(FUNCTION, params, priority) };
+        let mut statement = Statement { in_transaction, tag, ..Statement::new(FUNCTION, params, priority) };
         let mut warning: Option<fn()> = None;
         if missing_at().is_none_or(|at| at.elapsed() > RECHECK_INTERVAL) {
             let reply = connections.send_swap(&statement).await;
@@ -168,6 +168,9 @@ impl Swapper {
                 Some("40001") => {}
                 _ => return reply,
             }
+            // A claim has already waited in the admission queue. If it queued again, a burst would be shed before any
+            // of its calls saw the server's error, and the server would count as down.
+            statement.priority = priority.max(Priority::Normal);
         }
         let rows = connections.send(&Statement { sql: INLINE, in_transaction: true, ..statement }).await?;
         if let Some(warn) = warning {
