@@ -218,7 +218,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The store may have lost records ({{ $labels.reason }})
-          description: The server restarted, failed over or evicted keys. Duplicates of completed calls may run again.
+          description: The server restarted, failed over, evicted keys or was flushed. Duplicates of completed calls may run again.
           action: Check persistence and replication lag to determine what was lost, and pause retries until you know.
           runbook: dashboards/runbook.md#idemstoreincidents
       # Once it fires for a partial failure, one good scrape does not end it. If requests stop, it ends after six

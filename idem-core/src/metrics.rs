@@ -91,7 +91,7 @@ metrics! {
     STORE_ERRORS: Counter = "idem_store_errors_total" ["operation", "op", "kind"] Count,
         "Store requests that failed after all retries.";
     STORE_INCIDENTS: Counter = "idem_store_incidents_total" ["reason"] Count,
-        "On Redis, restarts, failovers and evictions in which the store may have lost records.";
+        "On Redis, restarts, failovers, evictions and flushes in which the store may have lost records.";
     EVICTED_RECORDS: Counter = "idem_evicted_records_total" [] Count,
         "Unexpired records that a bounded in-memory store evicted to make room.";
     STORE_SECONDS: Histogram = "idem_store_seconds" ["op"] Seconds,

@@ -11,6 +11,7 @@ mod hooks;
 mod multiplexed;
 mod node;
 mod pipeline;
+mod poll;
 pub(crate) mod pool;
 mod settings;
 mod waits;

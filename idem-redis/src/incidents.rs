@@ -1,4 +1,4 @@
-//! Counts the events in which a server may have lost records: restarts, failovers and evictions.
+//! Counts the events in which a server may have lost records: restarts, failovers, evictions and flushes.
 //!
 //! A lost record causes no error, because the next duplicate simply runs. The loss has to be inferred instead, from the
 //! `INFO` replies and the changes of primary that the rest of the store reports to this module.
@@ -11,9 +11,10 @@ use idem_core::metrics::STORE_INCIDENTS;
 use idem_core::metrics::facade::counter;
 
 use crate::address::Address;
+use crate::flushes::{Census, Flush};
 use crate::info::{Info, field};
 
-const REASONS: [&str; 3] = ["restart", "failover", "eviction"];
+const REASONS: [&str; 4] = ["restart", "failover", "eviction", "flush"];
 
 /// For this long after a failover, a report of the old primary is assumed to be stale rather than a second failover.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
@@ -27,6 +28,8 @@ struct History {
     last: HashMap<Option<Address>, Observation>,
     /// Each promoted primary's predecessor, and when the failover was counted.
     predecessors: HashMap<Address, (Address, Instant)>,
+    /// The last census of each server.
+    censuses: HashMap<Option<Address>, Census>,
 }
 
 /// One observation of a primary.
@@ -57,6 +60,18 @@ impl Incidents {
         if self.history().replace(old, new) {
             count("failover");
         }
+    }
+
+    /// Compares `census` with the previous one of the server at `address`.
+    pub(crate) fn compare(&self, address: Option<Address>, census: Census) -> Option<Flush> {
+        let censuses = &mut self.history().censuses;
+        let previous = censuses.get(&address);
+        if previous.is_some_and(|previous| !census.follows(previous)) {
+            return None;
+        }
+        let flush = previous.and_then(|previous| census.flush_since(previous));
+        censuses.insert(address, census);
+        flush
     }
 
     fn history(&self) -> MutexGuard<'_, History> {
@@ -92,7 +107,7 @@ impl History {
     }
 }
 
-fn count(reason: &'static str) {
+pub(crate) fn count(reason: &'static str) {
     counter(STORE_INCIDENTS, &[("reason", reason.into())]).increment(1);
     tracing::warn!(reason, "the Redis server may have lost records, so duplicates of completed calls may run again");
 }

@@ -49,6 +49,13 @@ impl Info {
         self.field(name)?.parse().ok()
     }
 
+    /// Returns how often `command` has succeeded since the statistics were reset, according to `INFO commandstats`.
+    pub(crate) fn calls(&self, command: &str) -> u64 {
+        let values = self.field(&format!("cmdstat_{command}")).unwrap_or_default();
+        let value = |name| values.split(',').find_map(|pair| pair.strip_prefix(name)?.parse::<u64>().ok()).unwrap_or(0);
+        value("calls=").saturating_sub(value("failed_calls="))
+    }
+
     /// `standalone`, `cluster` or `sentinel`.
     pub(crate) fn mode(&self) -> Option<&str> {
         self.field("redis_mode").or_else(|| self.field("server_mode"))

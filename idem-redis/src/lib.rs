@@ -9,6 +9,7 @@ mod compat;
 mod connection;
 mod error;
 mod fast;
+mod flushes;
 mod incidents;
 mod info;
 mod keyspace;

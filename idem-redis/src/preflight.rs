@@ -20,6 +20,11 @@ use crate::keyspace::Keyspace;
 use crate::ready::{SCRATCH_TTL, scratch_key};
 use crate::topology::Topology;
 
+/// This is no warning, because services gate on those, and the flush may have hit another database.
+const FLUSHED: &str = "This server has run FLUSHDB or FLUSHALL since its statistics were last reset. A flush of idem's \
+    database deletes the records, so that duplicates run again. If anything flushes regularly, such as a cache, move it \
+    to another database number, or to another server if it uses FLUSHALL or Redis Cluster.";
+
 pub(crate) async fn check(topology: &Topology, keyspace: &Keyspace, level: Durability) -> Result<Preflight, Cause> {
     let nodes = topology.primaries().await.map_err(RedisCause::from)?;
     let primaries = try_join_all(nodes.iter().map(|node| examine(topology, keyspace, node, level))).await;
@@ -29,6 +34,9 @@ pub(crate) async fn check(topology: &Topology, keyspace: &Keyspace, level: Durab
             return Err(StoreError::Config(RedisCause::Setup(primary.located(reason)).into()).into());
         }
         primary.report(level, &mut preflight);
+        if ["flushall", "flushdb"].iter().any(|command| primary.server.info.calls(command) > 0) {
+            preflight.suggestion = Some(FLUSHED);
+        }
     }
     Ok(preflight)
 }

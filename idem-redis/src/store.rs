@@ -64,8 +64,16 @@ pub use builder::RedisStoreBuilder;
 /// A runtime also connects to each sentinel, and to the replicas or seeds from which it fetches the slot map.
 ///
 /// Every new connection verifies the server's role, and checks whether the server may have lost records in a restart or
-/// a failover. An eviction leaves connections open, so a connection that serves calls also sends `INFO` every 30
-/// seconds while it is in use. [`STORE_INCIDENTS`](idem_core::metrics::STORE_INCIDENTS) counts what these checks find.
+/// a failover. An eviction or a flush leaves connections open, so a connection that serves calls also sends `INFO`
+/// every 30 seconds while it is in use. [`STORE_INCIDENTS`](idem_core::metrics::STORE_INCIDENTS) counts what these
+/// checks find.
+///
+/// A flush is inferred from the sections `commandstats` and `keyspace` of two consecutive polls. `INFO` does not say
+/// which database a `FLUSHDB` hit, so it counts only if the store's database has shrunk by more than the server's
+/// expiries, evictions and calls of `DEL`, `UNLINK` and `GETDEL` explain. If other code removes many keys of that
+/// database in another way, such as a single `DEL`, a `FLUSHDB` of another database in the same interval counts too.
+/// A pool hides its database number, so after such a `FLUSHDB` the store asks with `CLIENT INFO`, and counts nothing
+/// if that is denied.
 ///
 /// # Timeouts
 ///

@@ -216,6 +216,20 @@ fn doctor_mentions_records_that_expired_over_a_day_ago_without_a_warning() {
 }
 
 #[test]
+fn doctor_mentions_flushes_without_a_warning() {
+    let (server, _, shell) = redis();
+    let warnings = || shell.json("idem doctor")[0]["warnings"].clone();
+    let before = warnings();
+    for command in ["FLUSHDB", "FLUSHALL"] {
+        server.accepts(&["CONFIG", "RESETSTAT"]).unwrap();
+        assert!(!shell.exits(0, "idem doctor").contains("FLUSH"));
+        server.accepts(&[command]).unwrap();
+        shell.prints(0, "idem doctor", "FLUSHDB or FLUSHALL");
+        assert_eq!(warnings(), before);
+    }
+}
+
+#[test]
 fn doctor_gives_up_a_long_search_for_expired_records() {
     let Some(server) = postgres() else { return };
     // Without the index, the search reads every row, and the policy makes that as slow as in a huge table.

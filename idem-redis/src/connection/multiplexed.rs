@@ -47,6 +47,7 @@ struct State {
     in_flight: AtomicUsize,
     has_fast_claim: AtomicBool,
     has_ifeq: AtomicBool,
+    has_census: AtomicBool,
     open: Gauge,
 }
 
@@ -74,6 +75,7 @@ impl Connection {
             in_flight: AtomicUsize::new(0),
             has_fast_claim: AtomicBool::new(true),
             has_ifeq: AtomicBool::new(info.has_ifeq()),
+            has_census: AtomicBool::new(true),
             info,
             open,
         }))
@@ -149,8 +151,11 @@ impl Connection {
         replies.pop().unwrap_or_else(|| Err(RequestError::unexpected_reply()))
     }
 
-    /// Sends two commands with no other caller's command in between.
-    pub(crate) async fn send_adjacent(&self, commands: [Cmd; 2]) -> Vec<Result<Value, RequestError>> {
+    /// Sends commands with no other caller's command in between.
+    pub(crate) async fn send_adjacent(
+        &self,
+        commands: impl IntoIterator<Item = Cmd>,
+    ) -> Vec<Result<Value, RequestError>> {
         let request = self.0.start_request();
         let replies = self.0.send_pipeline(commands).await;
         request.finish();
@@ -189,6 +194,15 @@ impl Connection {
 
     pub(crate) fn disable_ifeq(&self) {
         self.0.has_ifeq.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether to ask for the sections of `INFO` that reveal a flush.
+    pub(super) fn has_census(&self) -> bool {
+        self.0.has_census.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn disable_census(&self) {
+        self.0.has_census.store(false, Ordering::Relaxed);
     }
 }
 

@@ -17,17 +17,17 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::backoff::Backoff;
-use super::connector::{CONNECT_TIMEOUT, Connector, Deployment, info_commands};
+use super::connector::{CONNECT_TIMEOUT, Connector, Deployment};
 use super::diagnose::close_reason;
 use super::endpoint::Endpoint;
 use super::health::{Generation, Health};
 use super::multiplexed::Connection;
+use super::poll::check_for_incidents;
 use super::waits::WaitResult;
 use crate::address::Address;
 use crate::error::{RedisCause, RequestError};
-use crate::info::{Info, text};
 
-/// How often to check whether the server has evicted keys. The check is skipped while the connection is idle.
+/// How often to check whether the server has evicted or flushed keys. The check is skipped while the connection is idle.
 const WATCH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One server.
@@ -171,7 +171,7 @@ impl Node {
         connections
     }
 
-    /// Starts a task that watches for evictions until its runtime ends, and then removes the connections of that
+    /// Starts a task that watches for incidents until its runtime ends, and then removes the connections of that
     /// runtime.
     fn spawn_watcher(&self, runtime: &Handle) -> AbortHandle {
         let watcher = Watcher { by_runtime: Arc::downgrade(&self.by_runtime), runtime: runtime.id() };
@@ -189,24 +189,14 @@ fn open_connection(by_runtime: &ByRuntime, purpose: Purpose) -> Option<Connectio
     }
 }
 
-async fn check_for_incidents(connector: &Connector, connection: &Connection) {
-    if connection.info().field("run_id").is_none() {
-        return;
-    }
-    let sections = connection.send_all(info_commands()).await;
-    if let Ok(info) = sections.into_iter().map(|section| section.map(text)).collect() {
-        connector.deployment.incidents.observe(connector.endpoint.address(), &Info(info));
-    }
-}
-
 struct Watcher {
     by_runtime: Weak<ByRuntime>,
     runtime: Id,
 }
 
 impl Watcher {
-    /// Checks periodically for evictions. A restart or failover is noticed on reconnecting, but an eviction leaves
-    /// connections open, so it has to be polled for. An idle connection is not checked.
+    /// Checks periodically for evictions and flushes. A restart or failover is noticed on reconnecting, but these leave
+    /// connections open, so they have to be polled for. An idle connection is not checked.
     async fn watch(self, connector: Connector) {
         let mut last_activity = 0;
         loop {

@@ -41,7 +41,7 @@ impl Server {
             sleep(REWRITE_TIMEOUT / 20).await;
         }
         // Redis 6.2 accepts only one section or setting per command.
-        for section in ["memory", "replication"] {
+        for section in ["memory", "replication", "commandstats"] {
             server.info.0.extend(query(&connection, &["INFO", section]).await?.map(text));
         }
         for setting in ["appendfsync", "no-appendfsync-on-rewrite", "cluster-require-full-coverage"] {

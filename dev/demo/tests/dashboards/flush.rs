@@ -1,0 +1,67 @@
+//! A cache that shares idem's database is cleared, and the shipped alerts notice.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use idem::{Engine, Error, Policy, RedisStore};
+use metrics_exporter_prometheus::PrometheusBuilder;
+use serde_json::json;
+use test_support::RedisServer;
+
+use crate::files;
+use crate::tools::{self, assert_content, promtool};
+
+#[tokio::test]
+async fn a_payment_that_runs_twice_after_a_flush_fires_the_incident_alert() {
+    if !tools::is_there() {
+        return;
+    }
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _recorder = metrics::set_default_local_recorder(&recorder);
+    let server = RedisServer::start().unwrap();
+    let engine = Engine::new(RedisStore::from_url(&server.url()).unwrap());
+    let charges = Cell::new(0);
+    let pay_and_scrape = async || {
+        let charge = async |_| {
+            charges.set(charges.get() + 1);
+            Ok::<(), Error>(())
+        };
+        let operation = engine.operation("payments.charge").policy(Policy::new().at_most_once());
+        operation.key("order").run(charge).await.unwrap();
+        // A listing polls the server, as the sampler's does.
+        engine.unresolved("payments.charge", Duration::ZERO).await.unwrap();
+        recorder.handle().render()
+    };
+
+    server.accepts(&["SET", "cache:page", "html"]).unwrap();
+    let before = pay_and_scrape().await;
+    server.accepts(&["FLUSHDB"]).unwrap();
+    let after = pay_and_scrape().await;
+    assert_eq!(charges.get(), 2);
+
+    let samples = |scrape: &str| -> Vec<(String, String)> {
+        let lines = scrape.lines().filter(|line| line.starts_with("idem_store_incidents_total"));
+        lines.filter_map(|line| line.rsplit_once(' ')).map(|(series, value)| (series.into(), value.into())).collect()
+    };
+    let before = samples(&before);
+    let series = samples(&after).into_iter().map(|(series, last)| {
+        let (_, first) = before.iter().find(|(other, _)| *other == series).expect("it starts at zero");
+        json!({ "series": series, "values": format!("{first} {first} {last} {last}") })
+    });
+    let firing = r#"count by (alertname, reason) (ALERTS{alertstate="firing"})"#;
+    let expected = json!([{ "labels": r#"{alertname="IdemStoreIncidents", reason="flush"}"#, "value": 1 }]);
+    let cases = json!({
+        "rule_files": [files::dir().join("prometheus/rules.yml"), files::dir().join("prometheus/alerts.yml")],
+        "tests": [{
+            "interval": "1m",
+            "input_series": series.collect::<Vec<_>>(),
+            "promql_expr_test": [
+                { "expr": firing, "eval_time": "1m", "exp_samples": [] },
+                { "expr": firing, "eval_time": "3m", "exp_samples": expected },
+            ],
+        }],
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, cases.to_string()).unwrap();
+    assert_content(&promtool(&["test", "rules", file.path().to_str().unwrap()], ""));
+}
