@@ -69,6 +69,9 @@ use crate::transaction::CLAIM;
 /// at that moment, even cancelled ones, they keep their connections until it runs again. So call `Engine::ready` on your
 /// main runtime before you start the others.
 ///
+/// Far more busy workers than cores can delay that thread until calls fail. Size actix-web's `workers` to the
+/// container's CPU share, or use [`group_commit`](Self::group_commit).
+///
 /// Behind pgbouncer, give the store a database entry of its own, and follow the steps for
 /// [sqlx](crate::Adapter#pgbouncer). In a shared pool, open transactions can hold every server connection. Renewals
 /// then stall, and a duplicate can take over a running call.
