@@ -104,3 +104,56 @@ groups:
           (last_over_time(idem_unknown_outcomes_total[15m])
           and last_over_time(idem_counted_since_seconds[15m]) > time() - 900) > 0
           or increase(idem_unknown_outcomes_total[15m]))
+  # Calls, including the first ones of each process. A series that began within the window counts in full. If a restart
+  # has reset it, `increase` covers both processes and is used instead.
+  - name: idem-calls
+    interval: 15s
+    rules:
+      # Estimates for the last 5 minutes, from which the dashboard computes its ratios.
+      - record: idem:calls:count5m
+        expr: >-
+          sum without (instance, pod, node, pod_template_hash, controller_revision_hash, outcome) (
+          last_over_time(idem_calls_total[5m])
+          and ignoring (outcome) last_over_time(idem_counted_since_seconds[5m]) > time() - 300
+          unless resets(idem_calls_total[5m]) > 0
+          or increase(idem_calls_total[5m]))
+      - record: idem:duplicates:count5m
+        expr: >-
+          sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (
+          last_over_time(idem_duplicates_suppressed_total[5m])
+          and last_over_time(idem_counted_since_seconds[5m]) > time() - 300
+          unless resets(idem_duplicates_suppressed_total[5m]) > 0
+          or increase(idem_duplicates_suppressed_total[5m]))
+      - record: idem:conflicts:count5m
+        expr: >-
+          sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (
+          last_over_time(idem_conflicts_total[5m])
+          and last_over_time(idem_counted_since_seconds[5m]) > time() - 300
+          unless resets(idem_conflicts_total[5m]) > 0
+          or increase(idem_conflicts_total[5m]))
+      # Minimums for the last hour. `increase` extends the n - 1 intervals between n samples by fewer than 3, so
+      # multiplying it by (n - 1) / (n + 2) removes all that it may have extrapolated.
+      - record: idem:calls:count1h
+        expr: >-
+          sum without (instance, pod, node, pod_template_hash, controller_revision_hash, outcome) (
+          last_over_time(idem_calls_total[1h])
+          and ignoring (outcome) last_over_time(idem_counted_since_seconds[1h]) > time() - 3600
+          unless resets(idem_calls_total[1h]) > 0
+          or ceil(increase(idem_calls_total[1h])
+          * (1 - 3 / (count_over_time(idem_calls_total[1h]) + 2))))
+      - record: idem:duplicates:count1h
+        expr: >-
+          sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (
+          last_over_time(idem_duplicates_suppressed_total[1h])
+          and last_over_time(idem_counted_since_seconds[1h]) > time() - 3600
+          unless resets(idem_duplicates_suppressed_total[1h]) > 0
+          or ceil(increase(idem_duplicates_suppressed_total[1h])
+          * (1 - 3 / (count_over_time(idem_duplicates_suppressed_total[1h]) + 2))))
+      - record: idem:conflicts:count1h
+        expr: >-
+          sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (
+          last_over_time(idem_conflicts_total[1h])
+          and last_over_time(idem_counted_since_seconds[1h]) > time() - 3600
+          unless resets(idem_conflicts_total[1h]) > 0
+          or ceil(increase(idem_conflicts_total[1h])
+          * (1 - 3 / (count_over_time(idem_conflicts_total[1h]) + 2))))

@@ -19,7 +19,7 @@
  * @property {Panel[]} panels Only in rows.
  * @property {{expr: string, legendFormat: string, instant?: boolean}[]} targets
  * @property {{defaults: Defaults, overrides: Override[]}} fieldConfig
- * @property {{colorMode?: string, legend?: {calcs?: string[]}}} options
+ * @property {{colorMode?: string, textMode?: string, legend?: {calcs?: string[]}}} options
  */
 /** @typedef {{matcher: {options: string}, properties: {value: {fixedColor: string}}[]}} Override */
 /** @typedef {{name: string, points: Map<number, number>}} Series Values by Unix time. */
@@ -72,19 +72,31 @@ function format(value, { unit, decimals }) {
 }
 
 /**
- * Appends a stat's value to `box`. As in Grafana, a missing value has the color of the base threshold.
+ * Appends a stat's values to `box`, one for each series.
  * @param {HTMLElement} box
  * @param {Panel} panel
  * @param {Series[]} series
  */
-export function stat(box, { fieldConfig: { defaults }, options }, series) {
-  const value = [...series[0]?.points.values() ?? []].at(-1);
+export function stat(box, panel, series) {
+  if (series.length === 0) statValue(box, panel);
+  for (const one of series) statValue(box, panel, one);
+}
+
+/**
+ * Appends the last value of `series` to `box`. As in Grafana, a missing value has the color of the base threshold.
+ * @param {HTMLElement} box
+ * @param {Panel} panel
+ * @param {Series} [series]
+ */
+function statValue(box, { fieldConfig: { defaults }, options }, series) {
+  const value = [...series?.points.values() ?? []].at(-1);
   const reached = defaults.thresholds.steps.filter(step => step.value === null || (value ?? -Infinity) >= step.value);
   const { text, color } = defaults.mappings?.[0].options[String(value)] ?? {
     text: value === undefined ? defaults.noValue ?? "No data" : format(value, defaults),
     color: reached[reached.length - 1].color,
   };
   const shown = element("div", "stat", text);
+  if (series && options.textMode === "value_and_name") shown.prepend(element("small", "", series.name));
   if (options.colorMode === "background") {
     box.className = "answer";
     Object.assign(box.style, { background: color, color: "white" });

@@ -3,7 +3,7 @@
 #[path = "../../../../examples/metrics/opentelemetry.rs"]
 mod opentelemetry_recipe;
 #[path = "../../../../examples/metrics/prometheus.rs"]
-mod prometheus_recipe;
+pub(crate) mod prometheus_recipe;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

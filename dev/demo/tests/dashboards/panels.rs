@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::PathBuf;
 
 use serde_json::{Value, json};
 use yaml_rust2::{Yaml, YamlLoader};
@@ -99,10 +100,16 @@ fn every_query_returns_the_true_number_for_the_selected_services() {
     }
     let cases = cases();
     let noise = noise(&cases);
-    let tests: Vec<_> = cases.iter().map(|case| promtool_case(case, &noise)).collect();
-    let rules = files::dir().join("prometheus/rules.yml");
+    let (without_rules, with_rules): (Vec<_>, Vec<_>) =
+        cases.iter().partition(|case| case["rules"].as_bool() == Some(false));
+    assert_cases_pass(&with_rules, &noise, &[files::dir().join("prometheus/rules.yml")]);
+    assert_cases_pass(&without_rules, &noise, &[]);
+}
+
+fn assert_cases_pass(cases: &[&Yaml], noise: &[Value], rules: &[PathBuf]) {
+    let tests: Vec<_> = cases.iter().map(|case| promtool_case(case, noise)).collect();
     // JSON is valid YAML.
-    let suite = json!({"rule_files": [rules], "evaluation_interval": "30s", "tests": tests});
+    let suite = json!({"rule_files": rules, "evaluation_interval": "30s", "tests": tests});
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, suite.to_string()).unwrap();
     assert_content(&promtool(&["test", "rules", file.path().to_str().unwrap()], ""));

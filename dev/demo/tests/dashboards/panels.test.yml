@@ -3,6 +3,7 @@
 # The jobs `shop` and `bank`, and the operations `pay` and `refund`, are selected. The test adds other jobs and
 # operations with different values. An input has one series per process, in promtool's notation with a sample each
 # minute, so `0+60x21` is one event per second. An expectation is a number, or numbers by labels; `{}` means no data.
+# A document with `rules: false` runs without the recording rules.
 name: every query, for a service with two processes
 jobs:
   shop:
@@ -32,6 +33,7 @@ jobs:
     idem_evicted_records_total: '0x9 3x11, 0x14 5x6'
     idem_store_incidents_total{reason="restart"}: '0x9 1x11, 0x9 1x11'
     idem_store_incidents_total{reason="failover"}: '0x9 1x4 2x6, 0x14 1x6'
+    idem_store_incidents_total{reason="flush"}: '0x9 3x11, 0x14 1x6'
     idem_store_incidents_total{reason="eviction"}: '0+4x21, 0+4x21'
     idem_store_errors_total{operation="pay", op="claim", kind="ambiguous"}: '0+6x21, 0+42x21'
     idem_not_durable_total{operation="pay", op="complete"}: '0+6x21, 0+48x21'
@@ -110,6 +112,10 @@ expect:
   Why something may have run twice (15 min) G: 2
   Why something may have run twice (15 min) H: 1
   Why something may have run twice (15 min) I: 8
+  Why something may have run twice (15 min) J: 3
+  In the last hour, at least A: 24000
+  In the last hour, at least B: 9600
+  In the last hour, at least C: 2400
   Calls by outcome: {outcome="executed": 8, outcome="failed": 2, outcome="replayed": 8, outcome="conflict": 2}
   Calls by operation: {operation="pay": 20}
   Execution time A: {operation="pay": 0.1}
@@ -272,3 +278,205 @@ jobs:
 expect:
   May anything have run twice?: 1
   Why something may have run twice (15 min) I: 3
+---
+name: all calls precede the first scrape
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '_x16 950x5'
+    idem_calls_total{operation="pay", outcome="executed"}: '_x16 1x5'
+    idem_calls_total{operation="pay", outcome="replayed"}: '_x16 2x5'
+    idem_calls_total{operation="pay", outcome="conflict"}: '_x16 1x5'
+    idem_duplicates_suppressed_total{operation="pay"}: '_x16 2x5'
+    idem_conflicts_total{operation="pay"}: '_x16 1x5'
+expect:
+  Are duplicates being suppressed?: 1
+  Are calls conflicting?: 2
+  Duplicate ratio by operation (5 min): {operation="pay": 0.5}
+  Conflict ratio by operation (5 min): {operation="pay": 0.25}
+  Calls answered with a stored result (5 min): 0.5
+  Calls that found their key in flight (5 min): 0.25
+  In the last hour, at least A: 4
+  In the last hour, at least B: 2
+  In the last hour, at least C: 1
+---
+name: first calls leave the first row after five minutes
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '_x15 890x6'
+    idem_calls_total{operation="pay", outcome="executed"}: '_x15 1x6'
+    idem_calls_total{operation="pay", outcome="replayed"}: '_x15 2x6'
+    idem_calls_total{operation="pay", outcome="conflict"}: '_x15 1x6'
+    idem_duplicates_suppressed_total{operation="pay"}: '_x15 2x6'
+    idem_conflicts_total{operation="pay"}: '_x15 1x6'
+expect:
+  Are duplicates being suppressed?: {}
+  Are calls conflicting?: {}
+  Calls answered with a stored result (5 min): {}
+  Calls that found their key in flight (5 min): {}
+  In the last hour, at least A: 4
+  In the last hour, at least B: 2
+  In the last hour, at least C: 1
+---
+name: first calls leave the hour's counts after an hour
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '-2300x21, -2400x21'
+    idem_calls_total{operation="pay", outcome="executed"}: '1x21, 50x21'
+    idem_calls_total{operation="pay", outcome="replayed"}: '2x21, 50x21'
+    idem_calls_total{operation="pay", outcome="conflict"}: '1x21, 50x21'
+    idem_duplicates_suppressed_total{operation="pay"}: '2x21, 50x21'
+    idem_conflicts_total{operation="pay"}: '1x21, 50x21'
+expect:
+  Calls answered with a stored result (5 min): {}
+  Calls that found their key in flight (5 min): {}
+  In the last hour, at least A: 4
+  In the last hour, at least B: 2
+  In the last hour, at least C: 1
+---
+name: a process dies after one scrape, and another replaces it
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '_x17 1000 stale, _x19 1100x2'
+    idem_calls_total{operation="pay", outcome="executed"}: '_x17 1 stale, _x19 4x2'
+    idem_calls_total{operation="pay", outcome="replayed"}: '_x17 2 stale, _x19 0x2'
+    idem_calls_total{operation="pay", outcome="conflict"}: '_x17 1 stale, _x19 0x2'
+    idem_duplicates_suppressed_total{operation="pay"}: '_x17 2 stale, _x19 0x2'
+    idem_conflicts_total{operation="pay"}: '_x17 1 stale, _x19 0x2'
+expect:
+  Calls answered with a stored result (5 min): 0.25
+  Calls that found their key in flight (5 min): 0.125
+  In the last hour, at least A: 8
+  In the last hour, at least B: 2
+  In the last hour, at least C: 1
+---
+name: a job has exited after one scrape
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '_x17 1000 stale'
+    idem_calls_total{operation="pay", outcome="executed"}: '_x17 1 stale'
+    idem_calls_total{operation="pay", outcome="replayed"}: '_x17 2 stale'
+    idem_calls_total{operation="pay", outcome="conflict"}: '_x17 1 stale'
+    idem_duplicates_suppressed_total{operation="pay"}: '_x17 2 stale'
+    idem_conflicts_total{operation="pay"}: '_x17 1 stale'
+expect:
+  Calls answered with a stored result (5 min): {}
+  Calls that found their key in flight (5 min): {}
+  In the last hour, at least A: 4
+  In the last hour, at least B: 2
+  In the last hour, at least C: 1
+---
+name: a restart under the same labels keeps the calls of both processes
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '-9000x18 1100x2'
+    idem_calls_total{operation="pay", outcome="executed"}: '50x17 52 3x2'
+    idem_calls_total{operation="pay", outcome="replayed"}: '50x17 51 1x2'
+    idem_calls_total{operation="pay", outcome="conflict"}: '50x17 51 0x2'
+    idem_duplicates_suppressed_total{operation="pay"}: '50x17 51 1x2'
+    idem_conflicts_total{operation="pay"}: '50x17 51 0x2'
+expect:
+  Calls answered with a stored result (5 min): 0.25
+  Calls that found their key in flight (5 min): 0.125
+  In the last hour, at least A: 8
+  In the last hour, at least B: 2
+  In the last hour, at least C: 1
+---
+name: a restart that resets no counter counts only the new process
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '_x17 1000x1 1100x2'
+    idem_calls_total{operation="pay", outcome="executed"}: '_x17 1x4'
+    idem_calls_total{operation="pay", outcome="replayed"}: '_x17 2x4'
+    idem_calls_total{operation="pay", outcome="conflict"}: '_x17 1x4'
+    idem_duplicates_suppressed_total{operation="pay"}: '_x17 2x4'
+    idem_conflicts_total{operation="pay"}: '_x17 1x4'
+expect:
+  Calls answered with a stored result (5 min): 0.5
+  Calls that found their key in flight (5 min): 0.25
+  In the last hour, at least A: 4
+  In the last hour, at least B: 2
+  In the last hour, at least C: 1
+---
+name: a gap in the scrapes does not make an old process new
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '-9000x9 stale _x7 -9000x3'
+    idem_calls_total{operation="pay", outcome="executed"}: '50x9 stale _x7 51 51 53 53'
+    idem_calls_total{operation="pay", outcome="replayed"}: '50x9 stale _x7 51 51 52 52'
+    idem_calls_total{operation="pay", outcome="conflict"}: '50x9 stale _x7 51 51 52 52'
+    idem_duplicates_suppressed_total{operation="pay"}: '50x9 stale _x7 51 51 52 52'
+    idem_conflicts_total{operation="pay"}: '50x9 stale _x7 51 51 52 52'
+expect:
+  Calls answered with a stored result (5 min): 0.25
+  Calls that found their key in flight (5 min): 0.25
+  In the last hour, at least A: 7
+  In the last hour, at least B: 2
+  In the last hour, at least C: 2
+---
+name: a gap in the scrapes does not repeat a new process's first calls
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '_x16 950 stale _ 950x2'
+    idem_calls_total{operation="pay", outcome="executed"}: '_x16 1 stale _ 5x2'
+    idem_calls_total{operation="pay", outcome="replayed"}: '_x16 2 stale _ 2x2'
+    idem_calls_total{operation="pay", outcome="conflict"}: '_x16 1 stale _ 1x2'
+    idem_duplicates_suppressed_total{operation="pay"}: '_x16 2 stale _ 2x2'
+    idem_conflicts_total{operation="pay"}: '_x16 1 stale _ 1x2'
+expect:
+  Calls answered with a stored result (5 min): 0.25
+  Calls that found their key in flight (5 min): 0.125
+  In the last hour, at least A: 8
+  In the last hour, at least B: 2
+  In the last hour, at least C: 1
+---
+name: replicas of different ages add up
+jobs:
+  shop:
+    # Only the youngest has had calls in the last five minutes.
+    idem_counted_since_seconds{operation="pay"}: '-9000x21, _x5 290x16, _x19 1100x2'
+    idem_calls_total{operation="pay", outcome="executed"}: '50x9 51x11, _x5 2x16, _x19 5x2'
+    idem_calls_total{operation="pay", outcome="replayed"}: '50x9 51x11, _x5 3x16, _x19 2x2'
+    idem_calls_total{operation="pay", outcome="conflict"}: '50x9 51x11, _x5 4x16, _x19 1x2'
+    idem_duplicates_suppressed_total{operation="pay"}: '50x9 51x11, _x5 3x16, _x19 2x2'
+    idem_conflicts_total{operation="pay"}: '50x9 51x11, _x5 4x16, _x19 1x2'
+expect:
+  Calls answered with a stored result (5 min): 0.25
+  Calls that found their key in flight (5 min): 0.125
+  In the last hour, at least A: 20
+  In the last hour, at least B: 6
+  In the last hour, at least C: 6
+---
+name: the last calls of an old process are not extrapolated
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '_x8 -9000x1 stale'
+    idem_calls_total{operation="pay", outcome="executed"}: '_x8 50 51 stale'
+    idem_calls_total{operation="pay", outcome="replayed"}: '_x8 50 51 stale'
+    idem_calls_total{operation="pay", outcome="conflict"}: '_x8 50 51 stale'
+    idem_duplicates_suppressed_total{operation="pay"}: '_x8 50 51 stale'
+    idem_conflicts_total{operation="pay"}: '_x8 50 51 stale'
+expect:
+  Calls answered with a stored result (5 min): {}
+  Calls that found their key in flight (5 min): {}
+  In the last hour, at least A: 3
+  In the last hour, at least B: 1
+  In the last hour, at least C: 1
+---
+name: the ratios work with an older rules.yml
+rules: false
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '0x21'
+    idem_calls_total{operation="pay", outcome="executed"}: '0+300x21'
+    idem_calls_total{operation="pay", outcome="replayed"}: '0+240x21'
+    idem_calls_total{operation="pay", outcome="conflict"}: '0+60x21'
+    idem_duplicates_suppressed_total{operation="pay"}: '0+240x21'
+    idem_conflicts_total{operation="pay"}: '0+60x21'
+expect:
+  Are duplicates being suppressed?: 1
+  Are calls conflicting?: 1
+  Duplicate ratio by operation (5 min): {operation="pay": 0.4}
+  Conflict ratio by operation (5 min): {operation="pay": 0.1}
+  Calls answered with a stored result (5 min): 0.4
+  Calls that found their key in flight (5 min): 0.1
+  In the last hour, at least A: {}
