@@ -29,8 +29,8 @@ fn exports() -> Router {
 )]
 async fn export(tenant: u64, key: String, query: String, started: oneshot::Sender<()>) -> anyhow::Result<String> {
     let _ = started.send(()); // the client may have disconnected
-    let url = build_export(tenant, &query).await; // your code
-    url.inspect_err(|error| eprintln!("export {key:?} failed: {error}"))
+    let object = build_export(tenant, &query).await; // your code, which returns its name
+    object.inspect_err(|error| eprintln!("export {key:?} failed: {error}"))
 }
 
 async fn start(Extension(Tenant(tenant)): Extension<Tenant>, Path(key): Path<String>, query: String) -> StatusCode {
@@ -72,7 +72,11 @@ async fn find_job(tenant: u64, key: &str) -> anyhow::Result<Option<Job>> {
     let state = reading.record.map(|record| record.state);
     let job = match (known.status, state) {
         (Status::InFlight { .. }, _) => Job::Running,
-        (_, Some(State::Completed(result))) => Job::Done { url: result.decode()? },
+        (_, Some(State::Completed(result))) => {
+            let object: String = result.decode()?;
+            let url = sign_link(&object).await?; // your code
+            Job::Done { url }
+        }
         _ => Job::Failed, // it returned an error or crashed
     };
     Ok(Some(job))
@@ -87,15 +91,26 @@ use axum::http::{Method, Request};
 use axum::response::Response;
 use idem::Attempt;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tower::ServiceExt as _;
 
-/// Takes ten minutes, and returns a URL that names the attempt. The query `flaky` fails once.
+/// Returns a name that includes the attempt. It takes ten minutes, except for the query `small`. `flaky` fails once.
 async fn build_export(tenant: u64, query: &str) -> anyhow::Result<String> {
     let attempt = Attempt::current().number();
-    sleep(Duration::from_secs(600)).await;
+    let seconds = if query == "small" { 20 } else { 600 };
+    sleep(Duration::from_secs(seconds)).await;
     anyhow::ensure!(query != "flaky" || attempt > 1, "the disk is full");
     Ok(format!("/{tenant}/{query}/{attempt}"))
+}
+
+thread_local! {
+    static FIRST_SIGNED: Instant = Instant::now();
+}
+
+/// Returns a link that expires within an hour. Its hours count from the first link.
+async fn sign_link(object: &str) -> anyhow::Result<String> {
+    let hour = FIRST_SIGNED.with(Instant::elapsed).as_secs() / 3600;
+    Ok(format!("{object}?expires={}h", hour + 1))
 }
 
 async fn send(method: Method, tenant: u64, query: &str) -> Response {
@@ -139,10 +154,20 @@ async fn a_duplicate_is_accepted_and_starts_no_second_job() {
     for _ in 0..2 {
         assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
     }
-    let done = json!({"status": "done", "url": "/7/orders/1"});
+    let done = json!({"status": "done", "url": "/7/orders/1?expires=1h"});
     assert_eq!(final_status(7).await, done);
     assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
     assert_eq!(poll(7).await, done);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_poll_gets_a_fresh_link_to_the_same_export() {
+    idem::test_engine!();
+    assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
+    assert_eq!(final_status(7).await["url"], "/7/orders/1?expires=1h");
+    sleep(Duration::from_secs(48 * 3600)).await;
+    assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
+    assert_eq!(poll(7).await["url"], "/7/orders/1?expires=49h");
 }
 
 #[tokio::test(start_paused = true)]
@@ -158,7 +183,7 @@ async fn a_failed_job_is_reported_and_can_be_restarted() {
     assert_eq!(submit(7, "flaky").await, StatusCode::ACCEPTED);
     assert_eq!(final_status(7).await, json!({"status": "failed"}));
     assert_eq!(submit(7, "flaky").await, StatusCode::ACCEPTED);
-    assert_eq!(final_status(7).await, json!({"status": "done", "url": "/7/flaky/2"}));
+    assert_eq!(final_status(7).await, json!({"status": "done", "url": "/7/flaky/2?expires=1h"}));
 }
 
 #[tokio::test(start_paused = true)]
@@ -172,7 +197,7 @@ async fn a_crashed_job_is_reported_as_failed_and_can_be_restarted() {
 
     assert_eq!(final_status(7).await, json!({"status": "failed"}));
     assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
-    assert_eq!(final_status(7).await, json!({"status": "done", "url": "/7/orders/2"}));
+    assert_eq!(final_status(7).await, json!({"status": "done", "url": "/7/orders/2?expires=1h"}));
 }
 
 #[tokio::test(start_paused = true)]
@@ -187,7 +212,7 @@ async fn tenants_do_not_share_jobs() {
     assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
     assert_eq!(send(Method::GET, 8, "").await.status(), StatusCode::NOT_FOUND);
     assert_eq!(submit(8, "users").await, StatusCode::ACCEPTED);
-    assert_eq!(final_status(8).await, json!({"status": "done", "url": "/8/users/1"}));
+    assert_eq!(final_status(8).await, json!({"status": "done", "url": "/8/users/1?expires=1h"}));
 }
 
 #[tokio::test(start_paused = true)]
@@ -195,4 +220,17 @@ async fn a_job_is_not_accepted_during_a_shutdown() {
     idem::test_engine!();
     Engine::current().shutdown(Duration::from_secs(1)).await;
     assert_eq!(submit(7, "orders").await, StatusCode::SERVICE_UNAVAILABLE);
+}
+
+/// Starts an export every five minutes. Once an hour, a client repeats its `POST` while the export runs.
+pub(super) async fn traffic(minute: u32, query: &str) {
+    if !minute.is_multiple_of(5) {
+        return;
+    }
+    let tenant = minute.into();
+    assert_eq!(submit(tenant, query).await, StatusCode::ACCEPTED);
+    if minute % 60 == 45 {
+        assert_eq!(submit(tenant, query).await, StatusCode::ACCEPTED);
+    }
+    assert_eq!(poll(tenant).await["status"], "running");
 }
