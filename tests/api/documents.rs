@@ -189,15 +189,31 @@ fn read(path: impl AsRef<Path>) -> String {
 
 #[test]
 fn each_recipe_that_is_no_doctest_has_a_test_with_the_same_code() {
-    let tests = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/api/recipes"), "rs");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/api/recipes");
+    let mut tests = files(&dir, "rs");
+    // The test of the alerts runs the recipes, and is not one of them.
+    tests.retain(|path| !path.with_extension("").starts_with(dir.join("alerts")));
     let tests: Vec<_> = tests.iter().map(|path| normalized(&read(path))).collect();
     let page = ["recipes", "queued-webhooks", "long-jobs", "encrypted-results"]
         .map(|name| read(format!("docs/{name}.md")))
         .concat();
     let recipes: Vec<_> = page.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
-    assert_eq!(recipes.len(), tests.len());
+    assert_eq!(recipes.len() + 1, tests.len(), "only the scheduled job has a test of its own below");
     for recipe in recipes {
         assert!(tests.iter().any(|test| test.contains(&normalized(recipe))), "{recipe}");
+    }
+}
+
+#[test]
+fn the_scheduled_job_is_tested_with_the_functions_of_its_page() {
+    let page = normalized(&read("docs/scheduled-jobs.md"));
+    let test = read("tests/api/recipes/scheduled.rs").replace("pub(super) ", "");
+    let (recipe, _) = test.split_once("}\n\n// The rest tests the recipe.").expect("the end of the recipe");
+    let is_quoted = |item: &&str| ["#[idempotent(", "async fn "].iter().any(|start| item.contains(start));
+    let functions: Vec<_> = recipe.split("\n\n").filter(is_quoted).collect();
+    assert_eq!(functions.len(), 5);
+    for item in functions.into_iter().chain(recipe.lines().filter(|line| line.starts_with("const "))) {
+        assert!(page.contains(&normalized(item)), "{item}");
     }
 }
 

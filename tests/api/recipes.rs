@@ -4,13 +4,13 @@
 #![allow(clippy::unused_async, reason = "the stubs stand in for async code")]
 #![allow(clippy::print_stderr, reason = "the recipes print their errors")]
 
+mod alerts;
 mod batch;
-mod daily;
 mod encrypted;
-mod exclusive;
 mod form;
 mod long_job;
 mod queued_webhook;
 mod replacing;
+mod scheduled;
 mod tool_call;
 mod webhook;

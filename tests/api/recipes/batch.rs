@@ -19,17 +19,19 @@ async fn run_batch(invoices: Vec<u64>, shutdown: impl Future) {
 
 // The rest tests the recipe.
 
-use std::sync::Mutex;
+use std::cell::RefCell;
 use std::time::Duration;
 
 use idem::Engine;
 use idem::admin::{InspectReply, Status};
 use tokio::time::sleep;
 
-static SENT: Mutex<Vec<u64>> = Mutex::new(Vec::new());
+thread_local! {
+    static SENT: RefCell<Vec<u64>> = RefCell::default();
+}
 
 async fn deliver(invoice: u64) -> anyhow::Result<()> {
-    SENT.lock().expect("the list").push(invoice);
+    SENT.with_borrow_mut(|sent| sent.push(invoice));
     sleep(Duration::from_millis(100)).await;
     Ok(())
 }
@@ -41,7 +43,7 @@ async fn an_interrupted_batch_leaves_nothing_to_repeat() {
     for stop_at in [30, usize::MAX] {
         let engine = Engine::new(idem::RedisStore::from_url(&server.url()).unwrap());
         let shutdown = async {
-            while SENT.lock().unwrap().len() < stop_at {
+            while SENT.with_borrow(Vec::len) < stop_at {
                 sleep(Duration::from_millis(1)).await;
             }
         };
@@ -51,8 +53,9 @@ async fn an_interrupted_batch_leaves_nothing_to_repeat() {
         let is_completed = |reply| matches!(reply, InspectReply::Known(known) if known.status == Status::Completed);
         assert!(!records.is_empty() && records.iter().all(|found| is_completed(found.reply)));
     }
-    SENT.lock().unwrap().sort_unstable();
-    assert_eq!(*SENT.lock().unwrap(), invoices);
+    let mut sent = SENT.take();
+    sent.sort_unstable();
+    assert_eq!(sent, invoices);
 }
 
 #[idempotent(name = "invoices.preview", key = invoice)]
@@ -65,4 +68,15 @@ async fn the_engine_still_serves_calls_after_a_batch() {
     idem::test_engine!();
     Box::pin(run_batch(Vec::new(), std::future::pending::<()>())).await;
     assert_eq!(preview(7).await.unwrap(), 7);
+}
+
+/// Sends 100 new invoices every hour, together with the last `repeated` ones of the previous batch.
+pub(super) async fn traffic(minute: u32, repeated: u64) {
+    if !minute.is_multiple_of(60) {
+        return;
+    }
+    let first = u64::from(minute / 60) * 100;
+    let invoices = (first.saturating_sub(repeated)..first + 100).collect();
+    Box::pin(run_batch(invoices, std::future::pending::<()>())).await;
+    assert_eq!(SENT.take().len(), 100);
 }

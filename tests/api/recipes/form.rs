@@ -16,9 +16,12 @@ async fn place_order(user: u64, form: OrderForm) -> anyhow::Result<u64> {
 
 // The rest tests the recipe.
 
+thread_local! {
+    static ORDERS: std::cell::Cell<u64> = const { std::cell::Cell::new(1) };
+}
+
 async fn insert_order(_user: u64, _quantity: u32) -> anyhow::Result<u64> {
-    static ORDERS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(1);
-    let id = ORDERS.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    let id = ORDERS.replace(ORDERS.get() + 1);
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     Ok(id)
 }
@@ -31,4 +34,13 @@ async fn the_second_click_gets_the_order_of_the_first() {
     assert_eq!(click(7, 1).await.unwrap(), 1);
     assert_eq!(click(7, 5).await.unwrap_err().downcast::<idem::Error>().unwrap().kind(), idem::ErrorKind::Mismatch);
     assert_eq!(click(8, 1).await.unwrap(), 2);
+}
+
+/// Places an order every minute. One user in twenty clicks twice, and the browser abandons the first request.
+pub(super) async fn traffic(minute: u32) {
+    let click = || place_order(minute.into(), OrderForm { token: "a".into(), quantity: 1 });
+    if minute.is_multiple_of(20) {
+        tokio::time::timeout(std::time::Duration::from_millis(200), click()).await.expect_err("a timeout");
+    }
+    assert_eq!(click().await.expect("an order"), u64::from(minute) + 1);
 }

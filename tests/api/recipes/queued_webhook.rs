@@ -64,10 +64,12 @@ struct Event {
     id: String,
 }
 
-static APPLIED: std::sync::Mutex<Vec<String>> = std::sync::Mutex::new(Vec::new());
+thread_local! {
+    static APPLIED: std::cell::RefCell<Vec<String>> = std::cell::RefCell::default();
+}
 
 async fn apply_event(event: Event) -> anyhow::Result<()> {
-    APPLIED.lock().expect("the list").push(event.id);
+    APPLIED.with_borrow_mut(|applied| applied.push(event.id));
     Ok(())
 }
 
@@ -80,6 +82,12 @@ async fn deliver(events: &Events, id: &str) {
         }
     });
     timeout(LIMIT, retrying).await.expect("an acknowledgement");
+}
+
+async fn applied(id: &str) {
+    while !APPLIED.with_borrow(|applied| applied.iter().any(|event| event == id)) {
+        sleep(Duration::from_millis(10)).await;
+    }
 }
 
 fn run(server: &RedisServer, command: &str) {
@@ -105,14 +113,9 @@ async fn an_event_that_is_delivered_twice_is_processed_once() {
     }
     let connection = client.get_multiplexed_async_connection().await.unwrap();
     let source = RedisStreams::new(connection, STREAM, "billing").await.unwrap();
-    let is_done = async {
-        while !APPLIED.lock().unwrap().contains(&"b".to_owned()) {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    let consuming = Box::pin(Consumer::new(source).concurrency(1).run(json(process), is_done));
+    let consuming = Box::pin(Consumer::new(source).concurrency(1).run(json(process), applied("b")));
     timeout(LIMIT, consuming).await.unwrap().unwrap();
-    assert_eq!(*APPLIED.lock().unwrap(), ["a", "b"]);
+    assert_eq!(APPLIED.take(), ["a", "b"]);
 }
 
 #[tokio::test]
@@ -163,4 +166,29 @@ async fn a_stream_with_a_second_group_is_not_trimmed() {
     run(&server, &format!("XGROUP CREATE {STREAM} reports 0"));
     trim(&client).await.unwrap_err();
     assert_eq!(stream_length(&server), 2);
+}
+
+/// Delivers twenty events, one of them twice, and calls `after_event` once each has been applied.
+pub(super) async fn traffic(mut after_event: impl FnMut()) {
+    let server = RedisServer::start().expect("a server");
+    let client = Client::open(server.url()).expect("a URL");
+    let events = open_events(client.clone()).await.expect("a publisher");
+    let connection = client.get_multiplexed_async_connection().await.expect("a connection");
+    let source = RedisStreams::new(connection, STREAM, "billing").await.expect("a source");
+    let (done, is_done) = tokio::sync::oneshot::channel::<()>();
+    let sending = Box::pin(async {
+        for id in (0..20).map(|number| number.to_string()) {
+            if id == "10" {
+                deliver(&events, "5").await;
+            }
+            deliver(&events, &id).await;
+            timeout(LIMIT, applied(&id)).await.expect("the event is applied");
+            trim(&client).await.expect("the stream is trimmed");
+            after_event();
+        }
+        drop(done);
+    });
+    let consuming = Box::pin(Consumer::new(source).run(json(process), is_done));
+    tokio::join!(consuming, sending).0.expect("the consumer stops");
+    assert_eq!(APPLIED.take().len(), 20);
 }

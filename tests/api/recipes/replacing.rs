@@ -10,18 +10,35 @@ async fn open_ticket(request: &str, subject: &str) -> anyhow::Result<u64> {
 
 // The rest tests the recipe.
 
-static REPLIES: std::sync::Mutex<Vec<Option<u64>>> = std::sync::Mutex::new(Vec::new());
+thread_local! {
+    static REPLIES: std::cell::RefCell<Vec<Option<u64>>> = std::cell::RefCell::default();
+}
 
 async fn open_with_set_nx(_request: &str, _subject: &str) -> anyhow::Result<Option<u64>> {
-    Ok(REPLIES.lock().expect("the list").remove(0))
+    Ok(REPLIES.with_borrow_mut(|replies| replies.remove(0)))
 }
 
 #[tokio::test]
 async fn a_conflict_of_the_old_lock_is_not_replayed() {
     idem::test_engine!();
-    REPLIES.lock().unwrap().extend([None, Some(42)]);
+    REPLIES.set(vec![None, Some(42)]);
     open_ticket("request-1", "Cannot log in").await.unwrap_err();
     for _ in 0..2 {
         assert_eq!(open_ticket("request-1", "Cannot log in").await.unwrap(), 42);
+    }
+}
+
+/// Opens a ticket every minute. Once an hour, a request finds the old lock held, and another one arrives twice.
+pub(super) async fn traffic(minute: u32) {
+    let request = format!("request-{minute}");
+    let open = || open_ticket(&request, "Cannot log in");
+    if minute % 60 == 10 {
+        REPLIES.set(vec![None]);
+        open().await.expect_err("a conflict");
+    }
+    REPLIES.set(vec![Some(42)]);
+    open().await.expect("a ticket");
+    if minute % 60 == 40 {
+        open().await.expect("a replay");
     }
 }
