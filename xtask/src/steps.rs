@@ -68,6 +68,8 @@ pub(crate) enum Step {
     Sqs,
     /// The manual's scheduled job on three replicas, under tokio-cron-scheduler and apalis-cron
     Jobs,
+    /// A day of each recipe's ordinary traffic fires no unexpected alert
+    Recipes,
     /// The slow tests on Apache Kafka, with killed consumers and brokers
     Kafka,
     /// Workers on every broker, with messages that end their process, and the slow tests on `RabbitMQ`
@@ -115,6 +117,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Semver,
     Step::Sqs,
     Step::Jobs,
+    Step::Recipes,
     Step::Kafka,
     Step::Exits,
     Step::Releases,
@@ -198,6 +201,7 @@ impl Step {
             Self::PlainCli => brokers::plain_cli(),
             Self::Sqs => brokers::sqs(),
             Self::Jobs => jobs::check(),
+            Self::Recipes => check_some(&mut tests(&["--test", "api", "--", "--ignored", "recipes::alerts"])?),
             Self::Kafka => brokers::slow_kafka(),
             Self::Exits => brokers::exits(),
             Self::Releases => check_some(&mut tests(&["--test", "deploys", "--", "--ignored"])?),

@@ -112,6 +112,7 @@ fn control() -> Traffic {
 }
 
 #[test]
+#[ignore = "slow"]
 fn healthy_traffic_fires_only_the_alerts_that_its_recipe_names() {
     let Some(program) = promtool::find() else { return test_support::skip::missing("prometheus") };
     let mut traffic = services();

@@ -42,12 +42,14 @@ async fn on_tick(time: NaiveDateTime, stop: CancellationToken) {
 }
 
 mod exclusive {
-    use super::{CancellationToken, NaiveDateTime, idempotent, run};
+    use super::{CancellationToken, Duration, NaiveDateTime, idempotent, run, sleep};
 
     #[idempotent(name = "reports.daily", key = tick, skip_all, retention = "7d", wait = "2h")]
     pub(super) async fn job(tick: NaiveDateTime, stop: &CancellationToken) -> anyhow::Result<()> {
         // A call that arrives just as another run ends receives that run's result.
-        while run_alone("reports", tick, stop).await? != tick.to_string() {}
+        while run_alone("reports", tick, stop).await? != tick.to_string() {
+            sleep(Duration::from_millis(10)).await;
+        }
         Ok(())
     }
 
@@ -183,9 +185,8 @@ async fn neither_the_failure_nor_the_result_of_one_tick_affects_the_next() {
     PLAN.set([FAILS].into());
     exclusive::job(days[0], &stop).await.unwrap_err();
     exclusive::job(days[1], &stop).await.unwrap();
-    // The previous result is still stored, and `job` loops until it expires, which it never does on a paused clock.
+    // The previous result is still stored, and `job` must not take it for its own.
     PLAN.set([Some(Duration::ZERO)].into());
-    tokio::time::resume();
     exclusive::job(days[2], &stop).await.unwrap();
     assert_eq!(ticks(), days);
 }

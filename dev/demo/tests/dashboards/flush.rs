@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use idem::{Engine, Error, Policy, RedisStore};
-use metrics_exporter_prometheus::PrometheusBuilder;
+use prometheus::{Registry, TextEncoder};
 use serde_json::json;
 use test_support::RedisServer;
 
+use crate::bridges::prometheus_recipe;
 use crate::files;
 use crate::tools::{self, assert_content, promtool};
 
@@ -16,7 +17,8 @@ async fn a_payment_that_runs_twice_after_a_flush_fires_the_incident_alert() {
     if !tools::is_there() {
         return;
     }
-    let recorder = PrometheusBuilder::new().build_recorder();
+    let registry = Registry::new();
+    let recorder = prometheus_recipe::recorder(&registry).unwrap();
     let _recorder = metrics::set_default_local_recorder(&recorder);
     let server = RedisServer::start().unwrap();
     let engine = Engine::new(RedisStore::from_url(&server.url()).unwrap());
@@ -30,7 +32,7 @@ async fn a_payment_that_runs_twice_after_a_flush_fires_the_incident_alert() {
         operation.key("order").run(charge).await.unwrap();
         // A listing polls the server, as the sampler's does.
         engine.unresolved("payments.charge", Duration::ZERO).await.unwrap();
-        recorder.handle().render()
+        TextEncoder::new().encode_to_string(&registry.gather()).unwrap()
     };
 
     server.accepts(&["SET", "cache:page", "html"]).unwrap();

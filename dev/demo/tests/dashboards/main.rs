@@ -6,6 +6,7 @@ mod drift;
 mod exposition;
 mod expression;
 mod files;
+mod flush;
 mod layout;
 mod live;
 mod panels;
