@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn a_census_does_not_follow_a_concurrent_one() {
         let first = census("");
-        let requested = first.received - std::time::Duration::from_millis(1);
+        let requested = first.received.checked_sub(std::time::Duration::from_millis(1)).unwrap();
         assert!(!Census { requested, ..census("") }.follows(&first));
         assert!(census("").follows(&first));
     }

@@ -6,10 +6,12 @@ use std::{env, fs};
 const PAGE: &str = "../../docs/scheduled-jobs.md";
 
 /// The constants of a job that runs every two seconds.
-const FREQUENT: [(&str, &str); 3] = [
+const FREQUENT: [(&str, &str); 5] = [
     ("\"0 30 2 * * *\"", "\"*/2 * * * * *\""),
     ("TimeDelta::days(1)", "TimeDelta::seconds(2)"),
     ("TimeDelta::minutes(150)", "TimeDelta::zero()"),
+    ("Duration::from_secs(600)", "Duration::from_secs(30)"),
+    ("RETRY_DELAY: Duration = Duration::from_secs(30)", "RETRY_DELAY: Duration = Duration::from_secs(2)"),
 ];
 /// Every program stops sooner than the page's, and notes each tick that it fires.
 const OBSERVED: [(&str, &str); 2] = [

@@ -53,12 +53,12 @@ async fn overload_delays_claims_and_no_live_body_loses_its_lease() {
 /// of the 60 calls ran unprotected.
 async fn unprotected_in_a_burst(db: &Db, role: &str, fault: &str) -> usize {
     db.run(fault).await;
-    let proxy = Proxy::start(db.server.port()).unwrap();
+    let proxy = Proxy::start(db.server.port()).expect("a proxy");
     proxy.delay(Direction::ToClient, Duration::from_millis(120));
     let url = url(proxy.port()).replace("postgres@", &format!("{role}@"));
     let builder = Engine::builder(PostgresStore::new(&pool(&url)));
     let policy = Policy::new().on_outage(OnOutage::RunUnprotected);
-    let engine = builder.policy(policy).store_timeout(Duration::from_secs(3)).build().unwrap();
+    let engine = builder.policy(policy).store_timeout(Duration::from_secs(3)).build().expect("an engine");
     let results = join_all((0..60).map(async |order| ship(&engine, &order.to_string()).await)).await;
     results.iter().flatten().filter(|outcome| !outcome.is_recorded()).count()
 }

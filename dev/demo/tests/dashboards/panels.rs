@@ -110,7 +110,7 @@ fn assert_cases_pass(cases: &[&Yaml], noise: &[Value], rules: &[PathBuf]) {
     let tests: Vec<_> = cases.iter().map(|case| promtool_case(case, noise)).collect();
     // JSON is valid YAML.
     let suite = json!({"rule_files": rules, "evaluation_interval": "30s", "tests": tests});
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, suite.to_string()).unwrap();
-    assert_content(&promtool(&["test", "rules", file.path().to_str().unwrap()], ""));
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    fs::write(&file, suite.to_string()).expect("the file is writable");
+    assert_content(&promtool(&["test", "rules", file.path().to_str().expect("a UTF-8 path")], ""));
 }

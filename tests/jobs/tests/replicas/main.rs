@@ -24,6 +24,11 @@ macro_rules! under_schedulers {
             }
 
             #[test]
+            fn a_new_replica_finishes_a_tick_that_is_not_the_latest() {
+                super::a_new_replica_finishes_a_tick_that_is_not_the_latest(stringify!($scheduler));
+            }
+
+            #[test]
             fn a_local_schedule_follows_daylight_saving_time() {
                 super::a_local_schedule_follows_daylight_saving_time(stringify!($scheduler));
             }
@@ -98,6 +103,18 @@ fn a_run_outlasts_a_deploy_that_replaces_every_replica(scheduler: &str) {
     fleet.stop(late);
     assert_eq!(fleet.entries("finished").len(), 1);
     fleet.assert_no_overlap();
+}
+
+fn a_new_replica_finishes_a_tick_that_is_not_the_latest(scheduler: &str) {
+    let mut fleet = Fleet::new("frequent", scheduler);
+    fleet.order("hang-once", true);
+    fleet.start(0);
+    let hung = fleet.wait_for("hung", |_| true);
+    fleet.stop(hung.pid);
+
+    let three_ticks_later = hung.tick + 3 * PERIOD_MILLIS;
+    let successor = fleet.start(three_ticks_later - Utc::now().timestamp_millis());
+    assert_eq!(fleet.wait_for("finished", |entry| entry.tick == hung.tick).pid, successor);
 }
 
 /// The ticks of this variant are local times, so they are the same in both seasons.

@@ -44,7 +44,7 @@ const CASES: &[Case] = &[
     }),
     ("a call conflicts only", &[], |_, history| {
         let conflict = conflict(history);
-        history.calls.iter_mut().rfind(|call| is_replay(call)).unwrap().ending = Ending::Refused(conflict);
+        history.calls.iter_mut().rfind(|call| is_replay(call)).expect("a replay").ending = Ending::Refused(conflict);
     }),
     ("a conflict says when to retry", &[], |service, _| {
         service.operations[0].settings.push(Setting::Lease(Duration::from_millis(100)));
@@ -75,7 +75,7 @@ const CASES: &[Case] = &[
         }
     }),
     ("`with_provider_key` outlasts", &[Setting::ProviderKey], |_, history| {
-        let body = find(history, |call| call.body.is_some()).body.as_mut().unwrap();
+        let body = find(history, |call| call.body.is_some()).body.as_mut().expect("it has a body");
         body.exit = BodyExit::LacksProviderKey(body.period.start);
     }),
 ];
