@@ -145,7 +145,8 @@ async fn runs(scenario: &str, store: &Watched) -> Option<Vec<Answer>> {
         "corrected" => vec![rejected(engine).await, ok(engine).await],
         "takeover" => {
             timeout(LEASE / 3, takes(engine, LEASE)).await.expect_err("it is dropped");
-            sleep(LEASE).await;
+            // The last renewal may have coincided with the drop, so one lease is not enough.
+            sleep(LEASE * 2).await;
             vec![ok(engine).await]
         }
         "lost record" => vec![ok(&Saying::completes(CompleteReply::Restored)).await],
