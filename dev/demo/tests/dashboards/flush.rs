@@ -10,7 +10,7 @@ use test_support::RedisServer;
 
 use crate::bridges::prometheus_recipe;
 use crate::files;
-use crate::tools::{self, assert_content, promtool};
+use crate::tools;
 
 #[tokio::test]
 async fn a_payment_that_runs_twice_after_a_flush_fires_the_incident_alert() {
@@ -63,7 +63,5 @@ async fn a_payment_that_runs_twice_after_a_flush_fires_the_incident_alert() {
             ],
         }],
     });
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, cases.to_string()).unwrap();
-    assert_content(&promtool(&["test", "rules", file.path().to_str().unwrap()], ""));
+    tools::assert_rule_tests_pass(&cases);
 }

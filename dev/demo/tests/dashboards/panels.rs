@@ -1,14 +1,13 @@
 //! Checks the number that each query of the dashboard returns for the known inputs in `panels.test.yml`.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
 use yaml_rust2::{Yaml, YamlLoader};
 
 use crate::files::{self, Target};
-use crate::tools::{self, assert_content, promtool};
+use crate::tools;
 
 /// Results are compared to four decimal places, because promtool compares floats exactly.
 const SCALE: f64 = 1e4;
@@ -108,9 +107,5 @@ fn every_query_returns_the_true_number_for_the_selected_services() {
 
 fn assert_cases_pass(cases: &[&Yaml], noise: &[Value], rules: &[PathBuf]) {
     let tests: Vec<_> = cases.iter().map(|case| promtool_case(case, noise)).collect();
-    // JSON is valid YAML.
-    let suite = json!({"rule_files": rules, "evaluation_interval": "30s", "tests": tests});
-    let file = tempfile::NamedTempFile::new().expect("a temporary file");
-    fs::write(&file, suite.to_string()).expect("the file is writable");
-    assert_content(&promtool(&["test", "rules", file.path().to_str().expect("a UTF-8 path")], ""));
+    tools::assert_rule_tests_pass(&json!({"rule_files": rules, "evaluation_interval": "30s", "tests": tests}));
 }

@@ -1,8 +1,10 @@
 //! The programs of Prometheus, and the demo as a service to be watched.
 
+use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 
+use serde_json::Value;
 use test_support::prometheus;
 
 /// Whether there is a Prometheus. Without one the caller skips what it needs it for; not under `cargo xtask ci`,
@@ -35,6 +37,15 @@ pub(crate) fn assert_content(output: &Output) {
     let said = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
     // It says what it does not like of metrics, and does not always fail for it.
     assert!(output.status.success() && !said.concat().contains("lint"), "{}: {}", output.status, said.concat());
+}
+
+/// Runs a `suite` of promtool's rule tests.
+#[track_caller]
+pub(crate) fn assert_rule_tests_pass(suite: &Value) {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    // JSON is valid YAML.
+    fs::write(&file, suite.to_string()).expect("the file is writable");
+    assert_content(&promtool(&["test", "rules", file.path().to_str().expect("a UTF-8 path")], ""));
 }
 
 pub(crate) fn serve(args: &[&str]) -> Command {
