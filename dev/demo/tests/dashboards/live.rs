@@ -1,12 +1,15 @@
 //! Dashboard, rules and alerts on a real Prometheus, which scrapes the demo under load.
 //!
 //! Hours are not waited for: [`hastened`] makes a copy of the rules in which all durations are a sixtieth, so that an
-//! hour is a minute, and nothing else is different; Prometheus scrapes each second, as if it were each minute. That
-//! each alert of the rules as they are shipped waits for its time is checked on made-up series, by `alerts.test.yml`.
+//! hour is a minute; Prometheus scrapes each second, as if it were each minute. That each alert of the rules as they are
+//! shipped waits for its time is checked on made-up series, by `alerts.test.yml`.
+//!
+//! Every cause must keep its alert's condition true until the test ends, because a Prometheus on a busy machine skips
+//! evaluations for tens of seconds.
 
 use std::collections::BTreeSet;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 use test_support::{Prometheus, http, wait_until};
@@ -21,6 +24,8 @@ const RATE: &str = "3";
 /// For the causes whose alerts need many calls.
 const HASTY: ([&str; 2], &str) = (["duplicates_zero", "duplicates_dropped"], "30");
 const HEALTHY: &str = "healthy";
+/// How long the traffic has its usual duplicates before they drop.
+const WARM_UP: Duration = Duration::from_secs(50);
 
 /// The demo as a service, under the name that Prometheus knows it by.
 struct Job {
@@ -72,12 +77,14 @@ fn each_alert_fires_on_its_cause_and_none_in_a_healthy_run() {
         return;
     }
     let alerts = files::alerts();
-    let provoked = alerts.iter().map(|alert| start(alert.cause(), &["--provoke", &alert.cause(), "--warm-up", "50"]));
+    let warm_up_ends = SystemTime::now() + WARM_UP;
+    let warm_up = format!("--warm-up={}", WARM_UP.as_secs());
+    let provoked = alerts.iter().map(|alert| start(alert.cause(), &["--provoke", &alert.cause(), &warm_up]));
     let mut services = vec![start(HEALTHY.to_owned(), &["--healthy"]), start("bad_days".to_owned(), &[])];
     services.extend(provoked);
     let mut jobs: Vec<_> = services.into_iter().map(Job::ready).collect();
     let started = Instant::now();
-    let watching = watch(&jobs);
+    let watching = watch(&jobs, warm_up_ends);
 
     let expected: BTreeSet<(String, String)> = alerts.iter().map(|alert| (alert.name.clone(), alert.cause())).collect();
     let rules = files::recorded().into_iter().map(|rule| (rule.name.clone(), rule.name));
@@ -109,14 +116,24 @@ fn has_data(watching: &Prometheus, expr: &str) -> bool {
 }
 
 /// A Prometheus that scrapes each of the jobs under its name.
-fn watch(jobs: &[Job]) -> Prometheus {
+fn watch(jobs: &[Job], warm_up_ends: SystemTime) -> Prometheus {
     let scraped = jobs.iter().map(|Job { name, port, .. }| {
         format!("  - {{job_name: {name}, static_configs: [{{targets: ['127.0.0.1:{port}']}}]}}\n")
     });
     let head = "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [rules.yml, alerts.yml]\n";
     let config = format!("{head}scrape_configs:\n{}", scraped.collect::<String>());
     let [rules, alerts] = ["prometheus/rules.yml", "prometheus/alerts.yml"].map(|file| hastened(&files::read(file)));
+    let alerts = with_baseline_until(&alerts, warm_up_ends);
     Prometheus::start(&config, &[("rules.yml", &rules), ("alerts.yml", &alerts)]).expect("prometheus starts")
+}
+
+/// Fixes the history from which `IdemDuplicatesDropped` learns the usual level. A day of history outweighs a drop for
+/// hours, but the warm-up would do so for only about 25 seconds.
+fn with_baseline_until(alerts: &str, end: SystemTime) -> String {
+    const MOVING_END: &str = "offset 10m";
+    assert!(alerts.contains(MOVING_END), "the alert has another baseline");
+    let seconds = end.duration_since(UNIX_EPOCH).expect("the clock is set").as_secs();
+    alerts.replace(MOVING_END, &format!("@ {seconds}"))
 }
 
 /// Each alert that fired at some time, with the job it fired for.
@@ -149,7 +166,7 @@ fn hastened(rules: &str) -> String {
             _ => {}
         }
         // Unlike a record, a running handler or body cannot be backdated.
-        let line = line.replace("_seconds) > 300", "_seconds) > 5").replace("offset 10m", "offset 10s");
+        let line = line.replace("_seconds) > 300", "_seconds) > 5");
         let mut parts = line.split('[');
         let before = parts.next().unwrap_or_default();
         let ranges = parts.map(|part| {
