@@ -89,7 +89,8 @@ use crate::error::PostgresError;
 /// # Cost and limits
 ///
 /// A first call adds four round trips to its transaction, and a replay takes one. `OnConflict::Wait` adds one more to a
-/// first call, or two above `READ COMMITTED`.
+/// first call, or two above `READ COMMITTED`. On a sqlx connection that has not yet cached a statement of your own, a first
+/// call takes six round trips and a replay two.
 ///
 /// Each call holds an advisory lock until the transaction ends. A thousand calls in one transaction work, but many more
 /// can exhaust the lock table, which Postgres reports as "out of shared memory". Each body also uses a subtransaction,

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use idem::Engine;
+use idem::postgres::PostgresStore;
 use sqlx::{Connection, PgConnection};
 
-use crate::support::{Db, capture, engine, eventually, ship, ship_in};
+use crate::support::{Db, LIMIT, capture, engine, eventually, ship, ship_in};
 
 /// A plan that was made while the table was empty would read all of it.
 #[tokio::test]
@@ -56,6 +58,7 @@ async fn no_store_request_reads_the_whole_table() {
 async fn calls_send_a_fixed_number_of_requests_without_keys_in_their_text() {
     let Some(db) = Db::start(&["log_statement=all", "log_parameter_max_length=0"]).await else { return };
     let engine = engine(&db.pool);
+    let grouping = Engine::builder(PostgresStore::new(&db.pool).group_commit()).store_timeout(LIMIT).build().unwrap();
     let mut tx = db.pool.begin().await.unwrap();
     let requests = || {
         let log = db.server.log().unwrap();
@@ -69,6 +72,11 @@ async fn calls_send_a_fixed_number_of_requests_without_keys_in_their_text() {
         let between = requests();
         ship_in(&engine, &mut tx, "secret-2").await.unwrap();
         assert_eq!((between - before, requests() - between), expected);
+    }
+    for expected in [2, 1] {
+        let before = requests();
+        ship(&grouping, "secret-3").await.unwrap();
+        assert_eq!(requests() - before, expected, "with group commit");
     }
 }
 

@@ -114,4 +114,35 @@ macro_rules! waiting_test {
     };
 }
 
-pub(crate) use {atomicity_test, waiting_test};
+/// Defines a test of the round trips that `tx` adds to a transaction. The arguments are as in the other two macros.
+macro_rules! round_trips_test {
+    ($name:ident, $connect:path, $begin:ident, $book:path, |$tx:ident| $lend:expr) => {
+        #[tokio::test]
+        #[allow(unused_mut, reason = "some drivers take shared references")]
+        async fn $name() {
+            use idem::{Engine, Error, Outcome};
+
+            let Some(server) = test_support::Postgres::start_or_skip(&[]) else { return };
+            let _ = idem::install(Engine::in_memory());
+            server.psql(idem::postgres::SCHEMA).unwrap();
+            server.psql("CREATE TABLE payments (order_id text, cents bigint)").unwrap();
+            let proxy = test_support::Proxy::start(server.port()).unwrap();
+            let mut client = $connect(&format!("postgres://postgres@127.0.0.1:{}/postgres", proxy.port())).await;
+            let operation = Engine::transactions_only().build().unwrap().operation("book");
+
+            let mut $tx = client.$begin().await.unwrap();
+            // On sqlx, idem caches its statements only once the application has cached one of its own.
+            $book(&mut $tx, "earlier", false).await.unwrap();
+            let mut calls = Vec::new();
+            for key in ["prepares the statements", "order", "order"] {
+                let before = proxy.round_trips();
+                let call = operation.clone().key(key).run_in($lend, async |_, _| Ok::<Outcome<u8>, Error>(1.into()));
+                let is_replayed = call.await.unwrap().is_replayed();
+                calls.push((is_replayed, proxy.round_trips() - before));
+            }
+            assert_eq!(calls[1..], [(false, 4), (true, 1)]);
+        }
+    };
+}
+
+pub(crate) use {atomicity_test, round_trips_test, waiting_test};

@@ -4,7 +4,7 @@ use idem::{ErrorKind, Outcome, idempotent};
 use sqlx::{Connection, PgConnection};
 use tokio_postgres::{Client, NoTls, Transaction};
 
-use crate::driver_suite::{atomicity_test, cancel_after, waiting_test};
+use crate::driver_suite::{atomicity_test, cancel_after, round_trips_test, waiting_test};
 use crate::support::{BoxError, Db, insert};
 
 #[derive(Debug, thiserror::Error)]
@@ -83,6 +83,9 @@ waiting_test!(sqlx_waits_for_a_duplicate, connect_sqlx, begin, |tx| &mut tx);
 waiting_test!(tokio_postgres_waits_for_a_duplicate, connect, transaction, |tx| &mut tx);
 waiting_test!(a_shared_transaction_waits_for_a_duplicate, connect, transaction, |tx| &mut &tx);
 
+round_trips_test!(sqlx_takes_four_round_trips_or_one, connect_sqlx, begin, book_sqlx, |tx| &mut tx);
+round_trips_test!(tokio_postgres_takes_four_round_trips_or_one, connect, transaction, book_exclusive, |tx| &mut tx);
+
 /// If both calls ran, rolling back the second would also undo the first one's payment, but not its record.
 #[tokio::test]
 async fn overlapping_calls_on_a_shared_transaction_are_rejected() {
@@ -107,7 +110,7 @@ async fn overlapping_calls_on_a_shared_transaction_are_rejected() {
 mod deadpool {
     use deadpool_postgres::{Manager, Object, Pool, Transaction};
 
-    use super::{BoxError, NoTls, atomicity_test, book, idempotent, waiting_test};
+    use super::{BoxError, NoTls, atomicity_test, book, idempotent, round_trips_test, waiting_test};
 
     async fn connect(url: &str) -> Object {
         let pool = Pool::builder(Manager::new(url.parse().expect("a valid URL"), NoTls)).build().expect("a pool");
@@ -127,4 +130,5 @@ mod deadpool {
 
     atomicity_test!(deadpool_pays_once_wherever_a_nested_call_is_cancelled, connect, transaction, outer);
     waiting_test!(deadpool_waits_for_a_duplicate, connect, transaction, |tx| &mut tx);
+    round_trips_test!(deadpool_takes_four_round_trips_or_one, connect, transaction, outer, |tx| &mut tx);
 }

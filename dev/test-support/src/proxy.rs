@@ -116,6 +116,13 @@ impl Proxy {
         self.shared.change(|state| state.way(direction).received)
     }
 
+    /// Returns how often the server has begun to reply to its client, over all connections. Requests that arrive before
+    /// the first of their replies count as one round trip.
+    #[must_use]
+    pub fn round_trips(&self) -> u64 {
+        self.shared.change(|state| state.round_trips)
+    }
+
     /// Reads bytes and throws them away, or stops doing so. With `ToClient` alone it is the reply that gets lost.
     pub fn black_hole(&self, direction: Direction, on: bool) {
         self.shared.change(|state| state.way(direction).black_hole = on);

@@ -38,6 +38,19 @@ async fn a_file_that_was_switched_to_wal_conforms() {
 
 /// Later releases must open exactly this file.
 #[tokio::test]
+async fn a_first_call_takes_two_commits_and_a_replay_none() {
+    let db = Db::new();
+    let engine = db.engine();
+    // Each commit increments the change counter in the file's header.
+    let commits = || u32::from_be_bytes(db.bytes()[24..28].try_into().unwrap());
+    for (is_replayed, expected) in [(false, 2), (true, 0)] {
+        let before = commits();
+        assert_eq!(replays(&engine, "order").await, is_replayed);
+        assert_eq!(commits() - before, expected);
+    }
+}
+
+#[tokio::test]
 async fn a_file_of_format_1_replays_its_results() {
     let db = Db::new();
     db.run(include_str!("format-1.sql"));

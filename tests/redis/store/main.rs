@@ -23,6 +23,7 @@ mod pools;
 mod ready;
 mod reconnects;
 mod retries;
+mod round_trips;
 mod sentinels;
 mod servers;
 mod settings;

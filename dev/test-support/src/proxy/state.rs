@@ -19,6 +19,7 @@ pub(super) struct State {
     pub(super) target: u16,
     pub(super) refuse: bool,
     pub(super) refused: u64,
+    pub(super) round_trips: u64,
     accepted: u64,
     stopping: bool,
     ways: [Way; 2],
@@ -44,6 +45,8 @@ struct OpenLink {
     /// Weak, since the sockets close with their last owner.
     sockets: Weak<Sockets>,
     cut: bool,
+    /// Whether the client has sent something since the server last did.
+    awaits_reply: bool,
     queues: [VecDeque<Arrival>; 2],
     /// One per queue, so that arriving bytes wake only the thread that forwards them.
     writers: [Arc<Condvar>; 2],
@@ -76,6 +79,7 @@ impl Shared {
             target,
             refuse: false,
             refused: 0,
+            round_trips: 0,
             accepted: 0,
             stopping: false,
             ways: Default::default(),
@@ -135,6 +139,7 @@ impl Shared {
             let link = OpenLink {
                 sockets: Arc::downgrade(sockets),
                 cut: false,
+                awaits_reply: false,
                 queues: Default::default(),
                 writers: Default::default(),
             };
@@ -152,8 +157,12 @@ impl Shared {
         let mut state = self.lock();
         let at = state.way(direction).transmit(piece.size());
         let Some(link) = state.open.get_mut(&id) else { return };
+        let is_request = direction == Direction::ToServer;
+        let is_reply = link.awaits_reply && !is_request && piece.size() > 0;
+        link.awaits_reply = is_request;
         link.queues[direction as usize].push_back(Arrival { at, piece });
         let writer = Arc::clone(&link.writers[direction as usize]);
+        state.round_trips += u64::from(is_reply);
         drop(state);
         writer.notify_one();
     }

@@ -31,6 +31,16 @@ fn get(server: &RedisServer, key: &str) -> Option<String> {
 }
 
 #[test]
+fn each_request_with_its_reply_is_one_round_trip_whatever_their_size() {
+    let (_server, proxy) = start();
+    let mut client = client(&proxy);
+    assert_eq!(proxy.round_trips(), 1);
+    client.call(&[b"SET", &b"large"[..], &vec![b'x'; 3 << 20]]).unwrap();
+    client.call(&["GET", "large"]).unwrap();
+    assert_eq!(proxy.round_trips(), 3);
+}
+
+#[test]
 fn without_a_fault_everything_passes() {
     let (server, proxy) = start();
     assert_eq!(proxy.url(), format!("redis://127.0.0.1:{}", proxy.port()));

@@ -13,7 +13,7 @@ use sea_orm::{
 use sqlx::{Connection, PgConnection, PgPool};
 use test_support::postgres::{PgBouncer, Postgres};
 
-use driver_suite::{atomicity_test, waiting_test};
+use driver_suite::{atomicity_test, round_trips_test, waiting_test};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -46,6 +46,7 @@ atomicity_test!(sqlx_09_pays_once_wherever_a_call_is_cancelled, connect_sqlx, be
 atomicity_test!(sea_orm_pays_once_wherever_a_call_is_cancelled, connect_sea, begin, book_sea);
 waiting_test!(sqlx_09_waits_for_a_duplicate, connect_sqlx, begin, |tx| &mut tx);
 waiting_test!(sea_orm_waits_for_a_duplicate, connect_sea, begin, |tx| &mut &tx);
+round_trips_test!(sqlx_09_takes_four_round_trips_or_one, connect_sqlx, begin, book_sqlx, |tx| &mut tx);
 
 #[tokio::test]
 async fn an_adapter_reports_the_sqlstate() {
