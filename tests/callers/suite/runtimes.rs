@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::pin::pin;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::{join, join_all, maybe_done};
 use futures_util::{FutureExt as _, poll};
@@ -97,19 +97,33 @@ async fn block_while_connecting(calls: impl Future, block: Duration, late_calls:
     join(calls, late_calls).await;
 }
 
-/// A Redis pool gives up connecting after a second, and the store then backs off. The retry must wait for that, however
-/// short the store timeout is.
+/// A Redis pool gives up connecting after a second. However short the store timeout is, every call must then get
+/// another whole try to connect.
+///
+/// A busy machine can really miss so short a try, so this checks that no call gives up sooner. With a timeout that every
+/// machine meets, [`calls_begin_as_a_block_ends`] checks that none gives up at all.
 pub(crate) async fn a_block_outlasts_the_connect_timeout_of_a_pool(backend: &Backend) {
+    const BLOCK: Duration = Duration::from_millis(1100);
+    const SHORT: Duration = Duration::from_millis(250);
+    /// How long a try waits for its connection with that timeout.
+    const TRY: Duration = Duration::from_millis(100);
+
     let shop = Shop::open(backend, AMPLE);
     join_all((0..10).map(|order| shop.charge(order))).await;
     let replays_all = || {
-        let worker = Shop::failing_open(backend, Duration::from_millis(250));
-        let duplicates = join_all((0..10).map(|order| worker.charge(order)));
-        runtime().block_on(block_while_connecting(duplicates, Duration::from_millis(1100), async {}));
-        worker.runs() == 0 && worker.successes() == 10
+        let worker = Shop::failing_open(backend, SHORT);
+        let is_replaying = || worker.runs() == 0 && worker.failures() == 0;
+        let began = Instant::now();
+        let duplicate = async |order| {
+            worker.charge(order).await;
+            let elapsed = began.elapsed();
+            assert!(is_replaying() || elapsed >= BLOCK + TRY, "a duplicate ran or failed after only {elapsed:?}");
+        };
+        runtime().block_on(block_while_connecting(join_all((0..10).map(duplicate)), BLOCK, async {}));
+        is_replaying()
     };
-    // A busy machine can really miss so short a timeout, but not every time.
-    assert!(block_in_place(|| (0..10).any(|_| replays_all())), "duplicates ran or failed in every round");
+    let replayed_rounds = block_in_place(|| (0..10).filter(|_| replays_all()).count());
+    assert!(replayed_rounds > 0, "duplicates ran or failed in every round");
     shop.check(backend).await;
 }
 

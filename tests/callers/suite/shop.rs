@@ -115,9 +115,9 @@ impl Shop {
         self.ledger().values().map(|history| history.runs).sum()
     }
 
-    /// Returns how many calls have returned a value.
-    pub(crate) fn successes(&self) -> usize {
-        self.ledger().values().flat_map(|history| &history.results).flatten().count()
+    /// Returns how many calls have returned an error.
+    pub(crate) fn failures(&self) -> usize {
+        self.ledger().values().flat_map(|history| &history.results).filter(|result| result.is_err()).count()
     }
 
     /// Exempts the failures of one `kind` from the check, and returns their number.
