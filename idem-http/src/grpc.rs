@@ -28,8 +28,12 @@ pub(crate) enum Protocol {
 
 impl Protocol {
     pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
-        let all = [Self::WebText, Self::Web, Self::Native];
-        all.into_iter().find(|protocol| media::starts_with(headers, protocol.content_type()))
+        // Most messages are not gRPC, and take only this lookup.
+        if !media::starts_with(headers, Self::Native.content_type()) {
+            return None;
+        }
+        let web = [Self::WebText, Self::Web].into_iter().find(|web| media::starts_with(headers, web.content_type()));
+        web.or(Some(Self::Native))
     }
 
     fn content_type(self) -> &'static str {

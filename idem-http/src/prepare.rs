@@ -29,37 +29,42 @@ pub(crate) fn operation(config: &Config, parts: &Parts) -> Operation {
     if config.storage.is_some() { operation.policy(config.policy) } else { operation }
 }
 
-/// Prepares a request that has a key. A refusal comes with the request's head, which is needed to render it.
+/// Prepares a request that has a key. A refusal comes with the request, whose head is needed to render it.
 pub(crate) async fn prepare(
-    config: Arc<Config>,
+    mut request: Arc<Received>,
     key: Result<String, Refusal>,
-    parts: Parts,
     body: Body,
-) -> Result<Prepared, (Refusal, Box<Parts>)> {
-    let received = async {
-        let key = key?;
-        let operation = scoped(&config, &parts).await?;
-        Ok((key, operation, receive(&config, &parts, body).await?))
+) -> Result<Prepared, (Refusal, Arc<Received>)> {
+    let refusal = match read(&mut request, key, body).await {
+        Ok((address, streamed)) => return Ok(Prepared { address, request, streamed, task: task::try_id() }),
+        Err(refusal) => refusal,
     };
-    let (key, operation, (body, streamed)) = match received.await {
-        Ok(received) => received,
-        Err(refusal) => {
-            if matches!(&refusal, Refusal::Problem(problem) if problem.code() == ErrorKind::InvalidKey.as_str()) {
-                // Make a call with a blank key, only so that the engine counts the request as `invalid_key`. It fails
-                // under every policy.
-                let _ = Box::pin(operation(&config, &parts).key("").run(async |_| Ok::<_, Error>(()))).await;
-            }
-            return Err((refusal, parts.into()));
-        }
-    };
-    let request = Arc::new(Received { config, parts, body });
+    if matches!(&refusal, Refusal::Problem(problem) if problem.code() == ErrorKind::InvalidKey.as_str()) {
+        // Make a call with a blank key, only so that the engine counts the request as `invalid_key`. It fails under
+        // every policy.
+        let call = operation(&request.config, &request.parts).key("");
+        let _ = Box::pin(call.run(async |_| Ok::<_, Error>(()))).await;
+    }
+    Err((refusal, request))
+}
+
+/// Reads `body` into `request`, unless it is streamed, and returns the address of the request's record.
+async fn read(
+    request: &mut Arc<Received>,
+    key: Result<String, Refusal>,
+    body: Body,
+) -> Result<(Address, Option<Streamed>), Refusal> {
+    let request = Arc::get_mut(request).expect("a request is not shared before it is prepared");
+    let key = key?;
+    let operation = scoped(&request.config, &request.parts).await?;
+    let (body, streamed) = receive(&request.config, &request.parts, body).await?;
+    request.body = body;
     let routing = Routing::new(&request.config, &request.parts);
     let digest = request.digest(routing.uri()).map_err(|error| {
         tracing::error!(%error, "the value returned by `compare_with` could not be serialized");
-        (Problem::from(ErrorKind::Config).into(), request.parts.clone().into())
+        Problem::from(ErrorKind::Config)
     })?;
-    let address = Address { operation, key, aliases: routing.aliases(), digest, outer_digest: None };
-    Ok(Prepared { address, request, streamed, task: task::try_id() })
+    Ok((Address { operation, key, aliases: routing.aliases(), digest, outer_digest: None }, streamed))
 }
 
 /// Returns the request's operation with its scope.

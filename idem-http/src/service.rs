@@ -27,6 +27,7 @@ use crate::prepare::{self, Prepared, prepare};
 use crate::relay::catch_head;
 use crate::request::Routing;
 use crate::run::{Handler, Reply, handle, run};
+use crate::target::Received;
 
 /// A service wrapped by an [`IdempotencyLayer`](crate::IdempotencyLayer).
 #[derive(Debug, Clone)]
@@ -81,14 +82,22 @@ pub(crate) fn serve<E: Send + 'static>(
     match (key, outer) {
         (None, _) => Box::pin(serve_without_key(config, handler, parts, body)),
         (Some(key), Some(outer)) => Box::pin(serve_nested(outer, config, key, handler, parts, body)),
-        (Some(key), None) => Box::pin(async move {
-            let replying = match prepare(Arc::clone(&config), key, parts, body).await {
-                Ok(prepared) => protect(prepared, None, handler),
-                Err((refusal, parts)) => return Ok(Client::new(&config, &parts).refuse(refusal)),
-            };
-            replying.await
-        }),
+        (Some(key), None) => Box::pin(serve_with_key(Received::new(config, parts), key, handler, body)),
     }
+}
+
+/// Serves a request that has a key, and that no enclosing layer protects.
+async fn serve_with_key<E: Send + 'static>(
+    request: Arc<Received>,
+    key: Result<String, Refusal>,
+    handler: Handler<E>,
+    body: Body,
+) -> Reply<E> {
+    let replying = match prepare(request, key, body).await {
+        Ok(prepared) => protect(prepared, None, handler),
+        Err((refusal, request)) => return Ok(Client::new(&request.config, &request.parts).refuse(refusal)),
+    };
+    replying.await
 }
 
 /// Runs the handler in place. The engine only counts the request and provides an unprotected [`Attempt`].
@@ -128,9 +137,9 @@ async fn serve_nested<E: Send + 'static>(
         Ok(config) => config,
         Err(problem) => return refuse(if own.render.is_some() { &own } else { &outer.config }, &parts, problem.into()),
     };
-    let mut prepared = match prepare(Arc::clone(&config), key, parts, body).await {
+    let mut prepared = match prepare(Received::new(Arc::clone(&config), parts), key, body).await {
         Ok(prepared) => prepared,
-        Err((refusal, parts)) => return refuse(&config, &parts, refusal),
+        Err((refusal, request)) => return refuse(&config, &request.parts, refusal),
     };
     match outer.enclose(&own, &mut prepared).await {
         Ok(inner @ Some(_)) => protect(prepared, inner, handler).await,
@@ -173,4 +182,20 @@ fn protect<E: Send + 'static>(
         caller.on_end();
         Poll::Ready(reply)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn size<A, B, C, D, F>(_: fn(A, B, C, D) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    /// glibc's allocator merges its free lists before it serves a block of more than 1,000 bytes, which is slow.
+    #[test]
+    fn the_future_of_a_request_is_a_small_allocation() {
+        let size = size(serve_with_key::<std::convert::Infallible>);
+        assert!(size <= 1000, "{size}");
+    }
 }

@@ -46,11 +46,16 @@ fn fingerprint(digest: blake3::Hash) -> Option<Fingerprint> {
 pub(crate) struct Received {
     pub(crate) config: Arc<Config>,
     pub(crate) parts: Parts,
-    /// `None` if the body is streamed.
+    /// `None` until the body has been read, and if it is streamed.
     pub(crate) body: Option<Whole>,
 }
 
 impl Received {
+    /// Moves the head to the heap at once, so that the futures which read the body don't each hold a copy.
+    pub(crate) fn new(config: Arc<Config>, parts: Parts) -> Arc<Self> {
+        Arc::new(Self { config, parts, body: None })
+    }
+
     pub(crate) fn digest(&self, uri: &Uri) -> Result<blake3::Hash, FingerprintError> {
         self.config.comparison().digest(&self.parts, uri, self.body.as_ref().map_or(&[], |body| &body.data))
     }
