@@ -39,6 +39,7 @@ struct Row {
     is_replay: bool,
     callers: usize,
     idem: Summary,
+    idem_with_wal: Summary,
     by_hand: Summary,
     by_hand_with_wal: Summary,
 }
@@ -59,6 +60,13 @@ enum Contender {
 impl Contender {
     fn idem(path: &Path) -> Result<Self, Failure> {
         Ok(Self::Idem(Engine::new(SqliteStore::open(path)?)))
+    }
+
+    /// Switches the store's file to WAL mode after its first start, as the manual describes.
+    fn idem_with_wal(path: &Path) -> Result<Self, Failure> {
+        drop(SqliteStore::open(path)?);
+        Connection::open(path)?.execute_batch("PRAGMA journal_mode = WAL")?;
+        Self::idem(path)
     }
 }
 
@@ -103,6 +111,7 @@ pub(crate) fn measure(runtime: &Runtime, many_records: usize, plan: Plan) -> Res
 async fn compare(dir: &Path, plan: Plan) -> Result<Vec<Row>, Failure> {
     let contenders = [
         Contender::idem(&dir.join("idem.db"))?,
+        Contender::idem_with_wal(&dir.join("idem-wal.db"))?,
         Contender::ByHand(ByHand::open(&dir.join("hand.db"), JOURNAL)?),
         Contender::ByHand(ByHand::open(&dir.join("wal.db"), WAL)?),
     ];
@@ -117,8 +126,8 @@ async fn compare(dir: &Path, plan: Plan) -> Result<Vec<Row>, Failure> {
         for at in (0..plan.rounds / 2).flat_map(|_| 0..contenders.len()) {
             figures[at].add(contenders[at].drive(callers, Stop::After(3 * plan.round), key).await?, 0.0);
         }
-        let [idem, by_hand, by_hand_with_wal] = figures.map(Figures::summary);
-        rows.push(Row { is_replay, callers, idem, by_hand, by_hand_with_wal });
+        let [idem, idem_with_wal, by_hand, by_hand_with_wal] = figures.map(Figures::summary);
+        rows.push(Row { is_replay, callers, idem, idem_with_wal, by_hand, by_hand_with_wal });
     }
     Ok(rows)
 }
@@ -174,19 +183,29 @@ async fn share(path: &Path, duration: Duration) -> Result<Sharing, Failure> {
     Ok(Sharing { per_second: rounds.iter().map(|round| round.per_second).collect(), slowest_call_ms: slowest / 1e3 })
 }
 
+impl Row {
+    /// Writes a line of the table that compares `idem` with both baselines.
+    fn write(&self, f: &mut fmt::Formatter<'_>, note: &str, idem: &Summary) -> fmt::Result {
+        let call = if self.is_replay { "Replay" } else { "First" };
+        write!(f, "| {call}{note} | {} | {} |", self.callers, idem.per_second)?;
+        for baseline in [&self.by_hand, &self.by_hand_with_wal] {
+            write!(f, " {} | {:.2} |", baseline.per_second, idem.per_second / baseline.per_second)?;
+        }
+        writeln!(f)
+    }
+}
+
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
             "| Call | Callers | idem/s | Hand-written/s | Ratio | With WAL/s | Ratio |\n|---|--:|--:|--:|--:|--:|--:|"
         )?;
-        for Row { is_replay, callers, idem, by_hand, by_hand_with_wal } in &self.rows {
-            let call = if *is_replay { "Replay" } else { "First" };
-            write!(f, "| {call} | {callers} | {} |", idem.per_second)?;
-            for baseline in [by_hand, by_hand_with_wal] {
-                write!(f, " {} | {:.2} |", baseline.per_second, idem.per_second / baseline.per_second)?;
-            }
-            writeln!(f)?;
+        for row in &self.rows {
+            row.write(f, "", &row.idem)?;
+        }
+        for row in &self.rows {
+            row.write(f, ", file in WAL mode", &row.idem_with_wal)?;
         }
         writeln!(f, "\nbytes per record: {:.0}", self.bytes_per_record)?;
         let Self { many_records, many_ratios, .. } = self;
