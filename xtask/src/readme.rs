@@ -1,7 +1,7 @@
 //! Builds README's code as a user's project, and runs it against a real Redis.
 //!
-//! The first `toml` block has the dependencies, and the third `rust` block is the payment. The guide has its metrics
-//! set-up and its test.
+//! The first `toml` block has the dependencies, and the third `rust` block is the payment. The tutorial has its metrics
+//! set-up, and the guide its test.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,8 +21,7 @@ const SUBSCRIBER: &str = "tracing-subscriber = \"0.3\"";
 const TRACE: &str = "tracing_subscriber::fmt().with_max_level(tracing_subscriber::filter::LevelFilter::TRACE).init();";
 
 /// Runs the program with its recorder, and expects a counter, a histogram with buckets and a gauge of the Redis store.
-const RUN_WITH_METRICS: &str = r#"let metrics = install_metrics()?;
-    readme_main()?;
+const RUN_WITH_METRICS: &str = r#"readme_main()?;
     let text = metrics.render();
     for series in ["idem_calls_total{", "idem_body_seconds_bucket{", "idem_connections "] {
         let is_exported = text.lines().any(|line| line.starts_with(series));
@@ -36,6 +35,7 @@ struct Readme {
     /// The manifest lines for the other crates.
     dependencies: Vec<String>,
     program: String,
+    /// The statements that install the recorder, whose handle they call `metrics`.
     metrics: String,
     test: String,
 }
@@ -54,10 +54,21 @@ impl Readme {
             idem: idem.replace(r#"path = "../idem""#, source),
             dependencies: others.into_iter().map(str::to_owned).collect(),
             program: program.replacen("fn main(", "fn readme_main(", 1),
-            metrics: snippet("docs/production.md", "fn install_metrics")?,
+            metrics: recorder_setup()?,
             test: snippet("docs/testing.md", "#[cfg(test)]")?,
         })
     }
+}
+
+/// Returns the lines of the tutorial's server that import and install the exporter.
+fn recorder_setup() -> io::Result<String> {
+    const LAST: &str = "exporter.install_recorder()?;";
+    let server = snippet("docs/getting-started.md", LAST)?;
+    let import = server.lines().find(|line| line.starts_with("use metrics_exporter_prometheus::"));
+    let (Some(import), Some(start), Some(end)) = (import, server.find("let mut exporter"), server.find(LAST)) else {
+        return Err(io::Error::other("expected the tutorial to import and build an `exporter`"));
+    };
+    Ok(format!("{import}\n{}", &server[start..end + LAST.len()]))
 }
 
 /// Returns the Rust block of the page at `path` that contains `text`.
@@ -70,7 +81,7 @@ fn snippet(path: &str, text: &str) -> io::Result<String> {
 /// Runs the program, reads its metrics and runs its test, with the versions that `cargo add` selects today.
 pub(crate) fn check_with_newest(package: &Path, source: &str) -> Result<Outcome, Error> {
     let Readme { idem, dependencies, program, metrics, test } = Readme::read(source).map_err(failed)?;
-    let code = [program, metrics, main(RUN_WITH_METRICS), test].join("\n");
+    let code = [program, main(&format!("{metrics}\n{RUN_WITH_METRICS}")), test].join("\n");
     write_package(package, &format!("{PACKAGE}{idem}\n"), &code).map_err(failed)?;
     for dependency in &dependencies {
         prepare(cargo(&["add"]).args(add_arguments(dependency)).current_dir(package))?;
