@@ -1,9 +1,10 @@
 //! `cargo xtask count`: the client's instructions and allocations per call, which hardly depend on the machine's load.
 
-use std::fs;
-use std::io;
-use std::path::PathBuf;
+pub(crate) mod limit;
+
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
+use std::{fmt, fs, io};
 
 use test_support::RedisServer;
 
@@ -13,7 +14,10 @@ use crate::{bench, setup};
 
 /// The difference between two runs of these lengths excludes start-up costs.
 const CALLS: [u64; 2] = [1280, 6400];
-const LOADS: [(&str, u16); 4] = [("first", 1), ("first", 64), ("replay", 1), ("replay", 64)];
+const LOADS: [Load; 4] = [("first", 1), ("first", 64), ("replay", 1), ("replay", 64)];
+
+/// The kind of call, and the number of callers.
+type Load = (&'static str, u16);
 
 /// A valgrind tool, and how to find its total in a line of its report.
 struct Tool {
@@ -49,13 +53,51 @@ impl Args {
     }
 }
 
-pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
-    let valgrind = setup::valgrind()?;
-    let server = RedisServer::builder().program(setup::redis_server()?).start().map_err(failed)?;
-    let mut versions = Vec::new();
-    for (index, (version, source)) in args.versions().into_iter().enumerate() {
-        versions.push((version, build(&format!("version-{index}"), &source)?));
+/// What the additional calls of the longer run cost in total. It is displayed per call.
+#[derive(Debug, Clone, Copy)]
+struct Cost {
+    instructions: u64,
+    allocations: u64,
+}
+
+impl fmt::Display for Cost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let calls = CALLS[1] - CALLS[0];
+        let per_call = |total: u64| (total + calls / 2) / calls;
+        write!(f, "{} / {}", per_call(self.instructions), per_call(self.allocations))
     }
+}
+
+/// Runs programs under valgrind, against a Redis server of its own.
+struct Counter {
+    valgrind: PathBuf,
+    server: RedisServer,
+}
+
+impl Counter {
+    fn start() -> Result<Self, Error> {
+        let valgrind = setup::valgrind()?;
+        let server = RedisServer::builder().program(setup::redis_server()?).start().map_err(failed)?;
+        Ok(Self { valgrind, server })
+    }
+
+    fn cost(&self, program: &Path, side: &str, (case, callers): Load) -> Result<Cost, Error> {
+        let count = |tool: &Tool| -> Result<u64, Error> {
+            let [few, many] = CALLS.map(|calls| {
+                self.server.command(&["FLUSHALL"]).map_err(failed)?;
+                let mut command = Command::new(&self.valgrind);
+                command.args(tool.options).arg(program).args([&self.server.url(), side, case]);
+                total(command.args([callers.to_string(), calls.to_string()]), tool)
+            });
+            Ok(many?.saturating_sub(few?))
+        };
+        Ok(Cost { instructions: count(&INSTRUCTIONS)?, allocations: count(&ALLOCATIONS)? })
+    }
+}
+
+pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
+    let counter = Counter::start()?;
+    let versions = build_all(args)?;
     let current = versions[0].1.clone();
     let each_version = |label: &'static str, side| {
         versions.iter().map(move |(version, program)| (format!("{label}{version}"), program.clone(), side))
@@ -70,22 +112,21 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
     println!("|---|--:|--:|--:|--:|");
     for (name, program, side) in rows {
         let mut row = Vec::new();
-        for (case, callers) in LOADS {
-            let per_call = |tool: &Tool| -> Result<u64, Error> {
-                let [few, many] = CALLS.map(|calls| {
-                    server.command(&["FLUSHALL"]).map_err(failed)?;
-                    let mut command = Command::new(&valgrind);
-                    command.args(tool.options).arg(&program).args([&server.url(), side, case]);
-                    total(command.args([callers.to_string(), calls.to_string()]), tool)
-                });
-                let calls = CALLS[1] - CALLS[0];
-                Ok((many?.saturating_sub(few?) + calls / 2) / calls)
-            };
-            row.push(format!("{} / {}", per_call(&INSTRUCTIONS)?, per_call(&ALLOCATIONS)?));
+        for load in LOADS {
+            row.push(counter.cost(&program, side, load)?.to_string());
         }
         println!("| {name} | {} |", row.join(" | "));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the name and the program of each version, starting with the working tree.
+fn build_all(args: &Args) -> Result<Vec<(&str, PathBuf)>, Error> {
+    let mut programs = Vec::new();
+    for (index, (version, source)) in args.versions().into_iter().enumerate() {
+        programs.push((version, build(&format!("version-{index}"), &source)?));
+    }
+    Ok(programs)
 }
 
 /// Builds the `counted` program against idem from `source`, with this workspace's versions of all other crates.

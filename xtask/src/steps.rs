@@ -6,7 +6,7 @@ use crate::cargo::{Outcome, UNOPTIMIZED_LIBRDKAFKA, cargo, check, check_some, cl
 use crate::error::Error;
 use crate::features::Features;
 use crate::suite::tests;
-use crate::{bench, brokers, chaos, jobs, lua, published, release, seeds, servers, setup, suite};
+use crate::{bench, brokers, chaos, count, jobs, lua, published, release, seeds, servers, setup, suite};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Step {
@@ -78,6 +78,8 @@ pub(crate) enum Step {
     Releases,
     /// 2,000 seeds of the engine's simulation, in an optimized build
     Simulation,
+    /// No call takes over 5% more instructions or allocations than in the previous release
+    Counts,
 }
 
 /// The steps of `cargo xtask ci`, with those that fail fastest first.
@@ -122,6 +124,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Exits,
     Step::Releases,
     Step::Simulation,
+    Step::Counts,
 ];
 
 /// Any crate of an application can enable these, and they must not change results or fingerprints.
@@ -205,6 +208,7 @@ impl Step {
             Self::Kafka => brokers::slow_kafka(),
             Self::Exits => brokers::exits(),
             Self::Releases => check_some(&mut tests(&["--test", "deploys", "--", "--ignored"])?),
+            Self::Counts => count::limit::check(),
             Self::Semver => release::semver(),
             Self::Archives => check(&mut published::package()),
             Self::AllDocs => release::docs(),
