@@ -21,7 +21,7 @@ jobs:
   xtask:
     name: cargo xtask ${{ matrix.command }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ matrix.command == 'release-check' && 240 || 90 }}
     strategy:
       fail-fast: false
       matrix:

@@ -60,21 +60,28 @@ async fn explore((form, protection): (Form, Protection), length: usize) -> Resul
     Ok(played)
 }
 
-/// `cargo xtask ci` runs this in a step of its own, because it keeps every core busy.
-#[test]
-fn four_events_never_charge_twice_and_never_get_stuck() {
+/// Explores each payment of the manual on a thread of its own.
+fn explore_the_manual(length: usize) {
     std::thread::scope(|scope| {
         for payment in MANUAL {
             scope.spawn(move || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-                let played = runtime.unwrap().block_on(explore(payment, 4));
-                println!(
-                    "{payment:?}: {} sequences",
-                    played.unwrap_or_else(|violation| panic!("{payment:?}: {violation:?}"))
-                );
+                let played = runtime.expect("a runtime").block_on(explore(payment, length));
+                assert!(played.is_ok(), "{payment:?}: {played:?}");
             });
         }
     });
+}
+
+#[test]
+fn three_events_never_charge_twice_and_never_get_stuck() {
+    explore_the_manual(3);
+}
+
+/// `cargo xtask release-check` runs this in the step `payments`, because it keeps every core busy for minutes.
+#[test]
+fn four_events_never_charge_twice_and_never_get_stuck() {
+    explore_the_manual(4);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Runs a list of steps and summarizes their outcomes.
 
+use std::cmp::Reverse;
 use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -8,7 +9,7 @@ use rustix::process::nice;
 
 use crate::cargo::Outcome;
 use crate::error::Error;
-use crate::steps::{BACKGROUND, RELEASE, Step};
+use crate::steps::{BACKGROUND, Step};
 use crate::{setup, skipped, suite};
 
 #[derive(clap::Args)]
@@ -49,23 +50,22 @@ pub(crate) fn test(args: &TestArgs) -> ExitCode {
 /// Runs the selected steps, or else `defaults`. A failure does not stop the run, so one run reports every problem.
 pub(crate) fn run(args: &Args, defaults: &[Step], filter: Option<&str>) -> ExitCode {
     let selected = if args.only.is_empty() { defaults } else { &args.only };
-    let steps = selected.iter().filter(|step| !args.skip.contains(step));
+    let steps: Vec<Step> = selected.iter().copied().filter(|step| !args.skip.contains(step)).collect();
+    let background = BACKGROUND.iter().copied().filter(|step| steps.contains(step));
+    let foreground = steps.iter().copied().filter(|step| !BACKGROUND.contains(step));
     let run_step = |step| run_step(step, filter);
-    // Some release checks package the crates in the same directory as a background step does.
-    let may_overlap = !selected.iter().any(|step| RELEASE.contains(step));
-    let is_background = |step: &&Step| may_overlap && BACKGROUND.contains(step);
-    let (background, foreground): (Vec<Step>, Vec<Step>) = steps.partition(is_background);
+    let start = Instant::now();
     let reports = thread::scope(|scope| {
         let background = scope.spawn(|| {
             // On Linux this affects only the current thread and its child processes.
             let _ = nice(10);
-            background.into_iter().map(run_step).collect::<Vec<_>>()
+            background.map(run_step).collect::<Vec<_>>()
         });
-        let mut reports: Vec<_> = foreground.into_iter().map(run_step).collect();
+        let mut reports: Vec<_> = foreground.map(run_step).collect();
         reports.extend(background.join().expect("steps do not panic"));
         reports
     });
-    print!("{}", summary(&reports));
+    print!("{}", summary(&reports, start.elapsed()));
     if selected == [Step::Test] {
         println!("\n{}", suite::LEFT_OUT);
     }
@@ -93,7 +93,10 @@ fn outcome_of(error: &Error, is_required: bool) -> Outcome {
     }
 }
 
-fn summary(reports: &[Report]) -> String {
+/// Lists the steps, starting with the slowest. Steps overlap, so the `total` can be less than the sum of their times.
+fn summary(reports: &[Report], total: Duration) -> String {
+    let mut reports: Vec<&Report> = reports.iter().collect();
+    reports.sort_by_key(|report| Reverse(report.took));
     let mut text = String::from("\n");
     for report in reports {
         let (word, why) = match &report.outcome {
@@ -110,7 +113,7 @@ fn summary(reports: &[Report]) -> String {
         text.push_str(line.trim_end());
         text.push('\n');
     }
-    text
+    format!("{text}{:19} {:7.1} s\n", "total", total.as_secs_f64())
 }
 
 /// Repeats why each failed step failed. This comes last, because the end of a long log is often all that is shown.
@@ -133,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_summary_has_a_line_for_each_step() {
+    fn the_summary_has_a_line_for_each_step_and_starts_with_the_slowest() {
         let report = |step, outcome, tenths: u64| Report {
             step,
             outcome,
@@ -141,20 +144,22 @@ mod tests {
             skipped_tests: 0,
         };
         let skipped = Outcome::Skipped("no luacheck".into());
-        let text = summary(&[
+        let reports = [
             report(Step::Fmt, Outcome::Passed, 4),
             Report { skipped_tests: 3, ..report(Step::Test, Outcome::Passed, 10) },
             report(Step::Lua, skipped, 0),
             report(Step::Clippy, Outcome::Failed(String::new()), 1234),
-        ]);
+        ];
+        let text = summary(&reports, Duration::from_secs(124));
         let lines: Vec<_> = text.trim().lines().collect();
         assert_eq!(
             lines,
             [
-                "fmt        ok           0.4 s",
-                "test       ok           1.0 s  SKIPPED tests, which cargo counts as passed: 3",
-                "lua        SKIPPED      0.0 s  no luacheck",
                 "clippy     FAILED     123.4 s",
+                "test       ok           1.0 s  SKIPPED tests, which cargo counts as passed: 3",
+                "fmt        ok           0.4 s",
+                "lua        SKIPPED      0.0 s  no luacheck",
+                "total                 124.0 s",
             ]
         );
     }

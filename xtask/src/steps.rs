@@ -17,7 +17,7 @@ pub(crate) enum Step {
     Workspace,
     /// The manual's payments, through every sequence of four failures of their provider
     Payments,
-    /// The default seeds of the engine's simulation, and its scoreboard
+    /// The default seeds of the engine's simulation, its scoreboard, and the slowest tests of overload
     Workloads,
     /// Formatting
     Fmt,
@@ -82,49 +82,64 @@ pub(crate) enum Step {
     Counts,
 }
 
-/// The steps of `cargo xtask ci`, with those that fail fastest first.
+/// The steps of `cargo xtask ci`.
 pub(crate) const CI: &[Step] = &[
     Step::Fmt,
     Step::Lua,
-    Step::Published,
-    Step::Clippy,
-    Step::Doc,
     Step::Workspace,
-    Step::Payments,
-    Step::Workloads,
-    Step::Ui,
-    Step::SerdeJson,
-    Step::Servers,
     Step::Drivers,
     Step::Brokers,
-    Step::PlainCli,
     Step::Alerts,
     Step::Chaos,
+    Step::Workloads,
+    Step::Clippy,
+    Step::Doc,
 ];
-
-/// These steps only compute, and have no deadlines. They run at a low priority, concurrently with the others, whose
-/// tests often wait for a server.
-pub(crate) const BACKGROUND: &[Step] = &[Step::Published, Step::Payments, Step::Workloads, Step::Ui];
 
 /// The steps of `cargo xtask release-check`.
 pub(crate) const RELEASE: &[Step] = &[
     Step::Workflow,
     Step::Deny,
+    Step::Servers,
+    Step::Kafka,
+    Step::Exits,
+    Step::Sqs,
+    Step::Jobs,
+    Step::Recipes,
+    Step::Releases,
+    Step::PlainCli,
+    Step::SerdeJson,
+    Step::Ui,
+    Step::Payments,
+    Step::Simulation,
+    Step::Counts,
     Step::Msrv,
+    Step::Published,
     Step::Install,
     Step::Sqlite,
     Step::Archives,
     Step::Lowest,
     Step::AllDocs,
     Step::Semver,
-    Step::Sqs,
-    Step::Jobs,
-    Step::Recipes,
-    Step::Kafka,
-    Step::Exits,
-    Step::Releases,
-    Step::Simulation,
-    Step::Counts,
+];
+
+/// These steps mostly compute. They run one after another and in this order, at a low priority and concurrently with
+/// the others, whose tests often wait for a server.
+pub(crate) const BACKGROUND: &[Step] = &[
+    // This step waits for the build of the tests. The next two then lock its directory while the tests are running,
+    // instead of delaying their start.
+    Step::Workloads,
+    Step::Clippy,
+    Step::Doc,
+    Step::Msrv,
+    // These four share a directory, so they must not overlap.
+    Step::Published,
+    Step::Sqlite,
+    Step::Archives,
+    Step::Lowest,
+    Step::Install,
+    Step::AllDocs,
+    Step::Semver,
 ];
 
 /// Any crate of an application can enable these, and they must not change results or fingerprints.
@@ -135,10 +150,12 @@ const SERDE_JSON: &str = "serde_json/arbitrary_precision,serde_json/preserve_ord
 const ALERTS: &str = "each_alert_fires_on_its_cause";
 /// The tests that need Chromium.
 const BROWSER: &str = "browser::in_chromium";
-/// A test that keeps every core busy.
+/// Tests that keep every core busy.
 const PAYMENTS: &str = "four_events_never";
 /// The engine's simulation, which does so too.
 const WORKLOADS: &str = "workloads::";
+/// The slowest of the engine's other tests, which simulate tens of thousands of calls on a paused clock.
+const OVERLOADS: [&str; 2] = ["refusal::", "callers_with_deadlines_are_served_at_capacity"];
 const RELEASE_SEEDS: &str = "2000";
 /// A test that runs a build of its own.
 const UI: &str = "mistakes_produce_one_compile_error_at_the_right_span";
@@ -162,11 +179,11 @@ impl Step {
             Self::Test => suite::default(filter),
             Self::Workspace => {
                 let other_steps =
-                    [&[ALERTS, BROWSER, PAYMENTS, WORKLOADS, UI][..], &DRIVERS, &brokers::FILTERS].concat();
+                    [&[ALERTS, BROWSER, PAYMENTS, WORKLOADS, UI][..], &OVERLOADS, &DRIVERS, &brokers::FILTERS].concat();
                 suite::full(filter, &other_steps)
             }
             Self::Payments => check_some(&mut tests(&["--test", "api", "--", PAYMENTS])?),
-            Self::Workloads => check_some(&mut tests(&["--test", "engine", "--", WORKLOADS])?),
+            Self::Workloads => check_some(tests(&["--test", "engine", "--", WORKLOADS])?.args(OVERLOADS)),
             Self::Simulation => check_some(seeds::optimized(&[WORKLOADS]).env("IDEM_WORKLOADS", RELEASE_SEEDS)),
             Self::Fmt => check(&mut cargo(&["fmt", "--all", "--check"]))?
                 .and(cargo(&["fmt", "--check"]).args(brokers::SQS))?

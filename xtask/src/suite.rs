@@ -21,7 +21,7 @@ const SIMULATIONS: [&str; 2] = ["refusal::", "workloads::"];
 pub(crate) const LEFT_OUT: &str = "\
 These tests cover a default build of idem: the core, the macros and a standalone Redis.
 Left out: optional features, HTTP, Postgres, queues, the CLI, the test kit, Cluster and Sentinel,
-compile errors, examples, simulations and earlier releases. To run those too: cargo xtask ci";
+examples, simulations and the previous release. To run those too: cargo xtask ci";
 
 /// Runs the tests of the default build, or those whose names contain `filter`.
 pub(crate) fn default(filter: Option<&str>) -> Result<Outcome, Error> {

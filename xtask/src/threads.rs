@@ -18,7 +18,7 @@ pub(crate) fn for_tests() -> u64 {
 
 /// Most tests wait for a server, so more of them run concurrently than there are cores.
 fn allowed(cores: u64, files: u64) -> u64 {
-    (3 * cores).min(files / FILES_PER_TEST).max(1)
+    (5 * cores).min(files / FILES_PER_TEST).max(1)
 }
 
 /// Returns the new soft limit.
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn a_low_hard_limit_reduces_the_threads() {
-        assert_eq!([WANTED_FILES, 256, 20].map(|files| allowed(10, files)), [30, 4, 1]);
+        assert_eq!([WANTED_FILES, 256, 20].map(|files| allowed(10, files)), [50, 4, 1]);
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub fn missing(program: &str) {
 
 /// Reports that the current test is skipped because it `needs` another server version or operating system.
 ///
-/// The server matrix of `cargo xtask ci` fails if a test is skipped on all of its servers.
+/// The server matrix of `cargo xtask release-check` fails if a test is skipped on all of its servers.
 ///
 /// # Panics
 /// If the log cannot be written.

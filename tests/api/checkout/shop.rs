@@ -132,7 +132,13 @@ async fn status(engine: &Engine, identity: &Identity) -> &'static str {
     }
 }
 
-/// `cargo xtask ci` runs this in the same step as the other exhaustive test.
+#[tokio::test(start_paused = true)]
+async fn two_events_never_break_the_examples_order_or_refund() {
+    assert!(explore::<orders::Orders>(2).await > 10);
+    assert!(explore::<refunds::Refunds>(2).await > 10);
+}
+
+/// `cargo xtask release-check` runs the tests of four events in the step `payments`.
 #[tokio::test(start_paused = true)]
 async fn four_events_never_charge_the_examples_order_twice_or_leave_it_unpaid() {
     let states = explore::<orders::Orders>(4).await;
