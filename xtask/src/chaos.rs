@@ -41,9 +41,9 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// The run of `cargo xtask ci`. Starting the servers and checking the keys bring it to about two minutes.
+/// The run of `cargo xtask release-check`. Starting the servers and checking the keys bring it to about two minutes.
 /// Its seed draws every option, and the short lease for most setups. It includes bursts and long outages.
-const CI: Args = Args {
+const FIXED: Args = Args {
     seconds: Some(75),
     seed: Some(10),
     setup: Vec::new(),
@@ -61,8 +61,8 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
     Err(Error::Run { source: configure(chaos, args)?.exec(), program: "the chaos run".into() })
 }
 
-pub(crate) fn check_in_ci() -> Result<Outcome, Error> {
-    check(&mut configure(suite::program("chaos", "json")?, &CI)?)
+pub(crate) fn check_fixed_run() -> Result<Outcome, Error> {
+    check(&mut configure(suite::program("chaos", "json")?, &FIXED)?)
 }
 
 fn configure(mut chaos: Command, args: &Args) -> Result<Command, Error> {

@@ -1,4 +1,4 @@
-//! The features of the full build, which the tests, Clippy and rustdoc of `cargo xtask ci` share.
+//! The features of the full build, which the tests, Clippy and rustdoc share.
 
 use std::process::Command;
 use std::sync::OnceLock;

@@ -49,9 +49,9 @@ enum Task {
     Demo(demo::Args),
     /// Install Redis if needed, then run the quick tests of a default build: the core, the macros and Redis
     Test(checks::TestArgs),
-    /// Run every test except those of release-check, with all features and brokers, and also lints, docs, alerts and chaos
+    /// Run every test except those of release-check, with all features and brokers, and the lints
     Ci(checks::Args),
-    /// Run the slow checks before a release: semver, packaging, the minimum Rust, other servers, older releases and the cost of a call
+    /// Run the slow checks before a release: semver, packaging, docs, alerts, chaos, other servers, older releases and the cost of a call
     ReleaseCheck(checks::Args),
     /// Inject faults on every topology, and check the history against the guarantees
     Chaos(chaos::Args),

@@ -17,7 +17,7 @@ pub(crate) enum Step {
     Workspace,
     /// The manual's payments, through every sequence of four failures of their provider
     Payments,
-    /// The default seeds of the engine's simulation, its scoreboard, and the slowest tests of overload
+    /// The default seeds of the engine's simulation, and its scoreboard
     Workloads,
     /// Formatting
     Fmt,
@@ -68,7 +68,7 @@ pub(crate) enum Step {
     Sqs,
     /// The manual's scheduled job on three replicas, under tokio-cron-scheduler and apalis-cron
     Jobs,
-    /// A day of each recipe's ordinary traffic fires no unexpected alert
+    /// A day of each recipe's ordinary traffic fires no unexpected alert, and the runbook resolves 500 records
     Recipes,
     /// The slow tests on Apache Kafka, with killed consumers and brokers
     Kafka,
@@ -76,30 +76,22 @@ pub(crate) enum Step {
     Exits,
     /// Upgrades and migrations beside the releases before the previous one
     Releases,
-    /// 2,000 seeds of the engine's simulation, in an optimized build
+    /// 2,000 seeds of the engine's simulation and its slowest tests of overload, in an optimized build
     Simulation,
     /// No call takes over 5% more instructions or allocations than in the previous release
     Counts,
 }
 
 /// The steps of `cargo xtask ci`.
-pub(crate) const CI: &[Step] = &[
-    Step::Fmt,
-    Step::Lua,
-    Step::Workspace,
-    Step::Drivers,
-    Step::Brokers,
-    Step::Alerts,
-    Step::Chaos,
-    Step::Workloads,
-    Step::Clippy,
-    Step::Doc,
-];
+pub(crate) const CI: &[Step] =
+    &[Step::Fmt, Step::Lua, Step::Workspace, Step::Drivers, Step::Brokers, Step::Workloads, Step::Clippy];
 
 /// The steps of `cargo xtask release-check`.
 pub(crate) const RELEASE: &[Step] = &[
     Step::Workflow,
     Step::Deny,
+    Step::Alerts,
+    Step::Chaos,
     Step::Servers,
     Step::Kafka,
     Step::Exits,
@@ -108,6 +100,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Recipes,
     Step::Releases,
     Step::PlainCli,
+    Step::Doc,
     Step::SerdeJson,
     Step::Ui,
     Step::Payments,
@@ -126,11 +119,10 @@ pub(crate) const RELEASE: &[Step] = &[
 /// These steps mostly compute. They run one after another and in this order, at a low priority and concurrently with
 /// the others, whose tests often wait for a server.
 pub(crate) const BACKGROUND: &[Step] = &[
-    // This step waits for the build of the tests. The next two then lock its directory while the tests are running,
-    // instead of delaying their start.
+    // This step waits for the build of the tests. Clippy then locks its directory while the tests are running, instead
+    // of delaying their start.
     Step::Workloads,
     Step::Clippy,
-    Step::Doc,
     Step::Msrv,
     // These four share a directory, so they must not overlap.
     Step::Published,
@@ -157,6 +149,8 @@ const WORKLOADS: &str = "workloads::";
 /// The slowest of the engine's other tests, which simulate tens of thousands of calls on a paused clock.
 const OVERLOADS: [&str; 2] = ["refusal::", "callers_with_deadlines_are_served_at_capacity"];
 const RELEASE_SEEDS: &str = "2000";
+/// A test that starts the CLI hundreds of times.
+const RUNBOOK: &str = "five_hundred_records_are_resolved_with_the_runbook";
 /// A test that runs a build of its own.
 const UI: &str = "mistakes_produce_one_compile_error_at_the_right_span";
 /// The tests that need a newer Rust.
@@ -179,12 +173,15 @@ impl Step {
             Self::Test => suite::default(filter),
             Self::Workspace => {
                 let other_steps =
-                    [&[ALERTS, BROWSER, PAYMENTS, WORKLOADS, UI][..], &OVERLOADS, &DRIVERS, &brokers::FILTERS].concat();
+                    [&[ALERTS, BROWSER, PAYMENTS, WORKLOADS, RUNBOOK, UI][..], &OVERLOADS, &DRIVERS, &brokers::FILTERS]
+                        .concat();
                 suite::full(filter, &other_steps)
             }
             Self::Payments => check_some(&mut tests(&["--test", "api", "--", PAYMENTS])?),
-            Self::Workloads => check_some(tests(&["--test", "engine", "--", WORKLOADS])?.args(OVERLOADS)),
-            Self::Simulation => check_some(seeds::optimized(&[WORKLOADS]).env("IDEM_WORKLOADS", RELEASE_SEEDS)),
+            Self::Workloads => check_some(&mut tests(&["--test", "engine", "--", WORKLOADS])?),
+            Self::Simulation => {
+                check_some(seeds::optimized(&[WORKLOADS]).args(OVERLOADS).env("IDEM_WORKLOADS", RELEASE_SEEDS))
+            }
             Self::Fmt => check(&mut cargo(&["fmt", "--all", "--check"]))?
                 .and(cargo(&["fmt", "--check"]).args(brokers::SQS))?
                 .and(cargo(&["fmt", "--check"]).args(jobs::MANIFEST)),
@@ -216,12 +213,12 @@ impl Step {
                 let _ = setup::chromium().inspect_err(|missing| eprintln!("xtask: {missing}"));
                 check_some(&mut tests(&["--test", "dashboards", "--", ALERTS, BROWSER])?)
             }
-            Self::Chaos => chaos::check_in_ci(),
+            Self::Chaos => chaos::check_fixed_run(),
             Self::Brokers => brokers::rabbitmq_and_kafka(),
             Self::PlainCli => brokers::plain_cli(),
             Self::Sqs => brokers::sqs(),
             Self::Jobs => jobs::check(),
-            Self::Recipes => check_some(&mut tests(&["--test", "api", "--", "--ignored", "recipes::alerts"])?),
+            Self::Recipes => recipes(),
             Self::Kafka => brokers::slow_kafka(),
             Self::Exits => brokers::exits(),
             Self::Releases => check_some(&mut tests(&["--test", "deploys", "--", "--ignored"])?),
@@ -236,6 +233,14 @@ impl Step {
             Self::Sqlite => published::sqlite::check(),
         }
     }
+}
+
+fn recipes() -> Result<Outcome, Error> {
+    let alerts = check_some(&mut tests(&["--test", "api", "--", "--ignored", "recipes::alerts"])?)?;
+    if alerts != Outcome::Passed {
+        return Ok(alerts);
+    }
+    check_some(&mut tests(&["--test", "cli", "--", RUNBOOK])?)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The page of `demo serve --dashboard`. Tests whose names start with `in_chromium` run in `cargo xtask ci`.
+//! The page of `demo serve --dashboard`. Tests whose names start with `in_chromium` run in `cargo xtask release-check`.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
