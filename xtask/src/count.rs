@@ -89,7 +89,11 @@ impl Counter {
                 command.args(tool.options).arg(program).args([&self.server.url(), side, case]);
                 total(command.args([callers.to_string(), calls.to_string()]), tool)
             });
-            Ok(many?.saturating_sub(few?))
+            let (few, many) = (few?, many?);
+            if many <= few {
+                return Err(failed(format!("the longer run counted {many}, and the shorter one {few}")));
+            }
+            Ok(many - few)
         };
         Ok(Cost { instructions: count(&INSTRUCTIONS)?, allocations: count(&ALLOCATIONS)? })
     }

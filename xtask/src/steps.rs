@@ -76,9 +76,9 @@ pub(crate) enum Step {
     Exits,
     /// Upgrades and migrations beside the releases before the previous one
     Releases,
-    /// 2,000 seeds of the engine's simulation and its slowest tests of overload, in an optimized build
+    /// 2,000 seeds of the engine's simulation in an optimized build, and the slowest tests of overload
     Simulation,
-    /// No call takes over 5% more instructions or allocations than in the previous release
+    /// A function and the named HTTP layer take at most 5% more instructions and allocations than in the previous release
     Counts,
 }
 
@@ -119,8 +119,7 @@ pub(crate) const RELEASE: &[Step] = &[
 /// These steps mostly compute. They run one after another and in this order, at a low priority and concurrently with
 /// the others, whose tests often wait for a server.
 pub(crate) const BACKGROUND: &[Step] = &[
-    // This step waits for the build of the tests. Clippy then locks its directory while the tests are running, instead
-    // of delaying their start.
+    // Clippy locks the directory of the build. After this step, the tests have usually started and don't need it.
     Step::Workloads,
     Step::Clippy,
     Step::Msrv,
@@ -179,9 +178,7 @@ impl Step {
             }
             Self::Payments => check_some(&mut tests(&["--test", "api", "--", PAYMENTS])?),
             Self::Workloads => check_some(&mut tests(&["--test", "engine", "--", WORKLOADS])?),
-            Self::Simulation => {
-                check_some(seeds::optimized(&[WORKLOADS]).args(OVERLOADS).env("IDEM_WORKLOADS", RELEASE_SEEDS))
-            }
+            Self::Simulation => simulation(),
             Self::Fmt => check(&mut cargo(&["fmt", "--all", "--check"]))?
                 .and(cargo(&["fmt", "--check"]).args(brokers::SQS))?
                 .and(cargo(&["fmt", "--check"]).args(jobs::MANIFEST)),
@@ -233,6 +230,15 @@ impl Step {
             Self::Sqlite => published::sqlite::check(),
         }
     }
+}
+
+fn simulation() -> Result<Outcome, Error> {
+    let seeds = check_some(seeds::optimized(&[WORKLOADS]).env("IDEM_WORKLOADS", RELEASE_SEEDS))?;
+    if seeds != Outcome::Passed {
+        return Ok(seeds);
+    }
+    // Unlike the optimized build, this one has overflow checks and debug assertions.
+    check_some(tests(&["--test", "engine", "--"])?.args(OVERLOADS))
 }
 
 fn recipes() -> Result<Outcome, Error> {

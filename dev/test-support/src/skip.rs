@@ -15,7 +15,7 @@ pub const LOG_VARIABLE: &str = "IDEM_SKIPPED_LOG";
 pub fn missing(program: &str) {
     let is_ci = env::var_os("CI").is_some_and(|value| !value.is_empty());
     assert!(!is_ci, "this test needs {program}, and CI may not skip it");
-    unsupported(&format!("{program}, which `cargo xtask ci` installs"));
+    unsupported(&format!("{program}, which `cargo xtask ci` or `release-check` installs"));
 }
 
 /// Reports that the current test is skipped because it `needs` another server version or operating system.

@@ -1,4 +1,4 @@
-//! The release check that a call costs no more than in the previous release.
+//! The release check that compares the cost of a call on Redis with the previous release.
 
 use std::thread;
 
