@@ -92,7 +92,8 @@ pub(super) async fn needs_subscriber(connection: &Connection, name: &str) -> lap
     // Fail if the queue is missing, because the declaration would create it.
     count(connection, name).await?;
     let channel = connection.create_channel().await?;
-    let declared = channel.queue_declare(name.into(), QueueDeclareOptions::durable(), FieldTable::default()).await;
+    let durable = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
+    let declared = channel.queue_declare(name.into(), durable, FieldTable::default()).await;
     let Err(error) = declared else { return Ok(false) };
     let ErrorKind::ProtocolError(refusal) = error.kind() else { return Err(error) };
     let settings = ["arg 'durable'", "arg 'auto_delete'", "arg 'x-expires'"];
