@@ -210,3 +210,6 @@ async fn first_failures_of_99ffc32_are_read_and_written() {
 
 /// The option that ce13f3a added.
 const _: fn(RabbitMq, bool) -> RabbitMq = RabbitMq::unsubscribe_on_shutdown;
+
+/// The option that 982ca0c added.
+const _: fn(RabbitMq, bool) -> RabbitMq = RabbitMq::stay_subscribed_for_suspects;

@@ -122,6 +122,12 @@ tests! {
 
 // Each older release takes a build of its own, so only `cargo xtask release-check` runs the tests below.
 
+mod release_ce13f3a {
+    use super::*;
+
+    beside!("ce13f3a", #[ignore = "builds an older release"]);
+}
+
 mod release_8e63eae {
     use super::*;
 
