@@ -20,7 +20,7 @@ macro_rules! page {
 }
 
 // The guide, in reading order
-page!(getting_started, "getting-started.md", features: ["axum", "postgres"]);
+page!(getting_started, "getting-started.md", features: ["axum"]);
 page!(concepts, "concepts.md", images: [
     "diagrams/states.svg", "diagrams/replay.svg", "diagrams/conflict.svg", "diagrams/takeover.svg"
 ]);
@@ -45,10 +45,13 @@ page!(operating_redis, "operating-redis.md", features: ["redis-credentials"]);
 page!(observability, "observability.md");
 page!(cli, "cli.md");
 page!(performance, "performance.md", images: ["diagrams/first-calls.svg"]);
-page!(benchmarks, "benchmarks.md");
 page!(custom_stores, "custom-stores.md", features: ["conformance"]);
 
 // The longer recipes
 page!(queued_webhooks, "queued-webhooks.md");
 page!(long_jobs, "long-jobs.md");
 page!(encrypted_results, "encrypted-results.md");
+
+/// See [`performance`].
+#[cfg(not(doctest))]
+pub mod benchmarks {}

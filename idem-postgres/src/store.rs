@@ -83,6 +83,9 @@ use crate::transaction::CLAIM;
 /// replying, up to 30 times `store_timeout`. If it stops replying, they fail after about one `store_timeout`.
 /// [`group_commit`](Self::group_commit) serves such a backlog several times faster.
 ///
+/// A claim that waits too long for a Postgres connection returns to the end of the pool's queue, whatever its
+/// operation.
+///
 /// # Stalled commits
 ///
 /// A commit that waits for an absent synchronous standby keeps its backend, even after the store has disconnected. Do

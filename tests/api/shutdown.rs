@@ -16,7 +16,7 @@ fn every_snippet_handles_the_signals_as_the_tested_examples_do() {
     for (path, copies) in [
         ("docs/http.md", 1),
         ("docs/production.md", 1),
-        ("docs/getting-started.md", 2),
+        ("docs/getting-started.md", 1),
         ("idem-http/examples/sqlx_transaction.rs", 1),
         ("idem-queue/src/consumer.rs", 1),
         ("idem-queue/src/outbox/relay.rs", 1),

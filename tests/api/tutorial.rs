@@ -7,14 +7,8 @@ const TUTORIAL: &str = include_str!("../../docs/getting-started.md");
 const WORKSPACE: &str = include_str!("../../Cargo.toml");
 
 /// A text in a program, the dependency that provides it, and the feature that this needs.
-const FEATURES: [(&str, &str, &str); 6] = [
-    ("idem::http", "idem-rs", "axum"),
-    ("idem::postgres", "idem-rs", "postgres"),
-    ("#[derive(", "serde", "derive"),
-    ("#[tokio::main]", "tokio", "full"),
-    ("PgPool", "sqlx", "postgres"),
-    ("PgPool", "sqlx", "runtime-tokio"),
-];
+const FEATURES: [(&str, &str, &str); 3] =
+    [("idem::http", "idem-rs", "axum"), ("#[derive(", "serde", "derive"), ("#[tokio::main]", "tokio", "full")];
 
 fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
     let fenced = text.split("```").skip(1).step_by(2);
@@ -36,7 +30,7 @@ fn series(dependency: &str) -> Vec<&str> {
 fn each_step_has_a_complete_program_and_exactly_the_dependencies_that_it_uses() {
     let workspace = dependencies(WORKSPACE, "[workspace.dependencies]");
     let steps: Vec<_> = TUTORIAL.split("\n## ").filter(|section| section.contains("```rust")).collect();
-    assert!(steps.len() >= 4);
+    assert!(steps.len() >= 3);
     for step in steps {
         let title = step.lines().next().expect("a heading");
         let (&[manifest], &[program]) = (&blocks(step, "toml")[..], &blocks(step, "rust")[..]) else {

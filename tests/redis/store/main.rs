@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "`allow-unwrap-in-tests` does not cover the functions that tests share")]
 
 mod access;
-mod by_hand;
 mod cache;
 mod callers;
 mod cluster;

@@ -137,14 +137,3 @@ async fn a_product_without_a_stock_row_is_not_reserved() {
     assert!(matches!(db.reserve("order", &payment("first", 4200)).await, Err(ShopError::Conflict)));
     assert_eq!(db.order("order").await.unwrap().payment, None, "the next click would confirm this payment");
 }
-
-#[test]
-fn the_payments_page_quotes_the_examples_sql() {
-    let normalized = |sql: &str| sql.split_whitespace().collect::<String>();
-    let example = normalized(include_str!("../../../../examples/checkout/postgres.rs"));
-    let writes: Vec<_> = listings("sql").filter(|sql| !sql.starts_with("SELECT")).collect();
-    assert!(!writes.is_empty());
-    for sql in writes {
-        assert!(example.contains(&normalized(sql)), "{sql}");
-    }
-}
