@@ -1,12 +1,13 @@
 //! Admission control: limits the requests in flight to each shard, so that a burst waits instead of timing out.
 //!
 //! A request holds a [`Slot`] until its reply. Each shard has a [`Window`] that decides how many slots there are,
-//! [`Queues`] for the requests that wait for one, and a [`Health`] that tells overload from an outage. Decision 0026
-//! gives the reasons.
+//! [`Queues`] for the requests that wait for one, a [`Health`] that tells overload from an outage, and [`Refusals`] that
+//! reveal a misconfigured server. Decision 0026 gives the reasons.
 
 mod health;
 mod priority;
 mod queues;
+mod refusals;
 mod window;
 
 use std::borrow::Cow;
@@ -21,6 +22,7 @@ use tokio::sync::oneshot;
 use self::health::{Diagnosis, FailedRequest, Health, Symptom};
 pub(crate) use self::priority::Priority;
 use self::queues::{QueueId, Queues};
+use self::refusals::Refusals;
 use self::window::{Flight, Window};
 use crate::clock::Instant;
 use crate::metrics::ADMISSION_WAIT_SECONDS;
@@ -56,6 +58,7 @@ type Admittance<T = ()> = Result<T, StoreError>;
 struct Shard {
     window: Window,
     health: Health,
+    refusals: Refusals,
     queues: Queues<Waiter>,
     next_sweep: Option<Instant>,
     /// The pressure of each operation.
@@ -168,7 +171,8 @@ impl Admission {
     /// Decides about the first request of a queue. Returns `None` if there is none, or if it has to wait.
     fn decide(&self, shard: &mut Shard, queue: QueueId, now: Instant, is_stalled: bool) -> Option<Admittance> {
         let (arrived, first) = shard.queues.first(queue)?;
-        let waited = now - *arrived;
+        let arrived = *arrived;
+        let waited = now - arrived;
         let is_cancelled = first.verdict.is_closed();
         let instruments = Arc::clone(&first.instruments);
         let is_over_budget = queue.priority.precedes_claim() && self.is_over_budget();
@@ -179,7 +183,11 @@ impl Admission {
         if is_over_budget {
             return Some(Err(Overloaded::Budget.into()));
         }
-        if waited > self.timeout / LONG_WAIT_DIVISOR && self.refuses(shard, queue.priority, &instruments, now) {
+        let is_long_wait = waited > self.timeout / LONG_WAIT_DIVISOR;
+        if is_long_wait && let Some(cause) = self.misconfiguration(shard, queue.priority, arrived) {
+            return Some(Err(cause.into()));
+        }
+        if is_long_wait && self.refuses(shard, queue.priority, &instruments, now) {
             return Some(Err(Overloaded::Refused.into()));
         }
         if is_cancelled || waited > self.timeout * MAX_WAIT {
@@ -190,6 +198,13 @@ impl Admission {
         }
         let has_room = shard.window.has_room(queue.priority) || shard.queues.has_reserved_slot(queue);
         (has_room && !shard.queues.is_held_back(queue)).then_some(Ok(()))
+    }
+
+    /// Returns the reason to fail a request that has waited from `since` on, if the server refuses all others. A call
+    /// that holds a claim keeps waiting, because the server may be repaired in time for its outcome.
+    fn misconfiguration(&self, shard: &Shard, priority: Priority, since: Instant) -> Option<Overloaded> {
+        let reason = shard.refusals.reason_since(since, self.timeout)?;
+        priority.precedes_claim().then_some(Overloaded::Misconfigured(reason))
     }
 
     fn is_over_budget(&self) -> bool {
@@ -204,6 +219,7 @@ impl Admission {
         shards.entry(shard_id).or_insert_with(|| Shard {
             window: Window::default(),
             health: Health::new(self.timeout),
+            refusals: Refusals::default(),
             queues: Queues::new(),
             next_sweep: None,
             pressure: BTreeMap::new(),
@@ -214,22 +230,30 @@ impl Admission {
 impl Slot {
     /// Notes the reply to a request that was `sent` at the given time.
     pub(super) fn on_reply(&self, sent: Instant) {
-        self.note_reply(sent, |window, latency| window.on_reply(self.flight, latency));
+        self.note_reply(sent, |shard, latency| {
+            shard.refusals.clear();
+            shard.window.on_reply(self.flight, latency);
+        });
     }
 
-    /// Notes that the server has replied with an error that is no outage. That shows that it is alive, but not how much
-    /// work it can take.
-    pub(super) fn on_refusal(&self, sent: Instant) {
-        self.note_reply(sent, |_, _| {});
+    /// Notes that the server has refused a request because of its setup or the credentials. That shows that it is
+    /// alive, but not how much work it can take.
+    pub(super) fn on_refusal(&self, sent: Instant, reason: Arc<str>) {
+        self.note_reply(sent, |shard, _| shard.refusals.add(reason, Instant::now()));
     }
 
-    fn note_reply(&self, sent: Instant, adapt: impl FnOnce(&mut Window, f32)) {
+    /// Notes that the server has found a corrupt record, which says nothing about other keys.
+    pub(super) fn on_corrupt_record(&self, sent: Instant) {
+        self.note_reply(sent, |shard, _| shard.refusals.clear());
+    }
+
+    fn note_reply(&self, sent: Instant, update: impl FnOnce(&mut Shard, f32)) {
         let now = Instant::now();
         let latency = (now - sent).as_secs_f32() / self.admission.timeout.as_secs_f32();
         let mut shards = self.admission.lock();
         let shard = self.admission.shard(&mut shards, self.shard_id);
         shard.health.on_reply(latency, shard.window.load(), now);
-        adapt(&mut shard.window, latency);
+        update(shard, latency);
     }
 
     /// Notes an error that looks like an outage, and returns the one for the call. A stalled shard's queues fail too.
@@ -242,6 +266,9 @@ impl Slot {
         match shard.health.on_failure(FailedRequest { sent, symptom, may_be_local }, now) {
             Diagnosis::Overload => {
                 shard.window.on_overload();
+                if let Some(cause) = self.admission.misconfiguration(shard, self.flight.priority, sent) {
+                    return error.with_cause(cause);
+                }
                 // The timeout of an outcome stays one, because its next try gets more time.
                 if self.flight.priority.precedes_claim() || symptom == Symptom::Busy {
                     return error.into_overload();

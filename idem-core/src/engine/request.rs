@@ -85,8 +85,12 @@ impl Admitted<'_> {
             }
             Err(error) if error.is_outage() => Err(slot.on_failure(sent, error)),
             Err(error) => {
-                if matches!(error, StoreError::Config(_) | StoreError::Corrupt(_) | StoreError::Denied(_)) {
-                    slot.on_refusal(sent);
+                match &error {
+                    StoreError::Config(cause) | StoreError::Denied(cause) => {
+                        slot.on_refusal(sent, cause.to_string().into());
+                    }
+                    StoreError::Corrupt(_) => slot.on_corrupt_record(sent),
+                    _ => {}
                 }
                 Err(error)
             }

@@ -1,6 +1,7 @@
 //! The errors of store requests, and how the engine classifies them.
 
 use std::fmt;
+use std::sync::Arc;
 
 use tokio::time::error::Elapsed;
 
@@ -61,6 +62,8 @@ pub(crate) enum Overloaded {
     ShutDown,
     #[error("the store is replying too slowly")]
     Slow(#[source] Cause),
+    #[error("the store is refusing all requests: {0}")]
+    Misconfigured(Arc<str>),
 }
 
 impl From<Overloaded> for StoreError {
@@ -112,6 +115,14 @@ impl StoreError {
             Self::Unavailable(cause) => Overloaded::Slow(cause).into(),
             Self::Ambiguous(cause) => Self::Ambiguous(Overloaded::Slow(cause).into()),
             error => error,
+        }
+    }
+
+    /// Replaces the cause of this error, and preserves whether the step may have been applied.
+    pub(crate) fn with_cause(self, cause: Overloaded) -> Self {
+        match self.kind() {
+            StoreErrorKind::Unavailable => Self::Unavailable(cause.into()),
+            StoreErrorKind::Ambiguous => Self::Ambiguous(cause.into()),
         }
     }
 

@@ -20,6 +20,7 @@ mod identities;
 mod inheritance;
 mod isolation;
 mod lossy;
+mod misconfigured;
 mod observe;
 mod outage;
 mod overload;

@@ -21,6 +21,8 @@ pub(crate) const FAILS_OPEN: Policy = Policy::new().on_outage(OnOutage::RunUnpro
 #[derive(Debug, Clone)]
 pub(crate) struct Server(pub(crate) Arc<Inner>);
 
+pub(crate) type Refusal = fn(&Identity) -> Option<StoreError>;
+
 #[derive(Debug)]
 pub(crate) struct Inner {
     memory: MemoryStore,
@@ -36,6 +38,8 @@ pub(crate) struct Inner {
     pub(crate) sheds: AtomicBool,
     pub(crate) is_down: AtomicBool,
     pub(crate) is_silent: AtomicBool,
+    /// Returns the error with which the server replies to a request about a key, if any.
+    pub(crate) refusal: Mutex<Refusal>,
     pub(crate) requests: AtomicUsize,
 }
 
@@ -51,8 +55,13 @@ impl Server {
             sheds: false.into(),
             is_down: false.into(),
             is_silent: false.into(),
+            refusal: Mutex::new(|_| None),
             requests: 0.into(),
         }))
+    }
+
+    pub(crate) fn refuse(&self, refusal: Refusal) {
+        *self.0.refusal.lock().expect("no request panics") = refusal;
     }
 
     pub(crate) fn engine(&self, policy: Policy) -> Engine {
@@ -94,7 +103,11 @@ impl RecordStore for Server {
             Some(())
         });
         served.await.expect("the worker").ok_or(StoreError::Unavailable(Busy("no worker").into()))?;
-        self.0.memory.update(identity, decide).await
+        let refusal = *self.0.refusal.lock().expect("no request panics");
+        match refusal(identity) {
+            Some(error) => Err(error),
+            None => self.0.memory.update(identity, decide).await,
+        }
     }
 
     async fn page(&self, request: &List) -> Result<Page, StoreError> {

@@ -49,6 +49,7 @@ pub(super) fn all() -> Vec<(&'static str, Service)> {
         ("large-results", large_results()),
         ("distant-burst", distant_burst()),
         ("misconfigured-burst", misconfigured_burst()),
+        ("misconfigured-steady", misconfigured_steady()),
         ("blocked-after-outage", blocked_after_outage()),
     ]
 }
@@ -175,6 +176,14 @@ fn misconfigured_burst() -> Service {
     let import = batch("import", Load::Batch { size: 300, width: 300, kind: BatchKind::Flat }, notify());
     let backend = Backend { client: Client::Pooled(4), round_trip: ms(30), ..POSTGRES };
     Service { faults: vec![fault(FaultKind::Misconfigured, 0..10_000)], ..service(backend, vec![import]) }
+}
+
+/// Calls arrive faster than the pool receives the server's errors, and their callers have no deadline.
+fn misconfigured_steady() -> Service {
+    let steady = |like| Operation { load: Load::Steady(ms(50)), callers: Callers::default(), ..like };
+    let backend = Backend { client: Client::Pooled(4), round_trip: ms(90), handshake: 2, ..POSTGRES };
+    let faults = vec![fault(FaultKind::Misconfigured, 0..60_000)];
+    Service { faults, ..service(backend, vec![steady(charge()), steady(notify())]) }
 }
 
 /// One wave of calls meets an outage, and the next one is blocked while it connects.
