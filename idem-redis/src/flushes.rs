@@ -1,137 +1,204 @@
-//! Infers flushes from two `INFO` replies of one server process.
+//! Detects flushes of one server.
 //!
-//! `INFO` counts the calls of `FLUSHDB`, but does not say which database they hit. That has to be concluded from the
-//! sizes of the databases. The resulting alert is critical, so a doubtful case counts as no flush.
+//! `INFO` counts the calls of `FLUSHDB`, but does not say which database they hit. A finished record therefore serves as
+//! a witness: if it vanishes early while that count rises, the flush has hit the store's database.
 
-use std::collections::HashMap;
-use std::time::Instant;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use crate::info::Info;
 
-/// The sections that a [`Census`] needs in addition to those of the handshake.
-pub(crate) const SECTIONS: [&str; 2] = ["commandstats", "keyspace"];
+/// A record that is missing this close to its expiry proves nothing, because its TTL started before the reply arrived.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
+/// A witness needs this TTL to last until the next periodic poll.
+const MIN_TTL: Duration = crate::connection::WATCH_INTERVAL.saturating_add(EXPIRY_MARGIN);
+/// A record must outlive the witnesses by this long to become one, so that few completions take the lock.
+const MIN_GAIN: Duration = Duration::from_secs(1);
+/// The server's clock may differ from the local one by this much, plus the elapsed time divided by [`DRIFT_DIVISOR`].
+const CLOCK_TOLERANCE: Duration = Duration::from_millis(250);
+const DRIFT_DIVISOR: u32 = 1000;
 
-/// The commands that exist to delete keys. `INFO` also counts their calls from scripts.
-const DELETIONS: [&str; 3] = ["del", "unlink", "getdel"];
+pub(crate) struct Flushes {
+    state: Mutex<State>,
+    created: Instant,
+    /// The expiry that a record needs to become a witness, in seconds since `created`.
+    min_expiry: AtomicU64,
+}
 
-/// The sizes of a server's databases, and the counters that explain why they shrink.
-#[derive(Debug)]
-pub(crate) struct Census {
-    requested: Instant,
-    received: Instant,
+#[derive(Default)]
+struct State {
+    /// The number of polls that have been evaluated.
+    polls: u64,
+    counters: Option<Counters>,
+    /// At most two. Only a poll replaces the first, because the second may have been written after a flush.
+    witnesses: Vec<Witness>,
+}
+
+/// What a poll has read from `INFO`.
+struct Counters {
     run_id: String,
     /// Decreases only if the statistics are reset.
     commands: u64,
     flushall: u64,
     flushdb: u64,
-    /// Expiries, evictions and deletions in all databases. A deletion of several keys counts as one.
-    removals: u64,
-    sizes: HashMap<i64, u64>,
 }
 
-/// What a flush has hit.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Flush {
-    All,
-    /// `FLUSHDB` was called, and these databases have lost more keys than anything else explains.
-    Databases(Vec<i64>),
+/// A finished record that the server process `run_id` held with the given `ttl` just before `seen`.
+#[derive(Clone, PartialEq, Eq)]
+struct Witness {
+    key: String,
+    run_id: String,
+    seen: Instant,
+    ttl: Duration,
 }
 
-impl Census {
-    /// Parses the reply to a request that was sent at `requested`. Returns `None` if it lacks a required field.
-    pub(crate) fn parse(info: &Info, requested: Instant) -> Option<Self> {
-        // An empty server lists no database, so only the heading shows that the section is supported.
-        let (_, keyspace) = info.0.split_once("# Keyspace")?;
-        let deletions: u64 = DELETIONS.iter().map(|command| info.calls(command)).sum();
+/// A poll that is about to be sent.
+pub(crate) struct Poll {
+    number: u64,
+    sent: Instant,
+    witnesses: Vec<Witness>,
+}
+
+/// The reply of `PTTL` for a witness.
+#[derive(Clone, Copy)]
+pub(crate) enum Presence {
+    Present(Duration),
+    Absent,
+    /// The command has failed, for example because the key's slot has moved, or the key has no expiry.
+    Unknown,
+}
+
+impl Default for Flushes {
+    fn default() -> Self {
+        Self { state: Mutex::default(), created: Instant::now(), min_expiry: AtomicU64::new(0) }
+    }
+}
+
+impl Flushes {
+    /// Notes that the server process that `info` describes holds a finished record with the given `ttl`.
+    pub(crate) fn offer(&self, key: &str, ttl: Duration, info: &Info) {
+        if ttl < MIN_TTL {
+            return;
+        }
+        let seen = Instant::now();
+        if self.seconds_at(seen, ttl) < self.min_expiry.load(Relaxed) {
+            return;
+        }
+        let run_id = info.field("run_id").unwrap_or_default().to_owned();
+        let state = &mut *self.state();
+        // An idle store does not poll, so its witnesses may have expired.
+        state.witnesses.retain(|witness| witness.outlasts(seen, EXPIRY_MARGIN));
+        state.witnesses.truncate(1);
+        state.witnesses.push(Witness { key: key.to_owned(), run_id, seen, ttl });
+        self.update_min_expiry(state);
+    }
+
+    pub(crate) fn begin_poll(&self) -> Poll {
+        let state = self.state();
+        Poll { number: state.polls, sent: Instant::now(), witnesses: state.witnesses.clone() }
+    }
+
+    /// Returns whether a poll reveals a flush. `found` has an element for each of its [keys](Poll::keys).
+    pub(crate) fn end_poll(&self, poll: &Poll, info: &Info, found: &[Presence]) -> bool {
+        let now = Instant::now();
+        let Some(counters) = Counters::parse(info) else { return false };
+        let state = &mut *self.state();
+        // The server may have answered two overlapping polls in either order.
+        if state.polls != poll.number {
+            return false;
+        }
+        state.polls += 1;
+
+        let mut has_vanished = None;
+        let mut survivor = None;
+        for (witness, &presence) in poll.witnesses.iter().zip(found) {
+            // A flush deletes all records, so the oldest witness decides. A restart or a failover explains a loss too.
+            if has_vanished.is_none() && witness.run_id == counters.run_id {
+                has_vanished = witness.has_vanished(presence, poll.sent, now);
+            }
+            if let Presence::Present(ttl) = presence
+                && ttl >= MIN_TTL
+            {
+                survivor = Some(Witness { key: witness.key.clone(), run_id: counters.run_id.clone(), seen: now, ttl });
+            }
+        }
+        state.witnesses.retain(|witness| !poll.witnesses.contains(witness));
+        state.witnesses.splice(..0, survivor);
+        self.update_min_expiry(state);
+
+        let is_flushed = counters.show_flush(state.counters.as_ref(), has_vanished == Some(true));
+        state.counters = Some(counters);
+        is_flushed
+    }
+
+    fn update_min_expiry(&self, state: &State) {
+        let expiry = |witness: &Witness| self.seconds_at(witness.seen, witness.ttl.saturating_add(MIN_GAIN));
+        self.min_expiry.store(state.witnesses.last().map_or(0, expiry), Relaxed);
+    }
+
+    /// Returns the time `offset` after `start`, in seconds since `created`.
+    fn seconds_at(&self, start: Instant, offset: Duration) -> u64 {
+        (start - self.created).saturating_add(offset).as_secs()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Poll {
+    /// Returns the keys whose TTL the poll has to read.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.witnesses.iter().map(|witness| witness.key.as_str())
+    }
+}
+
+impl Witness {
+    /// Returns whether the record has at least `margin` left at the given time.
+    fn outlasts(&self, at: Instant, margin: Duration) -> bool {
+        self.ttl.saturating_sub(at - self.seen) >= margin
+    }
+
+    /// Returns whether the record was deleted before its time, or `None` if a poll cannot tell.
+    fn has_vanished(&self, presence: Presence, sent: Instant, received: Instant) -> Option<bool> {
+        if !self.outlasts(received, EXPIRY_MARGIN) {
+            return None;
+        }
+        match presence {
+            Presence::Absent => Some(true),
+            // If the TTL is too long, a duplicate has written the record again.
+            Presence::Present(ttl) => {
+                let elapsed = sent - self.seen;
+                let tolerance = CLOCK_TOLERANCE + elapsed / DRIFT_DIVISOR;
+                Some(ttl + elapsed > self.ttl.saturating_add(tolerance))
+            }
+            Presence::Unknown => None,
+        }
+    }
+}
+
+impl Counters {
+    fn parse(info: &Info) -> Option<Self> {
         Some(Self {
-            requested,
-            received: Instant::now(),
             run_id: info.field("run_id")?.to_owned(),
             commands: info.number("total_commands_processed")?,
             flushall: info.calls("flushall"),
             flushdb: info.calls("flushdb"),
-            removals: info.number("expired_keys")? + info.number("evicted_keys")? + deletions,
-            sizes: keyspace.lines().filter_map(parse_size).collect(),
         })
     }
 
-    /// Whether the server certainly produced this census after `other`. Concurrent requests can finish in any order.
-    pub(crate) fn follows(&self, other: &Self) -> bool {
-        self.requested >= other.received
+    fn show_flush(&self, previous: Option<&Self>, has_vanished: bool) -> bool {
+        let Some(previous) = previous.filter(|previous| previous.run_id == self.run_id) else {
+            // The counted calls may be old, so even a `FLUSHALL` needs a witness.
+            return has_vanished && self.flushall + self.flushdb > 0;
+        };
+        let was_reset =
+            self.commands < previous.commands || self.flushall < previous.flushall || self.flushdb < previous.flushdb;
+        let has_risen = |count: u64, before: u64| count > if was_reset { 0 } else { before };
+        has_risen(self.flushall, previous.flushall) || (has_vanished && has_risen(self.flushdb, previous.flushdb))
     }
-
-    pub(crate) fn flush_since(&self, previous: &Self) -> Option<Flush> {
-        if self.run_id != previous.run_id {
-            return None;
-        }
-        if self.commands < previous.commands || self.removals < previous.removals {
-            // The statistics were reset, so the number of removals is unknown, and every counted call is new.
-            return (self.flushall > 0).then_some(Flush::All);
-        }
-        if self.flushall > previous.flushall {
-            return Some(Flush::All);
-        }
-        if self.flushdb <= previous.flushdb {
-            return None;
-        }
-        let removals = self.removals - previous.removals;
-        let size = |database| self.sizes.get(database).copied().unwrap_or(0);
-        let shrunk = previous.sizes.iter().filter(|(database, before)| **before > size(*database) + removals);
-        let databases: Vec<i64> = shrunk.map(|(database, _)| *database).collect();
-        (!databases.is_empty()).then_some(Flush::Databases(databases))
-    }
-}
-
-/// Parses a line such as `db0:keys=5,expires=5,avg_ttl=1000`.
-fn parse_size(line: &str) -> Option<(i64, u64)> {
-    let (database, values) = line.strip_prefix("db")?.split_once(":keys=")?;
-    let keys = values.split(',').next()?;
-    Some((database.parse().ok()?, keys.parse().ok()?))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the census of a server with ten keys, except where `fields` says otherwise.
-    fn census(fields: &str) -> Census {
-        let defaults = "run_id:a\ntotal_commands_processed:100\nexpired_keys:5\nevicted_keys:0\n";
-        let keyspace = if fields.contains("# Keyspace") { "" } else { "# Keyspace\ndb0:keys=10,expires=10" };
-        Census::parse(&Info(format!("{fields}\n{defaults}{keyspace}")), Instant::now()).unwrap()
-    }
-
-    #[test]
-    fn a_flushdb_counts_only_where_more_keys_are_missing_than_were_removed() {
-        let since = |fields: &str| {
-            let fields = format!("cmdstat_flushdb:calls=1,usec=1\n{fields}\n# Keyspace\ndb0:keys=6,expires=6");
-            census(&fields).flush_since(&census(""))
-        };
-        assert_eq!(since("expired_keys:8"), Some(Flush::Databases(vec![0])));
-        for explanation in [
-            "expired_keys:9",
-            "evicted_keys:4",
-            "cmdstat_del:calls=4",
-            "cmdstat_unlink:calls=2\ncmdstat_getdel:calls=2",
-            "total_commands_processed:3",
-            "expired_keys:0",
-            "run_id:b",
-        ] {
-            assert_eq!(since(explanation), None, "{explanation}");
-        }
-        assert_eq!(census("# Keyspace").flush_since(&census("")), None, "nothing called FLUSHDB");
-    }
-
-    #[test]
-    fn a_census_does_not_follow_a_concurrent_one() {
-        let first = census("");
-        let requested = first.received.checked_sub(std::time::Duration::from_millis(1)).unwrap();
-        assert!(!Census { requested, ..census("") }.follows(&first));
-        assert!(census("").follows(&first));
-    }
-
-    #[test]
-    fn a_reply_without_the_keyspace_is_not_an_empty_server() {
-        let info = Info("run_id:a\ntotal_commands_processed:1\nexpired_keys:0\nevicted_keys:0\n".to_owned());
-        assert!(Census::parse(&info, Instant::now()).is_none());
-    }
-}
+mod tests;

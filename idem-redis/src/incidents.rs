@@ -11,7 +11,6 @@ use idem_core::metrics::STORE_INCIDENTS;
 use idem_core::metrics::facade::counter;
 
 use crate::address::Address;
-use crate::flushes::{Census, Flush};
 use crate::info::{Info, field};
 
 const REASONS: [&str; 4] = ["restart", "failover", "eviction", "flush"];
@@ -28,8 +27,6 @@ struct History {
     last: HashMap<Option<Address>, Observation>,
     /// Each promoted primary's predecessor, and when the failover was counted.
     predecessors: HashMap<Address, (Address, Instant)>,
-    /// The last census of each server.
-    censuses: HashMap<Option<Address>, Census>,
 }
 
 /// One observation of a primary.
@@ -60,18 +57,6 @@ impl Incidents {
         if self.history().replace(old, new) {
             count("failover");
         }
-    }
-
-    /// Compares `census` with the previous one of the server at `address`.
-    pub(crate) fn compare(&self, address: Option<Address>, census: Census) -> Option<Flush> {
-        let censuses = &mut self.history().censuses;
-        let previous = censuses.get(&address);
-        if previous.is_some_and(|previous| !census.follows(previous)) {
-            return None;
-        }
-        let flush = previous.and_then(|previous| census.flush_since(previous));
-        censuses.insert(address, census);
-        flush
     }
 
     fn history(&self) -> MutexGuard<'_, History> {

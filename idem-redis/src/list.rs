@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use idem_core::protocol::{Cursor, Found, InspectReply, List, Page};
+use idem_core::protocol::{Cursor, Found, InspectReply, Inspection, List, Page, Status};
 
 use crate::connection::{Connection, Node, Purpose};
 use crate::error::{RedisCause, RequestError};
@@ -89,6 +89,9 @@ async fn try_page(topology: &Topology, keyspace: &Keyspace, request: &List) -> R
         node.check_for_incidents(&connection).await;
     }
     let (next, found) = scan(&connection, keyspace, request.name.as_deref(), position.scan).await?;
+    if let Some((ttl, witness)) = found.iter().filter_map(with_ttl_if_finished).max_by_key(|(ttl, _)| *ttl) {
+        node.offer_witness(&connection, &keyspace.key(&witness.identity), ttl);
+    }
     position = Position {
         node: position.node + u16::from(next == 0),
         context: context(&primaries, &connection, next),
@@ -102,6 +105,14 @@ async fn try_page(topology: &Topology, keyspace: &Keyspace, request: &List) -> R
         return Err(RequestError::topology_changed());
     }
     Ok(Page { found, next: None })
+}
+
+fn with_ttl_if_finished(found: &Found) -> Option<(Duration, &Found)> {
+    let InspectReply::Known(Inspection { status: Status::Completed | Status::Failed, expires_in, .. }) = found.reply
+    else {
+        return None;
+    };
+    Some((expires_in?, found))
 }
 
 /// Digests the order of the primaries and, in the middle of a scan, the server process.

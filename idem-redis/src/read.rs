@@ -53,7 +53,7 @@ pub(crate) async fn replay(route: &mut Route<'_>, key: &str, request: &Claim) ->
 }
 
 /// The reply of `PTTL` for a key that does not exist.
-const NO_KEY: i64 = -2;
+pub(crate) const NO_KEY: i64 = -2;
 
 fn command(name: &str, key: &str) -> Cmd {
     let mut command = Cmd::with_capacity(2, name.len() + key.len());

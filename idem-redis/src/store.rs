@@ -68,12 +68,17 @@ pub use builder::RedisStoreBuilder;
 /// every 30 seconds while it is in use. [`STORE_INCIDENTS`](idem_core::metrics::STORE_INCIDENTS) counts what these
 /// checks find.
 ///
-/// A flush is inferred from the sections `commandstats` and `keyspace` of two consecutive polls. `INFO` does not say
-/// which database a `FLUSHDB` hit, so it counts only if the store's database has shrunk by more than the server's
-/// expiries, evictions and calls of `DEL`, `UNLINK` and `GETDEL` explain. If other code removes many keys of that
-/// database in another way, such as a single `DEL`, a `FLUSHDB` of another database in the same interval counts too.
-/// A pool hides its database number, so after such a `FLUSHDB` the store asks with `CLIENT INFO`, and counts nothing
-/// if that is denied.
+/// # Flushes
+///
+/// `INFO commandstats` counts flushes, but does not say which database a `FLUSHDB` hit. The store therefore remembers a
+/// long-lived record that it has completed or listed on each server, and reads its TTL with each check. A `FLUSHDB`
+/// counts only if that record has vanished early, or was written again. A `FLUSHALL` needs such a record only before
+/// the first check.
+///
+/// A process misses a `FLUSHDB` if it has neither completed nor listed a record on that server, as when it has only
+/// replayed, or if all its retentions are under 40 seconds. It misses every flush if `INFO commandstats` is denied.
+/// A `FLUSHDB` of another database counts by mistake if the remembered record is evicted, deleted or given a longer TTL
+/// between the same two checks.
 ///
 /// # Timeouts
 ///
@@ -84,8 +89,8 @@ pub use builder::RedisStoreBuilder;
 /// end it sooner.
 ///
 /// A runtime that is blocked, or busy starting a burst, can miss that limit although the server is healthy. The call
-/// therefore tries once more, unless the server's requests were already failing when it began. If the background attempt
-/// fails after the runtime was blocked, it starts again too.
+/// therefore tries once more, unless the server's requests were already failing when it began and its runtime was
+/// not blocked. If the background attempt fails after the runtime was blocked, it starts again too.
 ///
 /// The store paces large writes, but it cannot pace replies. `store_timeout` must therefore also cover the transfer of
 /// all the results that are replayed at the same time.
@@ -233,14 +238,16 @@ impl Store for RedisStore {
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
         // A retried write goes straight to the script. If the earlier try succeeded, `IFEQ` would fail without saying
         // why, and the result would have to be sent a second time with the script.
-        if !self.scripts_only
+        let is_stored = !self.scripts_only
             && !request.is_retry
             && route.connection.has_ifeq()
-            && fast::complete(&mut route, &key, request).await?
-        {
-            return Ok(CompleteReply::Completed);
+            && fast::complete(&mut route, &key, request).await?;
+        let reply =
+            if is_stored { CompleteReply::Completed } else { scripts::complete(&mut route, &key, request).await? };
+        if matches!(reply, CompleteReply::Completed | CompleteReply::Restored) {
+            route.node.offer_witness(&route.connection, &key, Duration::from_millis(request.retention));
         }
-        Ok(scripts::complete(&mut route, &key, request).await?)
+        Ok(reply)
     }
 
     async fn release(&self, request: &Release) -> Result<ReleaseReply, StoreError> {

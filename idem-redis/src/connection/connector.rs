@@ -12,6 +12,7 @@ use redis::{Cmd, Pipeline, Value};
 
 use super::endpoint::Endpoint;
 use crate::error::RequestError;
+use crate::flushes::Flushes;
 use crate::incidents::Incidents;
 use crate::info::{Expected, Info, text};
 
@@ -53,6 +54,7 @@ impl Deployment {
 pub(super) struct Connector {
     pub(super) endpoint: Endpoint,
     pub(super) deployment: Arc<Deployment>,
+    pub(super) flushes: Arc<Flushes>,
 }
 
 impl Connector {

@@ -55,12 +55,6 @@ impl Endpoint {
         }
     }
 
-    /// Returns the number of the selected database, or `None` for a pool.
-    pub(super) fn database(&self) -> Option<i64> {
-        let Self::Direct(direct) = self else { return None };
-        Some(direct.info.redis_settings().db())
-    }
-
     /// Describes the server's address, without credentials.
     pub(crate) fn location(&self) -> String {
         match (self, self.address()) {

@@ -47,7 +47,7 @@ struct State {
     in_flight: AtomicUsize,
     has_fast_claim: AtomicBool,
     has_ifeq: AtomicBool,
-    has_census: AtomicBool,
+    has_commandstats: AtomicBool,
     open: Gauge,
 }
 
@@ -75,7 +75,7 @@ impl Connection {
             in_flight: AtomicUsize::new(0),
             has_fast_claim: AtomicBool::new(true),
             has_ifeq: AtomicBool::new(info.has_ifeq()),
-            has_census: AtomicBool::new(true),
+            has_commandstats: AtomicBool::new(true),
             info,
             open,
         }))
@@ -196,13 +196,13 @@ impl Connection {
         self.0.has_ifeq.store(false, Ordering::Relaxed);
     }
 
-    /// Whether to ask for the sections of `INFO` that reveal a flush.
-    pub(super) fn has_census(&self) -> bool {
-        self.0.has_census.load(Ordering::Relaxed)
+    /// Whether to ask for the section of `INFO` that counts flushes.
+    pub(super) fn has_commandstats(&self) -> bool {
+        self.0.has_commandstats.load(Ordering::Relaxed)
     }
 
-    pub(super) fn disable_census(&self) {
-        self.0.has_census.store(false, Ordering::Relaxed);
+    pub(super) fn disable_commandstats(&self) {
+        self.0.has_commandstats.store(false, Ordering::Relaxed);
     }
 }
 

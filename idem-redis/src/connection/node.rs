@@ -28,7 +28,7 @@ use crate::address::Address;
 use crate::error::{RedisCause, RequestError};
 
 /// How often to check whether the server has evicted or flushed keys. The check is skipped while the connection is idle.
-const WATCH_INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const WATCH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One server.
 pub(crate) struct Node {
@@ -74,7 +74,7 @@ type Attempt = Shared<BoxFuture<'static, Result<Connection, RequestError>>>;
 
 impl Node {
     pub(crate) fn new(endpoint: Endpoint, deployment: &Arc<Deployment>) -> Arc<Self> {
-        let connector = Connector { endpoint, deployment: Arc::clone(deployment) };
+        let connector = Connector { endpoint, deployment: Arc::clone(deployment), flushes: Arc::default() };
         Arc::new(Self { connector, by_runtime: Arc::default() })
     }
 
@@ -128,6 +128,11 @@ impl Node {
         let connection = self.connection(Purpose::Calls).await?;
         let replies = timeout(CONNECT_TIMEOUT, connection.send_all(commands)).await.map_err(|_| timed_out)?;
         replies.try_into().map_err(|_| RequestError::unexpected_reply())
+    }
+
+    /// Notes that `connection` has shown a finished record with the given `ttl`, whose loss can reveal a flush.
+    pub(crate) fn offer_witness(&self, connection: &Connection, key: &str, ttl: Duration) {
+        self.connector.flushes.offer(key, ttl, connection.info());
     }
 
     /// Checks whether the server may have lost records since it was last observed.

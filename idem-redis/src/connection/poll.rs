@@ -1,53 +1,50 @@
 //! Asks a server whether it may have lost records in a way that leaves connections open.
 
-use std::time::Instant;
+use std::time::Duration;
+
+use redis::Value;
 
 use super::connector::{Connector, info_commands};
 use super::multiplexed::Connection;
 use crate::error::RequestError;
-use crate::flushes::{Census, Flush, SECTIONS};
+use crate::flushes::Presence;
 use crate::incidents;
 use crate::info::{Info, text};
+use crate::read::NO_KEY;
 
 pub(super) async fn check_for_incidents(connector: &Connector, connection: &Connection) {
     if connection.info().field("run_id").is_none() {
         return;
     }
+    let poll = connector.flushes.begin_poll();
     let mut commands = Vec::from(info_commands());
     let required = commands.len();
-    if connection.has_census() {
-        commands.extend(SECTIONS.map(|section| redis::cmd("INFO").arg(section).take()));
+    if connection.has_commandstats() {
+        commands.push(redis::cmd("INFO").arg("commandstats").take());
+        commands.extend(poll.keys().map(|key| redis::cmd("PTTL").arg(key).take()));
     }
-    let requested = Instant::now();
-    // Send the commands together, so that no key is removed between the counters and the sizes.
-    let replies = connection.send_adjacent(commands).await;
-    let mut sections = replies.into_iter().map(|reply| reply.map(text));
-    let Ok(mut info) = sections.by_ref().take(required).collect::<Result<String, _>>().map(Info) else { return };
-    let incidents = &connector.deployment.incidents;
-    let address = connector.endpoint.address();
-    incidents.observe(address.clone(), &info);
+    // Send the commands together, so that no flush comes between the counters and the witnesses.
+    let mut replies = connection.send_adjacent(commands).await.into_iter();
+    let sections = replies.by_ref().take(required).map(|reply| reply.map(text));
+    let Ok(mut info) = sections.collect::<Result<String, _>>().map(Info) else { return };
+    connector.deployment.incidents.observe(connector.endpoint.address(), &info);
 
-    match sections.collect::<Result<String, RequestError>>() {
-        Ok(sections) => info.0.push_str(&sections),
-        Err(error) if error.is_denied() => return connection.disable_census(),
-        Err(_) => return,
+    match replies.next() {
+        Some(Ok(commandstats)) => info.0.push_str(&text(commandstats)),
+        Some(Err(error)) if error.is_denied() => return connection.disable_commandstats(),
+        _ => return,
     }
-    let Some(census) = Census::parse(&info, requested) else { return };
-    let is_flushed = match incidents.compare(address, census) {
-        None => false,
-        Some(Flush::All) => true,
-        Some(Flush::Databases(hit)) => database(connector, connection).await.is_some_and(|own| hit.contains(&own)),
-    };
-    if is_flushed {
+    let found: Vec<_> = replies.map(|reply| presence(&reply)).collect();
+    if connector.flushes.end_poll(&poll, &info, &found) {
         incidents::count("flush");
     }
 }
 
-/// Returns the number of the database that holds the records. A pool hides it, so only the server can tell.
-async fn database(connector: &Connector, connection: &Connection) -> Option<i64> {
-    if let Some(database) = connector.endpoint.database() {
-        return Some(database);
+/// Interprets the reply to `PTTL`.
+fn presence(reply: &Result<Value, RequestError>) -> Presence {
+    match reply {
+        Ok(Value::Int(NO_KEY)) => Presence::Absent,
+        Ok(Value::Int(millis @ 0..)) => Presence::Present(Duration::from_millis(millis.unsigned_abs())),
+        _ => Presence::Unknown,
     }
-    let client = text(connection.send(redis::cmd("CLIENT").arg("INFO").take()).await.ok()?);
-    client.split_whitespace().find_map(|field| field.strip_prefix("db="))?.parse().ok()
 }

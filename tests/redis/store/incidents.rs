@@ -1,5 +1,7 @@
 //! What may have cost records is counted once, by its reason; and nothing else is.
 
+mod flushes;
+
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -9,9 +11,9 @@ use idem_core::metrics::STORE_INCIDENTS;
 use idem_core::protocol::List;
 use idem_redis::RedisStore;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
-use test_support::{Cluster, Command, Monitor, RedisServer, Reply, expect_within};
+use test_support::{Cluster, Command, Monitor, RedisServer, expect_within};
 
-use crate::servers::{Monitors, promote, reply, run};
+use crate::servers::{Monitors, promote, reply};
 
 /// A store, and what it counted. The recorder is this thread's, and so are the tasks of a test.
 struct Watcher {
@@ -26,12 +28,15 @@ impl Watcher {
     }
 
     async fn new(store: RedisStore) -> Self {
-        let recorder: &'static DebuggingRecorder = Box::leak(Box::default());
-        let watcher =
-            Self { store, counted: recorder.snapshotter(), _recorder: metrics::set_default_local_recorder(recorder) };
+        let watcher = Self::unconnected(store);
         watcher.uses_all_connections().await;
         assert_eq!(watcher.counts(), [], "there was nothing to compare with");
         watcher
+    }
+
+    fn unconnected(store: RedisStore) -> Self {
+        let recorder: &'static DebuggingRecorder = Box::leak(Box::default());
+        Self { store, counted: recorder.snapshotter(), _recorder: metrics::set_default_local_recorder(recorder) }
     }
 
     async fn uses_all_connections(&self) {
@@ -233,104 +238,4 @@ async fn a_cluster_failover_is_counted_without_info() {
     promote(&cluster.replicas[0]);
     watcher.watches().await;
     assert_eq!(watcher.counts(), once("failover"));
-}
-
-/// Writes ten keys to `database`, and lets the watcher see them.
-async fn fill(watcher: &Watcher, server: &RedisServer, database: u32) {
-    let script = format!("redis.call('SELECT', {database}) for i = 1, 10 do redis.call('SET', 'cache:' .. i, '') end");
-    server.accepts(&["EVAL", &script, "0"]).expect("EVAL");
-    watcher.watches().await;
-}
-
-fn flush(server: &RedisServer, database: u32) {
-    let mut client = server.client().expect("a client");
-    client.call(&["SELECT", &database.to_string()]).expect("SELECT");
-    client.call(&["FLUSHDB"]).expect("FLUSHDB");
-}
-
-#[tokio::test]
-async fn only_a_flush_of_the_stores_own_database_is_counted() {
-    let server = server();
-    let url = format!("redis://127.0.0.1:{}/3", server.port());
-    let pool = deadpool_redis::Config::from_url(&url).create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap();
-    for store in [RedisStore::from_url(&url).unwrap(), RedisStore::new(pool)] {
-        let watcher = Watcher::new(store).await;
-        fill(&watcher, &server, 0).await;
-        fill(&watcher, &server, 3).await;
-        flush(&server, 0);
-        watcher.watches().await;
-        assert_eq!(watcher.counts(), []);
-
-        flush(&server, 3);
-        watcher.watches().await;
-        assert_eq!(watcher.counts(), once("flush"));
-        watcher.watches().await;
-        assert_eq!(watcher.counts(), []);
-    }
-}
-
-#[tokio::test]
-async fn keys_that_expire_or_are_deleted_do_not_turn_the_flush_of_another_database_into_an_incident() {
-    let server = server();
-    let watcher = Watcher::of(&server).await;
-    for resets in [false, true] {
-        fill(&watcher, &server, 0).await;
-        run(&server, "PEXPIRE cache:1 1");
-        run(&server, "DEL cache:2");
-        server.accepts(&["EVAL", "return redis.call('DEL', 'cache:3')", "0"]).unwrap();
-        expect_within(Duration::from_secs(20), || server.info("keyspace").contains("db0:keys=7,"));
-        if resets {
-            run(&server, "CONFIG RESETSTAT");
-            flush(&server, 1);
-        }
-        flush(&server, 1);
-        watcher.watches().await;
-        assert_eq!(watcher.counts(), [], "with a reset: {resets}");
-    }
-}
-
-#[tokio::test]
-async fn every_flushall_is_counted_and_a_reset_of_the_statistics_is_not() {
-    let server = server();
-    run(&server, "FLUSHALL");
-    let watcher = Watcher::of(&server).await;
-    for (commands, expected) in [
-        (&["FLUSHALL ASYNC"][..], &once("flush")[..]),
-        (&["FLUSHALL MISTYPED"], &[]),
-        (&["CONFIG RESETSTAT", "FLUSHALL"], &once("flush")),
-        (&["CONFIG RESETSTAT"], &[]),
-    ] {
-        for command in commands {
-            server.command(&command.split(' ').collect::<Vec<_>>()).unwrap();
-        }
-        watcher.watches().await;
-        assert_eq!(watcher.counts(), expected, "{commands:?}");
-    }
-}
-
-#[tokio::test]
-async fn the_flush_of_one_shard_is_counted() {
-    let cluster = Cluster::start(3, 0).expect("a private cluster");
-    let watcher = Watcher::of(&cluster.masters[0]).await;
-    // This key's slot belongs to the last shard.
-    run(&cluster.masters[2], "SET foo cached");
-    watcher.watches().await;
-    run(&cluster.masters[2], "FLUSHDB");
-    watcher.watches().await;
-    assert_eq!(watcher.counts(), once("flush"));
-}
-
-#[tokio::test]
-async fn a_server_that_denies_the_sections_for_flushes_is_asked_once_and_still_reveals_evictions() {
-    let server = server();
-    run(&server, "ACL SETUSER default -info +info|server +info|replication +info|stats");
-    let watcher = Watcher::of(&server).await;
-    run(&server, "ACL LOG RESET");
-    for command in ["SET key value", "CONFIG SET maxmemory-policy allkeys-random", "CONFIG SET maxmemory 1"] {
-        run(&server, command);
-    }
-    server.command(&["SET", "key", "value"]).expect("SET or OOM");
-    watcher.watches().await;
-    assert_eq!(watcher.counts(), once("eviction"));
-    assert_eq!(server.command(&["ACL", "LOG"]).unwrap(), Reply::Array(Vec::new()));
 }

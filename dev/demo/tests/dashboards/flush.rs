@@ -38,6 +38,8 @@ async fn a_payment_that_runs_twice_after_a_flush_fires_the_incident_alert() {
     server.accepts(&["SET", "cache:page", "html"]).unwrap();
     let before = pay_and_scrape().await;
     server.accepts(&["FLUSHDB"]).unwrap();
+    // The only record reveals the flush by its TTL, which must differ by more than two clocks can.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let after = pay_and_scrape().await;
     assert_eq!(charges.get(), 2);
 
