@@ -115,8 +115,9 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// cancelling can delete an auto-delete queue.
 ///
 /// AMQP does not show a queue's type or settings, so the source learns them from up to two requests that the broker
-/// refuses. The broker logs them as `precondition_failed`, and lapin as a closed channel. The source sends each once,
-/// when it receives its first redelivery or suspect.
+/// refuses. It sends each once, when it receives its first redelivery or suspect. The broker and lapin then log
+/// `PRECONDITION_FAILED - invalid arg 'x-stream-offset'`, and for a classic queue possibly
+/// `PRECONDITION_FAILED - inequivalent arg` too. **These errors are expected**, and did not cause the redelivery.
 ///
 /// If a copy fails, as during a resource alarm, the source trusts the broker's count.
 ///

@@ -96,6 +96,7 @@ pub(super) async fn needs_subscriber(connection: &Connection, name: &str) -> lap
     let declared = channel.queue_declare(name.into(), durable, FieldTable::default()).await;
     let Err(error) = declared else { return Ok(false) };
     let ErrorKind::ProtocolError(refusal) = error.kind() else { return Err(error) };
+    explain_refusal(name, refusal.get_message().as_str());
     let settings = ["arg 'durable'", "arg 'auto_delete'", "arg 'x-expires'"];
     Ok(settings.iter().any(|setting| refusal.get_message().as_str().contains(setting)))
 }
@@ -112,11 +113,21 @@ pub(super) async fn kind(connection: &Connection, name: &str) -> lapin::Result<K
     arguments.insert("x-stream-offset".into(), long_string("next"));
     let Err(error) = consume_with(channel, name, arguments).await else { return Ok(Kind::Unknown) };
     let Some(refusal) = soft_error(&error, AMQPSoftError::PRECONDITIONFAILED) else { return Err(error) };
+    explain_refusal(name, refusal);
     Ok(match refusal.rsplit(' ').next() {
         Some("rabbit_classic_queue") => Kind::Classic,
         Some("rabbit_quorum_queue") => Kind::Quorum,
         _ => Kind::Unknown,
     })
+}
+
+/// The broker and lapin log a refusal as an error, just after the crash that made the source look at its queue.
+fn explain_refusal(queue: &str, refusal: &str) {
+    tracing::warn!(
+        queue,
+        refusal,
+        "RabbitMQ's refusal is expected and harmless: idem provokes it to learn the queue's type or settings"
+    );
 }
 
 /// Returns the broker's text for a `NOT_FOUND` error.

@@ -6,6 +6,8 @@
 mod consumer;
 #[cfg(feature = "rdkafka")]
 mod kafka;
+#[cfg(any(feature = "lapin", feature = "rdkafka"))]
+mod log;
 mod manual;
 #[cfg(all(feature = "outbox", feature = "redis-streams"))]
 mod outbox;

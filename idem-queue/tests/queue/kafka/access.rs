@@ -1,39 +1,18 @@
 //! Wrong credentials, missing permissions and missing topics.
 
-use std::fs;
-
 use futures_util::future::join_all;
 use idem_queue::{Kafka, QueueError, Reason, Redrive, Source};
 use rdkafka::admin::AdminOptions;
-use tempfile::NamedTempFile;
 use test_support::{KafkaServer, Permission};
 use tokio::time::sleep;
-use tracing::dispatcher::{DefaultGuard, Dispatch};
 
 use super::apache::{Apache, CONSUMER, EAGER, PROTOCOLS, SERVER};
 use super::{PARTITIONS, ordered, started, take};
+use crate::log::Log;
 use crate::suite::{Broker, next};
 use crate::{ms, until};
 
-/// Captures the events of the current thread.
-pub(super) struct Log {
-    file: NamedTempFile,
-    /// With a single subscriber, tracing disables an event for good if another test's thread reaches it first.
-    _subscribers: (Dispatch, DefaultGuard),
-}
-
 impl Log {
-    pub(super) fn capture() -> Self {
-        let file = NamedTempFile::new().unwrap();
-        let second = Dispatch::new(tracing_subscriber::registry());
-        let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
-        Self { file, _subscribers: (second, tracing::subscriber::set_default(subscriber)) }
-    }
-
-    pub(super) fn text(&self) -> String {
-        fs::read_to_string(&self.file).unwrap()
-    }
-
     pub(super) async fn shows(&self, broker: &Apache, error: &str) {
         let queue = format!("{:?}", broker.topic);
         until(async || self.text().lines().any(|line| line.contains(&queue) && line.contains(error))).await;

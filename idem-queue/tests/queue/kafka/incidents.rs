@@ -11,9 +11,10 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use test_support::Permission;
 
-use super::access::{Log, log_in};
+use super::access::log_in;
 use super::apache::{Apache, EAGER, PROTOCOLS, SERVER};
 use super::{PARTITIONS, noise, ordered, started, take};
+use crate::log::Log;
 use crate::suite::{Broker, next};
 use crate::{AppError, ms, until};
 

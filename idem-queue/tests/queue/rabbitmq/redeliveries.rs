@@ -7,6 +7,7 @@ use test_support::Proxy;
 use super::crashes::connect;
 use super::members::{Classic, Quorum};
 use super::{Rabbit, SERVER, dial, next, started};
+use crate::log::Log;
 use crate::suite::{Broker, numbers};
 
 /// A copy has passed through a delay queue, and has lost its own expiration.
@@ -46,6 +47,25 @@ async fn a_quorum_queues_message_is_not_copied_before_its_fifth_redelivery() {
         seen.push((delivery.crashes, is_copy(&delivery)));
     }
     assert_eq!(seen, [(0, false), (1, false), (2, false), (3, false), (3, false), (3, true)]);
+}
+
+#[tokio::test]
+async fn the_refusal_that_reveals_a_queues_type_is_explained_once() {
+    let broker = Quorum::start().await.0;
+    broker.publish(&numbers(2)).await;
+    let crashing = started(connect(&broker).await).await;
+    next(&crashing).await;
+    next(&crashing).await;
+    drop(crashing);
+
+    let log = Log::capture();
+    let successor = started(connect(&broker).await).await;
+    assert_eq!([next(&successor).await.crashes, next(&successor).await.crashes], [1, 1]);
+    let text = log.text();
+    let explanations: Vec<_> = text.lines().filter(|line| line.contains("refusal is expected")).collect();
+    let quoted = "PRECONDITION_FAILED - invalid arg 'x-stream-offset'";
+    assert!(matches!(explanations[..], [line] if line.contains(quoted)), "{text}");
+    assert!(include_str!("../../../src/rabbitmq.rs").contains(quoted));
 }
 
 async fn a_first_delivery_with_an_old_count_is_not_copied(broker: &Rabbit) {
