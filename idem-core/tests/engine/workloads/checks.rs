@@ -23,8 +23,9 @@ use self::ruling::Ruling;
 use super::history::Call;
 use super::report;
 
-/// The checks of results and payments. No seed may break one.
-const CRITICAL: [&[Check]; 3] = [results::CHECKS, storage::CHECKS, payments::CHECKS];
+/// The checks of results, payments and repeats. No seed may break one.
+const CRITICAL: [&[Check]; 5] =
+    [results::CHECKS, storage::CHECKS, payments::CHECKS, outages::CRITICAL, leases::CRITICAL];
 /// The checks of when things happen. Their limits are estimates, which a rare conjunction of faults can exceed.
 const OTHERS: [&[Check]; 5] =
     [leases::CHECKS, withdrawals::CHECKS, outages::CHECKS, overload::CHECKS, shutdown::CHECKS];

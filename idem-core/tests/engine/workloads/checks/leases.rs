@@ -15,16 +15,20 @@ use super::results::leaves_unknown;
 use super::withdrawals::is_overtaken_for_good;
 use super::{Check, Grant, Run};
 
+/// If one of these is broken, a body can run twice without a cause.
+pub(super) const CRITICAL: &[Check] = &[
+    Check::Grant("a body that was taken over while its process was paused does not resume", stays_paused),
+    Check::Grant("after its lease, an owner restores nothing", restores_only_in_time),
+];
+
 pub(super) const CHECKS: &[Check] = &[
     Check::Grant("a body starts with a third of its lease, and does not overestimate it", starts_in_time),
     Check::Grant("a lease expires only for a documented cause", expires_with_cause),
     Check::Grant("renewal stops when the body is dropped or `max_run` has elapsed", stops_renewing),
-    Check::Grant("a body that was taken over while its process was paused does not resume", stays_paused),
     Check::Grant("a body is cancelled when `cancel_on` says so", is_cancelled_in_time),
     Check::Call("a call fails with `LeaseLost` only if it has lost its lease", loses_lease_with_cause),
     Check::Grant("an owner restores a record that the store has lost", restores_lost_record),
     Check::Grant("during its lease, a result restores a record that the store has lost", restores_with_result),
-    Check::Grant("after its lease, an owner restores nothing", restores_only_in_time),
 ];
 
 fn lease(run: &Run<'_>, grant: &Grant<'_>) -> Duration {

@@ -8,16 +8,21 @@ use idem_core::{ErrorKind, timing};
 
 use super::super::history::{BodyExit, Call, Ending, Exchange, PoolWait};
 use super::super::service::{Fault, FaultKind, Setting, overlaps};
-use super::super::store::Reply;
+use super::super::store::{Reply, Request};
 use super::Ruling::{self, Broken, Held, NotApplicable};
+use super::causes::extend;
 use super::leases::certain_until;
 use super::{Check, Grant, Run, overload};
 
-pub(super) const CHECKS: &[Check] = &[
+/// If one of these is broken, a body can run twice without a cause.
+pub(super) const CRITICAL: &[Check] = &[
     Check::Call("a call runs unprotected only if its policy allows it and its shard is down", fails_open_with_cause),
-    Check::Call("a call fails with `Store` only if its shard is down or overloaded", fails_closed_with_cause),
     Check::Call("a call that fails with `Store` has not run, and can be retried", can_be_retried),
     Check::Call("a call that has seen a record never runs unprotected", heeds_records),
+];
+
+pub(super) const CHECKS: &[Check] = &[
+    Check::Call("a call fails with `Store` only if its shard is down or overloaded", fails_closed_with_cause),
     Check::Call("`RunUnprotected` runs a call during an outage", fails_open),
     Check::Call("a stall counts as an outage only after nearly a whole timeout", outlasts_the_start_of_a_stall),
     Check::Call("an outage delays a call by about one timeout, or three after overload", fails_in_time),
@@ -52,7 +57,29 @@ fn fails_open_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
     if !run.has(call, Setting::RunUnprotected) {
         return Broken;
     }
-    Ruling::of(run.meets_outage(call, &call.claiming())).excuse(UNREAD_GRANT, || is_callers_fault(run, call))
+    Ruling::of(run.meets_outage(call, &call.claiming()) || meets_only_late_replies(run, call))
+        .excuse(UNREAD_GRANT, || is_callers_fault(run, call))
+}
+
+/// Returns whether the call's server had become so slow that, for a whole `store_timeout`, each of its replies took
+/// longer than that. No client can tell this from an outage.
+fn meets_only_late_replies(run: &Run<'_>, call: &Call) -> bool {
+    let claiming = call.claiming();
+    let is_outage = |fault: &Fault| {
+        // Renewals and confirmations have connections of their own.
+        let is_queued = |it: &&Exchange| !matches!(it.request, Request::Renew(_) | Request::Confirm(_));
+        let exchanges = run.history.exchanges.iter().filter(|it| it.server == fault.server).filter(is_queued);
+        let reply = |it: &Exchange| {
+            let arrives_at = it.applied_at? + run.service.backend.round_trip / 2;
+            Some((arrives_at, arrives_at > it.sent_at + run.timeout))
+        };
+        let mut replies: Vec<_> = exchanges.filter_map(reply).collect();
+        replies.sort();
+        let streaks = replies.split(|(_, is_late)| !is_late);
+        let mut periods = streaks.filter_map(|streak| Some(streak.first()?.0..streak.last()?.0));
+        periods.any(|it| it.end >= it.start + run.timeout && overlaps(&extend(&it, run.recovery()), &claiming))
+    };
+    run.faults_in(call, &claiming).filter(|fault| matches!(fault.kind, FaultKind::Slow(_))).any(is_outage)
 }
 
 fn fails_closed_with_cause(run: &Run<'_>, call: &Call) -> Ruling {

@@ -228,18 +228,12 @@ fn sheds_load(run: &Run<'_>, process: usize) -> Ruling {
     // Callers time out for a few seconds before refusals begin.
     let settled = surge.period.start + run.timeout * 6..surge.period.end.saturating_sub(run.timeout * 2);
     let calls = || run.history.calls.iter().filter(|call| call.operation == index && settled.contains(&call.began));
-    let is_late = |call: &Call| call.abandoned_at.is_some();
-    let all = Share::of(calls(), is_late);
+    let all = Share::of(calls());
     let of_shard = |shard| {
         let shards = run.service.backend.shards;
-        Share::of(calls().filter(|call| shard_of(&call.identity, shards) == shard), is_late)
+        Share::of(calls().filter(|call| shard_of(&call.identity, shards) == shard))
     };
-    let is_admitted_late = |call: &Call| is_late(call) && call.body.is_none();
-    let has_further_requests = surge.has(Setting::ProviderKey) || surge.is_replicated();
     Ruling::of(all.is_healthy())
-        .excuse("the deadline left no time for provider keys or confirmations", || {
-            has_further_requests && Share::of(calls(), is_admitted_late).is_tolerable()
-        })
         .excuse("the pool has one connection for claims", || {
             run.service.backend.client == Client::Pooled(3) && all.is_tolerable()
         })
@@ -253,7 +247,8 @@ struct Share {
 }
 
 impl Share {
-    fn of<'a>(calls: impl Iterator<Item = &'a Call>, is_late: impl Fn(&Call) -> bool) -> Self {
+    fn of<'a>(calls: impl Iterator<Item = &'a Call>) -> Self {
+        let is_late = |call: &Call| call.abandoned_at.is_some();
         let calls: Vec<_> = calls.collect();
         let late = calls.iter().filter(|call| is_late(call)).count();
         let served = calls.iter().filter(|call| !is_late(call) && !matches!(call.ending, Ending::Refused(_))).count();

@@ -1,4 +1,4 @@
-//! Shows that each check of results and payments can fail.
+//! Shows that each critical check can fail.
 //!
 //! Each case runs a small service, and then falsifies its history or its description, as a faulty engine would.
 
@@ -7,11 +7,11 @@ use std::time::Duration;
 use idem_core::protocol::ClaimReply;
 use idem_core::{Error, ErrorKind};
 
-use super::super::history::{Body, BodyExit, Call, Ending, History, Version};
+use super::super::history::{Body, BodyExit, Call, Ending, Exchange, History, Version};
 use super::super::process::Simulation;
 use super::super::provider::Response;
 use super::super::scoreboard::services;
-use super::super::service::{Fault, FaultKind, Operation, Plan, Service, Setting};
+use super::super::service::{Fault, FaultKind, Operation, Plan, Process, Service, Setting};
 use super::super::store::{Reply, Request};
 use super::payments::counter_of;
 use super::{CRITICAL, Ruling, Run};
@@ -78,6 +78,30 @@ const CASES: &[Case] = &[
         let body = find(history, |call| call.body.is_some()).body.as_mut().expect("it has a body");
         body.exit = BodyExit::LacksProviderKey(body.period.start);
     }),
+    ("a call runs unprotected only", &[Setting::RunUnprotected], |_, history| run_unprotected(replay(history))),
+    ("a call that has seen a record", &[Setting::RunUnprotected], |_, history| {
+        run_unprotected(find(history, |call| call.kind() == Some(ErrorKind::InFlight)));
+    }),
+    ("a call that fails with `Store` has not run", &[], |service, history| {
+        service.faults.push(Fault { server: 0, kind: FaultKind::Down, period: Duration::ZERO..Duration::from_secs(2) });
+        *history = Simulation::run(service.clone()).history;
+        assert_eq!(ruling("a call that fails with `Store` has not run", service, history), Ruling::Held);
+        run_unprotected(find(history, Call::has_store_error));
+    }),
+    ("a body that was taken over", &[Setting::Lease(Duration::from_secs(1))], |service, history| {
+        service.operations[0].body = Duration::from_millis(800);
+        let pauses = vec![Duration::from_secs(1)..Duration::from_secs(5)];
+        service.processes.push(Process { pauses, ..service.processes[0].clone() });
+        *history = Simulation::run(service.clone()).history;
+        assert_eq!(ruling("a body that was taken over", service, history), Ruling::Held);
+        for body in history.calls.iter_mut().filter_map(|call| call.body.as_mut()) {
+            body.exit = BodyExit::Succeeded;
+        }
+    }),
+    ("after its lease, an owner restores nothing", &[], |_, history| {
+        let is_result = |exchange: &&mut Exchange| matches!(exchange.request, Request::Complete(_));
+        history.exchanges.iter_mut().find(is_result).expect("a result").sent_at += Duration::from_secs(60);
+    }),
 ];
 
 /// Runs a healthy service whose bodies sometimes fail, and whose callers send many duplicates.
@@ -92,6 +116,12 @@ fn simulate(settings: &[Setting]) -> (Service, History) {
 
 fn find(history: &mut History, selects: fn(&Call) -> bool) -> &mut Call {
     history.calls.iter_mut().find(|call| selects(call)).expect("the service has such a call")
+}
+
+fn run_unprotected(call: &mut Call) {
+    let period = call.ended..call.ended;
+    let exit = BodyExit::Succeeded;
+    call.body = Some(Body { period, is_protected: false, lease_left: Duration::ZERO, charge: None, exit });
 }
 
 fn body_exit(call: &Call) -> Option<BodyExit> {
@@ -117,7 +147,7 @@ fn ruling(start: &str, service: &Service, history: &History) -> Ruling {
 }
 
 #[test]
-fn each_check_of_results_and_payments_fails_on_a_falsified_run() {
+fn each_critical_check_fails_on_a_falsified_run() {
     for check in CRITICAL.into_iter().flatten() {
         let statement = check.statement();
         let (_, settings, falsify) = CASES.iter().find(|case| statement.starts_with(case.0)).expect(statement);

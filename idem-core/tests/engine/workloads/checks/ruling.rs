@@ -6,7 +6,7 @@ pub(super) enum Ruling {
     /// The statement says nothing about this case.
     NotApplicable,
     Held,
-    /// The statement did not hold, for a documented cause that has reached this call or its key.
+    /// The statement did not hold, for a named cause that has reached this call or its key.
     Excused(&'static str),
     Broken,
 }

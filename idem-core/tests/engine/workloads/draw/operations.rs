@@ -166,7 +166,10 @@ impl Draw {
         operation.load = Load::Surge(self.timeout * 100 / (per_timeout * self.random.number(160..=220)));
         let start = self.timeouts(0..=150);
         operation.period = start..start + self.timeout * 10;
-        let deadline = operation.body + self.timeouts(100..=180);
+        // The manual recommends another timeout for the requests of provider keys and confirmations.
+        let has_further_requests = operation.has(Setting::ProviderKey) || operation.is_replicated();
+        let allowance = if has_further_requests { self.timeout } else { Duration::ZERO };
+        let deadline = operation.body + self.timeouts(100..=180) + allowance;
         operation.callers = Callers { deadline: Some(deadline), duplicate_percent: 10, ..Callers::default() };
         operation
     }
