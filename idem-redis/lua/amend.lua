@@ -1,88 +1,117 @@
--- amend: change a record that is in the state that an operator names. The same decisions as protocol/amend.rs.
+-- Changes a record that is in the state that an operator expects. Mirrors protocol/amend.rs.
 --
--- KEYS[1]  the identity's record
--- ARGV[1]  the expected state and fence, where U includes an expired lease; '' if no record is expected
--- ARGV[2]  the fence of the amended record
--- ARGV[3]  the record to write if there is none; '' to forget
+-- KEYS[1]  the record
+-- ARGV[1]  the expected state followed by the expected fencing token, or '' if no record is expected. A crashed attempt
+--          counts as UNKNOWN
+-- ARGV[2]  the fencing token of the amended record
+-- ARGV[3]  the record to write if there is none, or '' to forget the record
 -- ARGV[4]  the minimum TTL, in ms
 -- ARGV[5]  '1' to set exactly that TTL, else '0'
--- ARGV[6]  to forget the arguments and any crash too, the owner token for a tombstone; else ''
+-- ARGV[6]  to forget the arguments and any crash too, the owner token for a tombstone, else ''
 --
--- Replies: 'amended' {'already', the record's header} 'running' 'changed' 'absent' {'corrupt', word}
+-- Replies:
+--   'amended'            the change is applied
+--   {'already', header}  an earlier request has applied it
+--   'running'            the attempt's lease has not expired
+--   'changed'            the record is not as expected
+--   'absent'             there is no record
+--   {'corrupt', kind}    the value is not a valid record
 
 -- include record.lua
 
-local key, expected, fence, first, ttl, is_exact = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5] == '1'
-local token = ARGV[6]
-local resets = first == '' and token ~= ''
+local key, expected, fence, first_record, ttl, token = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[6]
+local is_exact = ARGV[5] == '1'
+local forgets = first_record == ''
+local resets = forgets and token ~= ''
+local amendment = not forgets and split(first_record)
 
--- Whether the record is what this request, or the same command run earlier, leaves behind.
-local function is_applied(raw)
-  local follows = string.sub(raw, 5, 15) == fence
+-- Returns whether `record` is what this request, or the same command run earlier, leaves behind.
+local function is_applied(record)
+  local follows = record.fence == fence
   if expected == '' then
-    follows = string.sub(raw, 19, 40) == ANY_ARGUMENTS
+    follows = record.fingerprint == ANY_ARGUMENTS
   end
-  if first == '' then
-    return follows and string.find(raw, '^1R') and string.sub(raw, 16, 18) == '---'
-        and (not resets or string.sub(raw, 4, 4) == '-')
-  end
-  if not follows or string.sub(raw, 2, 2) ~= string.sub(first, 2, 2) then
+  if not follows then
     return false
   end
-  local same_codec = #raw == 40 or string.sub(raw, 3, 3) == string.sub(first, 3, 3)
-  return string.find(raw, '^1U') or same_codec and string.sub(raw, 41) == string.sub(first, 41)
+  if forgets then
+    return record.state == RELEASED and record.attempt == NO_ATTEMPTS and (not resets or record.scheme == UNBOUND)
+  end
+  if record.state ~= amendment.state then
+    return false
+  end
+  if record.state == UNKNOWN then
+    return true
+  end
+  local result = payload(record)
+  return result == payload(amendment) and (result == '' or record.codec == amendment.codec)
 end
 
-local raw = translate_origin(redis.call('GET', key))
-local wrong = raw and damage(raw)
-if wrong then
-  return {'corrupt', wrong}
+-- Returns the released record that remembers nothing but its tokens.
+local function reset(record)
+  return encode(record, {
+    state = RELEASED,
+    codec = NO_CODEC,
+    scheme = UNBOUND,
+    fence = fence,
+    attempt = NO_ATTEMPTS,
+    fingerprint = NO_FINGERPRINT,
+    token = record.is_finished and token or record.token,
+    floor = record.is_finished and TOMBSTONE_FLOOR or record.floor,
+    origin = AFTER_REJECTION,
+  })
 end
-if not raw or is_tombstone(raw) then
-  if expected ~= '' or first == '' then
+
+local raw = redis.call('GET', key)
+local record, corruption
+if raw then
+  record, corruption = decode(raw)
+end
+if corruption then
+  return {'corrupt', corruption}
+end
+if not record or is_tombstone(record) then
+  if expected ~= '' or forgets then
     return 'absent'
   end
-  redis.call('SET', key, first, 'PX', ttl)
+  redis.call('SET', key, first_record, 'PX', ttl)
   return 'amended'
 end
 
-local state = string.sub(raw, 2, 2)
-if state == 'I' then
-  local left = lease_left(key, raw)
+local state = record.state
+if state == IN_FLIGHT then
+  local left = lease_left(key, record)
   if not left then
     return {'corrupt', 'no_expiry'}
   end
-  state = left > 0 and 'I' or 'U'
+  state = left > 0 and IN_FLIGHT or UNKNOWN
 end
-if is_applied(raw) then
-  rewrite(key, raw, raw, ttl, is_exact)
-  return {'already', string.sub(raw, 1, 76)}
+if is_applied(record) then
+  rewrite(key, record, record.raw, ttl, is_exact)
+  return {'already', string.sub(record.raw, 1, UNFINISHED_LENGTH)}
 end
-local is_expected = state .. string.sub(raw, 5, 15) == expected
-if state == 'I' and not (is_expected and first == '') then
+local is_expected = state .. record.fence == expected
+if state == IN_FLIGHT and not (is_expected and forgets) then
   return 'running'
 end
 if not is_expected then
   return 'changed'
 end
 
-if first ~= '' then
-  local attempt = string.sub(raw, 16, 18) == '---' and first or raw
-  local arguments = string.sub(raw, 4, 4) == '-' and first or raw
-  local header = string.sub(first, 1, 15) .. string.sub(attempt, 16, 18) .. string.sub(arguments, 19, 40)
-  rewrite(key, raw, header .. string.sub(first, 41), ttl, is_exact)
+if not forgets then
+  local attempt = record.attempt == NO_ATTEMPTS and amendment.attempt or record.attempt
+  local fingerprint = record.scheme == UNBOUND and amendment.fingerprint or record.fingerprint
+  rewrite(key, record, encode(amendment, {attempt = attempt, fingerprint = fingerprint}), ttl, is_exact)
 elseif resets then
-  local owner = (state == 'C' or state == 'F') and token .. TOMBSTONE_FLOOR or string.sub(raw, 41, 75)
   -- Redis stops enforcing its memory limit once a script has written, so a full server can forget too.
-  local left = redis.call('PTTL', key)
-  if left > 0 then
-    redis.call('PEXPIRE', key, left)
+  local ttl_left = redis.call('PTTL', key)
+  if ttl_left > 0 then
+    redis.call('PEXPIRE', key, ttl_left)
   end
-  rewrite(key, raw, '1R--' .. fence .. string.rep('-', 25) .. owner .. 'n', ttl, is_exact)
-elseif state == 'C' or state == 'F' then
+  rewrite(key, record, reset(record), ttl, is_exact)
+elseif record.is_finished then
   redis.call('DEL', key)
 else
-  local record = freed(raw)
-  rewrite(key, raw, string.sub(record, 1, 4) .. fence .. string.sub(record, 16), ttl, is_exact)
+  rewrite(key, record, freed(record, fence), ttl, is_exact)
 end
 return 'amended'

@@ -1,106 +1,110 @@
--- claim: win the right to run, or say why not. The same decisions as protocol/claim.rs.
+-- Grants a call the right to run its body, or reports why the call must not run. Mirrors protocol/claim.rs.
+-- record.lua explains the fields, states and origins.
 --
--- KEYS[1]  the identity's record
--- ARGV[1]  the record of this claim, were it the first: its fence is the least to hand out
--- ARGV[2]  how long an unfinished claim is remembered, in ms
--- ARGV[3]  lease: the most that a conflict is told to wait, in ms
--- ARGV[4]  what to do about an attempt whose lease ran out: 'rerun' 'refuse' 'recover'
--- ARGV[5]  no attempt follows after this many, as digits; '' if any number may
--- ARGV[6]  how long an unknown outcome is remembered, in ms
+-- KEYS[1]  the record
+-- ARGV[1]  the record to write if this is the first claim. It has the call's fingerprint, owner token and floor, and
+--          the lowest fencing token to grant
+-- ARGV[2]  the TTL of a granted claim's record, in ms. Its lease ends much earlier, at its floor
+-- ARGV[3]  the call's lease, in ms
+-- ARGV[4]  what the call does about a crashed attempt: 'rerun' its body, 'refuse' to run, or 'recover' by looking the
+--          outcome up first
+-- ARGV[5]  the maximum number of attempts, in base 64, or '' for no limit
+-- ARGV[6]  the TTL of an unknown outcome, in ms
 --
--- Replies: {'acquired', record} {'in_flight', ms left} {'replay', record} 'mismatch' 'stale'
---          {'unknown', record} 'exhausted' {'corrupt', word}
+-- Replies:
+--   {'acquired', record}  the call may run
+--   {'replay', record}    an earlier call has finished, and this one returns its result
+--   {'in_flight', ms}     another call is running, and its lease lasts this long unless it is renewed
+--   {'unknown', record}   an earlier attempt may have had its side effect, so the call must not run
+--   'mismatch'            the key is bound to different arguments
+--   'stale'               this is a delayed copy of a claim that its call has already given up
+--   'exhausted'           the maximum number of attempts is reached
+--   {'corrupt', kind}     the value is not a valid record
 
+local key, first_record, ttl, lease = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
+local on_crash, max_attempts, unknown_ttl = ARGV[4], ARGV[5], ARGV[6]
+
+local raw = redis.call('GET', key)
+if not raw then
+  redis.call('SET', key, first_record, 'PX', ttl)
+  return {'acquired', first_record}
+end
+
+-- The server creates these functions on each call, so they come after the most frequent case.
 -- include record.lua
 
-local LAST_FENCE = 'Ezzzzzzzzzz'
-local LAST_ATTEMPT = 'zzz'
-
--- The number after the one that `digits` spells. On text, since a Lua number loses digits above 2^53.
-local function successor(digits)
-  local at = #digits
-  while at > 0 and string.sub(digits, at, at) == 'z' do
-    at = at - 1
-  end
-  local digit = string.find(DIGITS, string.sub(digits, at, at), 1, true)
-  return string.sub(digits, 1, at - 1) .. string.sub(DIGITS, digit + 1, digit + 1) .. string.rep('-', #digits - at)
+local record, corruption = decode(raw)
+if not record then
+  return {'corrupt', corruption}
 end
 
--- The record of a claim that follows another: its fence above that one's and not below what is proposed, one attempt
--- more. nil where there is no greater fence.
-local function followed_by(raw, proposed, origin)
-  local fence, attempt = string.sub(raw, 5, 15), string.sub(raw, 16, 18)
-  if fence == LAST_FENCE then
-    return nil
-  end
-  fence = successor(fence)
-  if below(fence, string.sub(proposed, 5, 15)) then
-    fence = string.sub(proposed, 5, 15)
-  end
-  if attempt ~= LAST_ATTEMPT then
-    attempt = successor(attempt)
-  end
-  return string.sub(proposed, 1, 4) .. fence .. attempt .. string.sub(proposed, 19, 75) .. origin
+-- First, the cases that the record alone decides, as in `recognise`. The fingerprint comes before the state, so that a
+-- call with different arguments is never told to retry.
+local is_bound = record.scheme ~= UNBOUND and record.fingerprint ~= ANY_ARGUMENTS
+if is_bound and record.fingerprint ~= fingerprint_of(first_record) then
+  return 'mismatch'
+end
+if record.is_finished then
+  return {'replay', record.raw}
 end
 
-local key, proposed, ttl, lease = KEYS[1], ARGV[1], ARGV[2], tonumber(ARGV[3])
-local on_crash, most, unknown_ttl = ARGV[4], ARGV[5], ARGV[6]
-local reply, record, life = 'acquired', proposed, ttl
+local request = split(first_record)
+-- The record has the request's token if an earlier copy of this request was granted, and its reply was lost or late.
+local is_own = record.token == request.token
+if record.state == UNKNOWN and (is_own or on_crash ~= 'recover') then
+  return {'unknown', record.raw}
+end
+if is_own then
+  local is_given_up = record.state == RELEASED or record.floor == WITHDRAWN_FLOOR
+  return is_given_up and 'stale' or {'acquired', record.raw}
+end
 
-local raw = translate_origin(redis.call('GET', key))
-if raw then
-  local wrong = damage(raw)
-  if wrong then
-    return {'corrupt', wrong}
+-- The record belongs to another call's attempt. A new claim may follow only if that attempt has ended or crashed, as
+-- in `claim_unfinished`.
+local origin
+if record.state == RELEASED then
+  origin = record.origin
+elseif record.state == UNKNOWN then
+  origin = RECOVERING
+else
+  local left = lease_left(key, record)
+  if not left then
+    return {'corrupt', 'no_expiry'}
   end
-
-  local state, origin = string.sub(raw, 2, 2), string.sub(raw, 76)
-  local own = string.sub(raw, 41, 62) == string.sub(proposed, 41, 62)
-  local bound = string.sub(raw, 4, 4) ~= '-' and string.sub(raw, 19, 40) ~= ANY_ARGUMENTS
-  if bound and string.sub(raw, 19, 40) ~= string.sub(proposed, 19, 40) then
-    return 'mismatch'
-  end
-  if state == 'C' or state == 'F' then
-    return {'replay', raw}
-  end
-  if state == 'I' and own and string.sub(raw, 63, 75) ~= WITHDRAWN_FLOOR then
-    return {'acquired', raw}
-  end
-  if state ~= 'U' and own then
-    return 'stale'
-  end
-  if state == 'U' and (own or on_crash ~= 'recover') then
-    return {'unknown', raw}
+  if left > 0 then
+    -- The owner's lease may be longer than the caller's, or the server's clock may have jumped.
+    return {'in_flight', math.min(left, tonumber(lease))}
   end
 
-  if state == 'I' then
-    local left = lease_left(key, raw)
-    if not left then
-      return {'corrupt', 'no_expiry'}
-    end
-    if left > 0 then
-      return {'in_flight', math.min(left, lease)}
-    end
-  end
-  if state == 'U' or (state == 'I' and on_crash == 'recover') then
-    origin = 'r'
-  elseif state == 'I' and on_crash == 'rerun' and origin ~= 'r' then
-    origin = 't'
-  elseif state == 'I' then
-    -- A recovering claim that crashed leaves the outcome unknown: only a call that can recover may follow.
-    reply, record, life = 'unknown', '1U' .. string.sub(raw, 3), unknown_ttl
-  end
-
-  if reply == 'acquired' then
-    if most ~= '' and not below(string.sub(raw, 16, 18), most) then
-      return 'exhausted'
-    end
-    record = followed_by(raw, proposed, origin)
-    if not record then
-      return {'corrupt', 'fence_limit'}
-    end
+  -- The attempt has crashed. If it was recovering, the outcome was already unknown, and a rerun must not ignore that.
+  if on_crash == 'recover' then
+    origin = RECOVERING
+  elseif on_crash == 'rerun' and record.origin ~= RECOVERING then
+    origin = TAKEOVER
+  else
+    local unknown = encode(record, {state = UNKNOWN})
+    redis.call('SET', key, unknown, 'PX', unknown_ttl)
+    return {'unknown', unknown}
   end
 end
 
-redis.call('SET', key, record, 'PX', life)
-return {reply, record}
+if max_attempts ~= '' and not is_less(record.attempt, max_attempts) then
+  return 'exhausted'
+end
+if record.fence == MAX_FENCE then
+  return {'corrupt', 'fence_limit'}
+end
+
+-- Adds one to a number in base 64, whose lowest digit is '-' and highest 'z'. It works on the text, because a Lua
+-- number loses digits above 2^53.
+local function plus_one(number)
+  local head, digit, carried = string.match(number, '^(.*)([^z])(z*)$')
+  local position = string.find(DIGITS, digit, 1, true)
+  return head .. string.sub(DIGITS, position + 1, position + 1) .. string.rep('-', #carried)
+end
+
+local fence = is_less(record.fence, request.fence) and request.fence or plus_one(record.fence)
+local attempt = record.attempt == MAX_ATTEMPT and MAX_ATTEMPT or plus_one(record.attempt)
+local granted = encode(request, {fence = fence, attempt = attempt, origin = origin})
+redis.call('SET', key, granted, 'PX', ttl)
+return {'acquired', granted}

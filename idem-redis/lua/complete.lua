@@ -1,46 +1,48 @@
--- complete: finish one's own claim with its result. The same decisions as protocol/complete.rs.
+-- Finishes the caller's claim, and stores its result. Mirrors protocol/complete.rs.
 --
--- KEYS[1]  the identity's record
--- ARGV[1]  the record of the claim, as it was written; its token and fence name the owner
+-- KEYS[1]  the record
+-- ARGV[1]  the record that the claim wrote, whose tokens identify the owner
 -- ARGV[2]  the finished record
--- ARGV[3]  retention: how long it answers repeats, in ms
--- ARGV[4]  '1' if a lost record may be written again: one that is absent, or from before this claim, else '0'
+-- ARGV[3]  the TTL of the finished record, in ms
+-- ARGV[4]  '1' to restore a record that is absent or predates the claim, else '0'
 --
--- Replies: 'completed' 'already' 'restored' 'absent' 'lost'
---          {'corrupt', word}
+-- Replies:
+--   'completed'        the result is stored
+--   'already'          an earlier copy of this request has stored it
+--   'restored'         the server had lost the claim, and the result is stored
+--   'absent'           the server has lost the claim, and nothing was written
+--   'lost'             another call or an operator has replaced the claim
+--   {'corrupt', kind}  the value is not a valid record
 
-local key, claimed, finished, retention, restore = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-local reply = 'completed'
+local key, claimed_record, finished_record, retention = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
+local may_restore = ARGV[4] == '1'
 
 local raw = redis.call('GET', key)
-if raw == finished then
-  return 'already' -- to the byte: a fence is unique only while its record is there
+-- The whole record is compared, because a fencing token is unique only while its record exists.
+if raw == finished_record then
+  return 'already'
 end
-if raw and raw ~= claimed then
-  -- Not before: the server defines the functions at each call, and most calls don't need them.
+local is_absent = not raw
+if raw and raw ~= claimed_record then
+  -- The server creates these functions on each call, so they come after the most frequent case.
   -- include record.lua
-  raw = translate_origin(raw)
-  local wrong = damage(raw)
-  if wrong == 'unknown_version' then
-    return 'lost' -- a newer release wrote it, so another claim came after this one
+  local record, corruption = decode(raw)
+  if corruption == 'unknown_version' then
+    return 'lost' -- a newer release of idem has replaced the caller's claim
   end
-  if wrong then
-    return {'corrupt', wrong}
+  if not record then
+    return {'corrupt', corruption}
   end
 
-  local state = string.sub(raw, 2, 2)
-  if is_behind(key, raw, claimed) then
-    raw = nil -- from before this claim: as good as absent
-  elseif (state ~= 'I' and state ~= 'U') or not of_claim(raw, claimed) then
+  local claimed = split(claimed_record)
+  is_absent = is_behind(key, record, claimed)
+  if not is_absent and not is_held_by(record, claimed) then
     return 'lost'
   end
 end
-if not raw then
-  if restore ~= '1' then
-    return 'absent'
-  end
-  reply = 'restored'
-end
 
-redis.call('SET', key, finished, 'PX', retention)
-return reply
+if is_absent and not may_restore then
+  return 'absent'
+end
+redis.call('SET', key, finished_record, 'PX', retention)
+return is_absent and 'restored' or 'completed'

@@ -1,14 +1,19 @@
--- inspect: reads a record's header for a listing. protocol/inspect.rs derives its status.
+-- Reads a record's header for a listing. protocol/inspect.rs derives its status.
 --
--- KEYS[1]  the identity's record
+-- KEYS[1]  the record
 --
--- Replies: {'found', {the record's first 77 bytes, ms left of its life or -1}} 'absent'
+-- Replies:
+--   {'found', {header, ttl}}  the start of the value, and its remaining TTL in ms or -1
+--   'absent'                  there is no record
+
+-- include record.lua
 
 local key = KEYS[1]
 
--- The payload may be long. One byte more than a header has tells a damaged one that is too long.
-local header = redis.call('GETRANGE', key, 0, 76)
+-- A payload can be large. The range includes one byte more than an unfinished record has, which reveals one that is
+-- corrupt because it is too long.
+local header = redis.call('GETRANGE', key, 0, UNFINISHED_LENGTH)
 if header == '' and redis.call('EXISTS', key) == 0 then
-  return 'absent' -- GETRANGE answers the same for an empty value
+  return 'absent' -- GETRANGE returns '' for an empty value too
 end
 return {'found', {header, redis.call('PTTL', key)}}

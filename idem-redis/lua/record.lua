@@ -1,54 +1,111 @@
--- The record's header, as the scripts read it; a verb that judges a record includes it.
--- Layout, counted from 1: version 1, state 2, codec 3, scheme 4, fence 5-15, attempt 16-18, fingerprint 19-40;
--- unfinished records also: token 41-62, floor 63-75, origin 76. Numbers are digits that sort as the numbers do.
--- States: I in flight, R released, U unknown, C completed, F failed; the last two are finished.
--- Origins: f fresh, n after a rejection or withdrawal, t takeover, a after a takeover, r recovering.
+-- The stored record. Only this file knows its layout, which docs/decisions/record-layout.md specifies.
+-- A script's `include` comment is replaced with the constants below, and with the functions that the script uses.
+--
+-- Each idempotency key has one record, which is a Redis string with a TTL. A call claims the record, runs its body,
+-- and then either completes the record with a result or releases it. Each granted claim is one attempt.
+--
+-- state        One of the states below.
+-- codec        The encoding of the payload, or '-' if there is none.
+-- scheme       How the fingerprint was computed, or UNBOUND if the next claim may have any arguments.
+-- fence        The fencing token, a number that increases with each claim.
+-- attempt      The number of attempts so far.
+-- fingerprint  The digest of the arguments that the key is bound to.
+--
+-- A finished record continues with its payload, which is the stored result. An unfinished one continues with:
+--
+-- token        The random owner token of the latest claim. A request that is sent again has the same token.
+-- floor        The record's remaining TTL, in ms, at which the claim's lease expires. The record outlives the lease,
+--              so an attempt whose lease has expired is known to have crashed.
+-- origin       What preceded the claim. In a released record, it is the origin that the next claim gets.
+--
+-- All fields are strings. The fencing token and the attempt are fixed-width numbers in base 64, written with DIGITS.
+
+local IN_FLIGHT = 'I' -- claimed; the attempt is running, or has crashed if its lease has expired
+local RELEASED = 'R' -- given up without a result; the next call runs
+local UNKNOWN = 'U' -- the side effect may have happened; no body runs until a lookup or an operator resolves that
+local COMPLETED = 'C' -- finished with a value
+local FAILED = 'F' -- finished with a stored error
+
+local FRESH = 'f' -- all earlier attempts, if any, reported their outcome
+local AFTER_REJECTION = 'n' -- no earlier attempt had a side effect, so the key was unbound
+local TAKEOVER = 't' -- the previous attempt crashed
+local AFTER_TAKEOVER = 'a' -- the previous attempt ended normally, but an earlier one crashed or was in doubt
+local RECOVERING = 'r' -- the claim looks up an unknown outcome before it runs its body
 
 local DIGITS = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
--- The floor of a withdrawn takeover: its lease has expired, and its attempt is no longer counted.
-local WITHDRAWN_FLOOR = '9999999999999'
--- The floor of a tombstone: a released record that stands in for a deleted result.
-local TOMBSTONE_FLOOR = '9999999999998'
--- The fingerprint that matches every call.
+local NO_ATTEMPTS = '---'
+local FIRST_ATTEMPT = '--0'
+local MAX_ATTEMPT = 'zzz'
+local MAX_FENCE = 'Ezzzzzzzzzz'
+local NO_CODEC = '-'
+local UNBOUND = '-'
+local NO_FINGERPRINT = '----------------------'
+-- The fingerprint that matches every call. Only an operator writes it.
 local ANY_ARGUMENTS = '-any-arguments--------'
+-- Marks a takeover or recovery that was withdrawn before it ran. It exceeds every TTL, so the lease has expired.
+local WITHDRAWN_FLOOR = '9999999999999'
+-- Marks a tombstone: a released record that replaces a deleted result, so that no late write restores the result.
+local TOMBSTONE_FLOOR = '9999999999998'
+local UNFINISHED_LENGTH = 76
+-- The TTL in ms that an operator's write gives a record without one: ten years, the longest retention.
+local LONGEST_TTL = 315360000000
 
--- What is wrong with a stored value, as a word; nil where it is a record of format 1.
-local function damage(raw)
-  if string.find(raw, '^[02-9]') and #raw >= 4 then
-    return 'unknown_version'
-  end
-  local finished = string.find(raw, '^1[CF][%-a-z]') and #raw >= 40
-  local unfinished = string.find(raw, '^1[IRU]%-') and #raw == 76
-      and string.find(string.sub(raw, 41, 62), '^[%-0-2][%-0-9A-Z_a-z]+$')
-      and string.find(string.sub(raw, 63, 75), '^[0-9]+$')
-      and string.find(raw, '[fntar]$')
-  if not finished and not unfinished then
-    return 'unreadable'
-  end
-  -- Only a released record may be bound to no arguments, and never after an attempt that may have had its effect.
-  if string.sub(raw, 4, 4) ~= '1' and not (string.find(raw, '^1R%-%-') and string.find(raw, 'n$')
-      and string.sub(raw, 19, 40) == string.rep('-', 22)) then
-    return 'unknown_scheme'
-  end
-  if not string.find(string.sub(raw, 5, 18), '^[%-0-9A-E][%-0-9A-Z_a-z]+$')
-      or not string.find(string.sub(raw, 19, 40), '^[%-0-2][%-0-9A-Z_a-z]+$') then
-    return 'unreadable'
-  end
-  return nil
+-- Reads one field without the cost of `split`, which a replay would otherwise pay twice.
+local function fingerprint_of(raw)
+  return string.sub(raw, 19, 40)
 end
 
--- Whether a readable record is a tombstone, which an operator's request treats as absent.
-local function is_tombstone(raw)
-  return string.sub(raw, 2, 2) == 'R' and string.sub(raw, 63, 75) == TOMBSTONE_FLOOR
+-- Returns whether a value has these tokens, without the cost of `split`. An empty `token` matches any.
+local function has_tokens(raw, fence, token)
+  return string.sub(raw, 5, 15) == fence and (token == '' or string.sub(raw, 41, 62) == token)
 end
 
--- Whether two unfinished records are of one claim: its fence and its token.
-local function of_claim(raw, other)
-  return string.sub(raw, 5, 15) == string.sub(other, 5, 15) and string.sub(raw, 41, 62) == string.sub(other, 41, 62)
+-- Splits a value into its fields, without checking them. The field `raw` is the whole value.
+local function split(raw)
+  local sub = string.sub
+  local state = sub(raw, 2, 2)
+  local record = {
+    raw = raw,
+    is_finished = state == COMPLETED or state == FAILED,
+    state = state,
+    codec = sub(raw, 3, 3),
+    scheme = sub(raw, 4, 4),
+    fence = sub(raw, 5, 15),
+    attempt = sub(raw, 16, 18),
+    fingerprint = fingerprint_of(raw),
+  }
+  if not record.is_finished then
+    record.token = sub(raw, 41, 62)
+    record.floor = sub(raw, 63, 75)
+    record.origin = sub(raw, 76)
+  end
+  return record
 end
 
--- Whether a < b, byte by byte: the operator compares by the server's locale, in which `-` may not count at all.
-local function below(a, b)
+-- Returns the stored result of a finished record. It can be large, so `split` does not copy it.
+local function payload(record)
+  return string.sub(record.raw, 41)
+end
+
+-- Returns the value to store for `record`, with the fields in `changes` replaced.
+local function encode(record, changes)
+  local state = changes.state or record.state
+  local header = '1' .. state
+      .. (changes.codec or record.codec)
+      .. (changes.scheme or record.scheme)
+      .. (changes.fence or record.fence)
+      .. (changes.attempt or record.attempt)
+      .. (changes.fingerprint or record.fingerprint)
+  if state == COMPLETED or state == FAILED then
+    return header .. payload(record)
+  end
+  return header .. (changes.token or record.token) .. (changes.floor or record.floor)
+      .. (changes.origin or record.origin)
+end
+
+-- Returns whether the number `a` is less than `b`, which has the same width. Lua's `<` would compare them in the
+-- server's locale, which may ignore `-`.
+local function is_less(a, b)
   for at = 1, #a do
     local x, y = string.byte(a, at), string.byte(b, at)
     if x ~= y then
@@ -58,62 +115,110 @@ local function below(a, b)
   return false
 end
 
--- What is left of the lease of a record in flight, in ms: over at 0 and less. nil where it never expires.
-local function lease_left(key, raw)
-  local left = redis.call('PTTL', key)
-  return left >= 0 and left - tonumber(string.sub(raw, 63, 75)) or nil
-end
-
--- Whether the server has gone back in time, to before the record `later`, and nobody has come since: after a failover
--- to a replica that had not seen that one. To the owner of that one the record is then as good as absent. A count of
--- zero cannot be compared, because an operator may have reset it, unless nothing under the record had a side effect.
-local function is_behind(key, raw, later)
-  local state = string.sub(raw, 2, 2)
-  local idle = state == 'R' or state == 'U'
-  if state == 'I' then
-    local left = lease_left(key, raw)
-    idle = left and left <= 0
+-- Converts an unfinished record with an origin letter of release 0.1.0, and returns any other unchanged. Mirrors
+-- `translate_origin` in record/wire.rs, which explains the cases.
+local function translate_origin(record)
+  local state, origin = record.state, record.origin
+  local changes
+  if origin == 's' then
+    changes = {origin = AFTER_TAKEOVER}
+  elseif origin == 'd' and state ~= RELEASED then
+    changes = {origin = RECOVERING}
+  elseif origin == 'r' and state == RELEASED then
+    changes = {origin = record.scheme == UNBOUND and AFTER_REJECTION or FRESH}
+  elseif origin == 'r' and state == IN_FLIGHT and is_less(record.floor, '0000302399998') then
+    changes = {origin = FRESH}
+  elseif origin == 't' and state == RELEASED then
+    changes = {state = IN_FLIGHT, floor = WITHDRAWN_FLOOR}
   end
-  local comparable = string.sub(raw, 16, 18) ~= '---' or (state == 'R' and string.sub(raw, 76) == 'n')
-  return idle and comparable and below(string.sub(raw, 5, 15), string.sub(later, 5, 15))
-      and below(string.sub(raw, 16, 18), string.sub(later, 16, 18))
+  return changes and split(encode(record, changes)) or record
 end
 
--- The record after a person let the next call run. Attempts are counted from 1 again; the fence, the token and an
--- earlier crash stay.
-local function freed(raw)
-  local origin = string.find(raw, '^1R') and string.sub(raw, 76) or 'a'
-  return '1R' .. string.sub(raw, 3, 15) .. '---' .. string.sub(raw, 19, 75) .. origin
+-- Returns the record in a stored value, or else nil and the kind of corruption.
+local function decode(raw)
+  local find = string.find
+  local record = split(raw)
+  local is_valid
+  if record.is_finished then
+    is_valid = find(raw, '^1.[%-a-z]') and #raw >= 40
+  elseif find(raw, '^1[IRU]%-') and #raw == UNFINISHED_LENGTH and find(record.floor, '^[0-9]+$') then
+    record = translate_origin(record)
+    is_valid = find(record.token, '^[%-0-2][%-0-9A-Z_a-z]+$') and find(record.origin, '[fntar]')
+  end
+  if not is_valid then
+    return nil, find(raw, '^[02-9]...') and 'unknown_version' or 'unreadable'
+  end
+
+  -- A key is unbound only if it is released, and no attempt can have had a side effect.
+  local is_unbound = record.scheme == UNBOUND and record.fingerprint == NO_FINGERPRINT
+      and record.state == RELEASED and record.origin == AFTER_REJECTION
+  if record.scheme ~= '1' and not is_unbound then
+    return nil, 'unknown_scheme'
+  end
+  if not find(record.fence .. record.attempt, '^[%-0-9A-E][%-0-9A-Z_a-z]+$')
+      or not find(record.fingerprint, '^[%-0-2][%-0-9A-Z_a-z]+$') then
+    return nil, 'unreadable'
+  end
+  return record
 end
 
--- Replaces `raw` with an operator's `record`. The TTL never shrinks unless `ttl` is exact, in which case it is set
--- even if nothing else changes. A record without an expiry gets ten years.
-local function rewrite(key, raw, record, ttl, is_exact)
-  if record ~= raw then
-    local left = is_exact and 0 or redis.call('PTTL', key)
-    redis.call('SET', key, record, 'PX', math.max(tonumber(ttl), left < 0 and 315360000000 or left))
+-- Returns the remaining lease in ms, which is zero or less once it has expired. Returns nil if the key has no TTL.
+local function lease_left(key, record)
+  local ttl_left = redis.call('PTTL', key)
+  return ttl_left >= 0 and ttl_left - tonumber(record.floor) or nil
+end
+
+-- Returns whether an attempt before this record's claim may have had a side effect that nobody has recorded.
+local function follows_takeover(record)
+  return record.origin ~= FRESH and record.origin ~= AFTER_REJECTION
+end
+
+
+-- Returns whether `record` still belongs to the claim that wrote `claimed`. A duplicate that found its lease expired
+-- may have marked its outcome as unknown, which does not end the claim.
+local function is_held_by(record, claimed)
+  local is_held = record.state == IN_FLIGHT or record.state == UNKNOWN
+  return is_held and record.fence == claimed.fence and record.token == claimed.token
+end
+
+-- Returns whether `record` predates the claim `claimed`, and is neither running nor finished. That happens after a
+-- failover to a replica that had not received the claim, whose owner can then treat the record as absent.
+local function is_behind(key, record, claimed)
+  if record.is_finished then
+    return false
+  end
+  if record.state == IN_FLIGHT then
+    local left = lease_left(key, record)
+    if not left or left > 0 then
+      return false
+    end
+  end
+  -- An operator who frees a key resets its attempts, so such a record may be newer than the claim. That does not
+  -- matter if no attempt has had a side effect.
+  local is_comparable = record.attempt ~= NO_ATTEMPTS or (record.state == RELEASED and record.origin == AFTER_REJECTION)
+  return is_comparable and is_less(record.fence, claimed.fence) and is_less(record.attempt, claimed.attempt)
+end
+
+
+-- Returns whether a record is a tombstone, which an operator's request treats as absent.
+local function is_tombstone(record)
+  return record.state == RELEASED and record.floor == TOMBSTONE_FLOOR
+end
+
+-- Returns the value that lets the next call run after an unfinished `record`. Attempts are counted from the start
+-- again, but the origin still shows that an earlier one may have had a side effect.
+local function freed(record, fence)
+  local origin = record.state == RELEASED and record.origin or AFTER_TAKEOVER
+  return encode(record, {state = RELEASED, fence = fence, attempt = NO_ATTEMPTS, origin = origin})
+end
+
+-- Replaces `record` with `value`. The TTL never shrinks unless `ttl` is exact, in which case it is set even if nothing
+-- else changes.
+local function rewrite(key, record, value, ttl, is_exact)
+  if value ~= record.raw then
+    local ttl_left = is_exact and 0 or redis.call('PTTL', key)
+    redis.call('SET', key, value, 'PX', math.max(tonumber(ttl), ttl_left < 0 and LONGEST_TTL or ttl_left))
   elseif is_exact then
     redis.call('PEXPIRE', key, ttl)
   end
-end
-
--- Rewrites an unfinished record that has an origin letter of the first release, and returns any other value unchanged.
--- Mirrors `translate_origin` in record/wire.rs, which explains the cases.
-local function translate_origin(raw)
-  if not raw or #raw ~= 76 or not string.find(raw, '^1[IRU]') then
-    return raw
-  end
-  local state, floor, origin = string.sub(raw, 2, 2), string.sub(raw, 63, 75), string.sub(raw, 76)
-  if origin == 's' then
-    origin = 'a'
-  elseif origin == 'd' and state ~= 'R' then
-    origin = 'r'
-  elseif origin == 'r' and state == 'R' then
-    origin = string.sub(raw, 4, 4) == '-' and 'n' or 'f'
-  elseif origin == 'r' and state == 'I' and below(floor, '0000302399998') then
-    origin = 'f'
-  elseif origin == 't' and state == 'R' and string.find(floor, '^[0-9]+$') then
-    return '1I' .. string.sub(raw, 3, 62) .. WITHDRAWN_FLOOR .. 't'
-  end
-  return string.sub(raw, 1, 75) .. origin
 end

@@ -1,95 +1,118 @@
--- release: give up one's own claim, unfinished. The same decisions as protocol/release.rs.
+-- Gives up the caller's claim without storing a result. Mirrors protocol/release.rs. record.lua explains the fields,
+-- states and origins.
 --
--- KEYS[1]  the identity's record
--- ARGV[1]  the claim's token
--- ARGV[2]  the claim's fence, once its body has begun; '' to withdraw a claim under which nothing ran
--- ARGV[3]  what the body's error says of its effect: 'released' 'unknown' 'rejected'
--- ARGV[4]  how long the released record is remembered, in ms
--- ARGV[5]  how long an unknown outcome is remembered, in ms
+-- A call releases its claim when its body has returned an error. It withdraws a claim under which nothing has run, as
+-- when the reply to the claim was lost. A withdrawn claim does not count as an attempt.
 --
--- Replies: 'released' 'unknown' 'unchanged' {'corrupt', word}
+-- KEYS[1]  the record
+-- ARGV[1]  the claim's owner token
+-- ARGV[2]  the claim's fencing token, or '' to withdraw the claim
+-- ARGV[3]  what the body's error implies, which a withdrawal ignores:
+--            'released'  the call may run again, but only with the same arguments
+--            'rejected'  this attempt had no side effect
+--            'unknown'   the side effect may have happened, so the call must not run again
+-- ARGV[4]  the TTL of a released record, in ms
+-- ARGV[5]  the TTL of an unknown outcome, in ms
+--
+-- Replies:
+--   'released'         the claim has ended
+--   'unknown'          the claim has ended, and the record's outcome is unknown
+--   'unchanged'        the caller does not hold the claim, so nothing was written
+--   {'corrupt', kind}  the value is not a valid record
 
 -- include record.lua
 
--- The number before the one that `digits` spells, or zero.
-local function predecessor(digits)
-  local head, last, zeros = string.match(digits, '^(.*)([^%-])(%-*)$')
-  if not head then
-    return digits
-  end
-  local digit = string.find(DIGITS, last, 1, true)
-  return head .. string.sub(DIGITS, digit - 1, digit - 1) .. string.rep('z', #zeros)
-end
-
 local key, token, fence, given_up, ttl, unknown_ttl = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
-local ran = fence ~= ''
+local is_withdrawal = fence == ''
 
-local raw = translate_origin(redis.call('GET', key))
+local raw = redis.call('GET', key)
 if not raw then
   return 'unchanged'
 end
-local wrong = damage(raw)
-if wrong == 'unknown_version' then
-  return 'unchanged'
+local record, corruption = decode(raw)
+if corruption == 'unknown_version' then
+  return 'unchanged' -- a newer release of idem has replaced the caller's claim
 end
-if wrong then
-  return {'corrupt', wrong}
+if not record then
+  return {'corrupt', corruption}
 end
-local state, origin, floor = string.sub(raw, 2, 2), string.sub(raw, 76), tonumber(string.sub(raw, 63, 75))
-if (state ~= 'I' and state ~= 'U') or string.sub(raw, 41, 62) ~= token
-    or (ran and string.sub(raw, 5, 15) ~= fence) then
+-- A duplicate that found the lease expired may have marked the outcome as unknown. The owner can still report it.
+local is_held = record.state == IN_FLIGHT or record.state == UNKNOWN
+if not is_held or record.token ~= token or (not is_withdrawal and record.fence ~= fence) then
   return 'unchanged'
 end
 
--- Whether an earlier attempt may have had its effect. That is never forgotten.
-local follows_takeover = origin ~= 'f' and origin ~= 'n'
-local reply, record, life
-if not ran and (origin == 't' or origin == 'r') then
+-- Subtracts one from a number in base 64, whose lowest digit is '-' and highest 'z'. Zero stays zero.
+local function minus_one(number)
+  local head, digit, borrowed = string.match(number, '^(.*)([^%-])(%-*)$')
+  if not head then
+    return number
+  end
+  local position = string.find(DIGITS, digit, 1, true)
+  return head .. string.sub(DIGITS, position - 1, position - 1) .. string.rep('z', #borrowed)
+end
+
+-- Returns the released record. It keeps the claim's tokens, so that a delayed copy of the claim is stale and the next
+-- claim gets a greater fencing token.
+local function released(attempt, had_no_effect)
+  local changes = {state = RELEASED, attempt = attempt, origin = FRESH}
+  -- Any other claim has inherited its fingerprint from an attempt that may have had a side effect.
+  local has_bound_key = record.origin == AFTER_REJECTION or (record.origin == FRESH and record.attempt == FIRST_ATTEMPT)
+  if follows_takeover(record) then
+    changes.origin = AFTER_TAKEOVER
+  elseif had_no_effect and has_bound_key then
+    changes.origin = AFTER_REJECTION
+    changes.scheme = UNBOUND
+    changes.fingerprint = NO_FINGERPRINT
+  end
+  return encode(record, changes)
+end
+
+local reply, value
+if is_withdrawal and (record.origin == TAKEOVER or record.origin == RECOVERING) then
   -- The next call must find the earlier crash, so the record keeps its state and only the lease ends.
-  reply, record, life = 'released', string.sub(raw, 1, 62) .. WITHDRAWN_FLOOR .. origin, ttl
-  if state == 'U' then
-    reply, life = 'unknown', unknown_ttl
+  reply = record.state == UNKNOWN and 'unknown' or 'released'
+  if record.floor == WITHDRAWN_FLOOR then
+    return reply -- an earlier copy of this request has done that
   end
-  if record == raw then
-    return reply
-  end
-elseif ran and given_up == 'unknown' then
-  reply, record, life = 'unknown', '1U' .. string.sub(raw, 3), unknown_ttl
+  value = encode(record, {attempt = minus_one(record.attempt), floor = WITHDRAWN_FLOOR})
+elseif is_withdrawal then
+  reply = 'released'
+  value = released(minus_one(record.attempt), true)
+elseif given_up == 'unknown' then
+  reply = 'unknown'
+  value = encode(record, {state = UNKNOWN})
 else
-  local bound, next_origin = string.sub(raw, 4, 40), follows_takeover and 'a' or 'f'
-  -- Only the claim that bound the key can unbind it: attempt 1, or one that follows a rejection.
-  local binds_key = origin == 'n' or (origin == 'f' and string.sub(raw, 16, 18) == '--0')
-  if (not ran or given_up == 'rejected') and binds_key then
-    bound, next_origin = '-' .. string.sub(raw, 5, 18) .. string.rep('-', 22), 'n'
-  end
-  reply, record, life = 'released', '1R-' .. bound .. string.sub(raw, 41, 75) .. next_origin, ttl
+  reply = 'released'
+  value = released(record.attempt, given_up == 'rejected')
 end
-if not ran then
-  record = string.sub(record, 1, 15) .. predecessor(string.sub(raw, 16, 18)) .. string.sub(record, 19)
-end
+local new_ttl = reply == 'unknown' and unknown_ttl or ttl
 
-local written = redis.pcall('SET', key, record, 'PX', life)
+local written = redis.pcall('SET', key, value, 'PX', new_ttl)
 if not written.err then
   return reply
 end
-local is_full = string.find(written.err, 'OOM', 1, true)
-if is_full and not ran then
-  -- Redis stops enforcing its memory limit once a script has written, and the new record is no larger than the old one.
-  redis.call('PEXPIRE', key, life)
-  redis.call('SET', key, record, 'PX', life)
+if not string.find(written.err, 'OOM', 1, true) then
+  return written
+end
+
+-- The server has reached `maxmemory`, so it rejects SET but still accepts PEXPIRE and DEL. Compare
+-- `release_without_memory`.
+if is_withdrawal then
+  -- Redis stops enforcing the limit once a script has written, and the new value is no larger than the old one.
+  redis.call('PEXPIRE', key, new_ttl)
+  redis.call('SET', key, value, 'PX', new_ttl)
   return reply
 end
--- There is no memory for another record. Deleting it frees the key as well; only the attempts are counted anew. If a
--- crash must be remembered, the lease ends now instead, and the next call meets it. An unknown outcome can't be
--- recorded without memory: that is refused, and the caller sends it again.
-if is_full and reply == 'released' then
-  if not follows_takeover then
-    redis.call('DEL', key)
-    return 'released'
-  end
-  if state == 'I' then
-    redis.call('PEXPIRE', key, floor)
-    return 'released'
-  end
+if reply == 'released' and not follows_takeover(record) then
+  -- This frees the key too, but resets its attempts and fingerprint.
+  redis.call('DEL', key)
+  return reply
 end
+if reply == 'released' and record.state == IN_FLIGHT then
+  -- The earlier crash must stay visible, so end the lease instead. The next call then finds a crashed attempt.
+  redis.call('PEXPIRE', key, tonumber(record.floor))
+  return reply
+end
+-- The caller receives the error, and sends the request again.
 return written

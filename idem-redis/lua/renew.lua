@@ -1,57 +1,63 @@
--- renew: keep one's own claim for another lease. The same decisions as protocol/renew.rs.
+-- Extends the lease of the caller's claim, by resetting the record's TTL. Mirrors protocol/renew.rs.
 --
--- KEYS[1]  the identity's record
--- ARGV[1]  the record of the claim, as it was written; its token and fence name the owner
--- ARGV[2]  how long an unfinished claim is remembered, in ms; 0 only asks whether the claim is still one's own
--- ARGV[3]  '1' if a lost record may be written again: one that is absent, or from before this claim; else '0'
+-- KEYS[1]  the record
+-- ARGV[1]  the record that the claim wrote, whose tokens identify the owner
+-- ARGV[2]  the TTL of the claim's record, in ms, or 0 to only check that the caller holds the claim
+-- ARGV[3]  '1' to restore a record that is absent or predates the claim, else '0'
 --
--- Replies: 'renewed' 'restored' 'unknown' 'absent' 'lost'
---          {'corrupt', word}
+-- Replies:
+--   'renewed'          the caller holds the claim
+--   'restored'         the server had lost the claim, which is now written again
+--   'unknown'          the caller holds the claim, but its outcome has been marked as unknown
+--   'absent'           the server has lost the claim, and it was not restored
+--   'lost'             another call or an operator has replaced the claim
+--   {'corrupt', kind}  the value is not a valid record
 
-local key, claimed, ttl, restore = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
-local reply = 'renewed'
+local key, claimed_record, ttl = KEYS[1], ARGV[1], ARGV[2]
+local may_restore = ARGV[3] == '1'
+local restored = claimed_record
 
 local raw = redis.call('GET', key)
-if raw and raw ~= claimed then
-  -- Not before: the server defines the functions at each call, and most calls don't need them.
+local is_held = raw == claimed_record
+if raw and not is_held then
+  -- The server creates these functions on each call, so they come after the most frequent case.
   -- include record.lua
-  raw = translate_origin(raw)
-  local wrong = damage(raw)
-  if wrong == 'unknown_version' then
-    return 'lost' -- a newer release wrote it, so another claim came after this one
+  local record, corruption = decode(raw)
+  if corruption == 'unknown_version' then
+    return 'lost' -- a newer release of idem has replaced the caller's claim
   end
-  if wrong then
-    return {'corrupt', wrong}
+  if not record then
+    return {'corrupt', corruption}
   end
 
-  local state = string.sub(raw, 2, 2)
-  local own = (state == 'I' or state == 'U') and of_claim(raw, claimed)
-  if own and state == 'U' then
+  local claimed = split(claimed_record)
+  is_held = is_held_by(record, claimed)
+  if is_held and record.state == UNKNOWN then
     return 'unknown'
   end
-  if not own then
-    if not is_behind(key, raw, claimed) then
+  if not is_held then
+    if not is_behind(key, record, claimed) then
       return 'lost'
     end
-    local earlier, origin = string.sub(raw, 76), string.sub(claimed, 76)
-    if restore ~= '1' or (state == 'U' and origin ~= 'r') then
+    if record.state == UNKNOWN and claimed.origin ~= RECOVERING then
       return 'absent' -- only a recovering claim may follow an unknown outcome
     end
-    -- Written over an earlier claim whose outcome the server does not know: that is not forgotten.
-    if (state ~= 'R' or (earlier ~= 'f' and earlier ~= 'n')) and (origin == 'f' or origin == 'n') then
-      claimed = string.sub(claimed, 1, 75) .. 'a'
+    -- The stored record may belong to a call that claimed after the failover and then crashed.
+    local is_outcome_known = record.state == RELEASED and not follows_takeover(record)
+    if not is_outcome_known and not follows_takeover(claimed) then
+      restored = encode(claimed, {origin = AFTER_TAKEOVER})
     end
-    reply = 'restored'
   end
-elseif not raw and restore == '1' then
-  reply = 'restored'
-elseif not raw then
-  return 'absent'
 end
 
-if reply == 'renewed' and ttl ~= '0' then
-  redis.call('PEXPIRE', key, ttl)
-elseif reply == 'restored' then
-  redis.call('SET', key, claimed, 'PX', ttl)
+if is_held then
+  if ttl ~= '0' then
+    redis.call('PEXPIRE', key, ttl)
+  end
+  return 'renewed'
 end
-return reply
+if not may_restore then
+  return 'absent'
+end
+redis.call('SET', key, restored, 'PX', ttl)
+return 'restored'

@@ -1,39 +1,42 @@
--- resolve: say what became of an attempt, as a person or a job found out. The same decisions as protocol/resolve.rs.
+-- Records the outcome of an attempt, as an operator or a job has found it. Mirrors protocol/resolve.rs.
 --
--- KEYS[1]  the identity's record
--- ARGV[1]  the fence of the attempt that was looked at
--- ARGV[2]  what became of it: 'finished' 'run_again' 'forget' 'forget_running'
--- ARGV[3]  a finished record, of which state, codec and payload count; '' if it did not finish
+-- KEYS[1]  the record
+-- ARGV[1]  the fencing token of the attempt
+-- ARGV[2]  the resolution: 'finished', 'run_again', 'forget' or 'forget_running'
+-- ARGV[3]  for 'finished', a record with the state, codec and payload to store, else ''
 -- ARGV[4]  the minimum TTL, in ms
 -- ARGV[5]  '1' to set exactly that TTL, else '0'
 --
--- Replies: 'resolved' 'running' 'changed' 'absent' {'corrupt', word}
+-- Replies:
+--   'resolved'         the resolution is applied
+--   'running'          the attempt's lease has not expired
+--   'changed'          the record has another fencing token, or its outcome is already known
+--   'absent'           there is no record
+--   {'corrupt', kind}  the value is not a valid record
 
 -- include record.lua
 
-local key, fence, resolution, ending, ttl = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+local key, fence, resolution, finished_record, ttl = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local is_exact = ARGV[5] == '1'
 local forgets = resolution == 'forget' or resolution == 'forget_running'
 
-local raw = translate_origin(redis.call('GET', key))
+local raw = redis.call('GET', key)
 if not raw then
   return 'absent'
 end
-local wrong = damage(raw)
-if wrong then
-  return {'corrupt', wrong}
+local record, corruption = decode(raw)
+if not record then
+  return {'corrupt', corruption}
 end
-if is_tombstone(raw) then
+if is_tombstone(record) then
   return 'absent'
 end
-if string.sub(raw, 5, 15) ~= fence then
+if record.fence ~= fence then
   return 'changed'
 end
 
-local state = string.sub(raw, 2, 2)
-local is_finished = state == 'C' or state == 'F'
-if state == 'I' and resolution ~= 'forget_running' then
-  local left = lease_left(key, raw)
+if record.state == IN_FLIGHT and resolution ~= 'forget_running' then
+  local left = lease_left(key, record)
   if not left then
     return {'corrupt', 'no_expiry'}
   end
@@ -41,21 +44,23 @@ if state == 'I' and resolution ~= 'forget_running' then
     return 'running'
   end
 end
-if is_finished and forgets then
+if record.is_finished and forgets then
   redis.call('DEL', key)
   return 'resolved'
 end
 
 local resolved
 if resolution == 'finished' then
-  resolved = string.sub(ending, 1, 3) .. string.sub(raw, 4, 40) .. string.sub(ending, 41)
-elseif not is_finished then
-  resolved = freed(raw)
+  local kept = {scheme = record.scheme, fence = fence, attempt = record.attempt, fingerprint = record.fingerprint}
+  resolved = encode(split(finished_record), kept)
+elseif not record.is_finished then
+  resolved = freed(record, fence)
 end
--- An earlier request may have written the same record.
-if raw ~= resolved and (is_finished or (state == 'R' and resolution == 'finished')) then
+-- A known outcome is never replaced, but an earlier copy of this request may have written the same record.
+local is_known = record.is_finished or (record.state == RELEASED and resolution == 'finished')
+if is_known and resolved ~= record.raw then
   return 'changed'
 end
 
-rewrite(key, raw, resolved, ttl, is_exact)
+rewrite(key, record, resolved, ttl, is_exact)
 return 'resolved'

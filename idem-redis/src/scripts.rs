@@ -26,11 +26,10 @@ pub(crate) use release::release;
 pub(crate) use renew::renew;
 pub(crate) use resolve::resolve;
 
-/// The comment that stands for the contents of `record.lua`.
+/// The comment that stands for the definitions in `record.lua`.
 const INCLUDE: &str = "-- include record.lua";
 
-/// The script of a protocol step that parses a record. Without its include, it would fail only for some records, so
-/// that is a compile error.
+/// The script of a protocol step. Without its include, it would fail only for some records, so that is a compile error.
 macro_rules! script {
     ($step:literal) => {{
         const SOURCE: &str = include_str!(concat!("../../lua/", $step, ".lua"));
@@ -55,6 +54,21 @@ const fn has_include(source: &str) -> bool {
     matched == INCLUDE.len()
 }
 
+/// Returns `library` without the functions that `script` does not call, directly or through others. The server creates
+/// every function of a script again on each call.
+fn without_unused_functions(library: &str, script: &str) -> String {
+    // Each function has a comment, and calls only those above it.
+    const SEPARATOR: &str = "\n\n-- ";
+    let mut kept: Vec<&str> = Vec::new();
+    for section in library.trim_end().rsplit(SEPARATOR) {
+        let name = section.split_once("\nlocal function ").and_then(|(_, rest)| rest.split_inclusive('(').next());
+        if name.is_none_or(|name| script.contains(name) || kept.iter().any(|caller| caller.contains(name))) {
+            kept.insert(0, section);
+        }
+    }
+    kept.join(SEPARATOR)
+}
+
 struct Script {
     source: String,
     digest: String,
@@ -62,9 +76,9 @@ struct Script {
 
 impl Script {
     fn new(source: &str) -> Self {
-        let source = source.replace(INCLUDE, include_str!("../lua/record.lua").trim_end());
         // The digest should not depend on how the source was checked out.
-        let source = source.replace("\r\n", "\n");
+        let [source, record] = [source, include_str!("../lua/record.lua")].map(|text| text.replace("\r\n", "\n"));
+        let source = source.replace(INCLUDE, &without_unused_functions(&record, &source));
         Self { digest: redis::Script::new(&source).get_hash().to_owned(), source }
     }
 
@@ -155,7 +169,16 @@ mod tests {
         let lines: Vec<_> = CLAIM.lines().collect();
         let [unix, windows] = ["\n", "\r\n"].map(|ending| Script::new(&lines.join(ending)).source);
         assert_eq!(unix, windows);
-        assert!(include_str!("../lua/record.lua").lines().all(|line| windows.contains(line)));
+        assert!(windows.contains("local IN_FLIGHT = ") && windows.contains("local function decode("));
+    }
+
+    #[test]
+    fn a_script_includes_only_the_functions_that_it_needs() {
+        let function = |name: &str, body: &str| format!("\n\n-- Comment.\nlocal function {name}()\n\n  {body}\nend");
+        let [first, unused, last] = [function("a", "return A"), function("b", "a()"), function("c", "a()")];
+        let library = format!("local A = 1{first}{unused}{last}\n");
+        assert_eq!(without_unused_functions(&library, "c()"), format!("local A = 1{first}{last}"));
+        assert_eq!(without_unused_functions(&library, "return A"), "local A = 1");
     }
 
     #[test]

@@ -35,6 +35,7 @@ const MODULES: &[&str] = &[
     "completion::",
     "conformance::",
     "durability::",
+    "incidents::flushes::",
     "listing::",
     "ready::",
     "retries::a_burst",

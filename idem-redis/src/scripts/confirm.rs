@@ -5,12 +5,12 @@ use std::sync::LazyLock;
 use idem_core::protocol::{Confirm, ConfirmReply, Written};
 use idem_core::store::StoreError;
 
-use super::{Script, ScriptReply};
+use super::{Script, ScriptReply, script};
 use crate::connection::WaitOutcome;
 use crate::error::{RedisCause, RequestError};
 use crate::topology::Route;
 
-static CONFIRM: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("../../lua/confirm.lua")));
+static CONFIRM: LazyLock<Script> = script!("confirm");
 
 pub(crate) async fn confirm(route: &mut Route<'_>, key: &str, request: &Confirm) -> Result<ConfirmReply, StoreError> {
     let (state, token) = match request.written {

@@ -7,12 +7,12 @@ use idem_core::protocol::{self, InspectReply, Reading, Stored};
 use idem_core::record::Record;
 use redis::{Cmd, Value};
 
-use super::{Script, ScriptReply, corrupt};
+use super::{Script, ScriptReply, corrupt, script};
 use crate::connection::Connection;
 use crate::error::RequestError;
 
 /// Unlike the other scripts, this one only reads a record's header and does not interpret it.
-static INSPECT: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("../../lua/inspect.lua")));
+static INSPECT: LazyLock<Script> = script!("inspect");
 
 /// Inspects all `keys` in one round trip.
 pub(crate) async fn inspect_all(connection: &Connection, keys: &[Vec<u8>]) -> Result<Vec<InspectReply>, RequestError> {
