@@ -75,7 +75,7 @@ const HAND_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 ///   that is not a suspect yet.
 /// - The process keeps being killed during one long job, or other handlers outlast the time limits above.
 /// - The source keeps prefetching while a suspect runs, or trusts a delivery count that something else has raised.
-///   `RabbitMq::new` does both.
+///   `RabbitMq::new` does both, and so does `RabbitMq::connect` on a quorum queue.
 ///
 /// # Monitoring
 ///

@@ -102,8 +102,11 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// crashes the process therefore does so eight times, or more often if other such messages reset its count.
 ///
 /// The broker's count also rises when an operator views a message. From the second view on, the message is a suspect,
-/// which runs alone and holds up the others. Views dead-letter it only if they make the source copy it three times
-/// before it runs.
+/// which runs alone and holds up the others. Repeated viewing can still dead-letter a message that waits behind a backlog.
+///
+/// Two lost connections likewise turn every message that the source holds into a suspect, so a handler without a lease
+/// can take several times as long to work through them. If several messages crash the process, a harmless one is
+/// occasionally dead-lettered with them.
 ///
 /// A **classic queue** does not count them, so the source stores the count in a copy, and a redelivered message moves to
 /// the back of the queue. While suspects run, the source also cancels its subscription, so that their crashes do not
@@ -260,7 +263,7 @@ impl RabbitMq {
     }
 
     /// Sets whether the source stays subscribed to a classic queue while a [suspect](Self#crashes) runs. The default is
-    /// `false`. On a quorum queue, it always stays subscribed.
+    /// `false`. On a quorum queue, it stays subscribed.
     ///
     /// By default, a source from [`connect`](Self::connect) cancels that subscription, which has two side effects:
     ///
