@@ -12,13 +12,15 @@
 -- ARGV[6]  the TTL of an unknown outcome, in ms
 --
 -- Replies:
---   {'acquired', record}  the call may run
+--   {'acquired', record}  the call holds the claim. It measures the lease from when it first sent the request, and runs
+--                         its body only if enough of that remains
 --   {'replay', record}    an earlier call has finished, and this one returns its result
 --   {'in_flight', ms}     another call is running, and its lease lasts this long unless it is renewed
 --   {'unknown', record}   an earlier attempt may have had its side effect, so the call must not run
 --   'mismatch'            the key is bound to different arguments
---   'stale'               this is a delayed copy of a claim that its call has already given up
---   'exhausted'           the maximum number of attempts is reached
+--   'stale'               this is a delayed copy of the latest claim, which its call has already given up. A copy of an
+--                         older claim is granted like a new one, and runs nothing because its call has ended
+--   'exhausted'           the maximum number of attempts is reached. The last one may have had its side effect
 --   {'corrupt', kind}     the value is not a valid record
 
 local key, first_record, ttl, lease = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
@@ -63,6 +65,7 @@ end
 -- in `claim_unfinished`.
 local origin
 if record.state == RELEASED then
+  -- This includes AFTER_TAKEOVER, because the call that took over has already decided that running again is safe.
   origin = record.origin
 elseif record.state == UNKNOWN then
   origin = RECOVERING

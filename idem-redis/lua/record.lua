@@ -4,19 +4,24 @@
 -- Each idempotency key has one record, which is a Redis string with a TTL. A call claims the record, runs its body,
 -- and then either completes the record with a result or releases it. Each granted claim is one attempt.
 --
--- state        One of the states below.
--- codec        The encoding of the payload, or '-' if there is none.
--- scheme       How the fingerprint was computed, or UNBOUND if the next claim may have any arguments.
--- fence        The fencing token, a number that increases with each claim.
--- attempt      The number of attempts so far.
--- fingerprint  The digest of the arguments that the key is bound to.
+-- Bytes  Field
+-- 1                   The format's version, which is '1'.
+-- 2      state        One of the states below.
+-- 3      codec        The encoding of the payload, or '-' if there is none.
+-- 4      scheme       How the fingerprint was computed, or UNBOUND if the next claim may have any arguments.
+-- 5-15   fence        The fencing token, a number that increases with each claim.
+-- 16-18  attempt      The number of attempts so far.
+-- 19-40  fingerprint  The digest of the arguments that the key is bound to.
 --
 -- A finished record continues with its payload, which is the stored result. An unfinished one continues with:
 --
--- token        The random owner token of the latest claim. A request that is sent again has the same token.
--- floor        The record's remaining TTL, in ms, at which the claim's lease expires. The record outlives the lease,
---              so an attempt whose lease has expired is known to have crashed.
--- origin       What preceded the claim. In a released record, it is the origin that the next claim gets.
+-- 41-62  token        The random owner token of the latest claim. A request that is sent again has the same token.
+-- 63-75  floor        The record's remaining TTL, in ms, at which the claim's lease expires.
+-- 76     origin       What preceded the claim. In a released record, it is the origin that the next claim gets.
+--
+-- The TTL is the only clock. A claim with a TTL of 24 hours and a lease of 30 seconds has a floor of 23:59:30, and its
+-- owner renews the lease by resetting the TTL. The record outlives the lease, so a later call can see that the lease
+-- has expired. That attempt is presumed to have crashed, although its owner may only be slow.
 --
 -- All fields are strings. The fencing token and the attempt are fixed-width numbers in base 64, written with DIGITS.
 
@@ -33,8 +38,8 @@ local AFTER_TAKEOVER = 'a' -- the previous attempt ended normally, but an earlie
 local RECOVERING = 'r' -- the claim looks up an unknown outcome before it runs its body
 
 local DIGITS = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
-local NO_ATTEMPTS = '---'
-local FIRST_ATTEMPT = '--0'
+local NO_ATTEMPTS = '---' -- zero
+local FIRST_ATTEMPT = '--0' -- one
 local MAX_ATTEMPT = 'zzz'
 local MAX_FENCE = 'Ezzzzzzzzzz'
 local NO_CODEC = '-'
@@ -46,6 +51,8 @@ local ANY_ARGUMENTS = '-any-arguments--------'
 local WITHDRAWN_FLOOR = '9999999999999'
 -- Marks a tombstone: a released record that replaces a deleted result, so that no late write restores the result.
 local TOMBSTONE_FLOOR = '9999999999998'
+-- A recovering claim has a TTL of at least seven days, and at least twice its lease, so its floor is never lower.
+local MIN_RECOVERING_FLOOR = '0000302399998'
 local UNFINISHED_LENGTH = 76
 -- The TTL in ms that an operator's write gives a record without one: ten years, the longest retention.
 local LONGEST_TTL = 315360000000
@@ -126,7 +133,7 @@ local function translate_origin(record)
     changes = {origin = RECOVERING}
   elseif origin == 'r' and state == RELEASED then
     changes = {origin = record.scheme == UNBOUND and AFTER_REJECTION or FRESH}
-  elseif origin == 'r' and state == IN_FLIGHT and is_less(record.floor, '0000302399998') then
+  elseif origin == 'r' and state == IN_FLIGHT and is_less(record.floor, MIN_RECOVERING_FLOOR) then
     changes = {origin = FRESH}
   elseif origin == 't' and state == RELEASED then
     changes = {state = IN_FLIGHT, floor = WITHDRAWN_FLOOR}
@@ -205,8 +212,8 @@ local function is_tombstone(record)
   return record.state == RELEASED and record.floor == TOMBSTONE_FLOOR
 end
 
--- Returns the value that lets the next call run after an unfinished `record`. Attempts are counted from the start
--- again, but the origin still shows that an earlier one may have had a side effect.
+-- Returns the value that an operator writes to let the next call run after an unfinished `record`. Attempts are counted
+-- from the start again, but the origin still shows an earlier crash or unknown outcome.
 local function freed(record, fence)
   local origin = record.state == RELEASED and record.origin or AFTER_TAKEOVER
   return encode(record, {state = RELEASED, fence = fence, attempt = NO_ATTEMPTS, origin = origin})

@@ -10,19 +10,21 @@
 -- ARGV[3]  what the body's error implies, which a withdrawal ignores:
 --            'released'  the call may run again, but only with the same arguments
 --            'rejected'  this attempt had no side effect
---            'unknown'   the side effect may have happened, so the call must not run again
--- ARGV[4]  the TTL of a released record, in ms
+--            'unknown'   the side effect may have happened, or a recovery's lookup has failed, so no body may run
+-- ARGV[4]  the TTL of a released record, in ms. After a takeover or recovery, it is at least the claim's own TTL
 -- ARGV[5]  the TTL of an unknown outcome, in ms
 --
 -- Replies:
---   'released'         the claim has ended
---   'unknown'          the claim has ended, and the record's outcome is unknown
---   'unchanged'        the caller does not hold the claim, so nothing was written
+--   'released'         the next call may claim the key
+--   'unknown'          the record's outcome is unknown
+--   'unchanged'        nothing was written, because the caller has lost the claim or has already released it
 --   {'corrupt', kind}  the value is not a valid record
+--
+-- A server that is out of memory keeps less of the record, as the end of this script describes.
 
 -- include record.lua
 
-local key, token, fence, given_up, ttl, unknown_ttl = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+local key, token, fence, verdict, ttl, unknown_ttl = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
 local is_withdrawal = fence == ''
 
 local raw = redis.call('GET', key)
@@ -56,11 +58,13 @@ end
 -- claim gets a greater fencing token.
 local function released(attempt, had_no_effect)
   local changes = {state = RELEASED, attempt = attempt, origin = FRESH}
-  -- Any other claim has inherited its fingerprint from an attempt that may have had a side effect.
-  local has_bound_key = record.origin == AFTER_REJECTION or (record.origin == FRESH and record.attempt == FIRST_ATTEMPT)
+  -- Only the claim that bound the key may unbind it. Any other has inherited its fingerprint from an attempt that may
+  -- have had a side effect.
+  local is_first = record.origin == FRESH and record.attempt == FIRST_ATTEMPT
+  local may_unbind = is_first or record.origin == AFTER_REJECTION
   if follows_takeover(record) then
     changes.origin = AFTER_TAKEOVER
-  elseif had_no_effect and has_bound_key then
+  elseif had_no_effect and may_unbind then
     changes.origin = AFTER_REJECTION
     changes.scheme = UNBOUND
     changes.fingerprint = NO_FINGERPRINT
@@ -79,12 +83,12 @@ if is_withdrawal and (record.origin == TAKEOVER or record.origin == RECOVERING) 
 elseif is_withdrawal then
   reply = 'released'
   value = released(minus_one(record.attempt), true)
-elseif given_up == 'unknown' then
+elseif verdict == 'unknown' then
   reply = 'unknown'
   value = encode(record, {state = UNKNOWN})
 else
   reply = 'released'
-  value = released(record.attempt, given_up == 'rejected')
+  value = released(record.attempt, verdict == 'rejected')
 end
 local new_ttl = reply == 'unknown' and unknown_ttl or ttl
 
@@ -105,7 +109,7 @@ if is_withdrawal then
   return reply
 end
 if reply == 'released' and not follows_takeover(record) then
-  -- This frees the key too, but resets its attempts and fingerprint.
+  -- This frees the key and its memory. The next call counts as a first one, so it may have different arguments.
   redis.call('DEL', key)
   return reply
 end
@@ -114,5 +118,5 @@ if reply == 'released' and record.state == IN_FLIGHT then
   redis.call('PEXPIRE', key, tonumber(record.floor))
   return reply
 end
--- The caller receives the error, and sends the request again.
+-- The caller receives the error, and sends the request again. If its lease expires first, the next call finds a crash.
 return written
