@@ -122,14 +122,14 @@ impl Run {
     /// Stores a result. Fails if another call has taken over, or if the policy requires a write that did not succeed.
     fn complete(&mut self, ending: Ending, encoded: Encoded, is_recovered: bool) -> Boxed<'_, Written> {
         if self.claim.lease.loss() == Some(Loss::Lost) {
-            return Box::pin(ready(Err(self.lost(Loss::Lost))));
+            return Box::pin(ready(Err(self.superseded(ending, is_recovered))));
         }
         let kept = self.kept(encoded);
         Box::pin(async move {
             let claim = Arc::clone(&self.claim);
             let reply = match self.send(Write::Complete { claim, ending, kept: kept.clone(), is_retry: false }).await {
                 Ok(Reply::Accepted) => self.span.inside(pin!(self.pending.confirm())).await,
-                Ok(Reply::Superseded) => return Err(self.lost(Loss::Lost)),
+                Ok(Reply::Superseded) => return Err(self.superseded(ending, is_recovered)),
                 _ => {
                     self.report_unrecorded(
                         "the operation ran, but its result is not recorded: a duplicate may run it again",
@@ -261,6 +261,14 @@ impl Run {
             self.claim.lose();
         }
         self.span.refuse(Failure::LeaseLost)
+    }
+
+    /// Ends a call that has a result, but whose claim has been replaced.
+    fn superseded(&self, ending: Ending, is_recovered: bool) -> Error {
+        if ending == Ending::Completed && !is_recovered {
+            self.log_error("the body succeeded after it was superseded, so its side effect may have happened twice");
+        }
+        self.lost(Loss::Lost)
     }
 
     fn log_error(&self, message: &str) {

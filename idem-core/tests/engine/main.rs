@@ -31,6 +31,7 @@ mod refusal;
 mod renewer;
 mod stalls;
 mod states;
+mod superseded;
 mod thaw;
 mod traces;
 mod transaction;
