@@ -117,7 +117,7 @@ impl Change {
             Self::Erase => ("Leave the key finished, without a result.", "Fails with ResultNotKept without running."),
             Self::Unknown => (
                 if has_result { "Delete the result and block the key." } else { "Block the key." },
-                "Runs `recover` if there is one, and otherwise fails with UnknownOutcome.",
+                "Fails with UnknownOutcome, unless the operation has `recover` without `recover_after`.",
             ),
             _ if before == Expect::InFlight => {
                 ("Revoke the lease.", "Runs the operation, possibly concurrently with this attempt.")

@@ -11,6 +11,7 @@ pub(crate) mod mapped;
 mod prepare;
 mod provider_key;
 mod record;
+mod recovering;
 mod replay;
 pub(crate) mod run;
 mod span;
@@ -23,11 +24,13 @@ use std::fmt;
 use std::future::{Future, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Serialize;
 
 use self::attempt::Attempt;
 use self::earlier::{Earlier, Former};
+pub use self::recovering::Recovering;
 use self::replay::EarlyReturn;
 use self::run::Run;
 use crate::engine::Engine;
@@ -100,7 +103,17 @@ impl Operation {
             self.engine.as_ref().is_some_and(Engine::reads_first_release).then(|| Earlier::for_first_release(key));
         let arguments = Arguments::Listed(key.fingerprint(FingerprintBuilder::new()));
         let key = Key::of(key);
-        Call { operation: self, key, arguments, earlier, former: None, recovers: false, is_at_most_once: false }
+        let recover_after = self.site.and_then(|site| site.recover_after);
+        Call {
+            operation: self,
+            key,
+            arguments,
+            earlier,
+            former: None,
+            recovers: false,
+            recover_after,
+            is_at_most_once: false,
+        }
     }
 
     /// Like [`key`](Self::key), but leaves the key's non-key fields out of the fingerprint.
@@ -120,6 +133,7 @@ pub struct Call {
     former: Option<Arc<dyn Former>>,
     /// Whether the call has a `recover` lookup.
     recovers: bool,
+    recover_after: Option<Duration>,
     is_at_most_once: bool,
 }
 
@@ -277,7 +291,8 @@ impl<E> Judged<E> {
     /// it fails, the outcome remains unknown. The lookup holds a claim, so only one call recovers at a time.
     ///
     /// Return `None` only if the side effect has not happened and will not happen. A delayed request from the crashed
-    /// worker can still arrive after your lookup, and only the downstream system can reject it.
+    /// worker can still arrive after your lookup, and only the downstream system can reject it. Give it time to
+    /// arrive first with [`after`](Recovering::after).
     ///
     /// After `None`, the body runs as a takeover, provided that a third of the lease remains. Otherwise the call fails
     /// with [`UnknownOutcome`](crate::ErrorKind::UnknownOutcome). If the lookup fails or crashes, the next call tries
@@ -325,50 +340,6 @@ impl<E> Judged<E> {
     }
 }
 
-/// A call with a recovery lookup, created by [`Judged::recover`].
-#[must_use = "a call does nothing until it runs"]
-pub struct Recovering<E, A> {
-    pub(crate) judged: Judged<E>,
-    pub(crate) recover: A,
-}
-
-impl<E, A> Recovering<E, A> {
-    /// Runs `body` like [`Call::run`], unless `recover` finds the result of an earlier attempt.
-    ///
-    /// # Errors
-    ///
-    /// The same as [`Call::run`], and an error of `recover`, unchanged.
-    pub async fn run<T, B>(self, body: B) -> Result<T, E>
-    where
-        T: Keepable,
-        E: CarriesIdem,
-        A: AsyncFnOnce() -> Result<Option<T>, E>,
-        B: AsyncFnOnce(Attempt) -> Result<T, E>,
-    {
-        self.run_as(returns(), body).await
-    }
-
-    async fn run_as<T, B>(self, mut returns: Returns<Result<T, E>, E>, body: B) -> Result<T, E>
-    where
-        A: AsyncFnOnce() -> Result<Option<T>, E>,
-        B: AsyncFnOnce(Attempt) -> Result<T, E>,
-    {
-        let Self { judged: Judged { call, errors }, recover } = self;
-        returns.errors = errors;
-        let run = match call.recovering().begin(&returns).await {
-            Ok(run) => run,
-            Err(early) => return early.into_reply(&returns),
-        };
-        let recover = pin!(async { returns.recovered(recover().await) });
-        let mut run = match run.recover(&returns, recover).await {
-            Ok(run) => run,
-            Err(reply) => return reply,
-        };
-        let body = pin!(body(run.begin()));
-        run.run(&returns, body).await
-    }
-}
-
 impl fmt::Debug for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Call").field("operation", &self.operation).finish_non_exhaustive()
@@ -378,11 +349,5 @@ impl fmt::Debug for Call {
 impl<E> fmt::Debug for Judged<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Judged").field("call", &self.call).finish_non_exhaustive()
-    }
-}
-
-impl<E, A> fmt::Debug for Recovering<E, A> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Recovering").field("judged", &self.judged).finish_non_exhaustive()
     }
 }

@@ -50,6 +50,8 @@ struct Inner {
 pub(crate) enum Failure {
     #[error("another call with this key is in flight")]
     InFlight { retry_after: Duration },
+    #[error("the outcome of an earlier attempt is unknown; a retry looks it up once `recover_after` has passed")]
+    Settling { retry_after: Duration },
     #[error("the transaction's snapshot may hide the result of a duplicate; retry in a new transaction")]
     StaleSnapshot(#[source] Cause),
     #[error(
@@ -105,7 +107,8 @@ pub(crate) enum Failure {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// Another call with this key is running. Try again after [`retry_after`](Error::retry_after).
+    /// Another call with this key is running, or its request may still be pending [downstream](crate::Recovering::after).
+    /// Try again after [`retry_after`](Error::retry_after).
     InFlight,
     /// The key was already used with different arguments. A failed call binds the key too, unless
     /// [`reject`](crate::Errors::reject) selects its error.
@@ -189,7 +192,7 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match &self.0.failure {
-            Failure::InFlight { .. } | Failure::StaleSnapshot(_) => ErrorKind::InFlight,
+            Failure::InFlight { .. } | Failure::Settling { .. } | Failure::StaleSnapshot(_) => ErrorKind::InFlight,
             Failure::Mismatch => ErrorKind::Mismatch,
             Failure::InvalidKey(_) | Failure::InvalidArguments(_) => ErrorKind::InvalidKey,
             Failure::UnknownOutcome { .. } => ErrorKind::UnknownOutcome,
@@ -235,11 +238,12 @@ impl Error {
     /// header or a redelivery delay.
     ///
     /// For a conflict, the delay is at most one second while the other call is renewing its lease. If renewals have
-    /// stopped, that call has probably crashed, and the delay is the remainder of its lease.
+    /// stopped, that call has probably crashed, and the delay is the remainder of its lease. For an unknown outcome
+    /// under [`recover_after`](crate::Recovering::after), it is the time until the lookup may start.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self.0.failure {
-            Failure::InFlight { retry_after } => Some(retry_after),
+            Failure::InFlight { retry_after } | Failure::Settling { retry_after } => Some(retry_after),
             Failure::StaleSnapshot(_) => Some(Duration::ZERO),
             Failure::LeaseLost
             | Failure::Store(_)

@@ -39,6 +39,9 @@ const LONGEST_TTL: u64 = 3650 * 86_400_000;
 /// withdrawal changes nothing.
 const WITHDRAWN_FLOOR: u64 = 9_999_999_999_999;
 
+/// The `Owner::floor` of a key that an operator has blocked. No claim has it, because a TTL is at least twice the lease.
+const BLOCKED_FLOOR: u64 = 0;
+
 /// The `Owner::floor` of a tombstone: a released record that replaces a deleted result, so that no late write restores
 /// the result.
 const TOMBSTONE_FLOOR: u64 = 9_999_999_999_998;

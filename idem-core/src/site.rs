@@ -17,6 +17,7 @@ pub struct Site {
     retention: Option<Duration>,
     lease: Option<Duration>,
     wait: Option<Duration>,
+    pub(crate) recover_after: Option<Duration>,
     /// The source location of the attribute.
     pub(crate) location: &'static Location<'static>,
     /// The ID of the engine that last verified that no other function uses this name.
@@ -34,6 +35,7 @@ impl Site {
             retention: None,
             lease: None,
             wait: None,
+            recover_after: None,
             location: Location::caller(),
             known_to: AtomicU64::new(0),
         }
@@ -66,6 +68,13 @@ impl Site {
     #[must_use]
     pub const fn wait(mut self, limit: Duration) -> Self {
         self.wait = Some(limit);
+        self
+    }
+
+    /// Sets the attribute's `recover_after` option.
+    #[must_use]
+    pub const fn recover_after(mut self, delay: Duration) -> Self {
+        self.recover_after = Some(delay);
         self
     }
 

@@ -27,6 +27,7 @@ pub(crate) struct Args {
     pub(crate) reject: Option<ParsedArg<Predicate>>,
     pub(crate) map_err: Option<ParsedArg<Conversion>>,
     pub(crate) recover: Option<ParsedArg<Expr>>,
+    pub(crate) recover_after: Option<ParsedArg<Duration>>,
     pub(crate) detach: Option<ParsedArg<Flag>>,
     pub(crate) tx: Option<ParsedArg<Tx>>,
     pub(crate) krate: Option<ParsedArg<Path>>,
@@ -34,7 +35,8 @@ pub(crate) struct Args {
 
 /// All keywords, for the error about an unknown one.
 const KEYWORDS: &str = "`key`, `name`, `scope`, `skip`, `skip_all`, `fingerprint`, `policy`, `retention`, `lease`, `wait`, \
-                        `engine`, `at_most_once`, `unknown`, `keep`, `reject`, `map_err`, `recover`, `detach`, `tx`, `crate`";
+                        `engine`, `at_most_once`, `unknown`, `keep`, `reject`, `map_err`, `recover`, `recover_after`, \
+                        `detach`, `tx`, `crate`";
 
 impl Parse for Args {
     fn parse(input: ParseStream<'_>) -> Result<Self> {
@@ -61,6 +63,7 @@ impl Parse for Args {
                 "reject" => set(&mut args.reject, keyword, input)?,
                 "map_err" => set(&mut args.map_err, keyword, input)?,
                 "recover" => set(&mut args.recover, keyword, input)?,
+                "recover_after" => set(&mut args.recover_after, keyword, input)?,
                 "detach" => set(&mut args.detach, keyword, input)?,
                 "tx" => set(&mut args.tx, keyword, input)?,
                 "crate" => set(&mut args.krate, keyword, input)?,
@@ -296,7 +299,7 @@ mod tests {
             error("kye = id"),
             "unknown argument `kye`; expected one of `key`, `name`, `scope`, `skip`, `skip_all`, \
              `fingerprint`, `policy`, `retention`, `lease`, `wait`, `engine`, `at_most_once`, `unknown`, `keep`, `reject`, \
-             `map_err`, `recover`, `detach`, `tx`, `crate`"
+             `map_err`, `recover`, `recover_after`, `detach`, `tx`, `crate`"
         );
         assert_eq!(error("at_most_once = true"), "this argument takes no value; write its name alone");
         assert_eq!(error("key = a, key = b"), "duplicate argument `key`");

@@ -174,9 +174,10 @@ fn site(operation: &Operation) -> TokenStream {
     let retention = operation.options.retention.as_ref().map(|retention| duration_setter("retention", retention));
     let lease = operation.options.lease.as_ref().map(|lease| duration_setter("lease", lease));
     let wait = operation.options.wait.as_ref().map(|wait| duration_setter("wait", wait));
+    let recover_after = operation.options.recover_after.as_ref().map(|delay| duration_setter("recover_after", delay));
     quote_spanned! {mixed_site=>
         {
-            static SITE: #krate::__private::Site = #krate::__private::Site::#name #retention #lease #wait;
+            static SITE: #krate::__private::Site = #krate::__private::Site::#name #retention #lease #wait #recover_after;
             &SITE
         }
     }

@@ -20,6 +20,7 @@ pub(crate) struct Options {
     pub(crate) reject: Option<Expr>,
     pub(crate) map_err: Option<Expr>,
     pub(crate) recover: Option<Expr>,
+    pub(crate) recover_after: Option<Duration>,
     pub(crate) detach: Option<Detach>,
     /// The argument that is the caller's transaction.
     pub(crate) tx: Option<Ident>,
@@ -42,6 +43,7 @@ impl Options {
             ));
         }
         check_durations(args)?;
+        check_recover_after(args)?;
         Ok(Self {
             policy: args.policy.take().map(|arg| arg.value),
             retention: args.retention.take().map(|arg| arg.value),
@@ -53,6 +55,7 @@ impl Options {
             reject: args.reject.take().map(|arg| arg.value.0),
             map_err: args.map_err.take().map(|arg| arg.value.0),
             recover: args.recover.take().map(|arg| arg.value),
+            recover_after: args.recover_after.take().map(|arg| arg.value),
             detach,
             tx,
         })
@@ -67,6 +70,7 @@ fn check_tx_conflicts(args: &Args) -> Result<()> {
         (keyword(args.at_most_once.as_ref()), rolled_back),
         (keyword(args.unknown.as_ref()), rolled_back),
         (keyword(args.recover.as_ref()), rolled_back),
+        (keyword(args.recover_after.as_ref()), rolled_back),
         (keyword(args.keep.as_ref()), "errors are rolled back; to store a permanent failure, return it inside `Ok`"),
         (keyword(args.reject.as_ref()), "every error is rolled back, so the key already accepts different arguments"),
         (keyword(args.detach.as_ref()), "a spawned task cannot borrow the caller's transaction"),
@@ -116,6 +120,23 @@ fn check_durations(args: &Args) -> Result<()> {
             lease.literal.span(),
             format!("`lease` must be shorter than `retention`, which is \"{}\" here", retention.literal.value()),
         ));
+    }
+    Ok(())
+}
+
+/// The longest `recover_after` that a call accepts.
+const ONE_DAY_MILLIS: u64 = 86_400_000;
+
+fn check_recover_after(args: &Args) -> Result<()> {
+    let Some(ParsedArg { keyword, value }) = &args.recover_after else { return Ok(()) };
+    if args.recover.is_none() {
+        return Err(Error::new(
+            keyword.span(),
+            "`recover_after` requires `recover`, which is the lookup that it delays",
+        ));
+    }
+    if value.millis > ONE_DAY_MILLIS {
+        return Err(Error::new(value.literal.span(), "`recover_after` must be at most one day (\"1d\")"));
     }
     Ok(())
 }

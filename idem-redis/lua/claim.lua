@@ -10,12 +10,15 @@
 --          outcome up first
 -- ARGV[5]  the maximum number of attempts, in base 64, or '' for no limit
 -- ARGV[6]  the TTL of an unknown outcome, in ms
+-- ARGV[7]  optional: how long after an attempt's lease has expired the call may look its outcome up, in ms. It
+--          overrides ARGV[4]
 --
 -- Replies:
 --   {'acquired', record}  the call holds the claim. It measures the lease from when it first sent the request, and runs
 --                         its body only if enough of that remains
 --   {'replay', record}    an earlier call has finished, and this one returns its result
 --   {'in_flight', ms}     another call is running, and its lease lasts this long unless it is renewed
+--   {'settling', ms}      an earlier attempt may have had its side effect, and the call may look that up in this time
 --   {'unknown', record}   an earlier attempt may have had its side effect, so the call must not run
 --   'mismatch'            the key is bound to different arguments
 --   'stale'               this is a delayed copy of the latest claim, which its call has already given up. A copy of an
@@ -53,6 +56,12 @@ end
 local request = split(first_record)
 -- The record has the request's token if an earlier copy of this request was granted, and its reply was lost or late.
 local is_own = record.token == request.token
+local recover_after = ARGV[7]
+if recover_after then
+  -- A key that an operator has blocked has no lease from which to count.
+  local is_blocked = record.state == UNKNOWN and record.floor == BLOCKED_FLOOR
+  on_crash = is_blocked and 'refuse' or 'recover'
+end
 if record.state == UNKNOWN and (is_own or on_crash ~= 'recover') then
   return {'unknown', record.raw}
 end
@@ -88,6 +97,18 @@ else
     local unknown = encode(record, {state = UNKNOWN})
     redis.call('SET', key, unknown, 'PX', unknown_ttl)
     return {'unknown', unknown}
+  end
+end
+
+-- Recording an unknown outcome resets the TTL, so it counts as a last renewal of the lease. See `settling_left`.
+if recover_after and record.state ~= RELEASED then
+  local left = lease_left(key, record)
+  if not left then
+    return {'corrupt', 'no_expiry'}
+  end
+  local wait = left + tonumber(recover_after)
+  if wait > 0 then
+    return {'settling', wait}
   end
 end
 

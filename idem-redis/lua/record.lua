@@ -49,6 +49,8 @@ local NO_FINGERPRINT = '----------------------'
 local ANY_ARGUMENTS = '-any-arguments--------'
 -- Marks a takeover or recovery that was withdrawn before it ran. It exceeds every TTL, so the lease has expired.
 local WITHDRAWN_FLOOR = '9999999999999'
+-- Marks a key that an operator has blocked. No claim has this floor, because a TTL is at least twice the lease.
+local BLOCKED_FLOOR = '0000000000000'
 -- Marks a tombstone: a released record that replaces a deleted result, so that no late write restores the result.
 local TOMBSTONE_FLOOR = '9999999999998'
 -- A recovering claim has a TTL of at least seven days, and at least twice its lease, so its floor is never lower.

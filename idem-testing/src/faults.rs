@@ -68,6 +68,7 @@ pub struct Faults(Arc<Mutex<State>>);
 struct State {
     rules: Vec<Rule>,
     injected: usize,
+    /// The longest time for which a crashed attempt holds its key: the lease, plus any `recover_after`.
     longest_lease: Duration,
 }
 

@@ -159,7 +159,8 @@ impl<S: Store> Store for FaultyStore<S> {
     }
 
     async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
-        self.faults.record_lease(Duration::from_millis(request.lease));
+        let recover_after = request.recover_after.unwrap_or(0);
+        self.faults.record_lease(Duration::from_millis(request.lease + recover_after));
         forward!(self.claim(request), Claim).await
     }
 

@@ -5,6 +5,9 @@ use idem::store::protocol::{Amendment, GivenUp, OnCrash};
 use idem::store::record::{Ending, Kept};
 use proptest::prelude::*;
 
+/// The delay of a claim with `recover_after`, in milliseconds.
+pub(crate) const RECOVER_AFTER: u64 = 25_000;
+
 /// One step. Claims are numbered as they are made, the latest first; a later step names one of those.
 #[derive(Debug, Clone)]
 pub(crate) enum Action {
@@ -51,6 +54,7 @@ pub(crate) struct Claiming {
     pub(crate) other_arguments: bool,
     pub(crate) proposed: u64,
     pub(crate) on_crash: OnCrash,
+    pub(crate) recover_after: Option<u64>,
     pub(crate) max_attempts: Option<u32>,
     pub(crate) lease: u64,
     pub(crate) ttl: u64,
@@ -83,6 +87,10 @@ pub(crate) enum Seen {
 #[derive(Debug, Clone)]
 pub(crate) enum Disturbance {
     LeaseEnds,
+    /// The wait of `RECOVER_AFTER` has just passed, or ends in ten seconds.
+    Settles {
+        is_due: bool,
+    },
     Vanishes,
     GoesBack {
         by: usize,
@@ -158,11 +166,13 @@ fn claiming() -> impl Strategy<Value = Claiming> {
     // On both sides of the least time that an unknown outcome is remembered.
     let ttl = prop_oneof![Just(60_000_u64), Just(8 * 86_400_000)];
     let lease = prop_oneof![Just(10_000_u64), Just(20_000)];
-    (prop::bool::weighted(0.1), proposed, on_crash, max_attempts, lease, ttl).prop_map(
-        |(other_arguments, proposed, on_crash, max_attempts, lease, ttl)| Claiming {
+    let recover_after = prop_oneof![6 => Just(None), 3 => Just(Some(RECOVER_AFTER)), 1 => Just(Some(0))];
+    (prop::bool::weighted(0.1), proposed, on_crash, recover_after, max_attempts, lease, ttl).prop_map(
+        |(other_arguments, proposed, on_crash, recover_after, max_attempts, lease, ttl)| Claiming {
             other_arguments,
             proposed,
             on_crash,
+            recover_after,
             max_attempts,
             lease,
             ttl,
@@ -201,6 +211,7 @@ fn seen() -> impl Strategy<Value = Seen> {
 fn disturbance() -> impl Strategy<Value = Disturbance> {
     prop_oneof![
         10 => Just(Disturbance::LeaseEnds),
+        6 => any::<bool>().prop_map(|is_due| Disturbance::Settles { is_due }),
         2 => Just(Disturbance::Vanishes),
         6 => (1_usize..8).prop_map(|by| Disturbance::GoesBack { by }),
         2 => Just(Disturbance::LosesItsExpiry),

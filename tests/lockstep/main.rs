@@ -102,7 +102,7 @@ fn cases() -> u32 {
 
 /// The replies that the sequences must have met. Without them, the test would agree on nothing.
 const REPLIES: [(&str, &str); 7] = [
-    ("claim", "Acquired InFlight Replay Mismatch Stale Unknown Exhausted Corrupt"),
+    ("claim", "Acquired InFlight Settling Settled Replay Mismatch Stale Unknown Exhausted Corrupt"),
     ("renew", "Renewed Restored Unknown Absent Lost Corrupt"),
     ("complete", "Completed Already Restored Absent Lost Corrupt"),
     ("release", "Released Unknown Unchanged Corrupt"),

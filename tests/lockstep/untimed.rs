@@ -24,6 +24,7 @@ impl Untimed for ClaimReply {
     fn untimed(self) -> (Self, Vec<Duration>) {
         match self {
             Self::InFlight { left } => (Self::InFlight { left: Duration::ZERO }, vec![left]),
+            Self::Settling { left } => (Self::Settling { left: Duration::ZERO }, vec![left]),
             other => (other, Vec::new()),
         }
     }

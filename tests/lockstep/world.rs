@@ -9,7 +9,7 @@ use idem::store::protocol::{
     self, Amend, AmendReply, Amendment, Claim, ClaimReply, CompleteReply, Expected, GivenUp, Grant, InspectReply,
     ReleaseReply, RenewReply, Resolution, ResolveReply, Step, Stored, Write,
 };
-use idem::store::record::{Corrupt, Kept, Record, State, attempt_text};
+use idem::store::record::{Corrupt, Kept, Origin, Record, State, attempt_text};
 use idem::{Codec, Fence};
 use tokio::runtime::Runtime;
 
@@ -99,7 +99,8 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         claim.ttl = claiming.ttl;
         claim.on_crash = claiming.on_crash;
         claim.max_attempts = claiming.max_attempts;
-        if claim.on_crash == protocol::OnCrash::Recover {
+        claim.recover_after = claiming.recover_after;
+        if claim.on_crash == protocol::OnCrash::Recover || claim.recover_after.is_some() {
             claim.ttl = claim.ttl.max(protocol::UNKNOWN_TTL);
         }
         claim
@@ -112,6 +113,11 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
             protocol::claim(stored, &claim)
         });
         let grant = if let ClaimReply::Acquired(grant) = reply { Some(grant) } else { None };
+        if claim.recover_after == Some(action::RECOVER_AFTER)
+            && grant.is_some_and(|grant| grant.origin == Origin::Recovering)
+        {
+            self.met.insert("claim Settled".to_owned());
+        }
         self.claims.push((claim, grant));
     }
 
@@ -269,6 +275,13 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
                 // To just at the floor: the lease is over exactly there.
                 let Ok(Record { state: State::InFlight(owner), .. }) = record(&held) else { return };
                 held.left = Some(owner.floor.clamp(10_000, 2 * protocol::UNKNOWN_TTL));
+            }
+            Disturbance::Settles { is_due } => {
+                let Ok(Record { state: State::InFlight(owner) | State::Unknown(owner), .. }) = record(&held) else {
+                    return;
+                };
+                let due = owner.floor.saturating_sub(action::RECOVER_AFTER).clamp(10_000, 2 * protocol::UNKNOWN_TTL);
+                held.left = Some(if *is_due { due } else { due + 10_000 });
             }
             Disturbance::Vanishes => return self.place.write(None),
             Disturbance::LosesItsExpiry => held.left = None,

@@ -80,8 +80,8 @@ pub(crate) struct Args {
     erase: bool,
     /// Block the key again, which takes back --run-again
     ///
-    /// By default, this applies to released records. The next call runs `recover` if there is one, and otherwise fails
-    /// with `UnknownOutcome`.
+    /// By default, this applies to released records. The next call fails with `UnknownOutcome`, unless the operation
+    /// has `recover` without `recover_after`.
     #[arg(long, group = "outcome")]
     unknown: bool,
     /// For the HTTP layer: duplicates get a response with this status code

@@ -107,6 +107,7 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
 
 fn next_call(status: Status, state: &State) -> &'static str {
     let was_recovering = state.owner().is_some_and(|owner| owner.origin == Origin::Recovering);
+    let is_blocked_by_operator = state.owner().is_some_and(|owner| owner.floor == 0);
     let has_result = state.kept().is_some_and(|(_, kept)| !kept.payload.is_empty());
     match status {
         Status::InFlight { .. } => "Fails with InFlight, or waits under OnConflict::Wait.",
@@ -114,8 +115,12 @@ fn next_call(status: Status, state: &State) -> &'static str {
             "Takes over and runs the operation again by default. Runs `recover` first if there is one. Fails with \
              UnknownOutcome under `at_most_once` or OnCrash::Refuse."
         }
+        Status::Unknown if is_blocked_by_operator => {
+            "Fails with UnknownOutcome, unless the operation has `recover` without `recover_after`."
+        }
         Status::Crashed | Status::Unknown => {
-            "Runs `recover` if there is one. Otherwise fails with UnknownOutcome until the record is resolved or expires."
+            "Runs `recover` if there is one, once any `recover_after` has passed. Otherwise fails with UnknownOutcome \
+             until the record is resolved or expires."
         }
         Status::Released => "Runs the operation, unless max_attempts has been reached.",
         Status::Completed if has_result => "Returns the stored result without running.",

@@ -93,9 +93,11 @@ async fn a_released_or_absent_key_is_marked_as_done() {
 async fn run_again_is_taken_back() {
     on_every_store(async |shop, shell| {
         shop.time_out("a", true).await;
+        shell.prints(0, "idem show pay::a", "once any `recover_after` has passed");
         let resolve = format!("idem resolve {} --yes", shell.target("pay::a"));
         shell.exits(0, &format!("{resolve} --run-again && {resolve} --unknown && {resolve} --unknown"));
         shell.exits(4, &format!("{resolve} --run-again"));
+        shell.prints(0, "idem show pay::a", "`recover` without `recover_after`");
         assert_eq!(shop.pay("a").await, Err(Some(ErrorKind::UnknownOutcome)));
         shell.exits(0, &format!("idem resolve {} --completed 7 --yes", shell.target("pay::a")));
         assert_eq!(shop.pay("a").await, Ok(7));

@@ -106,6 +106,7 @@ impl Decision {
         Err(match reply {
             ClaimReply::Replay(stored) => return Ok(Self::Replay { replay: stored, is_confirmed: true }),
             ClaimReply::InFlight { left } => in_flight(left, lease),
+            ClaimReply::Settling { left } => Failure::Settling { retry_after: left },
             ClaimReply::Mismatch => Failure::Mismatch,
             ClaimReply::Unknown { fence } => Failure::UnknownOutcome { fence },
             ClaimReply::Exhausted => Failure::Exhausted,
@@ -314,7 +315,7 @@ impl Claiming {
                 Err(Failure::Mismatch) if self.locations.is_some() || self.former.is_some() => {
                     decision = Box::pin(self.send_former(target)).await;
                 }
-                Err(Failure::Exhausted) if self.claim.on_crash == OnCrash::Recover => {
+                Err(Failure::Exhausted) if self.policy.on_crash == OnCrash::Recover => {
                     decision = Box::pin(self.send_for_lookup(target)).await;
                 }
                 _ => {}

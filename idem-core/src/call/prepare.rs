@@ -1,5 +1,7 @@
 //! Validates a call, and determines its policy, claim and locations.
 
+use std::time::Duration;
+
 use super::claim::{Claiming, Prepared};
 use super::locations::{Locations, Parts};
 use super::span::{self, CallSpan};
@@ -12,6 +14,10 @@ use crate::policy::{ConfigError, Policy, millis};
 use crate::protocol::{Claim, OnCrash};
 use crate::record::{Fence, Token};
 use crate::unique::unique_id;
+
+/// The longest `recover_after`. An unknown outcome outlives its lease by at least three and a half days, so it cannot
+/// expire during the wait.
+const MAX_RECOVER_AFTER: Duration = Duration::from_secs(86_400);
 
 impl Call {
     pub(super) fn validate(mut self, may_be_unknown: bool, in_tx: bool) -> Result<Box<Claiming>, Error> {
@@ -45,7 +51,8 @@ impl Call {
             proposed: Fence::new(0),
             lease: millis(policy.lease),
             ttl: policy.unfinished_ttl(may_be_unknown || policy.on_crash != OnCrash::Rerun),
-            on_crash: policy.on_crash,
+            on_crash: if self.recover_after.is_some() { OnCrash::Refuse } else { policy.on_crash },
+            recover_after: self.recover_after.map(millis),
             max_attempts: policy.max_attempts.map(u32::from),
             max_result: policy.max_result,
         };
@@ -81,6 +88,10 @@ impl Call {
             policy = policy.on_crash(OnCrash::Recover);
         } else if policy.on_crash == OnCrash::Recover {
             return Err(ConfigError::NoRecover);
+        }
+        // The wait is measured by the record's TTL, which `release_retention` would change.
+        if self.recover_after.is_some_and(|delay| delay > MAX_RECOVER_AFTER || policy.release_retention.is_some()) {
+            return Err(ConfigError::RecoverAfter);
         }
         if self.operation.policy.is_some() && policy.weakens(&base).next().is_some() {
             engine.instrumentation().for_operation(self.operation.name.clone()).weak_policy.call_once(|| {

@@ -160,6 +160,8 @@ impl CallSpan {
         let outcome = kind.as_str();
         self.end(outcome);
         match kind {
+            // No call is running, and the unknown outcome has already been counted or will be counted as a takeover.
+            ErrorKind::InFlight if matches!(error.failure(), Failure::Settling { .. }) => {}
             ErrorKind::InFlight => self.instruments.add_one(metrics::CONFLICTS),
             ErrorKind::Mismatch => self.instruments.add_one(metrics::MISMATCHES),
             ErrorKind::UnknownOutcome => self.instruments.add_one(metrics::UNKNOWN_OUTCOMES),

@@ -76,6 +76,7 @@ impl Intent {
             ttl: TTL,
             on_crash: OnCrash::Rerun,
             max_attempts: None,
+            recover_after: None,
             max_result: 0,
         }
     }

@@ -99,7 +99,7 @@ impl Pending {
             // withdrawn.
             Ok((_, ClaimReply::Unknown { fence })) => *fence >= claim.proposed,
             // A reply this late may be to a retry. The try that timed out can still arrive after the key is free again.
-            Ok((sent, ClaimReply::InFlight { .. })) => {
+            Ok((sent, ClaimReply::InFlight { .. } | ClaimReply::Settling { .. })) => {
                 sent.at.elapsed() >= timing::first_try(self.engine.store().timeout())
             }
             Ok(_) => false,

@@ -5,7 +5,7 @@ use crate::identity::Identity;
 use crate::record::{Corrupt, Ending, Fence, Kept, Origin, Owner, Record, State, Token};
 
 use super::resolve::freed;
-use super::{InspectReply, Inspection, Status, Step, Stored, TOMBSTONE_FLOOR, Write, inspect};
+use super::{BLOCKED_FLOOR, InspectReply, Inspection, Status, Step, Stored, TOMBSTONE_FLOOR, Write, inspect};
 
 /// The request of [`Store::amend`](crate::Store::amend).
 #[derive(Debug, Clone)]
@@ -116,7 +116,9 @@ impl Amend {
     pub fn first_record(&self) -> Option<Record> {
         let state = match &self.amendment {
             Amendment::Finished(ending, kept) => State::finished(*ending, kept.clone()),
-            Amendment::Unknown => State::Unknown(Owner { token: self.token, floor: 0, origin: Origin::AfterTakeover }),
+            Amendment::Unknown => {
+                State::Unknown(Owner { token: self.token, floor: BLOCKED_FLOOR, origin: Origin::AfterTakeover })
+            }
             Amendment::Forget => return None,
         };
         Some(Record { fingerprint: Some(Fingerprint::ANY), fence: self.fence, attempt: 1, state })

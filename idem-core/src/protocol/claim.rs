@@ -6,7 +6,7 @@ use crate::fingerprint::Fingerprint;
 use crate::identity::Identity;
 use crate::record::{Corrupt, Ending, Fence, Kept, MAX_ATTEMPT, Origin, Owner, Record, State, Token};
 
-use super::{Step, Stored, UNKNOWN_TTL, WITHDRAWN_FLOOR};
+use super::{BLOCKED_FLOOR, Step, Stored, UNKNOWN_TTL, WITHDRAWN_FLOOR};
 
 /// The request of [`Store::claim`](crate::Store::claim).
 #[derive(Debug, Clone)]
@@ -24,11 +24,17 @@ pub struct Claim {
     pub lease: u64,
     /// The TTL of the unfinished record in milliseconds; at least twice the lease.
     ///
-    /// With `OnCrash::Recover` it must be at least [`UNKNOWN_TTL`]. Release 0.1.0 marked an ordinary retry with the
-    /// byte that now marks a recovering claim, so only the long TTL tells the two apart.
+    /// With `OnCrash::Recover` or `recover_after`, it must be at least [`UNKNOWN_TTL`]. Release 0.1.0 marked an
+    /// ordinary retry with the byte that now marks a recovering claim, so only the long TTL tells the two apart.
     pub ttl: u64,
     /// What to do if this call finds a crashed attempt.
     pub on_crash: OnCrash,
+    /// How long after the previous attempt's lease has expired this call may recover it, in milliseconds. See
+    /// [`Recovering::after`](crate::Recovering::after).
+    ///
+    /// It overrides `on_crash`, which the engine then sets to [`OnCrash::Refuse`]. A store that ignores this field
+    /// therefore blocks the key, and never recovers early.
+    pub recover_after: Option<u64>,
     /// The maximum number of attempts.
     pub max_attempts: Option<u32>,
     /// The size of the largest result that the reply is expected to carry, which decides how long the engine waits.
@@ -58,6 +64,11 @@ pub enum ClaimReply {
     /// Another call owns the claim.
     InFlight {
         /// The remaining lease.
+        left: Duration,
+    },
+    /// The outcome of an earlier attempt is unknown, and [`Claim::recover_after`] has not passed; nothing was written.
+    Settling {
+        /// The time until a claim can be granted.
         left: Duration,
     },
     /// The operation has finished with this stored result.
@@ -118,6 +129,15 @@ impl Claim {
         let owner = Owner { token: self.token, floor, origin };
         Record { fingerprint: Some(self.fingerprint), fence, attempt, state: State::InFlight(owner) }
     }
+
+    /// Returns whether this call may look up the unknown outcome of `owner`, now or later.
+    fn may_recover(&self, owner: &Owner) -> bool {
+        match self.recover_after {
+            // A key that an operator has blocked has no lease from which to count.
+            Some(_) => owner.floor != BLOCKED_FLOOR,
+            None => self.on_crash == OnCrash::Recover,
+        }
+    }
 }
 
 impl Grant {
@@ -169,7 +189,7 @@ pub fn recognise(record: &Record, request: &Claim) -> Option<ClaimReply> {
         }
         State::InFlight(owner) if owner.token == request.token => Grant::of(record).map(ClaimReply::Acquired),
         State::Released(owner) if owner.token == request.token => Some(ClaimReply::Stale),
-        State::Unknown(owner) if owner.token == request.token || request.on_crash != OnCrash::Recover => {
+        State::Unknown(owner) if owner.token == request.token || !request.may_recover(owner) => {
             Some(ClaimReply::Unknown { fence: record.fence })
         }
         State::InFlight(_) | State::Released(_) | State::Unknown(_) => None,
@@ -189,7 +209,7 @@ fn claim_unfinished(stored: Stored<'_>, request: &Claim) -> Result<Step<ClaimRep
                 let left = Duration::from_millis(left.min(request.lease));
                 return Ok(Step::unchanged(ClaimReply::InFlight { left }));
             }
-            match after_crash(owner, request.on_crash) {
+            match after_crash(owner, request) {
                 Some(origin) => origin,
                 None => return Ok(mark_unknown(record, *owner, request)),
             }
@@ -198,6 +218,9 @@ fn claim_unfinished(stored: Stored<'_>, request: &Claim) -> Result<Step<ClaimRep
         State::Unknown(_) => Origin::Recovering,
         State::Completed(_) | State::Failed(_) => return Err(Corrupt::Unreadable),
     };
+    if let Some(left) = settling_left(stored, request)? {
+        return Ok(Step::unchanged(ClaimReply::Settling { left }));
+    }
     // The attempt count saturates at `MAX_ATTEMPT`, so a higher limit would never be reached.
     if request.max_attempts.is_some_and(|limit| record.attempt >= limit.min(MAX_ATTEMPT)) {
         return Ok(Step::unchanged(ClaimReply::Exhausted));
@@ -210,12 +233,27 @@ fn claim_unfinished(stored: Stored<'_>, request: &Claim) -> Result<Step<ClaimRep
 /// Returns the origin of a claim that follows a crashed attempt, or `None` if the outcome must be recorded as unknown.
 ///
 /// A recovering claim that crashed leaves the outcome unknown, so only a call with `recover` may follow it.
-const fn after_crash(owner: &Owner, on_crash: OnCrash) -> Option<Origin> {
-    match (on_crash, owner.origin) {
+const fn after_crash(owner: &Owner, request: &Claim) -> Option<Origin> {
+    if request.recover_after.is_some() {
+        return Some(Origin::Recovering);
+    }
+    match (request.on_crash, owner.origin) {
         (OnCrash::Recover, _) => Some(Origin::Recovering),
         (OnCrash::Refuse, _) | (OnCrash::Rerun, Origin::Recovering) => None,
         (OnCrash::Rerun, _) => Some(Origin::Takeover),
     }
+}
+
+/// Returns how long a call with `recover_after` must still wait before it recovers, or `None` if it need not wait.
+///
+/// The floor minus the TTL is the time since the lease expired. Recording an unknown outcome resets the TTL, so it
+/// counts as a last renewal.
+fn settling_left(stored: Stored<'_>, request: &Claim) -> Result<Option<Duration>, Corrupt> {
+    let (State::InFlight(owner) | State::Unknown(owner)) = &stored.record.state else { return Ok(None) };
+    let Some(recover_after) = request.recover_after else { return Ok(None) };
+    let ttl_left = stored.left.ok_or(Corrupt::NoExpiry)?;
+    let left = ttl_left.saturating_add(recover_after).saturating_sub(owner.floor);
+    Ok((left > 0).then(|| Duration::from_millis(left)))
 }
 
 fn mark_unknown(record: &Record, owner: Owner, request: &Claim) -> Step<ClaimReply> {

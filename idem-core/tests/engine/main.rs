@@ -27,6 +27,7 @@ mod overload;
 mod polling;
 mod protocol;
 mod provider_keys;
+mod recover_after;
 mod refusal;
 mod renewer;
 mod stalls;

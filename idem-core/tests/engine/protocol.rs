@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use idem_core::conformance::Intent;
 use idem_core::protocol::{self, Claim, ClaimReply, Grant, OnCrash, ReleaseReply, RenewReply, Step, Stored, Write};
-use idem_core::record::{Origin, Record, State};
+use idem_core::record::{Corrupt, Origin, Record, State};
 
 /// What is left of a claim's record when its lease is just over.
 fn floor(claim: &Claim) -> u64 {
@@ -44,6 +44,34 @@ fn the_reported_wait_is_capped_at_the_callers_own_lease() {
         let reply = protocol::claim(Some(Stored { record: &record, left: Some(life) }), &caller).reply;
         assert_eq!(reply, ClaimReply::InFlight { left: Duration::from_millis(told) });
     }
+}
+
+#[test]
+fn a_delayed_recovery_is_granted_exactly_when_its_delay_has_passed() {
+    let intent = Intent::of("edge");
+    let first = intent.claim_on_crash(OnCrash::Recover);
+    let (crashed, _) = written(protocol::claim(None, &first));
+    let State::InFlight(owner) = crashed.state else { panic!("{crashed:?}") };
+    let unknown = Record { state: State::Unknown(owner), ..crashed.clone() };
+    let mut delayed = intent.claim_on_crash(OnCrash::Recover);
+    delayed.on_crash = OnCrash::Refuse;
+    delayed.recover_after = Some(5_000);
+    let due = floor(&first) - 5_000;
+    for record in [&crashed, &unknown] {
+        let step = |left| protocol::claim(Some(Stored { record, left }), &delayed);
+        assert_eq!(protocol::recognise(record, &delayed), None);
+        assert_eq!(step(Some(due + 1)), Step::unchanged(ClaimReply::Settling { left: Duration::from_millis(1) }));
+        assert!(matches!(step(Some(due)).reply, ClaimReply::Acquired(grant) if grant.origin == Origin::Recovering));
+        assert_eq!(step(None), Step::unchanged(ClaimReply::Corrupt(Corrupt::NoExpiry)));
+    }
+
+    // Nothing was sent under a withdrawn claim, so the next one need not wait again.
+    let (recovering, life) = written(protocol::claim(Some(Stored { record: &unknown, left: Some(due) }), &delayed));
+    let held = Some(Stored { record: &recovering, left: Some(life) });
+    let (withdrawn, life) = written(protocol::release(held, &intent.release(&delayed, None)));
+    delayed.token = intent.claim().token;
+    let next = protocol::claim(Some(Stored { record: &withdrawn, left: Some(life) }), &delayed).reply;
+    assert!(matches!(next, ClaimReply::Acquired(grant) if grant.origin == Origin::Recovering));
 }
 
 #[test]

@@ -22,6 +22,7 @@ mod overload;
 mod problems;
 mod properties;
 mod recipes;
+mod recover_after;
 mod requests;
 mod responses;
 mod routes;

@@ -52,6 +52,7 @@ fn tx_rejects_incompatible_options_and_must_name_a_reference_argument() {
         (quote!(tx = tx, lease = "30s"), "lease"),
         (quote!(tx = tx, unknown = E::is_timeout), "unknown"),
         (quote!(tx = tx, recover = ask()), "recover"),
+        (quote!(tx = tx, recover_after = "5m"), "recover_after"),
         (quote!(keep = E::is_final, tx = tx), "keep"),
         (quote!(reject = E::is_invalid, tx = tx), "reject"),
         (quote!(detach, tx = tx), "detach"),
@@ -62,6 +63,16 @@ fn tx_rejects_incompatible_options_and_must_name_a_reference_argument() {
     for no_argument in [quote!(tx = id), quote!(tx = other), quote!(tx = pool.begin())] {
         assert!(with(no_argument).starts_with("`tx` names the `&mut` or `&` argument"));
     }
+}
+
+#[test]
+fn recover_after_requires_recover_and_at_most_one_day() {
+    let item = quote! { async fn f(id: u8) -> R { todo!() } };
+    let alone = error(quote!(key = id, at_most_once, recover_after = "5m"), item.clone());
+    assert_eq!(alone, "`recover_after` requires `recover`, which is the lookup that it delays");
+    let too_long = error(quote!(key = id, recover = ask(), recover_after = "86400001ms"), item.clone());
+    assert_eq!(too_long, "`recover_after` must be at most one day (\"1d\")");
+    expand(quote!(key = id, recover = ask(), recover_after = "1d"), item);
 }
 
 #[test]

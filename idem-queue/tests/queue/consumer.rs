@@ -302,6 +302,30 @@ async fn a_requested_delay_holds_within_and_beyond_the_budget() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn payments_that_timed_out_wait_for_their_lookups_without_a_dead_letter() {
+    #[idempotent(key = n, skip(sent), at_most_once, recover = ready(Ok(None)), recover_after = "5m")]
+    async fn times_out_twice(sent: &Mutex<Vec<(u32, Instant)>>, n: u32) -> Result<(), AppError> {
+        let mut sent = sent.lock().unwrap();
+        sent.push((n, Instant::now()));
+        if sent.iter().filter(|(number, _)| *number == n).count() < 3 { Err(AppError::Failed) } else { Ok(()) }
+    }
+
+    idem::test_engine!();
+    let queue = Queue::of(200);
+    let sent = Mutex::default();
+    let consumer = Consumer::new(queue.clone());
+    consumer.run(json(|n: u32| times_out_twice(&sent, n)), sleep(ms(1_200_000))).await.unwrap();
+    let state = queue.state();
+    assert_eq!((state.acked, state.dead.len()), (200, 0));
+    let mut sent = sent.into_inner().unwrap();
+    sent.sort_unstable();
+    assert_eq!(sent.len(), 600);
+    for times in sent.chunks(3) {
+        assert!(times.windows(2).all(|pair| pair[1].1 - pair[0].1 > ms(330_000)), "{times:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_missing_or_stopped_engine_stops_the_consumer_and_keeps_every_message() {
     let queue = Queue::of(100);
     let run = || queue.consumer().rules(app_rules().permanent(|_| true)).run(json(pay), pending::<()>());

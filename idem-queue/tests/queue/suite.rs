@@ -59,6 +59,7 @@ macro_rules! shared_tests {
             a_message_that_turns_unparsable_after_a_crash_may_have_run,
             a_failing_dead_letter_write_keeps_the_message,
             a_retry_waits_for_the_delay_in_its_error,
+            a_payment_that_timed_out_is_looked_up_after_its_wait,
             deploys_that_cancel_a_handler_add_no_crash_and_no_failure,
             shutdown_settles_running_handlers_and_leaves_the_rest
         );
@@ -338,4 +339,28 @@ pub(crate) async fn a_retry_waits_for_the_delay_in_its_error(broker: &impl Broke
     let runs = runs.take();
     // The brokers' clocks count whole milliseconds.
     assert!(runs[1] - runs[0] >= ms(790), "{:?}", runs[1] - runs[0]);
+}
+
+pub(crate) async fn a_payment_that_timed_out_is_looked_up_after_its_wait(broker: &impl Broker) {
+    broker.publish(&numbers(1)).await;
+    let engine = Engine::builder(idem::MemoryStore::new()).policy(idem::Policy::new().lease(ms(300))).build().unwrap();
+    let sent = RefCell::new(Vec::new());
+    let looked_up = Cell::new(None);
+    let handler = |_: Message| {
+        let look_up = async || {
+            looked_up.set(Some(Instant::now()));
+            Ok(Some(()))
+        };
+        let time_out = async |_| {
+            sent.borrow_mut().push(Instant::now());
+            Err(AppError::Failed)
+        };
+        engine.operation("pay").key("k").at_most_once().recover(look_up).after(ms(700)).run(time_out)
+    };
+    let settled = until(async || looked_up.get().is_some());
+    consumer(broker.source().await).run(handler, settled).await.unwrap();
+    until(async || broker.backlog().await == 0).await;
+    let [sent] = sent.take()[..] else { panic!("the payment was sent again") };
+    assert!(looked_up.get().unwrap() - sent >= ms(1000));
+    assert_eq!(broker.redrive(1).await, 0, "dead letters");
 }

@@ -28,6 +28,9 @@ pub(crate) async fn claim(
             None => command.arg(""),
         };
         command.arg(unknown_ttl(request.ttl));
+        if let Some(recover_after) = request.recover_after {
+            command.arg(recover_after);
+        }
     });
     Ok(match reply.await?.parts() {
         ("acquired", Some(Value::BulkString(raw))) => {
@@ -39,6 +42,9 @@ pub(crate) async fn claim(
         }
         ("in_flight", Some(&Value::Int(millis))) => {
             ClaimReply::InFlight { left: Duration::from_millis(millis.unsigned_abs()) }
+        }
+        ("settling", Some(&Value::Int(millis))) => {
+            ClaimReply::Settling { left: Duration::from_millis(millis.unsigned_abs()) }
         }
         ("exhausted", None) => ClaimReply::Exhausted,
         ("mismatch", None) => ClaimReply::Mismatch,

@@ -7,5 +7,6 @@ mod handlers;
 mod io;
 mod layer;
 mod limits;
+mod recover_after;
 mod simulation;
 mod store;

@@ -26,10 +26,14 @@ impl Waiting {
 
     /// Returns how long to sleep before the next claim, or `None` if `result` is final.
     pub(super) fn next_pause<T>(&mut self, result: &Result<T, Failure>, on_conflict: OnConflict) -> Option<Duration> {
-        let (Err(Failure::InFlight { retry_after }), OnConflict::Wait(limit)) = (result, on_conflict) else {
-            return None;
-        };
+        let OnConflict::Wait(limit) = on_conflict else { return None };
         let left = limit.checked_sub(self.began.elapsed()).filter(|left| !left.is_zero())?;
+        let retry_after = match result {
+            Err(Failure::InFlight { retry_after }) => retry_after,
+            // No call is running, so waiting helps only if this one can recover before its limit.
+            Err(Failure::Settling { retry_after }) if *retry_after <= left => retry_after,
+            _ => return None,
+        };
         // Jitter spreads out the calls that wait for one key. Each still retries soon after the owner's lease expires.
         let jitter = seeded::jitter(0.5..1.0);
         let pause = self.pause.mul_f64(jitter).min(*retry_after + FIRST_PAUSE.mul_f64(jitter)).min(left);

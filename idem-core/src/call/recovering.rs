@@ -1,0 +1,108 @@
+//! The builder of a call that looks up an unknown outcome before it runs its body.
+
+use std::fmt;
+use std::pin::pin;
+use std::time::Duration;
+
+use super::Judged;
+use super::attempt::Attempt;
+use crate::outcome::Keepable;
+use crate::returns::{CarriesIdem, Returns, returns};
+
+/// A call with a recovery lookup, created by [`Judged::recover`].
+#[must_use = "a call does nothing until it runs"]
+pub struct Recovering<E, A> {
+    pub(crate) judged: Judged<E>,
+    pub(crate) recover: A,
+}
+
+impl<E, A> Recovering<E, A> {
+    /// Delays the lookup until a request of the previous attempt can no longer be pending. This is the attribute's
+    /// `recover_after`.
+    ///
+    /// The wait lasts one [lease](crate::Policy::lease) plus `delay`, from the attempt's error or, after a crash, from its last
+    /// renewal. The store's clock alone measures it. Until it has passed, duplicates write nothing and fail with
+    /// [`InFlight`](crate::ErrorKind::InFlight), whose [`retry_after`](crate::Error::retry_after) is the time that
+    /// remains. A duplicate with [`OnConflict::Wait`](crate::OnConflict::Wait) waits only if its limit covers that time.
+    ///
+    /// idem does not retry by itself, so call again with the same arguments, for example from a job. A lookup that fails
+    /// restarts the wait, unless the policy has [`max_attempts`](crate::Policy::max_attempts).
+    ///
+    /// `delay` must be at most one day. Otherwise the call fails with [`Config`](crate::ErrorKind::Config). Keep it well
+    /// below the [retention](crate::Policy::retention), or a result that is stored during the wait may expire before the
+    /// retry.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {
+    /// # let engine = idem::Engine::in_memory();
+    /// # async fn find_refund(number: u32) -> Result<Option<String>, idem::Error> { Ok(None) }
+    /// # async fn send_refund(number: u32) -> Result<String, idem::Error> { Ok("refund-1".to_owned()) }
+    /// # let number = 1_u32;
+    /// let refund = engine
+    ///     .operation("payments.refund")
+    ///     .key(&number)
+    ///     .at_most_once()
+    ///     .recover(async || find_refund(number).await)
+    ///     .after(Duration::from_secs(5 * 60))
+    ///     .run(async |_| send_refund(number).await)
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Limits
+    ///
+    /// - A key that an operator has blocked fails with [`UnknownOutcome`](crate::ErrorKind::UnknownOutcome) until it is
+    ///   resolved. So does every unknown outcome in a custom [`Store`](crate::Store) that ignores
+    ///   [`Claim::recover_after`](crate::protocol::Claim::recover_after).
+    /// - Keep the retention unchanged until every process has this option. A process without it that finds a crash gives
+    ///   the record its own retention, which shortens or lengthens the wait by the difference.
+    /// - During a migration, if two stores each hold an unknown outcome for the key, only one of them is waited for.
+    /// - A jump of the store's clock, or a TTL that is changed by hand, affects the wait as it affects a lease.
+    #[doc(alias = "recover_after")]
+    pub fn after(mut self, delay: Duration) -> Self {
+        self.judged.call.recover_after = Some(delay);
+        self
+    }
+
+    /// Runs `body` like [`Call::run`](super::Call::run), unless `recover` finds the result of an earlier attempt.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Call::run`](super::Call::run), and an error of `recover`, unchanged.
+    pub async fn run<T, B>(self, body: B) -> Result<T, E>
+    where
+        T: Keepable,
+        E: CarriesIdem,
+        A: AsyncFnOnce() -> Result<Option<T>, E>,
+        B: AsyncFnOnce(Attempt) -> Result<T, E>,
+    {
+        self.run_as(returns(), body).await
+    }
+
+    pub(super) async fn run_as<T, B>(self, mut returns: Returns<Result<T, E>, E>, body: B) -> Result<T, E>
+    where
+        A: AsyncFnOnce() -> Result<Option<T>, E>,
+        B: AsyncFnOnce(Attempt) -> Result<T, E>,
+    {
+        let Self { judged: Judged { call, errors }, recover } = self;
+        returns.errors = errors;
+        let run = match call.recovering().begin(&returns).await {
+            Ok(run) => run,
+            Err(early) => return early.into_reply(&returns),
+        };
+        let recover = pin!(async { returns.recovered(recover().await) });
+        let mut run = match run.recover(&returns, recover).await {
+            Ok(run) => run,
+            Err(reply) => return reply,
+        };
+        let body = pin!(body(run.begin()));
+        run.run(&returns, body).await
+    }
+}
+
+impl<E, A> fmt::Debug for Recovering<E, A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Recovering").field("judged", &self.judged).finish_non_exhaustive()
+    }
+}
