@@ -120,7 +120,11 @@ async fn run(entry: Entry, call: idem_core::Call) {
     let body = async |attempt| body::run(running, attempt).await.map(Outcome::from);
     let result = async {
         if running.operation().has(Setting::Recover) {
-            call.recover(async || Ok(body::recover(running).await?.map(Outcome::from))).run(body).await
+            let mut call = call.recover(async || Ok(body::recover(running).await?.map(Outcome::from)));
+            if let Some(delay) = running.operation().recover_after() {
+                call = call.after(delay);
+            }
+            call.run(body).await
         } else {
             call.run(body).await
         }

@@ -7,6 +7,7 @@ mod outages;
 mod overload;
 mod payments;
 mod planted;
+mod recovery;
 mod results;
 mod ruling;
 mod shutdown;
@@ -24,8 +25,8 @@ use super::history::Call;
 use super::report;
 
 /// The checks of results, payments and repeats. No seed may break one.
-const CRITICAL: [&[Check]; 5] =
-    [results::CHECKS, storage::CHECKS, payments::CHECKS, outages::CRITICAL, leases::CRITICAL];
+const CRITICAL: [&[Check]; 6] =
+    [results::CHECKS, storage::CHECKS, payments::CHECKS, recovery::CHECKS, outages::CRITICAL, leases::CRITICAL];
 /// The checks of when things happen. Their limits are estimates, which a rare conjunction of faults can exceed.
 const OTHERS: [&[Check]; 5] =
     [leases::CHECKS, withdrawals::CHECKS, outages::CHECKS, overload::CHECKS, shutdown::CHECKS];

@@ -79,6 +79,7 @@ fn effects_on_calls(run: &Run<'_>) -> Vec<(&'static str, bool)> {
     let meets_fault = |call: &Call| run.faults_in(call, &call.claiming()).next().is_some();
     let outlasts_fault = |call: &Call| run.faults_in(call, &call.claiming()).any(|it| run.is_harmless(it, call));
     let outlasts_lease = |call: &Call| call.running().is_some_and(|it| it.end > it.start + run.operation(call).lease());
+    let is_delayed_lookup = |call: &Call| call.lookup.is_some() && run.operation(call).recover_after().is_some();
     let stopped_at = |call: &Call| run.history.exits[call.process].stopped_at;
     vec![
         ("a rejected body", exits(BodyExit::Rejected)),
@@ -88,6 +89,12 @@ fn effects_on_calls(run: &Run<'_>) -> Vec<(&'static str, bool)> {
         ("a body that outlasts its lease", any(&|call| is_served(call) && outlasts_lease(call))),
         ("a recovered result", finds(true)),
         ("a lookup that finds nothing", finds(false)),
+        ("a call that is told to wait for `recover_after`", any(&Call::is_settling)),
+        ("a delayed lookup with clocks far apart", !run.service.clock_offset.is_zero() && any(&is_delayed_lookup)),
+        (
+            "a delayed lookup under `max_attempts`",
+            any(&|call| is_delayed_lookup(call) && run.operation(call).max_attempts().is_some()),
+        ),
         (
             "a second provider key",
             any(&|call| call.charge().and_then(|it| it.key.as_ref()).is_some_and(|it| it.ends_with("-1"))),

@@ -17,6 +17,7 @@ use super::service::{Backend, Client, DEFAULT_LEASE, Exit, Process, Service, Set
 pub(super) const AMPLE_LIMIT: Duration = Duration::from_secs(1800);
 /// One seed in so many has a surge and no other trouble, which chance alone would hardly ever draw.
 const LONE_SURGE_EVERY: u64 = 100;
+const CLOCK_ERROR: Duration = Duration::from_secs(10 * 60);
 
 struct Draw {
     random: Random,
@@ -41,6 +42,7 @@ pub(super) fn service(seed: u64) -> Service {
         processes: draw.processes(),
         faults: Vec::new(),
         settling: draw.settling(),
+        clock_offset: if draw.has(Ingredient::WrongClock) { CLOCK_ERROR } else { Duration::ZERO },
     };
     draw.add_pauses(&mut service);
     draw.add_faults(&mut service);

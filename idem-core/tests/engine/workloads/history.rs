@@ -238,6 +238,12 @@ impl Call {
         self.error().map(Error::kind)
     }
 
+    /// Returns whether the call was told to wait for `recover_after`.
+    pub(super) fn is_settling(&self) -> bool {
+        self.kind() == Some(ErrorKind::InFlight)
+            && self.error().is_some_and(|it| it.to_string().contains("recover_after"))
+    }
+
     pub(super) fn has_store_error(&self) -> bool {
         matches!(self.kind(), Some(ErrorKind::Store(_)))
     }

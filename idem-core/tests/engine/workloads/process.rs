@@ -66,7 +66,8 @@ async fn run(world: Arc<World>, index: usize, arrivals: Vec<Arrival>) {
     let service = host.service();
     let plan = &service.processes[index];
     let seed = Random::new(service.seed, &format!("process {index}")).seed();
-    let skew = CLOCK_SKEW * u32::try_from(index).expect("a few processes");
+    let number = u32::try_from(index).expect("a few processes");
+    let skew = CLOCK_SKEW * number + service.clock_offset * (number % 2);
     idem_core::seeded::seed_thread(seed, EPOCH + host.now() + skew);
 
     let process = Process { engine: engine(&host), host: host.clone(), cancellation: CancellationToken::new() };

@@ -23,6 +23,8 @@ pub(super) struct Service {
     pub(super) processes: Vec<Process>,
     pub(super) faults: Vec<Fault>,
     pub(super) settling: Option<Settling>,
+    /// How far the wall clock of every second process is ahead.
+    pub(super) clock_offset: Duration,
 }
 
 /// The servers, and the client through which each process reaches them.
@@ -85,6 +87,7 @@ pub(super) enum Setting {
     Replicated(Duration),
     Detach,
     Recover,
+    RecoverAfter(Duration),
     /// The body uses `with_provider_key`, and its provider deduplicates by that key.
     ProviderKey,
     /// The result is large enough to have a priority of its own, and costs the server more than other requests.
@@ -271,6 +274,10 @@ impl Operation {
         self.find(|it| if let Setting::MaxRun(limit) = it { Some(limit) } else { None })
     }
 
+    pub(super) fn recover_after(&self) -> Option<Duration> {
+        self.find(|it| if let Setting::RecoverAfter(delay) = it { Some(delay) } else { None })
+    }
+
     pub(super) fn max_attempts(&self) -> Option<usize> {
         self.find(|it| if let Setting::MaxAttempts(limit) = it { Some(limit as usize) } else { None })
     }
@@ -302,7 +309,7 @@ impl Setting {
             Self::FailUnrecorded => policy.on_unrecorded(OnUnrecorded::Fail),
             Self::DiscardResult => policy.discard_result(),
             Self::Replicated(timeout) => policy.durability(Durability::Replicated { replicas: 1, timeout }),
-            Self::Detach | Self::Recover | Self::ProviderKey | Self::LargeResult => policy,
+            Self::Detach | Self::Recover | Self::RecoverAfter(_) | Self::ProviderKey | Self::LargeResult => policy,
         }
     }
 }
@@ -347,6 +354,7 @@ impl Fault {
 impl fmt::Display for Service {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "  store_timeout: {:?}, {:?}, settling: {:?}", self.timeout, self.backend, self.settling)?;
+        writeln!(f, "  clock_offset: {:?}", self.clock_offset)?;
         for operation in &self.operations {
             writeln!(f, "  {operation:?}")?;
         }

@@ -17,6 +17,12 @@ use super::payments::counter_of;
 use super::{CRITICAL, Ruling, Run};
 
 const REPLICATED: Setting = Setting::Replicated(Duration::from_millis(100));
+const DELAYED_RECOVERY: &[Setting] = &[
+    Setting::RecoverAfter(Duration::from_millis(200)),
+    Setting::Lease(Duration::from_millis(300)),
+    Setting::AtMostOnce,
+    Setting::Recover,
+];
 
 /// The start of a check's statement, the settings of the service, and the falsification.
 type Case = (&'static str, &'static [Setting], fn(&mut Service, &mut History));
@@ -77,6 +83,12 @@ const CASES: &[Case] = &[
     ("`with_provider_key` outlasts", &[Setting::ProviderKey], |_, history| {
         let body = find(history, |call| call.body.is_some()).body.as_mut().expect("it has a body");
         body.exit = BodyExit::LacksProviderKey(body.period.start);
+    }),
+    ("no lookup starts within", DELAYED_RECOVERY, |service, _| {
+        service.operations[0].settings[0] = Setting::RecoverAfter(Duration::from_secs(1));
+    }),
+    ("a call waits no longer", DELAYED_RECOVERY, |service, _| {
+        service.operations[0].settings[0] = Setting::RecoverAfter(Duration::from_millis(190));
     }),
     ("a call runs unprotected only", &[Setting::RunUnprotected], |_, history| run_unprotected(replay(history))),
     ("a call that has seen a record", &[Setting::RunUnprotected], |_, history| {

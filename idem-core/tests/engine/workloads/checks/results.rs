@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use idem_core::ErrorKind;
 use idem_core::protocol::Status;
+use idem_core::{Error, ErrorKind};
 
-use super::super::history::{Body, BodyExit, Call, Ending, Verdict};
+use super::super::history::{Body, BodyExit, Call, Ending, Settlement, Verdict};
 use super::super::service::{FaultKind, Setting, overlaps};
 use super::Ruling::{self, Broken, Held, NotApplicable};
 use super::causes::extend;
@@ -95,6 +95,15 @@ fn is_blocked_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
     if !(is_unknown || refuses && looks_crashed) {
         return Broken;
     }
+    // A rejection blocks the key as an operator does, until it is finished or for good if it is undone.
+    let blocks = |it: &Settlement| {
+        let end = if it.verdict == Verdict::Rejected && it.is_confirmed { it.period.end } else { Duration::MAX };
+        it.verdict != Verdict::Completed && overlaps(&(it.period.start..end), &(call.began..call.ended))
+    };
+    if run.operation(call).recover_after().is_some() && run.history.keys[&call.identity].settlements.iter().any(blocks)
+    {
+        return Held;
+    }
     // A call with `recover` is refused only if its own claim or lookup took too long.
     Ruling::of(!run.has(call, Setting::Recover))
         .excuse("a fault or a pause delayed `recover`", || !run.is_undisturbed(call, &(call.began..call.ended)))
@@ -154,7 +163,7 @@ fn is_compared_after_write(run: &Run<'_>, call: &Call) -> Ruling {
 }
 
 fn conflicts_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
-    if call.kind() != Some(ErrorKind::InFlight) {
+    if call.kind() != Some(ErrorKind::InFlight) || call.is_settling() {
         return NotApplicable;
     }
     let lifetime = call.began..call.ended;
@@ -175,7 +184,8 @@ fn conflicts_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
 }
 
 fn says_when_to_retry(run: &Run<'_>, call: &Call) -> Ruling {
-    let Some(error) = call.error().filter(|error| error.kind() == ErrorKind::InFlight) else { return NotApplicable };
+    let is_conflict = call.kind() == Some(ErrorKind::InFlight) && !call.is_settling();
+    let Some(error) = call.error().filter(|_| is_conflict) else { return NotApplicable };
     Ruling::of(error.retry_after().is_some_and(|delay| !delay.is_zero() && delay <= run.operation(call).lease()))
 }
 
@@ -184,7 +194,9 @@ fn waits_until_its_limit(run: &Run<'_>, call: &Call) -> Ruling {
     if call.kind() != Some(ErrorKind::InFlight) || wait.is_zero() {
         return NotApplicable;
     }
-    Ruling::of(call.ended >= call.began + wait)
+    // A call that cannot recover within its limit fails at once.
+    let settling = call.error().and_then(Error::retry_after).filter(|_| call.is_settling());
+    Ruling::of(call.ended + settling.unwrap_or_default() >= call.began + wait)
 }
 
 fn respects_max_attempts(run: &Run<'_>, call: &Call) -> Ruling {

@@ -18,6 +18,9 @@ pub(super) enum Ingredient {
     Replicated,
     Detach,
     Recover,
+    RecoverAfter,
+    /// `recover_after` is in use together with `max_attempts`.
+    LimitedRecovery,
     ProviderKey,
     // Bodies and callers.
     Mishaps,
@@ -58,6 +61,8 @@ pub(super) enum Ingredient {
     Flapping,
     // Processes and time.
     SecondProcess,
+    /// The wall clocks of two processes are ten minutes apart.
+    WrongClock,
     Block,
     Freeze,
     /// A frozen process resumes while the store is down.
@@ -78,7 +83,10 @@ const MENU: &[(Ingredient, u32, &[Ingredient])] = {
         (I::Flapping, 8, &[I::Waves]),
         (I::SmallPool, 4, &[I::Pool, I::Burst]),
         (I::ProviderKey, 22, &[I::Settling]),
-        (I::Recover, 25, &[I::AtMostOnce, I::Mishaps]),
+        (I::WrongClock, 4, &[I::RecoverAfter, I::SecondProcess]),
+        (I::LimitedRecovery, 3, &[I::RecoverAfter, I::MaxAttempts]),
+        (I::RecoverAfter, 6, &[I::Recover, I::ShortLease]),
+        (I::Recover, 20, &[I::AtMostOnce, I::Mishaps]),
         (I::Settling, 8, &[I::AtMostOnce, I::Mishaps]),
         (I::MaxAttempts, 12, &[I::Mishaps]),
         (I::MaxRun, 8, &[I::LongBodies]),

@@ -71,7 +71,11 @@ impl Draw {
         let fails_open = self.adopts(Ingredient::RunUnprotected);
         if self.adopts(Ingredient::AtMostOnce) && !(fails_open && self.random.chance(30)) {
             settings.push(Setting::AtMostOnce);
-            settings.extend(self.adopts(Ingredient::Recover).then_some(Setting::Recover));
+            if self.adopts(Ingredient::Recover) {
+                settings.push(Setting::Recover);
+                let delay = self.timeouts(0..=200);
+                settings.extend(self.adopts(Ingredient::RecoverAfter).then_some(Setting::RecoverAfter(delay)));
+            }
         } else if fails_open {
             settings.push(Setting::RunUnprotected);
         }

@@ -193,7 +193,16 @@ fn blocked_after_outage() -> Service {
 
 pub(in super::super) fn service(backend: Backend, operations: Vec<Operation>) -> Service {
     let processes = vec![process(Stage::Plain, Duration::ZERO..END)];
-    Service { seed: 1, timeout: ms(1000), backend, operations, processes, faults: Vec::new(), settling: None }
+    Service {
+        seed: 1,
+        timeout: ms(1000),
+        backend,
+        operations,
+        processes,
+        faults: Vec::new(),
+        settling: None,
+        clock_offset: Duration::ZERO,
+    }
 }
 
 fn process(stage: Stage, period: Range<Duration>) -> Process {
