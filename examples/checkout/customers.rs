@@ -1,7 +1,5 @@
 //! Plays some unlucky customers through the shop's routes, and prints what they see.
 
-use std::time::Duration;
-
 use anyhow::Context as _;
 use axum::body::{Body, to_bytes};
 use axum::http::{Method, Request, header};
@@ -68,24 +66,25 @@ async fn play_refunds(shop: &Shop, order: &Customer<'_>) -> anyhow::Result<()> {
     let payment = shop.db.order(&order.order).await?.payment.context("no payment")?;
     let event = json!({ "type": "refund", "payment": payment });
 
-    println!("A refund meets a 500, which the provider saves");
-    send(shop, Method::POST, "/mock/faults", json!(["Refund", "ServerError"])).await?;
-    order.refund(1000).await?;
-    order.refund(1000).await?;
-    // The mock has no requests in flight, so the job need not wait.
-    shop.settle_refunds(Duration::ZERO).await?;
-    println!("  the job finds no refund");
-    order.refund(1200).await?;
-    order.print_refunds().await?;
-
-    println!("The provider completes the first request after all");
-    let late = shop.provider.account().refund(&payment, Some(1), 1000)?;
-    notify(shop, event.clone()).await?;
+    println!("The provider is unreachable, so the job makes the refund");
+    send(shop, Method::POST, "/mock/faults", json!(["Refund", "Unreachable"])).await?;
+    order.refund(1, 1000).await?;
+    shop.refund_open_returns().await?;
     order.print_refunds().await?;
 
     println!("The customer's bank returns that refund");
-    let path = format!("/mock/refunds/{}", late.id);
+    let refund = shop.db.refunds(&order.order).await?.pop().context("no refund")?;
+    let path = format!("/mock/refunds/{}", refund.id);
     send(shop, Method::PUT, &path, json!("failed")).await?;
+    notify(shop, event.clone()).await?;
+    order.print_refunds().await?;
+
+    println!("A second refund times out, so retries must wait for five minutes");
+    send(shop, Method::POST, "/mock/faults", json!(["Refund", "LateTimeout"])).await?;
+    order.refund(2, 1200).await?;
+    order.refund(2, 1200).await?;
+
+    println!("The provider's webhook shows that it was made");
     notify(shop, event).await?;
     order.print_refunds().await
 }
@@ -116,9 +115,9 @@ impl<'a> Customer<'a> {
         Ok(())
     }
 
-    async fn refund(&self, cents: i64) -> anyhow::Result<()> {
-        let response =
-            self.send(Method::PUT, "refunds/1", json!({ "cents": cents })).await?;
+    async fn refund(&self, number: i32, cents: i64) -> anyhow::Result<()> {
+        let path = format!("refunds/{number}");
+        let response = self.send(Method::PUT, &path, json!({ "cents": cents })).await?;
         println!("  refund {cents} cents: {response}");
         Ok(())
     }

@@ -21,6 +21,14 @@ pub(crate) struct Order {
     pub(crate) is_mailed: bool,
 }
 
+/// The reason for a refund. It is open until the provider has accepted or refused that.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Return {
+    pub(crate) payment: String,
+    pub(crate) number: i32,
+    pub(crate) cents: i64,
+}
+
 #[async_trait]
 pub(crate) trait Db: Send + Sync {
     async fn insert_order(&self, id: &str, cents: i64) -> Result<(), ShopError>;
@@ -50,6 +58,22 @@ pub(crate) trait Db: Send + Sync {
 
     /// Returns the orders that have a payment but no receipt.
     async fn unsettled_orders(&self) -> Result<Vec<String>, ShopError>;
+
+    /// Inserts an open return, unless it exists. Fails with `OtherAmount` if the stored
+    /// one has another amount, and with `Refused` if it is flagged.
+    async fn insert_return(&self, row: &Return) -> Result<(), ShopError>;
+
+    /// Notes that the provider has accepted the return's refund.
+    async fn close_return(&self, row: &Return) -> Result<(), ShopError>;
+
+    /// Notes that the provider has refused the refund, if the return is still open.
+    async fn flag_return(&self, row: &Return) -> Result<(), ShopError>;
+
+    /// Lists the returns that are neither closed nor flagged.
+    async fn open_returns(&self) -> Result<Vec<Return>, ShopError>;
+
+    /// Returns zero if no return is open.
+    async fn age_of_oldest_open_return(&self) -> Result<Duration, ShopError>;
 
     /// Inserts the refund, or advances its status. A status never goes back, because the
     /// caller may have read it before another caller recorded a newer one.

@@ -22,6 +22,8 @@ pub(crate) enum ShopError {
     /// `Provider`.
     #[error("the provider refused the refund")]
     Refused,
+    #[error("this return has another amount")]
+    OtherAmount,
     /// Nothing was sent to the provider, not even by an earlier try of its client.
     #[error("could not connect to the provider")]
     Unreachable,
@@ -44,7 +46,7 @@ impl IntoResponse for ShopError {
             Self::Declined => StatusCode::PAYMENT_REQUIRED,
             Self::NotFound => StatusCode::NOT_FOUND,
             Self::OutOfStock | Self::Conflict => StatusCode::CONFLICT,
-            Self::Refused => StatusCode::UNPROCESSABLE_ENTITY,
+            Self::Refused | Self::OtherAmount => StatusCode::UNPROCESSABLE_ENTITY,
             Self::Unreachable | Self::Provider | Self::Mail => StatusCode::BAD_GATEWAY,
             Self::Database(error) => {
                 tracing::error!(%error, "the database failed");

@@ -35,8 +35,6 @@ use self::postgres::Postgres;
 use self::routes::{HOLD, router};
 use self::shop::Shop;
 
-/// How long the job waits for a refund in doubt to appear at the provider.
-const SETTLING_TIME: Duration = Duration::from_secs(5 * 60);
 const JOB_INTERVAL: Duration = Duration::from_secs(60);
 
 #[tokio::main]
@@ -54,8 +52,6 @@ async fn main() -> anyhow::Result<()> {
         let listener = TcpListener::bind(address).await?;
         println!("listening on {}", listener.local_addr()?);
         tokio::spawn(settle_periodically(shop.clone()));
-        // `IdemUnresolved` needs this, and a metrics recorder, to report a stuck refund.
-        let _sampler = engine.sample(JOB_INTERVAL);
         let serving = axum::serve(listener, router(shop));
         serving.with_graceful_shutdown(idem::shutdown_signal()?).await?;
     } else {
@@ -78,16 +74,16 @@ async fn open_shop() -> anyhow::Result<Shop> {
 }
 
 /// The settling job. It is safe to run in every instance of the shop.
-///
-/// `settle_refunds` scans every key in the Redis database, which needs the permissions
-/// `+scan +getrange +exists`. On a large store, run it in one instance, and less often.
 async fn settle_periodically(shop: Shop) {
     loop {
         if let Err(error) = shop.settle_orders(HOLD).await {
             tracing::warn!(%error, "could not list the unsettled orders");
         }
-        if let Err(error) = shop.settle_refunds(SETTLING_TIME).await {
-            tracing::warn!(%error, "could not list the unsettled refunds");
+        if let Err(error) = shop.refund_open_returns().await {
+            tracing::warn!(%error, "could not list the open returns");
+        }
+        if let Err(error) = shop.report_open_returns().await {
+            tracing::warn!(%error, "could not report the open returns");
         }
         tokio::time::sleep(JOB_INTERVAL).await;
     }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::db::{Db, Order};
+use super::db::{Db, Order, Return};
 use super::error::ShopError;
 use super::payment::{Payment, Refund};
 
@@ -21,9 +21,24 @@ struct Tables {
     orders: BTreeMap<String, Order>,
     /// Stands in for the column `reserved_at`, which only the database's clock reads.
     holds: BTreeMap<String, Instant>,
+    returns: BTreeMap<Return, ReturnStatus>,
     refunds: BTreeMap<String, Refund>,
     reserved: i64,
     shipments: i64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum ReturnStatus {
+    Open { since: Instant },
+    Closed,
+    Flagged,
+}
+
+impl ReturnStatus {
+    /// Returns `None` unless the return is open.
+    fn age(self) -> Option<Duration> {
+        if let Self::Open { since } = self { Some(since.elapsed()) } else { None }
+    }
 }
 
 impl Tables {
@@ -111,6 +126,42 @@ impl Db for Memory {
         let is_unsettled = |order: &Order| order.payment.is_some() && !order.is_mailed;
         let unsettled = tables.orders.iter().filter(|(_, order)| is_unsettled(order));
         Ok(unsettled.map(|(id, _)| id.clone()).collect())
+    }
+
+    async fn insert_return(&self, row: &Return) -> Result<(), ShopError> {
+        let returns = &mut self.0.lock().await.returns;
+        let has_key = |it: &&Return| it.payment == row.payment && it.number == row.number;
+        if returns.keys().filter(has_key).any(|it| it.cents != row.cents) {
+            return Err(ShopError::OtherAmount);
+        }
+        let open = ReturnStatus::Open { since: Instant::now() };
+        let status = *returns.entry(row.clone()).or_insert(open);
+        if status == ReturnStatus::Flagged { Err(ShopError::Refused) } else { Ok(()) }
+    }
+
+    async fn close_return(&self, row: &Return) -> Result<(), ShopError> {
+        self.0.lock().await.returns.insert(row.clone(), ReturnStatus::Closed);
+        Ok(())
+    }
+
+    async fn flag_return(&self, row: &Return) -> Result<(), ShopError> {
+        let mut tables = self.0.lock().await;
+        if let Some(status @ ReturnStatus::Open { .. }) = tables.returns.get_mut(row) {
+            *status = ReturnStatus::Flagged;
+        }
+        Ok(())
+    }
+
+    async fn open_returns(&self) -> Result<Vec<Return>, ShopError> {
+        let tables = self.0.lock().await;
+        let open = tables.returns.iter().filter(|(_, status)| status.age().is_some());
+        Ok(open.map(|(row, _)| row.clone()).collect())
+    }
+
+    async fn age_of_oldest_open_return(&self) -> Result<Duration, ShopError> {
+        let tables = self.0.lock().await;
+        let ages = tables.returns.values().filter_map(|status| status.age());
+        Ok(ages.max().unwrap_or_default())
     }
 
     async fn record_refund(&self, refund: &Refund) -> Result<(), ShopError> {

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use sqlx::{Connection as _, Executor as _, PgConnection, PgPool};
 use sqlx::{query, query_as, query_scalar};
 
-use super::db::{Db, Order};
+use super::db::{Db, Order, Return};
 use super::error::ShopError;
 use super::payment::{Payment, Refund, RefundStatus};
 
@@ -127,6 +127,53 @@ impl Db for Postgres {
             SELECT id FROM checkout_orders
             WHERE payment IS NOT NULL AND NOT is_mailed";
         Ok(query_scalar(sql).fetch_all(&self.0).await?)
+    }
+
+    async fn insert_return(&self, row: &Return) -> Result<(), ShopError> {
+        // The update changes nothing, but makes the statement return an existing row.
+        let sql = "
+            INSERT INTO checkout_returns (payment, number, cents) VALUES ($1, $2, $3)
+            ON CONFLICT (payment, number) DO UPDATE SET number = excluded.number
+            RETURNING cents = $3, status = 'flagged'";
+        let insert = query_as(sql).bind(&row.payment).bind(row.number).bind(row.cents);
+        let (has_amount, is_flagged): (bool, bool) = insert.fetch_one(&self.0).await?;
+        if !has_amount {
+            return Err(ShopError::OtherAmount);
+        }
+        if is_flagged { Err(ShopError::Refused) } else { Ok(()) }
+    }
+
+    async fn close_return(&self, row: &Return) -> Result<(), ShopError> {
+        let sql = "
+            UPDATE checkout_returns SET status = 'closed'
+            WHERE payment = $1 AND number = $2";
+        query(sql).bind(&row.payment).bind(row.number).execute(&self.0).await?;
+        Ok(())
+    }
+
+    async fn flag_return(&self, row: &Return) -> Result<(), ShopError> {
+        let sql = "
+            UPDATE checkout_returns SET status = 'flagged'
+            WHERE payment = $1 AND number = $2 AND status = 'open'";
+        query(sql).bind(&row.payment).bind(row.number).execute(&self.0).await?;
+        Ok(())
+    }
+
+    async fn open_returns(&self) -> Result<Vec<Return>, ShopError> {
+        let sql = "
+            SELECT payment, number, cents FROM checkout_returns
+            WHERE status = 'open' ORDER BY opened_at";
+        let rows = query_as(sql).fetch_all(&self.0).await?;
+        let to_return = |(payment, number, cents)| Return { payment, number, cents };
+        Ok(rows.into_iter().map(to_return).collect())
+    }
+
+    async fn age_of_oldest_open_return(&self) -> Result<Duration, ShopError> {
+        let sql = "
+            SELECT greatest(extract(epoch FROM now() - min(opened_at)), 0)::float8
+            FROM checkout_returns WHERE status = 'open'";
+        let seconds = query_scalar(sql).fetch_one(&self.0).await?;
+        Ok(Duration::from_secs_f64(seconds))
     }
 
     async fn record_refund(&self, refund: &Refund) -> Result<(), ShopError> {

@@ -1,14 +1,15 @@
 //! Requests a refund once for each refund number, and copies the provider's refunds into
 //! the shop's books.
 //!
-//! Unlike a payment object, each refund request moves money. After a timeout, the key is
-//! therefore blocked until the settling job has looked the refund up.
+//! Unlike a payment object, each refund request moves money. After a timeout, a retry
+//! therefore waits until that request can no longer be pending, and then looks it up.
 
-use std::time::Duration;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use idem::{Attempt, Engine, Fence, Identity, idempotent};
+use idem::{Attempt, idempotent};
 use serde::{Deserialize, Serialize};
 
+use super::db::Return;
 use super::error::ShopError;
 use super::payment::Refund;
 use super::shop::Shop;
@@ -36,9 +37,11 @@ impl Shop {
         retention = "30d",
         at_most_once,
         reject = |error| matches!(error, ShopError::Refused | ShopError::Unreachable),
+        recover = self.recover_refund(payment, number),
+        recover_after = "5m",
         detach,
     )]
-    pub(crate) async fn refund(
+    async fn refund(
         &self,
         payment: &str,
         number: i32,
@@ -52,6 +55,19 @@ impl Shop {
         };
         self.db.record_refund(&refund).await?;
         Ok(refund.into())
+    }
+
+    async fn recover_refund(
+        &self,
+        payment: &str,
+        number: i32,
+    ) -> Result<Option<Requested>, ShopError> {
+        let earlier = self.find_refund(payment, number).await;
+        let Some(refund) = earlier.map_err(|_| ShopError::Unreachable)? else {
+            return Ok(None);
+        };
+        self.db.record_refund(&refund).await?;
+        Ok(Some(refund.into()))
     }
 
     /// Finds a refund in any status, because a pending one can still move the money.
@@ -85,30 +101,42 @@ impl Shop {
         Ok(())
     }
 
-    /// Resolves the refunds whose outcome is unknown and that are at least `age` old.
-    pub(crate) async fn settle_refunds(&self, age: Duration) -> Result<(), ShopError> {
-        let unresolved = Engine::current().unresolved("payments.refund", age).await?;
-        for (identity, record) in unresolved {
-            if let Err(error) = self.settle_refund(&identity, record.fence).await {
-                tracing::warn!(%error, "a refund is left for the next run");
+    /// Stores the return first, so that the job finishes its refund after any failure.
+    pub(crate) async fn accept_return(
+        &self,
+        row: &Return,
+    ) -> Result<Requested, ShopError> {
+        self.db.insert_return(row).await?;
+        self.refund_return(row).await
+    }
+
+    /// The job for refunds, which is safe to run in every instance.
+    pub(crate) async fn refund_open_returns(&self) -> Result<(), ShopError> {
+        for row in self.db.open_returns().await? {
+            if let Err(error) = self.refund_return(&row).await {
+                tracing::warn!(%error, "a return is not refunded yet");
             }
         }
         Ok(())
     }
 
-    async fn settle_refund(&self, id: &Identity, fence: Fence) -> Result<(), ShopError> {
-        let key = id.key_parts().unwrap_or_default();
-        let [payment, number] = &key[..] else { return Err(ShopError::NotFound) };
-        let number = number.parse().map_err(|_| ShopError::NotFound)?;
-        let engine = Engine::current();
-        // If another instance resolves the record first, these write nothing.
-        if let Some(refund) = self.find_refund(payment, number).await? {
-            self.db.record_refund(&refund).await?;
-            engine.resolve(id, fence).completed(&Requested::from(refund)).await?;
-        } else {
-            engine.resolve(id, fence).rejected().await?;
-            tracing::warn!("a refund was not made, and must be requested again");
+    async fn refund_return(&self, row: &Return) -> Result<Requested, ShopError> {
+        let result = self.refund(&row.payment, row.number, row.cents).await;
+        match &result {
+            Ok(_) => self.db.close_return(row).await?,
+            Err(ShopError::Refused) => self.db.flag_return(row).await?,
+            Err(_) => {}
         }
+        result
+    }
+
+    /// Reports the time before which no return is open. It stops advancing if a refund
+    /// stays in doubt, and also if the job is stuck.
+    pub(crate) async fn report_open_returns(&self) -> Result<(), ShopError> {
+        let age = self.db.age_of_oldest_open_return().await?;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let settled = now.saturating_sub(age).as_secs_f64();
+        metrics::gauge!("checkout_returns_settled_timestamp_seconds").set(settled);
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use serde::Deserialize;
 
-use super::db::Order;
+use super::db::{Order, Return};
 use super::error::ShopError;
 use super::payment::{Refund, RefundStatus};
 use super::provider::{Endpoint, Fault};
@@ -108,7 +108,8 @@ async fn refund(
     Json(amount): Json<Amount>,
 ) -> Result<(StatusCode, Json<Requested>), ShopError> {
     let payment = shop.db.order(&order).await?.payment.ok_or(ShopError::Refused)?;
-    let requested = shop.refund(&payment, number, amount.cents.into()).await?;
+    let row = Return { payment, number, cents: amount.cents.into() };
+    let requested = shop.accept_return(&row).await?;
     Ok((StatusCode::ACCEPTED, Json(requested)))
 }
 

@@ -25,6 +25,18 @@ CREATE TABLE IF NOT EXISTS checkout_shipments (
     order_id text PRIMARY KEY REFERENCES checkout_orders
 );
 
+CREATE TABLE IF NOT EXISTS checkout_returns (
+    payment   text,
+    number    integer,
+    cents     bigint NOT NULL,
+    status    text NOT NULL DEFAULT 'open' CHECK (status IN ('open', 'closed', 'flagged')),
+    opened_at timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (payment, number)
+);
+
+CREATE INDEX IF NOT EXISTS checkout_returns_open ON checkout_returns (opened_at)
+    WHERE status = 'open';
+
 -- A copy of the provider's refunds, by the provider's IDs. (payment, number) is not
 -- unique, so that a refund that was made twice has two rows.
 CREATE TABLE IF NOT EXISTS checkout_refunds (

@@ -219,7 +219,7 @@ fn the_postgres_example_books_one_payment_for_four_deliveries() {
 }
 
 #[cfg(feature = "axum")]
-const CHECKOUT: [&str; 30] = [
+const CHECKOUT: [&str; 29] = [
     "A challenge, another card, and then the challenge is approved",
     "  pay with challenge: 202 approve the payment at /mock/approve/1",
     "  pay with visa: 200 4200 cents",
@@ -237,18 +237,17 @@ const CHECKOUT: [&str; 30] = [
     "A timeout after the charge, and the customer never returns",
     "  pay with visa: 502 the provider failed or timed out",
     "  the job marks 4200 cents as paid",
-    "A refund meets a 500, which the provider saves",
-    "  refund 1000 cents: 502 the provider failed or timed out",
-    "  refund 1000 cents: 409 The outcome of the original request is unknown",
-    "  the job finds no refund",
-    "  refund 1200 cents: 202 1200 cents",
-    "  in the books: 1200 cents, Pending",
-    "The provider completes the first request after all",
-    "  in the books: 1200 cents, Pending",
+    "The provider is unreachable, so the job makes the refund",
+    "  refund 1000 cents: 502 could not connect to the provider",
     "  in the books: 1000 cents, Pending",
     "The customer's bank returns that refund",
-    "  in the books: 1200 cents, Pending",
     "  in the books: 1000 cents, Failed",
+    "A second refund times out, so retries must wait for five minutes",
+    "  refund 1200 cents: 502 the provider failed or timed out",
+    "  refund 1200 cents: 409 The request is still being processed",
+    "The provider's webhook shows that it was made",
+    "  in the books: 1000 cents, Failed",
+    "  in the books: 1200 cents, Pending",
     "4 charges, 4 receipts",
 ];
 

@@ -3,6 +3,8 @@
 mod alerts;
 mod orders;
 mod refunds;
+mod returns;
+mod scanning;
 mod tables;
 
 /// The example has its own formatting.
@@ -136,6 +138,7 @@ async fn status(engine: &Engine, identity: &Identity) -> &'static str {
 async fn two_events_never_break_the_examples_order_or_refund() {
     assert!(explore::<orders::Orders>(2).await > 10);
     assert!(explore::<refunds::Refunds>(2).await > 10);
+    assert!(explore::<returns::Returns>(2).await > 10);
 }
 
 /// `cargo xtask release-check` runs the tests of four events in the step `payments`.
@@ -147,7 +150,14 @@ async fn four_events_never_charge_the_examples_order_twice_or_leave_it_unpaid() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn four_events_never_repeat_the_examples_refund_or_leave_it_stuck() {
+async fn four_events_never_repeat_the_examples_refund_or_leave_it_unpaid() {
+    let states = explore::<returns::Returns>(4).await;
+    println!("{states} states");
+    assert!(states > 200, "{states}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn four_events_never_repeat_a_refund_that_the_scanning_job_settles_or_leave_it_stuck() {
     let states = explore::<refunds::Refunds>(4).await;
     println!("{states} states");
     assert!(states > 50, "{states}");

@@ -3,24 +3,25 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use idem::Engine;
 use idem::metrics::{COUNTED_SINCE_SECONDS, OLDEST_UNRESOLVED_SECONDS};
 use metrics_exporter_prometheus::PrometheusBuilder;
+use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use serde_json::{Value, json};
 use test_support::{prometheus, skip};
 use tokio::time::{Instant, sleep_until};
 
+use super::example::db::Return;
 use super::example::provider::{Endpoint, Fault};
 use super::example::shop::Shop;
 use super::{listings, shop, survive};
 
-const MINUTES: u32 = 20;
+const MINUTES: u32 = 24;
 const MINUTE: Duration = Duration::from_secs(60);
 const CRASH_MINUTE: u32 = 2;
-/// The example's job waits for five minutes, and can then take another to run.
-const SETTLING_MINUTE: u32 = CRASH_MINUTE + 6;
+const RETURNS_SETTLED: &str = "checkout_returns_settled_timestamp_seconds";
 
 /// The values of each series, one for each minute.
 type Series = BTreeMap<String, Vec<f64>>;
@@ -34,6 +35,7 @@ async fn order(shop: &Shop, engine: &Engine, cards: &[&str]) -> String {
 }
 
 /// Crashes in a checkout whose customer leaves, in one whose customer retries, and in a refund that is retried.
+/// Another refund times out.
 async fn crash(shop: &Shop, engine: &Engine) {
     let arm = |endpoint| shop.provider.account().faults.insert(endpoint, Fault::LateCrash);
     arm(Endpoint::Confirm);
@@ -41,15 +43,30 @@ async fn crash(shop: &Shop, engine: &Engine) {
     arm(Endpoint::Confirm);
     let order = order(shop, engine, &["visa", "visa"]).await;
     let payment = shop.db.order(&order).await.expect("the order").payment.expect("its payment");
-    arm(Endpoint::Refund);
-    for _ in 0..2 {
-        survive(engine, shop.refund(&payment, 1, 1000)).await;
+    for (number, fault) in [(1, Fault::LateCrash), (2, Fault::Timeout)] {
+        shop.provider.account().faults.insert(Endpoint::Refund, fault);
+        let row = Return { payment: payment.clone(), number, cents: 1000 };
+        for _ in 0..2 {
+            survive(engine, shop.accept_return(&row)).await;
+        }
     }
 }
 
-async fn run_shop() -> Series {
+/// What keeps the job from settling the refund.
+#[derive(Clone, Copy, PartialEq)]
+enum Trouble {
+    None,
+    LookupsFail,
+    JobStops,
+}
+
+async fn run_shop(trouble: Trouble) -> Series {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _guard = metrics_025::set_default_local_recorder(&recorder);
+    // The example uses the other version of `metrics`.
+    let shops_recorder = DebuggingRecorder::new();
+    let _shops_guard = metrics::set_default_local_recorder(&shops_recorder);
+    let mut settled = vec![0.0];
     let shop = shop();
     let engine = Engine::in_memory();
     let _sampler = engine.sample(MINUTE / 2);
@@ -62,14 +79,32 @@ async fn run_shop() -> Series {
             crash(&shop, &engine).await;
         }
         survive(&engine, shop.settle_orders(30 * MINUTE)).await.expect("no crash").expect("the orders");
-        if minute >= SETTLING_MINUTE {
-            survive(&engine, shop.settle_refunds(Duration::ZERO)).await.expect("no crash").expect("the refunds");
+        if trouble == Trouble::JobStops && minute > CRASH_MINUTE {
+            settled.push(settled[settled.len() - 1]);
+        } else {
+            if trouble == Trouble::LookupsFail {
+                shop.provider.account().faults.insert(Endpoint::Read, Fault::Timeout);
+            }
+            survive(&engine, shop.refund_open_returns()).await.expect("no crash").expect("the returns");
+            shop.provider.account().faults.clear();
+            shop.report_open_returns().await.expect("the returns");
+            settled.push(began.elapsed().as_secs_f64() - reported_age(&shops_recorder));
         }
         sleep_until(began + minute * MINUTE).await;
         scrape(&recorder.handle().render(), minute, &mut series);
     }
     assert!(shop.db.unsettled_orders().await.expect("the orders").is_empty());
+    assert_eq!(shop.db.open_returns().await.expect("the returns").is_empty(), trouble == Trouble::None);
+    series.insert(RETURNS_SETTLED.to_owned(), settled);
     series
+}
+
+/// Returns how many seconds the example's gauge is behind the wall clock.
+fn reported_age(recorder: &DebuggingRecorder) -> f64 {
+    let mut series = recorder.snapshotter().snapshot().into_vec().into_iter();
+    let found = series.find(|(key, ..)| key.key().name() == RETURNS_SETTLED);
+    let Some((.., DebugValue::Gauge(settled))) = found else { panic!("no gauge") };
+    UNIX_EPOCH.elapsed().expect("a time").as_secs_f64() - settled.0
 }
 
 /// Appends a minute's samples. Two gauges follow the wall clock, so this converts them to the paused one.
@@ -80,7 +115,9 @@ fn scrape(text: &str, minute: u32, series: &mut Series) {
             value = 0.0;
         }
         if name.starts_with(OLDEST_UNRESOLVED_SECONDS) && value > 0.0 {
-            value = f64::from(minute + 1 - CRASH_MINUTE) * 60.0;
+            // A refund's age restarts with each lookup, which is at most seven minutes after the previous one.
+            let minutes = minute + 1 - CRASH_MINUTE;
+            value = f64::from(if name.contains("payments.refund") { minutes % 7 } else { minutes }) * 60.0;
         }
         let values = series.entry(name.to_owned()).or_default();
         values.resize(minute as usize, 0.0);
@@ -112,26 +149,20 @@ fn expect(alerts: &str, expected: &[(&str, &str)]) -> Value {
     })
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_page_excludes_every_alert_that_declines_and_crashes_raise() {
+/// Evaluates `checks` with the shipped rules and the page's own, on the metrics of the shop.
+async fn evaluate(trouble: Trouble, checks: &[Value]) {
     let Some(prometheus) = prometheus::find() else { return skip::missing("prometheus") };
     let input = |(name, values): (String, Vec<f64>)| {
         let values: Vec<_> = values.iter().map(f64::to_string).collect();
         json!({"series": name, "values": values.join(" ")})
     };
-    let inputs: Vec<_> = run_shop().await.into_iter().map(input).collect();
+    let inputs: Vec<_> = run_shop(trouble).await.into_iter().map(input).collect();
 
-    let fired = r#"last_over_time(ALERTS{alertstate="firing"}[1h])"#;
-    let raised = [
-        ("IdemRetries", "orders.checkout"),
-        ("IdemTakeovers", "orders.checkout"),
-        ("IdemUnresolved", "orders.checkout"),
-        ("IdemUnknownOutcomes", "payments.refund"),
-    ];
-    let remaining = format!("{fired} unless ({})", exclusions().join(" or "));
-    let checks = [expect(fired, &raised), expect(&remaining, &[])];
-    let rules =
-        ["rules", "alerts"].map(|name| format!("{}/dashboards/prometheus/{name}.yml", env!("CARGO_MANIFEST_DIR")));
+    let alert = listings("yaml").find(|yaml| yaml.starts_with("- alert:")).expect("the page's alert");
+    let own = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&own, format!("groups:\n- name: shop\n  rules:\n  {}", alert.replace('\n', "\n  "))).unwrap();
+    let shipped = |name| format!("{}/dashboards/prometheus/{name}.yml", env!("CARGO_MANIFEST_DIR"));
+    let rules = [shipped("rules"), shipped("alerts"), own.path().display().to_string()];
     let test = json!({"interval": "1m", "input_series": inputs, "promql_expr_test": checks});
     // JSON is valid YAML.
     let suite = json!({"rule_files": rules, "evaluation_interval": "1m", "tests": [test]});
@@ -141,4 +172,33 @@ async fn the_page_excludes_every_alert_that_declines_and_crashes_raise() {
     let mut promtool = Command::new(prometheus.with_file_name("promtool"));
     let output = promtool.args(["test", "rules"]).arg(file.path()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+}
+
+const FIRED: &str = r#"last_over_time(ALERTS{alertstate="firing"}[1h])"#;
+
+/// Returns a query for the alerts that have fired, and that the page's routes do not discard.
+fn remaining() -> String {
+    format!("{FIRED} unless ({})", exclusions().join(" or "))
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_page_excludes_every_alert_that_declines_and_crashes_raise() {
+    let raised = [
+        ("IdemRetries", "orders.checkout"),
+        ("IdemTakeovers", "orders.checkout"),
+        ("IdemTakeovers", "payments.refund"),
+        ("IdemUnresolved", "orders.checkout"),
+        ("IdemUnknownOutcomes", "payments.refund"),
+    ];
+    evaluate(Trouble::None, &[expect(FIRED, &raised), expect(&remaining(), &[])]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_that_stays_in_doubt_raises_the_pages_alert() {
+    let own = r#"last_over_time(ALERTS{alertstate="firing",alertname="ReturnNotRefunded"}[1h])"#;
+    let undiscarded = format!("count({own} and ({}))", remaining());
+    let check = json!({"expr": undiscarded, "eval_time": format!("{MINUTES}m"), "exp_samples": [{"value": 1}]});
+    for trouble in [Trouble::LookupsFail, Trouble::JobStops] {
+        evaluate(trouble, std::slice::from_ref(&check)).await;
+    }
 }

@@ -1,5 +1,6 @@
-//! The shop never requests a refund that the provider already has, and needs no operator. Its books equal the
-//! provider's once the webhooks have arrived, also if a refund fails or a request that met a 500 completes after all.
+//! With the scanning job, the shop never requests a refund that the provider already has, and needs no operator. Its
+//! books equal the provider's once the webhooks have arrived, also if a refund fails or a request that met a 500
+//! completes after all.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use super::example::refunds::Requested;
 use super::example::shop::Shop;
 use super::{FAULTS, World, hang_up, identity, replay, shop, status, survive};
 
-const TOTAL: i64 = 4200;
+pub(super) const TOTAL: i64 = 4200;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Event {
@@ -34,15 +35,15 @@ pub(super) enum Event {
 }
 
 pub(super) struct Refunds {
-    shop: Shop,
-    engine: Engine,
+    pub(super) shop: Shop,
+    pub(super) engine: Engine,
     order: String,
-    payment: String,
-    cents: i64,
+    pub(super) payment: String,
+    pub(super) cents: i64,
     /// The amounts of the requests that met a 500 and can still complete.
-    late: Vec<i64>,
+    pub(super) late: Vec<i64>,
     /// Whether the provider has changed a refund on its own since its last webhook.
-    owes_webhook: bool,
+    pub(super) owes_webhook: bool,
     /// The keys that the provider had saved at the last expiry.
     expired_keys: usize,
 }
@@ -92,7 +93,9 @@ impl World for Refunds {
         match event {
             Event::Refund | Event::RefundWithFault(_) => drop(self.refund(self.cents).await),
             Event::Excessive(_) => drop(self.refund(TOTAL + 1).await),
-            Event::Hangup => hang_up(&self.engine, self.shop.refund(&self.payment, 1, self.cents)).await,
+            Event::Hangup => {
+                hang_up(&self.engine, self.shop.refund_without_recover(&self.payment, 1, self.cents)).await
+            }
             Event::NewAmount => self.cents += 100,
             Event::Job | Event::JobWithFailedLookup => self.run_job(Duration::ZERO).await,
             Event::KeyExpiry => {
@@ -154,22 +157,22 @@ fn summarize(refunds: &[Refund]) -> Vec<(i64, RefundStatus)> {
 }
 
 impl Refunds {
-    fn identity(&self) -> Identity {
+    pub(super) fn identity(&self) -> Identity {
         identity("payments.refund", (&self.payment, 1))
     }
 
     /// Returns the provider's refunds.
-    fn refunded(&self) -> Vec<Refund> {
+    pub(super) fn refunded(&self) -> Vec<Refund> {
         self.shop.provider.account().refunds.clone()
     }
 
     /// Returns the refunds in the shop's books.
-    async fn recorded(&self) -> Vec<Refund> {
+    pub(super) async fn recorded(&self) -> Vec<Refund> {
         self.shop.db.refunds(&self.order).await.expect("the refunds")
     }
 
     async fn refund(&self, cents: i64) -> Option<Result<Requested, ShopError>> {
-        let result = survive(&self.engine, self.shop.refund(&self.payment, 1, cents)).await;
+        let result = survive(&self.engine, self.shop.refund_without_recover(&self.payment, 1, cents)).await;
         match &result {
             Some(Ok(requested)) => {
                 let is_requested = |it: &Refund| it.id == requested.refund && it.cents == requested.cents;
@@ -201,7 +204,7 @@ impl Refunds {
     }
 
     /// Compares the books with the provider's. Only a change that the provider made on its own may need a webhook.
-    async fn check_books(&mut self) {
+    pub(super) async fn check_books(&mut self) {
         if self.owes_webhook {
             self.deliver_webhook().await;
         }
@@ -236,7 +239,7 @@ async fn a_refund_that_fails_later_is_visible_and_needs_a_new_number() {
     let events = [Event::Refund, Event::Bank(RefundStatus::Failed), Event::Webhook, Event::Refund];
     let world: Refunds = replay(&events).await;
     assert_eq!(summarize(&world.recorded().await), [(1000, RefundStatus::Failed)]);
-    survive(&world.engine, world.shop.refund(&world.payment, 2, TOTAL)).await.unwrap().unwrap();
+    survive(&world.engine, world.shop.refund_without_recover(&world.payment, 2, TOTAL)).await.unwrap().unwrap();
     assert_eq!(summarize(&world.recorded().await), [(1000, RefundStatus::Failed), (TOTAL, RefundStatus::Pending)]);
 }
 
@@ -262,4 +265,10 @@ async fn a_refund_from_the_providers_dashboard_reaches_the_books() {
     world.refund(1000).await.unwrap().unwrap();
     world.deliver_webhook().await;
     assert_eq!(summarize(&world.recorded().await), [(500, RefundStatus::Pending), (1000, RefundStatus::Pending)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_job_resolves_a_refund_that_the_webhook_has_booked_first() {
+    let world: Refunds = replay(&[Event::RefundWithFault(Fault::LateTimeout), Event::Webhook, Event::Job]).await;
+    assert_eq!(status(&world.engine, &world.identity()).await, "completed");
 }

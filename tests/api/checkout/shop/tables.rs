@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 
-use super::example::db::Db;
+use super::example::db::{Db, Return};
 use super::example::error::ShopError;
 use super::example::memory::{INITIAL_STOCK, Memory};
 use super::example::payment::RefundStatus::{Failed, Pending, Succeeded};
@@ -84,6 +84,26 @@ async fn check_refunds(db: &dyn Db) -> Result<(), ShopError> {
     Ok(())
 }
 
+async fn check_returns(db: &dyn Db) -> Result<(), ShopError> {
+    let [closed, flagged, open] = [1, 2, 3].map(|number| Return { payment: "refunded".to_owned(), number, cents: 10 });
+    assert_eq!(db.age_of_oldest_open_return().await?, Duration::ZERO);
+    for row in [&closed, &flagged, &open] {
+        assert_eq!(at_once(|| db.insert_return(row)).await, CALLERS);
+        assert!(matches!(db.insert_return(&Return { cents: 11, ..row.clone() }).await, Err(ShopError::OtherAmount)));
+    }
+    assert_eq!(db.open_returns().await?, [closed.clone(), flagged.clone(), open.clone()]);
+    db.close_return(&closed).await?;
+    for row in [&closed, &flagged] {
+        db.flag_return(row).await?;
+    }
+    db.insert_return(&closed).await?;
+    assert!(matches!(db.insert_return(&flagged).await, Err(ShopError::Refused)));
+    assert_eq!(db.open_returns().await?, [open]);
+    let age = db.age_of_oldest_open_return().await?;
+    assert!(!age.is_zero() && age < HOUR, "{age:?}");
+    Ok(())
+}
+
 async fn check_stock(db: &dyn Db) -> Result<(), ShopError> {
     let left = db.stock().await?;
     let orders = (0..left + 3).map(async |number| {
@@ -102,6 +122,7 @@ async fn check_stock(db: &dyn Db) -> Result<(), ShopError> {
 async fn check(db: &dyn Db) -> Result<(), ShopError> {
     check_order(db).await?;
     check_refunds(db).await?;
+    check_returns(db).await?;
     check_stock(db).await
 }
 
@@ -122,6 +143,9 @@ async fn each_write_to_postgres_applies_once() {
     assert!(db.is_expired("returned", HOUR).await.unwrap());
     db.extend_hold("returned").await.unwrap();
     assert!(!db.is_expired("returned", HOUR).await.unwrap());
+
+    server.psql("UPDATE checkout_returns SET opened_at = now() - interval '61 minutes' * (4 - number)").unwrap();
+    assert_eq!(db.age_of_oldest_open_return().await.unwrap().as_secs() / 3600, 1);
 
     let review = listings("sql").find(|sql| sql.starts_with("SELECT")).expect("the page's query");
     let numbers = server.psql(&format!("SELECT number FROM ({review}) AS found ORDER BY 1")).unwrap();
