@@ -76,9 +76,11 @@ pub(super) enum Step {
         cents: u64,
         with: String,
     },
-    /// The settling job found the refund.
+    /// `recover` or the scanning job found the refund.
     Recovered,
-    /// The settling job found no refund for the attempt with this fencing token.
+    /// `recover` found no refund.
+    FoundNothing,
+    /// The scanning job found no refund for the attempt with this fencing token.
     Rejected {
         fence: u64,
     },

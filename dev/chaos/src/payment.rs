@@ -15,7 +15,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
 /// The manual assumes that five minutes outlast any request. A frozen worker or a slow host can outlast a few seconds,
 /// so here the provider enforces the assumption.
 pub(crate) const LIFETIME: Time = 3 * SECOND;
-/// How old an attempt must be before the settling job looks it up.
+/// How old an attempt must be before the scanning job looks it up.
 pub(crate) const AGE: Duration = Duration::from_micros((LIFETIME + SECOND).unsigned_abs());
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +30,12 @@ impl Operation {
         let index = key.checked_sub(FIRST_KEY)?;
         Some(if index.is_multiple_of(2) { Self::Charge } else { Self::Refund })
     }
+}
+
+/// Returns whether a refund meets a service in the middle of its upgrade to `recover_after`. The scanning job then
+/// settles it too, and every second worker calls it without `recover`.
+pub(crate) fn is_upgrading(key: u32) -> bool {
+    key.is_multiple_of(3)
 }
 
 /// What happens if a call sends its request.

@@ -5,12 +5,13 @@ mod settling;
 use std::sync::Arc;
 use std::time::Duration;
 
-use idem::{Attempt, ErrorKind, idempotent};
+use idem::call::Errors;
+use idem::{Attempt, Engine, ErrorKind, Policy, idempotent};
 use tokio::time::timeout;
 
 use crate::error::PayError;
 use crate::journal::{CallId, Reply, Step, Writer, now};
-use crate::payment::{Operation, Scenario};
+use crate::payment::{Operation, Scenario, is_upgrading};
 use crate::provider::{Client, Sender};
 
 const CENTS: u64 = 4200;
@@ -47,6 +48,9 @@ impl Handler {
     async fn pay(&self) -> Result<CallId, PayError> {
         let CallId { key, number } = self.sender.call;
         if Operation::of(key) == Some(Operation::Refund) {
+            if is_upgrading(key) && self.shop.worker.is_multiple_of(2) {
+                return self.refund_without_recover(key, 1, CENTS).await;
+            }
             return self.refund(key, 1, CENTS).await;
         }
         let card = format!("card-{number}");
@@ -90,9 +94,34 @@ impl Handler {
         retention = "30d",
         at_most_once,
         reject = |error| matches!(error, PayError::Refused | PayError::Unreachable),
+        recover = self.recover_refund(payment, number),
+        recover_after = "3s", // with any lease, this is at least `AGE`
         detach,
     )]
     async fn refund(&self, payment: u32, number: i32, cents: u64) -> Result<CallId, PayError> {
+        self.find_or_send_refund(payment, number, cents).await
+    }
+
+    /// The refund that the scanning job settles. A second attribute could not have the same name.
+    async fn refund_without_recover(&self, payment: u32, number: i32, cents: u64) -> Result<CallId, PayError> {
+        let policy = Policy::inherit().retention(Duration::from_secs(30 * 86_400));
+        let operation = Engine::current().operation("payments.refund").policy(policy);
+        let call = operation.key(&(payment, number)).arg(&cents).at_most_once();
+        let errors = Errors::new().reject(|error| matches!(error, PayError::Refused | PayError::Unreachable));
+        let handler = self.clone();
+        let body = async move |_| handler.find_or_send_refund(payment, number, cents).await;
+        tokio::spawn(call.errors(errors).run(body)).await.expect("the refund does not panic")
+    }
+
+    async fn recover_refund(&self, payment: u32, number: i32) -> Result<Option<CallId>, PayError> {
+        let earlier = self.shop.provider.find_refund(payment, number).await;
+        let refund = earlier.map_err(|_| PayError::Unreachable)?;
+        let step = if refund.is_some() { Step::Recovered } else { Step::FoundNothing };
+        self.shop.journal.log(self.sender.worker, self.sender.call, step);
+        Ok(refund)
+    }
+
+    async fn find_or_send_refund(&self, payment: u32, number: i32, cents: u64) -> Result<CallId, PayError> {
         self.log_start();
         // This finds an earlier refund even if the store has lost its record.
         let earlier = self.shop.provider.find_refund(payment, number).await;

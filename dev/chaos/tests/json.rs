@@ -19,6 +19,7 @@ fn chaos_prints_its_counts_as_one_line_of_json() {
     assert!(count("charges", "blocked") > 0, "{run}");
     assert!(count("refunds", "recovered") > 0, "{run}");
     assert!(count("refunds", "rejected") > 0, "{run}");
+    assert!(count("refunds", "resent") > 0, "{run}");
     assert_eq!(count("refunds", "settled"), count("refunds", "keys"), "{run}");
     assert_eq!((count("charges", "repeated"), count("refunds", "repeated")), (0, 0), "{run}");
 }

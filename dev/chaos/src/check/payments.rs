@@ -50,9 +50,10 @@ impl History {
 /// Returns whether a lost store could also defeat a refund's two other protections.
 ///
 /// The lookup misses only a request that is still in flight. The provider key then reverts to an earlier one, which
-/// the provider has seen unless the job rejected it. See "Storage" in `Attempt::with_provider_key`.
+/// the provider has seen unless its request was lost. See "Storage" in `Attempt::with_provider_key`.
 fn evades_lookup_and_key(first: &Transfer, second: &Transfer, events: &[Event]) -> bool {
-    let is_earlier_rejection = |event: &Event| matches!(event.step, Step::Rejected { .. }) && event.at < second.started;
+    let is_earlier_rejection =
+        |event: &Event| matches!(event.step, Step::Rejected { .. } | Step::FoundNothing) && event.at < second.started;
     second.started < first.moved && events.iter().any(is_earlier_rejection)
 }
 

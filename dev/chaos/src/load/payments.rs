@@ -60,7 +60,7 @@ pub(crate) fn sample(fleet: &Fleet, worker: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Retries every payment, as the manual requires for a rejected refund. Stops at the first ones that reach no final
+/// Retries every payment, as the manual's job does for an open return. Stops at the first ones that reach no final
 /// state, and returns them.
 pub(crate) fn audit(fleet: &Fleet) -> Result<Vec<u32>, Error> {
     let all: Vec<_> = (0..WORKERS).cycle().zip(fleet.payments()).collect();

@@ -1,4 +1,5 @@
-//! The job of `docs/payments.md` that settles refunds in doubt. Every worker runs it, so its runs race.
+//! The job that scans for refunds in doubt, as a service without `recover_after` has it. Every worker runs it, so its
+//! runs race.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use idem::{Engine, Fence, Identity};
 use super::Shop;
 use crate::error::PayError;
 use crate::journal::{CallId, Step};
-use crate::payment::AGE;
+use crate::payment::{AGE, is_upgrading};
 
 const INTERVAL: Duration = Duration::from_secs(3);
 
@@ -26,6 +27,9 @@ impl Shop {
 
     async fn settle_refund(&self, id: &Identity, fence: Fence) -> Result<(), PayError> {
         let (payment, number) = parse_key(id).expect("a refund's key is a payment and a number");
+        if !is_upgrading(payment) {
+            return Ok(());
+        }
         let job = CallId { key: payment, number: CallId::JOB };
         let engine = Engine::current();
         // Each decision is logged first, because its write can be applied even if it fails or the worker is killed.

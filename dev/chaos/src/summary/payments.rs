@@ -8,7 +8,7 @@ use crate::payment::Operation;
 use crate::setup::Setup;
 
 pub(super) const HEADER: &str = "setup               payments   keys  refused  late  orphaned  detached  blocked  \
-    recovered  rejected  settled  exhausted  repeated";
+    recovered  rejected  resent  settled  exhausted  repeated";
 
 /// Each field counts keys, and a key can be in several of them.
 #[derive(Debug, Default, Serialize)]
@@ -23,10 +23,12 @@ pub(super) struct Payments {
     detached: usize,
     /// A call failed with `UnknownOutcome`.
     blocked: usize,
-    /// The job found the refund.
+    /// `recover` or the job found the refund.
     recovered: usize,
     /// The job found no refund.
     rejected: usize,
+    /// `recover` found no refund.
+    resent: usize,
     /// The last call got a receipt.
     settled: usize,
     /// The last call failed with `Exhausted`.
@@ -70,6 +72,7 @@ impl Payments {
         self.blocked += usize::from(has(Step::Returned(Reply::Blocked)));
         self.recovered += usize::from(has(Step::Recovered));
         self.rejected += usize::from(events.iter().any(|event| matches!(event.step, Step::Rejected { .. })));
+        self.resent += usize::from(has(Step::FoundNothing));
         self.repeated += usize::from(transfers.len() > 1);
     }
 
@@ -83,13 +86,14 @@ impl Payments {
             blocked,
             recovered,
             rejected,
+            resent,
             settled,
             exhausted,
             repeated,
         } = self;
         format!(
             "{setup:<19} {name:<8} {keys:>6} {refused:>8} {late:>5} {orphaned:>9} {detached:>9} {blocked:>8} \
-             {recovered:>10} {rejected:>9} {settled:>8} {exhausted:>10} {repeated:>9}"
+             {recovered:>10} {rejected:>9} {resent:>7} {settled:>8} {exhausted:>10} {repeated:>9}"
         )
     }
 }

@@ -88,6 +88,8 @@ fn a_second_refund_needs_a_rejection_and_a_lost_claim_whose_request_is_in_flight
         (rejects(0, 5), 12, Harm::LosesAll, false),
         (rejects(0, 20), 14, Harm::LosesAll, false),
         (vec![], 14, Harm::LosesAll, false),
+        (vec![(1, 10, Step::FoundNothing)], 14, Harm::LosesAll, true),
+        (vec![(2, 13, Step::FoundNothing)], 14, Harm::Interrupts, false),
     ] {
         let calls = [rejection, pays(1, 10, 10, moved), pays(2, 13, 13, 13)];
         let found = check(Setup::Redis, REFUND, &calls, fault(harm, SLOT, 11));
