@@ -4,6 +4,9 @@ mod fleet;
 mod previous;
 #[path = "../worker/protocol.rs"]
 mod protocol;
+#[path = "../worker/refund_protocol.rs"]
+mod refund_protocol;
+mod refunds;
 
 use fleet::{Fleet, ORDERS};
 use previous::PREVIOUS;
