@@ -38,6 +38,38 @@ async fn a_missing_schema_is_a_configuration_error() {
 }
 
 #[tokio::test]
+async fn a_refusal_takes_no_round_trips_for_a_transaction() {
+    let Some(db) = Db::start(&["log_statement=all"]).await else { return };
+    db.run("CREATE ROLE app LOGIN").await;
+    let without_grant = pool(&db.server.url().replace("postgres@", "app@"));
+    let before = db.server.log().unwrap().len();
+    ship(&engine(&without_grant), "order").await.unwrap_err();
+    db.run("DROP SCHEMA public CASCADE").await;
+    ship(&engine(&db.pool), "order").await.unwrap_err();
+    let log = &db.server.log().unwrap()[before..];
+    assert!(log.contains("permission denied") && log.contains("\"idem_records\" does not exist"), "{log}");
+    assert!(!log.contains("statement: BEGIN") && !log.contains("statement: ROLLBACK"), "{log}");
+}
+
+#[tokio::test]
+async fn the_first_request_on_schema_1_survives_a_serialization_failure() {
+    let Some(db) = Db::start(&["default_transaction_isolation=serializable"]).await else { return };
+    db.use_first_schema().await;
+    ship(&engine(&db.pool), "order").await.unwrap();
+    db.run("CREATE TABLE saved AS TABLE idem_records; DELETE FROM idem_records").await;
+    let mut rival = db.pool.begin().await.unwrap();
+    rival.execute("INSERT INTO idem_records TABLE saved").await.unwrap();
+    let commit = async {
+        let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+        eventually("the claim waits for its rival", async || db.number(waiting).await > 0).await;
+        rival.commit().await.unwrap();
+    };
+    let engine = engine(&db.pool);
+    let (shipped, ()) = tokio::join!(ship(&engine, "order"), commit);
+    assert!(shipped.unwrap().is_replayed());
+}
+
+#[tokio::test]
 async fn a_key_outside_the_database_encoding_is_not_retryable() {
     let Some(db) = Db::start(&[]).await else { return };
     db.run("CREATE DATABASE postgres_latin ENCODING LATIN1 TEMPLATE template0").await;

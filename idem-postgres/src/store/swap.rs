@@ -172,7 +172,16 @@ impl Swapper {
             // of its calls saw the server's error, and the server would count as down.
             statement.priority = priority.max(Priority::Normal);
         }
-        let rows = connections.send(&Statement { sql: INLINE, in_transaction: true, ..statement }).await?;
+        statement.sql = INLINE;
+        // After a refusal, `INLINE` is usually refused too. A transaction would add two round trips, with which that
+        // error can miss the timeout on a distant server, and the server would count as down.
+        statement.in_transaction |= warning.is_none();
+        let mut reply = connections.send(&statement).await;
+        if !statement.in_transaction && reply.as_ref().err().and_then(sqlstate) == Some("40001") {
+            statement.in_transaction = true;
+            reply = connections.send(&statement).await;
+        }
+        let rows = reply?;
         if let Some(warn) = warning {
             *missing_at() = Some(Instant::now());
             warn();
