@@ -263,12 +263,16 @@ impl Slot {
         let may_be_local = error.kind() == StoreErrorKind::Ambiguous && is_runtime_backlogged();
         let mut shards = self.admission.lock();
         let shard = self.admission.shard(&mut shards, self.shard_id);
-        match shard.health.on_failure(FailedRequest { sent, symptom, may_be_local }, now) {
+        let diagnosis = shard.health.on_failure(FailedRequest { sent, symptom, may_be_local }, now);
+        // A server that has refused other requests since this one was sent is not down, however fast it was.
+        let refusal = self.admission.misconfiguration(shard, self.flight.priority, sent);
+        if let Some(cause) = refusal.filter(|_| !shard.health.is_disconnected()) {
+            shard.window.on_overload();
+            return error.with_cause(cause);
+        }
+        match diagnosis {
             Diagnosis::Overload => {
                 shard.window.on_overload();
-                if let Some(cause) = self.admission.misconfiguration(shard, self.flight.priority, sent) {
-                    return error.with_cause(cause);
-                }
                 // The timeout of an outcome stays one, because its next try gets more time.
                 if self.flight.priority.precedes_claim() || symptom == Symptom::Busy {
                     return error.into_overload();

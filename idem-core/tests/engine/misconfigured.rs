@@ -73,6 +73,16 @@ async fn a_claim_that_times_out_between_refusals_names_them_and_stays_ambiguous(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_claim_that_times_out_between_fast_refusals_does_not_run_unprotected() {
+    let server = Server::new(10, 10);
+    server.refuse(WRONG_PASSWORD);
+    server.0.ignores_some_keys.store(true, SeqCst);
+    for (_, result) in results(offer(&server.engine(FAILS_OPEN), Duration::from_millis(25)).await).await {
+        assert!(names_the_refusal(&result.expect_err("no call runs unprotected")));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn refusals_among_good_replies_fail_no_other_call() {
     let server = pool(|identity| identity.text().ends_with(['0', '5']).then(|| StoreError::Config(REASON.into())));
     let results = results(burst(&server.engine(Policy::new()), 0..200, Duration::ZERO)).await;

@@ -38,6 +38,8 @@ pub(crate) struct Inner {
     pub(crate) sheds: AtomicBool,
     pub(crate) is_down: AtomicBool,
     pub(crate) is_silent: AtomicBool,
+    /// Whether the requests about every tenth key get no reply, as on a connection that is slow to open.
+    pub(crate) ignores_some_keys: AtomicBool,
     /// Returns the error with which the server replies to a request about a key, if any.
     pub(crate) refusal: Mutex<Refusal>,
     pub(crate) requests: AtomicUsize,
@@ -55,6 +57,7 @@ impl Server {
             sheds: false.into(),
             is_down: false.into(),
             is_silent: false.into(),
+            ignores_some_keys: false.into(),
             refusal: Mutex::new(|_| None),
             requests: 0.into(),
         }))
@@ -89,7 +92,7 @@ impl RecordStore for Server {
         if self.0.is_down.load(SeqCst) {
             return Err(StoreError::Unavailable("refused".into()));
         }
-        if self.0.is_silent.load(SeqCst) {
+        if self.0.is_silent.load(SeqCst) || (self.0.ignores_some_keys.load(SeqCst) && identity.text().ends_with('7')) {
             std::future::pending::<()>().await;
         }
         let is_later = !self.0.seen.lock().expect("no request panics").insert(identity.clone());
