@@ -33,6 +33,9 @@ struct State {
     counters: Option<Counters>,
     /// At most two. Only a poll replaces the first, because the second may have been written after a flush.
     witnesses: Vec<Witness>,
+    /// Whether the last poll has missed a witness without finding a flush. A server that frees its memory in the
+    /// background removes the keys at once, but counts the command only when it has finished.
+    has_unexplained_loss: bool,
 }
 
 /// What a poll has read from `INFO`.
@@ -94,6 +97,13 @@ impl Flushes {
         self.update_min_expiry(state);
     }
 
+    /// Stops using the record at `key` as a witness, because this process is about to change or delete it.
+    pub(crate) fn withdraw(&self, key: &str) {
+        let state = &mut *self.state();
+        state.witnesses.retain(|witness| witness.key != key);
+        self.update_min_expiry(state);
+    }
+
     pub(crate) fn begin_poll(&self) -> Poll {
         let state = self.state();
         Poll { number: state.polls, sent: Instant::now(), witnesses: state.witnesses.clone() }
@@ -127,7 +137,11 @@ impl Flushes {
         state.witnesses.splice(..0, survivor);
         self.update_min_expiry(state);
 
-        let is_flushed = counters.show_flush(state.counters.as_ref(), has_vanished == Some(true));
+        let has_vanished = has_vanished == Some(true);
+        let is_same_process = state.counters.as_ref().is_some_and(|previous| previous.run_id == counters.run_id);
+        let has_loss = has_vanished || (state.has_unexplained_loss && is_same_process);
+        let is_flushed = counters.show_flush(state.counters.as_ref(), has_loss);
+        state.has_unexplained_loss = has_vanished && !is_flushed;
         state.counters = Some(counters);
         is_flushed
     }

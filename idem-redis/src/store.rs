@@ -75,10 +75,10 @@ pub use builder::RedisStoreBuilder;
 /// counts only if that record has vanished early, or was written again. A `FLUSHALL` needs such a record only before
 /// the first check.
 ///
-/// A process misses a `FLUSHDB` if it has neither completed nor listed a record on that server, as when it has only
-/// replayed, or if all its retentions are under 40 seconds. It misses every flush if `INFO commandstats` is denied.
-/// A `FLUSHDB` of another database counts by mistake if the remembered record is evicted, deleted or given a longer TTL
-/// between the same two checks.
+/// A process misses a `FLUSHDB` unless a finished record that it has completed or listed on that server has 40 seconds
+/// left. It has none if its calls have only replayed or failed, or if all its retentions are shorter. It misses
+/// every flush if `INFO commandstats` is denied. A `FLUSHDB` of another database counts by mistake if the remembered
+/// record is evicted, or is deleted or changed by another process, within two checks of that flush.
 ///
 /// # Timeouts
 ///
@@ -259,12 +259,14 @@ impl Store for RedisStore {
     async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
+        route.node.withdraw_witness(&key);
         Ok(scripts::resolve(&mut route, &key, request).await?)
     }
 
     async fn amend(&self, request: &Amend) -> Result<AmendReply, StoreError> {
         let key = self.keyspace.key(&request.identity);
         let mut route = self.topology.route(&key, Purpose::Calls).await?;
+        route.node.withdraw_witness(&key);
         Ok(scripts::amend(&mut route, &key, request).await?)
     }
 

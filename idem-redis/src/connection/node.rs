@@ -135,6 +135,11 @@ impl Node {
         self.connector.flushes.offer(key, ttl, connection.info());
     }
 
+    /// Notes that the record at `key` is about to be changed on purpose, so that its loss reveals no flush.
+    pub(crate) fn withdraw_witness(&self, key: &str) {
+        self.connector.flushes.withdraw(key);
+    }
+
     /// Checks whether the server may have lost records since it was last observed.
     pub(crate) async fn check_for_incidents(&self, connection: &Connection) {
         check_for_incidents(&self.connector, connection).await;

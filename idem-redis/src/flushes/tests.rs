@@ -54,6 +54,23 @@ fn a_missing_witness_needs_a_new_flush_on_the_same_server_process() {
 }
 
 #[test]
+fn a_flush_that_is_counted_one_poll_after_the_loss_is_detected_once() {
+    for (later, expected) in [
+        ([info("a", 2), info("a", 3)], [true, false]),
+        ([info("a", 1), info("a", 2)], [false, false]),
+        ([info("b", 2), info("b", 3)], [false, false]),
+    ] {
+        let flushes = with_witnesses(&[1]);
+        assert!(!poll(&flushes, &info("a", 1), &[Absent]));
+        assert_eq!(later.map(|info| poll(&flushes, &info, &[])), expected);
+    }
+
+    let flushes = with_witnesses(&[1]);
+    assert!(poll(&flushes, &info("a", 2), &[Absent]));
+    assert!(!poll(&flushes, &info("a", 3), &[]));
+}
+
+#[test]
 fn a_witness_that_survives_a_restart_reveals_the_next_flush() {
     let flushes = with_witnesses(&[1]);
     assert!(!poll(&flushes, &info("b", 0), &[Present(HOUR)]));

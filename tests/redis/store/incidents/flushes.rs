@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use idem_core::Store;
 use idem_core::conformance::Intent;
-use idem_core::protocol::{ClaimReply, CompleteReply};
+use idem_core::protocol::{Amendment, ClaimReply, CompleteReply, Expected, InspectReply, Resolution};
 use idem_redis::RedisStore;
 use test_support::{Cluster, RedisServer, Reply, expect_within};
 
@@ -83,6 +83,26 @@ async fn keys_that_expire_or_are_deleted_do_not_turn_the_flush_of_another_databa
         flush(&server, 1);
         watcher.watches().await;
         assert_eq!(watcher.counts(), [], "with a reset: {resets}");
+    }
+}
+
+#[tokio::test]
+async fn forgetting_the_latest_result_does_not_turn_the_flush_of_another_database_into_an_incident() {
+    let server = server();
+    let watcher = Watcher::of(&server).await;
+    for resolves in [false, true] {
+        complete(&watcher.store, "resent", DAY).await;
+        let intent = Intent::of("resent");
+        let InspectReply::Known(known) = watcher.store.inspect(&intent.identity).await.unwrap() else { panic!() };
+        if resolves {
+            watcher.store.resolve(&intent.resolve(known.fence, Resolution::Forget)).await.unwrap();
+        } else {
+            watcher.store.amend(&intent.amend(Expected::of(&known), Amendment::Forget)).await.unwrap();
+        }
+        assert_eq!(watcher.store.inspect(&intent.identity).await.unwrap(), InspectReply::Absent);
+        flush(&server, 1);
+        watcher.watches().await;
+        assert_eq!(watcher.counts(), [], "resolves: {resolves}");
     }
 }
 
