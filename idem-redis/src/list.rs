@@ -4,6 +4,8 @@
 //! process that issued it, which is checked on every page. Keys must not move between primaries, which is checked on
 //! the last page.
 
+mod headers;
+
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +15,6 @@ use idem_core::protocol::{Cursor, Found, InspectReply, Inspection, List, Page, S
 use crate::connection::{Connection, Node, Purpose};
 use crate::error::{RedisCause, RequestError};
 use crate::keyspace::Keyspace;
-use crate::scripts;
 use crate::topology::{Topology, layout};
 
 /// The `COUNT` of each `SCAN`, which blocks the server for well under a millisecond.
@@ -134,14 +135,12 @@ async fn scan(
 ) -> Result<(u64, Vec<Found>), RequestError> {
     let scan =
         redis::cmd("SCAN").arg(from).arg("MATCH").arg(keyspace.pattern(name)).arg("COUNT").arg(KEYS_PER_PAGE).take();
-    let (next, mut keys): (u64, Vec<Vec<u8>>) =
+    let (next, keys): (u64, Vec<Vec<u8>>) =
         redis::from_redis_value(connection.send(scan).await?).map_err(|_| RequestError::unexpected_reply())?;
-    keys.retain(|key| keyspace.identity(key).is_some());
-    let replies = if keys.is_empty() { Vec::new() } else { scripts::inspect_all(connection, &keys).await? };
-    let found = keys.iter().zip(replies).filter_map(|(key, reply)| {
-        // The record may have expired since the scan.
-        let identity = keyspace.identity(key).filter(|_| reply != InspectReply::Absent)?;
-        Some(Found { identity, reply })
-    });
-    Ok((next, found.collect()))
+    let (identities, keys): (Vec<_>, Vec<_>) =
+        keys.iter().filter_map(|key| Some((keyspace.identity(key)?, &key[..]))).unzip();
+    let replies = if keys.is_empty() { Vec::new() } else { headers::inspect_all(connection, &keys).await? };
+    let found = identities.into_iter().zip(replies).map(|(identity, reply)| Found { identity, reply });
+    // A record may have expired since the scan.
+    Ok((next, found.filter(|found| found.reply != InspectReply::Absent).collect()))
 }

@@ -1,4 +1,4 @@
-//! Calls `inspect.lua`, which listings use so that they do not transfer results.
+//! Calls `inspect.lua`, with which listings read the records that are not finished.
 
 use std::sync::LazyLock;
 
@@ -15,7 +15,7 @@ use crate::error::RequestError;
 static INSPECT: LazyLock<Script> = script!("inspect");
 
 /// Inspects all `keys` in one round trip.
-pub(crate) async fn inspect_all(connection: &Connection, keys: &[Vec<u8>]) -> Result<Vec<InspectReply>, RequestError> {
+pub(crate) async fn inspect_all(connection: &Connection, keys: &[&[u8]]) -> Result<Vec<InspectReply>, RequestError> {
     let commands = keys.iter().enumerate().map(|(index, key)| {
         // The first command sends the script's text, so that the others can refer to it by its digest.
         let (name, script) = if index == 0 { ("EVAL", &INSPECT.source[..]) } else { ("EVALSHA", &INSPECT.digest[..]) };

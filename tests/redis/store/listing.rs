@@ -8,9 +8,10 @@ use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use idem_core::Store;
 use idem_core::conformance::Intent;
-use idem_core::protocol::List;
+use idem_core::protocol::{ClaimReply, Found, InspectReply, List};
+use idem_core::record::Ending;
 use idem_redis::RedisStore;
-use test_support::{Cluster, RedisServer, expect_within};
+use test_support::{Cluster, Proxy, RedisServer, expect_within};
 
 use crate::callers::AMPLE;
 use crate::servers::{Monitors, patient, promote, reply, run, server};
@@ -55,6 +56,57 @@ async fn count(store: &RedisStore, meanwhile: impl FnOnce()) -> Result<usize, St
 fn assert_fails(listed: Result<usize, String>, cause: &str) {
     let error = listed.unwrap_err();
     assert!(error.contains(cause), "{error}");
+}
+
+/// Returns the number of scripts that the server has run since its statistics were reset.
+fn scripts(server: &RedisServer) -> usize {
+    let stats = server.info("commandstats");
+    let calls = |line: &str| line.strip_prefix("cmdstat_eval")?.split(['=', ',']).nth(1)?.parse::<usize>().ok();
+    stats.lines().filter_map(calls).sum()
+}
+
+#[tokio::test]
+async fn only_the_records_that_are_not_finished_take_a_script_and_a_round_trip() {
+    let server = server();
+    let proxy = Proxy::start(server.port()).unwrap();
+    let store = RedisStore::from_url(&proxy.url()).unwrap();
+    let key = |name: &str| format!("idem:{{conformance::{name}}}");
+    for (number, ending) in (0..40).zip([Ending::Completed, Ending::Failed].into_iter().cycle()) {
+        let intent = Intent::of(&format!("finished-{number}"));
+        let claim = intent.claim();
+        let ClaimReply::Acquired(grant) = store.claim(&claim).await.unwrap() else { panic!("a new key") };
+        let mut result = intent.complete(&claim, grant, "1".repeat(1 + 10 * number), false);
+        result.ending = ending;
+        result.retention = 600_000;
+        store.complete(&result).await.unwrap();
+    }
+    let list = async || {
+        run(&server, "CONFIG RESETSTAT");
+        let before = proxy.round_trips();
+        let found = store.list(&List::first(None)).await.unwrap().found;
+        let cost = (scripts(&server), proxy.round_trips() - before);
+        let untimed = |reply| match reply {
+            InspectReply::Known(it) => Ok((it.status.as_str(), it.fence, it.attempt, it.expires_in.is_some())),
+            other => Err(other),
+        };
+        for Found { identity, reply } in &found {
+            assert_eq!(untimed(*reply), untimed(store.inspect(identity).await.unwrap()), "{}", identity.text());
+        }
+        (found.len(), cost)
+    };
+    let (records, (scripts, round_trips)) = list().await;
+    assert_eq!((records, scripts), (40, 0));
+
+    let mut running = Intent::of("running").claim();
+    (running.lease, running.ttl) = (300_000, 600_000);
+    store.claim(&running).await.unwrap();
+    run(&server, &format!("PERSIST {}", key("finished-0")));
+    run(&server, &format!("RPUSH {} 1", key("list")));
+    run(&server, &format!("SET {} 1C EX 600", key("short")));
+    server.accepts(&["SET", &key("empty"), "", "EX", "600"]).unwrap();
+    let (records, (scripts, more_round_trips)) = list().await;
+    assert_eq!((records, scripts), (44, 5));
+    assert_eq!(more_round_trips, round_trips + 1);
 }
 
 #[tokio::test]
