@@ -149,15 +149,19 @@ groups:
             An attempt crashed or its outcome is unknown, and neither a retry nor an operator has resolved it.
           action: List the unresolved records, check the downstream system, and resolve each record.
           runbook: dashboards/runbook.md#idemunresolved
+      # A first sample takes minutes on a large store. It is exempt until no sample has ended for an hour, including `for`.
       - alert: IdemSamplerStale
-        expr: idem:sampler:up == 0
+        expr: >-
+          idem:sampler:up == 0
+          unless (max without (instance, pod, node, pod_template_hash, controller_revision_hash) (idem_sampler_starting) == 1
+          unless (max_over_time(idem:sampler:up[58m]) == 0 and idem:sampler:up offset 58m))
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: No sampler of {{ $labels.job }} is working
           description: >-
-            Its scans fail, or its process has ended. New unresolved outcomes go unnoticed, and IdemUnresolved keeps its
-            last value.
+            Its scans fail, its process has ended, or no first sample has finished within an hour. New unresolved outcomes
+            go unnoticed, and IdemUnresolved keeps its last value.
           action: Check that a process calls Engine::sample, and look for its warning in the log.
           runbook: dashboards/runbook.md#idemsamplerstale
       # The second term exempts operations that normally run for minutes.

@@ -120,6 +120,8 @@ metrics! {
         "Open connections to Redis.";
     SAMPLER_UP: Gauge = "idem_sampler_up" [] Count,
         "1 if this process's sampler is running and its last scan succeeded, otherwise 0.";
+    SAMPLER_STARTING: Gauge = "idem_sampler_starting" [] Count,
+        "1 while this process's sampler is making progress with its first sample, otherwise 0.";
     RECORDS: Gauge = "idem_records" ["operation", "status"] Count,
         "Records in the store at the last sample.";
     OLDEST_UNRESOLVED_SECONDS: Gauge = "idem_oldest_unresolved_seconds" ["operation"] Seconds,

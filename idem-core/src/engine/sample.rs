@@ -9,7 +9,9 @@ use tokio::task::AbortHandle;
 use super::{Engine, WeakEngine};
 use crate::clock::Instant;
 use crate::metrics::facade::{Gauge, gauge};
-use crate::metrics::{MOST_ATTEMPTS, OLDEST_IN_FLIGHT_SECONDS, OLDEST_UNRESOLVED_SECONDS, RECORDS, SAMPLER_UP};
+use crate::metrics::{
+    MOST_ATTEMPTS, OLDEST_IN_FLIGHT_SECONDS, OLDEST_UNRESOLVED_SECONDS, RECORDS, SAMPLER_STARTING, SAMPLER_UP,
+};
 use crate::protocol::{Cursor, Found, InspectReply, Inspection, List, Page, Status};
 use crate::store::StoreError;
 use crate::store::client::Client;
@@ -17,8 +19,9 @@ use crate::store::client::Client;
 /// # Administration: sampling records for metrics
 impl Engine {
     /// Starts a task that updates the [`RECORDS`], [`OLDEST_UNRESOLVED_SECONDS`], [`OLDEST_IN_FLIGHT_SECONDS`] and
-    /// [`MOST_ATTEMPTS`] gauges every `interval` (at least one second). It stops when the sampler or the engine is
-    /// dropped. [`SAMPLER_UP`] reports whether those gauges are current.
+    /// [`MOST_ATTEMPTS`] gauges. It sleeps for `interval` (at least one second) between samples, and stops when the
+    /// sampler or the engine is dropped. [`SAMPLER_UP`] reports whether those gauges are current, and [`SAMPLER_STARTING`] whether the first
+    /// sample is still running.
     ///
     /// Each sample scans the store and any fallback stores in small batches with pauses in between, so one sampler per
     /// store is enough. Records that change during the scan may be missed or counted twice.
@@ -61,22 +64,30 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 const MAX_RETRIES: u32 = 3;
 
-/// Marks the record gauges as stale when sampling stops.
-struct UpGuard(Gauge);
+/// A gauge that is reset when sampling stops.
+struct Flag(Gauge);
 
-impl Drop for UpGuard {
+impl Flag {
+    fn set(&self, value: bool) {
+        self.0.set(value.into());
+    }
+}
+
+impl Drop for Flag {
     fn drop(&mut self) {
-        self.0.set(0.0);
+        self.set(false);
     }
 }
 
 async fn sample(stores: Vec<WeakEngine>, interval: Duration) {
     let mut counts = HashMap::new();
     let mut failing = vec![false; stores.len()];
-    let up = UpGuard(gauge(SAMPLER_UP, &[]));
+    let up = Flag(gauge(SAMPLER_UP, &[]));
+    let mut starting = Some(Flag(gauge(SAMPLER_STARTING, &[])));
     loop {
-        for (store, is_failing) in stores.iter().zip(&mut failing) {
-            let Some(()) = scan(store, &mut counts, is_failing).await else { return };
+        for (index, (store, is_failing)) in stores.iter().zip(&mut failing).enumerate() {
+            let progress = starting.as_ref().filter(|_| index == 0);
+            let Some(()) = scan(store, &mut counts, is_failing, progress).await else { return };
         }
         // Only the first store, which is the current one, can make a sample fail. A fallback store that has been shut
         // down must not stop the gauges from updating.
@@ -87,18 +98,29 @@ async fn sample(stores: Vec<WeakEngine>, interval: Duration) {
         } else {
             report(&mut counts);
         }
-        up.0.set((!failing[0]).into());
+        up.set(!failing[0]);
+        starting = None;
         tokio::time::sleep(interval).await;
     }
 }
 
-/// Counts the records of one store, or sets `is_failing`. Returns `None` once the engine is gone.
-async fn scan(engine: &WeakEngine, counts: &mut HashMap<String, Counts>, is_failing: &mut bool) -> Option<()> {
+/// Counts the records of one store, or sets `is_failing`. Returns `None` once the engine is gone. `progress` shows
+/// whether the latest page has succeeded.
+async fn scan(
+    engine: &WeakEngine,
+    counts: &mut HashMap<String, Counts>,
+    is_failing: &mut bool,
+    progress: Option<&Flag>,
+) -> Option<()> {
     let mut cursor = None;
     let mut failures = 0;
     loop {
         let sent = Instant::now();
-        let pause = match page(engine, cursor, sent).await? {
+        let page = page(engine, cursor, sent).await?;
+        if let Some(progress) = progress {
+            progress.set(page.is_ok());
+        }
+        let pause = match page {
             Ok(page) => {
                 for found in &page.found {
                     add(counts, found);

@@ -11,10 +11,10 @@ use futures_util::FutureExt as _;
 use idem_core::metrics::{
     ALL, BODY_SECONDS, CALLS, COUNTED_SINCE_SECONDS, DUPLICATE_AGE_SECONDS, IN_FLIGHT, LATE_DUPLICATES,
     LEASE_LEFT_SECONDS, MOST_ATTEMPTS, MetricKind, OLDEST_IN_FLIGHT_SECONDS, OLDEST_UNRESOLVED_SECONDS, RECORDS,
-    RENEWER_LAG_SECONDS, RESULT_BYTES, STORE_ERRORS, STORE_SECONDS, WAIT_SECONDS,
+    RENEWER_LAG_SECONDS, RESULT_BYTES, SAMPLER_STARTING, SAMPLER_UP, STORE_ERRORS, STORE_SECONDS, WAIT_SECONDS,
 };
 use idem_core::protocol::InspectReply;
-use idem_core::{Engine, Error, Identity, Key, OnConflict};
+use idem_core::{Engine, Error, Fallback, Identity, Key, OnConflict};
 use metrics_util::debugging::DebuggingRecorder;
 use tokio::time::{sleep, timeout};
 
@@ -314,5 +314,38 @@ async fn the_sampler_retries_a_failed_page_before_it_restarts_the_listing() {
         assert!(!is_told(), "{failures}");
         sleep(moment * 2).await;
         assert!(is_told(), "{failures}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_sampler_is_starting_while_its_first_sample_makes_progress() {
+    const SECOND: Duration = Duration::from_secs(1);
+    const QUICK: Trouble = Trouble::DoneLate(Duration::ZERO);
+    const SLOW: Trouble = Trouble::DoneLate(Duration::from_secs(50));
+    const FAILS: Trouble = Trouble::Refused;
+    let (store, fallback) = (Watched::new(), Watched::new());
+    let builder = Engine::builder(store.clone()).fallback(Fallback::new().store(fallback.clone()));
+    let engine = builder.store_timeout(SECOND * 60).build().unwrap();
+    store.0.empty_pages.store(3, std::sync::atomic::Ordering::Relaxed);
+    for (case, pages, fallback_pages, time, stops, expected) in [
+        ("no page has arrived", &[SLOW][..], &[][..], SECOND, false, [0.0, 0.0]),
+        ("a page has arrived", &[QUICK, SLOW], &[], SECOND, false, [1.0, 0.0]),
+        ("the sampler was dropped", &[QUICK, SLOW], &[], SECOND, true, [0.0, 0.0]),
+        ("a page has failed", &[QUICK, FAILS], &[], SECOND / 2, false, [0.0, 0.0]),
+        ("its retry has succeeded", &[QUICK, FAILS, QUICK, SLOW], &[], SECOND * 2, false, [1.0, 0.0]),
+        ("only the fallback fails", &[], &[FAILS, SLOW], SECOND * 2, false, [1.0, 0.0]),
+        ("the first sample has failed", &[FAILS, FAILS, FAILS, FAILS, QUICK, SLOW], &[], SECOND * 9, false, [0.0, 0.0]),
+        ("the first sample has ended", &[], &[], SECOND / 2, false, [0.0, 1.0]),
+    ] {
+        let recorder = DebuggingRecorder::new();
+        let _recording = metrics::set_default_local_recorder(&recorder);
+        trouble(&store.0.lists, pages);
+        trouble(&fallback.0.lists, fallback_pages);
+        let mut sampler = Some(engine.sample(SECOND));
+        sleep(time).await;
+        sampler.take_if(|_| stops);
+        sleep(SECOND / 1000).await;
+        let measured = Measured::take(&recorder.snapshotter());
+        assert_eq!([SAMPLER_STARTING, SAMPLER_UP].map(|name| measured.gauge(name, &[])), expected.map(Some), "{case}");
     }
 }

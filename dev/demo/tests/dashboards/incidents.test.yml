@@ -92,6 +92,52 @@ tests:
         eval_time: 33m
         exp_samples: [{labels: '{job="failing"}', value: 1}]
       - {expr: 'count by (job) (ALERTS{alertname="IdemUnresolved", alertstate="firing"})', eval_time: 33m, exp_samples: []}
+  # Each job has a working sampler until its deploy at 10m, except for "new". The first sample of "large" then takes 20
+  # minutes, and that of "new" 40. The scans of "denied" fail at once, and those of "broken" from 20m. The process of "gone"
+  # ends at 20m. "restarting" never gets to the end of a sample, and "previous" lacks the newer gauge. "sleeping" takes no
+  # second sample.
+  - name: IdemSamplerStale during a first sample
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{job="large",instance="i"}', values: '1x10 stale'}
+      - {series: 'idem_sampler_up{job="large",instance="j"}', values: '_x11 0x19 1x90'}
+      - {series: 'idem_sampler_starting{job="large",instance="j"}', values: '_x11 1x19 0x90'}
+      - {series: 'idem_sampler_up{job="new",instance="i"}', values: '0x40 1x80'}
+      - {series: 'idem_sampler_starting{job="new",instance="i"}', values: '1x40 0x80'}
+      - {series: 'idem_sampler_up{job="denied",instance="i"}', values: '1x10 0x110'}
+      - {series: 'idem_sampler_starting{job="denied",instance="i"}', values: '0x120'}
+      - {series: 'idem_sampler_up{job="broken",instance="i"}', values: '1x10 0x110'}
+      - {series: 'idem_sampler_starting{job="broken",instance="i"}', values: '0x10 1x9 0x100'}
+      - {series: 'idem_sampler_up{job="gone",instance="i"}', values: '1x10 0x9 stale'}
+      - {series: 'idem_sampler_starting{job="gone",instance="i"}', values: '0x10 1x9 stale'}
+      - {series: 'idem_sampler_up{job="restarting",instance="i"}', values: '1x10 0x30 stale'}
+      - {series: 'idem_sampler_starting{job="restarting",instance="i"}', values: '0x10 1x30 stale'}
+      - {series: 'idem_sampler_up{job="restarting",instance="j"}', values: '_x43 0x77'}
+      - {series: 'idem_sampler_starting{job="restarting",instance="j"}', values: '_x43 1x77'}
+      - {series: 'idem_sampler_up{job="previous",instance="i"}', values: '1x10 0x19 1x90'}
+      - {series: 'idem_sampler_up{job="sleeping",instance="i"}', values: '1x120'}
+      - {series: 'idem_sampler_starting{job="sleeping",instance="i"}', values: '0x120'}
+    promql_expr_test:
+      - {expr: 'count by (job) (ALERTS{alertname="IdemSamplerStale", alertstate="firing"})', eval_time: 12m, exp_samples: []}
+      - expr: 'count by (job) (ALERTS{alertname="IdemSamplerStale", alertstate="firing"})'
+        eval_time: 14m
+        exp_samples: [{labels: '{job="denied"}', value: 1}, {labels: '{job="previous"}', value: 1}]
+      - expr: 'count by (job) (ALERTS{alertname="IdemSamplerStale", alertstate="firing"})'
+        eval_time: 24m
+        exp_samples:
+          - {labels: '{job="denied"}', value: 1}
+          - {labels: '{job="previous"}', value: 1}
+          - {labels: '{job="broken"}', value: 1}
+          - {labels: '{job="gone"}', value: 1}
+      - expr: 'count by (job) (ALERTS{alertname="IdemSamplerStale", alertstate="firing", job="restarting"})'
+        eval_time: 72m
+        exp_samples: [{labels: '{job="restarting"}', value: 1}]
+      - expr: 'max_over_time(ALERTS{alertname="IdemSamplerStale", alertstate="firing", job="restarting"}[2h])'
+        eval_time: 69m
+        exp_samples: []
+      - expr: 'max_over_time(ALERTS{alertname="IdemSamplerStale", alertstate="firing", job=~"large|new|sleeping"}[2h])'
+        eval_time: 2h
+        exp_samples: []
   - name: two environments
     interval: 1m
     input_series:

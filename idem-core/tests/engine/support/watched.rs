@@ -1,11 +1,12 @@
 //! A memory store that can be troubled.
 
 use std::fmt;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use idem_core::protocol::{
-    Claim, ClaimReply, Complete, CompleteReply, List, Page, Release, ReleaseReply, Renew, RenewReply,
+    Claim, ClaimReply, Complete, CompleteReply, Cursor, List, Page, Release, ReleaseReply, Renew, RenewReply,
 };
 use idem_core::store::{Store, StoreError};
 use idem_core::{Call, Engine, MemoryStore, Policy};
@@ -52,6 +53,8 @@ pub(crate) struct Inner {
     pub(crate) completions: Mutex<Vec<Trouble>>,
     pub(crate) releases: Mutex<Vec<Trouble>>,
     pub(crate) lists: Mutex<Vec<Trouble>>,
+    /// How many empty pages precede the records in a listing.
+    pub(crate) empty_pages: AtomicU32,
     renewed: Mutex<Vec<Duration>>,
     /// The proofs of ownership that claims were made under.
     pub(crate) tokens: Mutex<Vec<String>>,
@@ -67,6 +70,7 @@ impl Watched {
             completions: Mutex::default(),
             releases: Mutex::default(),
             lists: Mutex::default(),
+            empty_pages: AtomicU32::new(0),
             renewed: Mutex::default(),
             tokens: Mutex::default(),
         }))
@@ -140,7 +144,14 @@ impl Store for Watched {
     }
 
     async fn list(&self, request: &List) -> Result<Page, StoreError> {
-        troubled(&self.0.lists, self.0.store.list(request)).await
+        let page = async {
+            let number = request.from.map_or(0, |Cursor(number)| number);
+            if number < self.0.empty_pages.load(Relaxed).into() {
+                return Ok(Page { found: Vec::new(), next: Some(Cursor(number + 1)) });
+            }
+            self.0.store.list(&List::first(request.name.clone())).await
+        };
+        troubled(&self.0.lists, page).await
     }
 
     rest_as!(store without list);
