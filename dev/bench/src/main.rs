@@ -21,6 +21,7 @@ mod in_process;
 mod isolation;
 #[cfg(feature = "kafka")]
 mod kafka;
+mod listing;
 mod load;
 mod many_keys;
 mod memory;
@@ -101,6 +102,8 @@ enum Section {
     Postgres,
     /// The SQLite store, compared with hand-written rusqlite code
     Sqlite,
+    /// Listing and sampling a million records on Redis, and the Prometheus series of an operation
+    Listing,
     /// Many calls at once
     Bursts,
     /// A sustained load of 1.5 times the capacity, from callers with deadlines
@@ -132,6 +135,7 @@ fn run(args: &Args) -> Result<(), Failure> {
         return postgres::burst::run(job);
     }
     let plan = if args.quick { Plan::QUICK } else { Plan::FULL };
+    let records = if args.quick { many_keys::QUICK_MANY } else { many_keys::MANY };
     let sections = if args.only.is_empty() { Section::value_variants() } else { &args.only };
     let server = RedisServer::start()?;
     let runtime = Runtime::new()?;
@@ -148,10 +152,8 @@ fn run(args: &Args) -> Result<(), Failure> {
             Section::Durability => render(&durability::measure(&runtime, plan)?),
             Section::Compression => render(&compression::measure(&runtime, plan)?),
             Section::Postgres => render(&postgres::measure(&runtime, plan)?),
-            Section::Sqlite => {
-                let records = if args.quick { many_keys::QUICK_MANY } else { many_keys::MANY };
-                render(&sqlite::measure(&runtime, records, plan)?)
-            }
+            Section::Sqlite => render(&sqlite::measure(&runtime, records, plan)?),
+            Section::Listing => render(&listing::measure(&runtime, records)?),
             Section::Queues => render(&queues::measure(&runtime, plan)?),
             Section::Bursts => render(&overload::burst::measure(&runtime, if args.quick { 1 } else { 5 })?),
             Section::Overload => render(&overload::sustained::measure(&runtime)?),

@@ -12,6 +12,7 @@ use crate::memory::{each, used_memory};
 use crate::plan::Plan;
 use crate::stats::median;
 
+pub(crate) const OPERATION: &str = "bench.keys";
 const FEW: usize = 10_000;
 pub(crate) const MANY: usize = 1_000_000;
 pub(crate) const QUICK_MANY: usize = 100_000;
@@ -51,14 +52,14 @@ pub(crate) fn measure(runtime: &Runtime, keys: usize, plan: Plan) -> Result<Many
     Ok(ManyKeys { keys, few: median(&few_rates), many: median(&many_rates), bytes_per_key: many.bytes_per_key })
 }
 
-struct Filled {
-    server: RedisServer,
+pub(crate) struct Filled {
+    pub(crate) server: RedisServer,
     engine: Engine,
     bytes_per_key: f64,
 }
 
 impl Filled {
-    fn start(runtime: &Runtime, keys: usize) -> Result<Self, Failure> {
+    pub(crate) fn start(runtime: &Runtime, keys: usize) -> Result<Self, Failure> {
         let server = RedisServer::start()?;
         let engine = Engine::new(RedisStore::from_url(&server.url())?);
         runtime.block_on(call(&engine, "first".to_owned()))?;
@@ -88,8 +89,8 @@ impl Filled {
     }
 }
 
-async fn call(engine: &Engine, key: String) -> Result<(), Failure> {
-    let operation = engine.operation("bench.keys").key(&key);
+pub(crate) async fn call(engine: &Engine, key: String) -> Result<(), Failure> {
+    let operation = engine.operation(OPERATION).key(&key);
     operation.run(async |_| Ok::<_, idem::Error>(())).await?;
     Ok(())
 }
