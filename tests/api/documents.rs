@@ -207,8 +207,9 @@ fn each_recipe_that_is_no_doctest_has_a_test_with_the_same_code() {
 #[test]
 fn the_scheduled_job_is_tested_with_the_functions_of_its_page() {
     let page = normalized(&read("docs/scheduled-jobs.md"));
-    let test = read("tests/api/recipes/scheduled.rs").replace("pub(super) ", "");
+    let test = read("tests/api/recipes/scheduled.rs");
     let (recipe, _) = test.split_once("}\n\n// The rest tests the recipe.").expect("the end of the recipe");
+    let recipe = format!("{recipe}}}");
     let is_quoted = |item: &&str| ["#[idempotent(", "async fn "].iter().any(|start| item.contains(start));
     let functions: Vec<_> = recipe.split("\n\n").filter(is_quoted).collect();
     assert_eq!(functions.len(), 5);

@@ -6,10 +6,10 @@ use crate::{setup, threads};
 
 pub(crate) const MANIFEST: [&str; 2] = ["--manifest-path", "tests/jobs/Cargo.toml"];
 
-/// Runs replicas of the job under each scheduler.
+/// Runs replicas of the job under each scheduler, and through a simulated year.
 pub(crate) fn check() -> Result<Outcome, Error> {
     setup::build_tools()?;
-    let mut test = cargo(&["test", "--test", "replicas"]);
+    let mut test = cargo(&["test", "--test", "replicas", "--test", "year"]);
     test.args(MANIFEST).env("IDEM_REDIS_SERVER", setup::redis_server()?);
     check_some(test.env("RUST_TEST_THREADS", threads::for_tests().to_string()))
 }

@@ -66,7 +66,7 @@ pub(crate) enum Step {
     AllDocs,
     /// The SQS example, against moto
     Sqs,
-    /// The manual's scheduled job on three replicas, under tokio-cron-scheduler and apalis-cron
+    /// The manual's scheduled job through a simulated year, and on three replicas, also under two schedulers
     Jobs,
     /// A day of each recipe's ordinary traffic fires no unexpected alert, and the runbook resolves 500 records
     Recipes,

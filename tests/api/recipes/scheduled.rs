@@ -1,59 +1,53 @@
 //! Scheduled jobs, without a scheduler. `tests/jobs` runs the whole program.
-#![allow(clippy::print_stdout, reason = "the recipe prints its progress")]
+#![allow(clippy::print_stderr, reason = "the recipe prints its failures")]
 
 use std::time::Duration;
 
-use anyhow::Context as _;
-use chrono::{DurationRound as _, NaiveDateTime, TimeDelta};
+use anyhow::{Context as _, Result};
+use chrono::{NaiveDateTime, TimeDelta};
 use idem::idempotent;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-
-const PERIOD: TimeDelta = TimeDelta::days(1);
-/// The time from the start of a period to its tick.
-const OFFSET: TimeDelta = TimeDelta::minutes(150);
 
 const TIME_LIMIT: Duration = Duration::from_secs(600);
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 #[idempotent(name = "reports.daily", key = tick, skip_all, retention = "7d", wait = "1h")]
-async fn job(tick: NaiveDateTime, stop: &CancellationToken) -> anyhow::Result<()> {
-    run(tick, stop).await
+async fn report(tick: NaiveDateTime) -> Result<()> {
+    limited(send_report(tick)).await // your code
 }
 
 /// Ends with an error instead of being cancelled, so that the next try can start at once.
-async fn run(tick: NaiveDateTime, stop: &CancellationToken) -> anyhow::Result<()> {
-    let work = timeout(TIME_LIMIT, send_report(tick)); // your code
-    let finished = stop.run_until_cancelled(work).await;
+async fn limited(work: impl Future<Output = Result<()>>) -> Result<()> {
+    let finished = STOP.run_until_cancelled(timeout(TIME_LIMIT, work)).await;
     finished.context("the process is stopping")?.context("the run timed out")?
 }
 
-/// Runs the job for the tick that is nearest to `time`.
-async fn on_tick(time: NaiveDateTime, stop: CancellationToken) {
-    let start = (time - OFFSET).duration_round(PERIOD).expect("the period is positive");
-    let tick = start + OFFSET;
+async fn try_tick<F>(job: impl Fn(NaiveDateTime) -> F, tick: NaiveDateTime)
+where
+    F: Future<Output = Result<()>>,
+{
     for delay in [Duration::ZERO, RETRY_DELAY, RETRY_DELAY] {
         sleep(delay).await;
-        match job(tick, &stop).await {
-            Ok(()) => return println!("tick {tick} is done"),
-            Err(error) => eprintln!("tick {tick} failed: {error:#}"),
-        }
+        let Err(error) = job(tick).await else { return };
+        eprintln!("tick {tick} failed: {error:#}");
     }
 }
 
-mod exclusive {
-    use super::{CancellationToken, Duration, NaiveDateTime, idempotent, run, sleep};
-
-    #[idempotent(name = "reports.daily", key = tick, skip_all, retention = "7d", wait = "2h")]
-    pub(super) async fn job(tick: NaiveDateTime, stop: &CancellationToken) -> anyhow::Result<()> {
-        // A call that arrives just as another run ends receives that run's result.
-        while run_alone("reports", tick, stop).await? != tick.to_string() {
-            sleep(Duration::from_millis(10)).await;
-        }
-        Ok(())
+async fn exclusively<F>(resource: &str, work: impl Fn() -> F) -> Result<()>
+where
+    F: Future<Output = Result<()>>,
+{
+    // The job's name and its tick.
+    let run = idem::Attempt::current().identity().text().to_owned();
+    // A call that arrives just as another run ends receives that run's result.
+    while run_alone(resource, &run, work()).await? != run {
+        sleep(Duration::from_millis(10)).await;
     }
+    Ok(())
+}
 
-    #[idempotent(
+#[idempotent(
     name = "reports.resource",
     key = resource,
     skip_all,
@@ -61,10 +55,9 @@ mod exclusive {
     wait = "1h",
     policy = idem::Policy::inherit().cancel_on(idem::Loss::Expired),
 )]
-    async fn run_alone(resource: &str, tick: NaiveDateTime, stop: &CancellationToken) -> anyhow::Result<String> {
-        run(tick, stop).await?;
-        Ok(tick.to_string())
-    }
+async fn run_alone(resource: &str, run: &str, work: impl Future<Output = Result<()>>) -> Result<String> {
+    limited(work).await?;
+    Ok(run.to_owned())
 }
 
 // The rest tests the recipe.
@@ -86,7 +79,7 @@ thread_local! {
     static STARTED: RefCell<Vec<(NaiveDateTime, Instant)>> = RefCell::default();
 }
 
-async fn send_report(tick: NaiveDateTime) -> anyhow::Result<()> {
+async fn send_report(tick: NaiveDateTime) -> Result<()> {
     STARTED.with_borrow_mut(|started| started.push((tick, Instant::now())));
     let length = PLAN.with_borrow_mut(VecDeque::pop_front).unwrap_or(Some(MINUTE));
     sleep(length.context("the provider is down")?).await;
@@ -106,28 +99,47 @@ fn minutes_until_second_run() -> u64 {
     STARTED.with_borrow(|started| (started[1].1 - started[0].1).as_secs() / 60)
 }
 
-async fn fire_on_three_replicas(at: NaiveDateTime) {
-    join_all([(); 3].map(|()| on_tick(at, CancellationToken::new()))).await;
+/// Stands in for the page's token, of which each replica has its own.
+struct Stop;
+
+static STOP: Stop = Stop;
+
+tokio::task_local! {
+    static REPLICAS_STOP: CancellationToken;
+}
+
+impl Stop {
+    async fn run_until_cancelled<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        REPLICAS_STOP.try_with(Clone::clone).unwrap_or_default().run_until_cancelled(work).await
+    }
+}
+
+mod alone {
+    use super::{NaiveDateTime, Result, exclusively, idempotent, send_report};
+
+    #[idempotent(name = "reports.daily", key = tick, skip_all, retention = "7d", wait = "2h")]
+    pub(super) async fn report(tick: NaiveDateTime) -> Result<()> {
+        exclusively("reports", || send_report(tick)).await
+    }
+
+    #[idempotent(name = "reports.weekly", key = tick, skip_all, retention = "7d", wait = "2h")]
+    pub(super) async fn summary(tick: NaiveDateTime) -> Result<()> {
+        exclusively("reports", || send_report(tick)).await
+    }
+}
+
+async fn fire_on_three_replicas(tick: NaiveDateTime) {
+    join_all([(); 3].map(|()| try_tick(report, tick))).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn replicas_that_fire_early_or_late_share_one_run() {
+async fn replicas_share_one_run_of_each_tick() {
     idem::test_engine!();
-    let times = ["2027-03-01T02:29:59.999", "2027-03-01T02:30:00.4", "2027-03-01T03:30:00", "2027-03-02T02:29:59.999"];
-    for at in times {
-        fire_on_three_replicas(time(at)).await;
+    let [first, second] = ["2027-03-01T02:30:00", "2027-03-02T02:30:00"].map(time);
+    for tick in [first, first, second] {
+        fire_on_three_replicas(tick).await;
     }
-    assert_eq!(ticks(), [time("2027-03-01T02:30:00"), time("2027-03-02T02:30:00")]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_restart_catches_up_on_the_latest_tick_once() {
-    idem::test_engine!();
-    for now in ["2027-03-01T02:30:01", "2027-03-01T14:31:00", "2027-03-02T02:29:59"] {
-        on_tick(time(now) - PERIOD / 2, CancellationToken::new()).await;
-        sleep(12 * 60 * MINUTE).await;
-    }
-    assert_eq!(ticks(), [time("2027-03-01T02:30:00")]);
+    assert_eq!(ticks(), [first, second]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -135,9 +147,8 @@ async fn a_run_that_times_out_starts_again_at_once() {
     idem::test_engine!();
     PLAN.set([HANGS].into());
     let tick = time("2027-03-01T02:30:00");
-    let stop = CancellationToken::new();
-    job(tick, &stop).await.unwrap_err();
-    job(tick, &stop).await.unwrap();
+    report(tick).await.unwrap_err();
+    report(tick).await.unwrap();
     assert_eq!(minutes_until_second_run(), 10);
 }
 
@@ -151,7 +162,7 @@ async fn a_waiting_replica_takes_over_from_one_that_is_stopped() {
         sleep(5 * MINUTE).await;
         stop.cancel();
     };
-    tokio::join!(biased; on_tick(tick, stop.clone()), on_tick(tick, CancellationToken::new()), deploy);
+    tokio::join!(biased; REPLICAS_STOP.scope(stop.clone(), try_tick(report, tick)), try_tick(report, tick), deploy);
     assert_eq!(ticks(), [tick; 2]);
     assert_eq!(minutes_until_second_run(), 5);
 }
@@ -168,11 +179,10 @@ async fn a_job_that_always_fails_runs_nine_times_on_three_replicas() {
 async fn a_tick_waits_for_the_previous_one_and_runs_once() {
     idem::test_engine!();
     let [first, second] = [time("2027-03-01T02:30:00"), time("2027-03-02T02:30:00")];
-    let stop = CancellationToken::new();
     PLAN.set([Some(5 * MINUTE)].into());
-    let (one, other) = join(exclusive::job(first, &stop), exclusive::job(second, &stop)).await;
+    let (one, other) = join(alone::report(first), alone::report(second)).await;
     one.and(other).unwrap();
-    exclusive::job(second, &stop).await.unwrap();
+    alone::report(second).await.unwrap();
     assert_eq!(ticks(), [first, second]);
     assert_eq!(minutes_until_second_run(), 5);
 }
@@ -181,14 +191,22 @@ async fn a_tick_waits_for_the_previous_one_and_runs_once() {
 async fn neither_the_failure_nor_the_result_of_one_tick_affects_the_next() {
     idem::test_engine!();
     let days = ["2027-03-01T02:30:00", "2027-03-02T02:30:00", "2027-03-03T02:30:00"].map(time);
-    let stop = CancellationToken::new();
     PLAN.set([FAILS].into());
-    exclusive::job(days[0], &stop).await.unwrap_err();
-    exclusive::job(days[1], &stop).await.unwrap();
-    // The previous result is still stored, and `job` must not take it for its own.
+    alone::report(days[0]).await.unwrap_err();
+    alone::report(days[1]).await.unwrap();
+    // The previous result is still stored, and the job must not take it for its own.
     PLAN.set([Some(Duration::ZERO)].into());
-    exclusive::job(days[2], &stop).await.unwrap();
+    alone::report(days[2]).await.unwrap();
     assert_eq!(ticks(), days);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_does_not_take_the_result_of_another_one_with_the_same_tick() {
+    idem::test_engine!();
+    let tick = time("2027-03-01T02:30:00");
+    alone::report(tick).await.unwrap();
+    alone::summary(tick).await.unwrap();
+    assert_eq!(ticks(), [tick; 2]);
 }
 
 /// A schedule and the variant of the recipe that runs on it, for the test of the alerts.
@@ -202,7 +220,7 @@ pub(super) enum Schedule {
 }
 
 #[idempotent(name = "reports.daily", key = tick, retention = "7d")]
-async fn job_without_wait(tick: NaiveDateTime) -> anyhow::Result<()> {
+async fn job_without_wait(tick: NaiveDateTime) -> Result<()> {
     send_report(tick).await
 }
 
@@ -210,14 +228,19 @@ impl Schedule {
     /// Does what a replica does in this minute of the day, if it `has_just_started` or its scheduler fires.
     pub(super) async fn fire(self, minute: u32, has_just_started: bool, stop: CancellationToken) {
         let now = time("2027-03-01T00:00:00") + TimeDelta::minutes(minute.into());
-        let result = match self {
-            Self::Daily if has_just_started => return on_tick(now + TimeDelta::seconds(1) - PERIOD / 2, stop).await,
-            Self::Daily if TimeDelta::minutes(minute.into()) == OFFSET => return on_tick(now, stop).await,
-            Self::Daily => return,
-            Self::EveryMinute => job(now, &stop).await,
-            Self::EveryMinuteAlone => exclusive::job(now, &stop).await,
-            Self::EveryMinuteWithoutWait => job_without_wait(now).await,
+        let daily = time("2027-03-01T02:30:00");
+        // The first start is the only one that is not within `CATCH_UP` of the daily tick.
+        let fires_daily = now == daily || (has_just_started && now > daily);
+        let firing = async {
+            match self {
+                Self::Daily if fires_daily => report(daily).await,
+                Self::Daily => Ok(()),
+                Self::EveryMinute => report(now).await,
+                Self::EveryMinuteAlone => alone::report(now).await,
+                Self::EveryMinuteWithoutWait => job_without_wait(now).await,
+            }
         };
+        let result = REPLICAS_STOP.scope(stop, firing).await;
         // The metrics record any error.
         drop(result);
     }

@@ -6,7 +6,8 @@ use std::{env, io, process, thread};
 
 macro_rules! programs {
     ($($name:ident),*) => {
-        $(mod $name {
+        $(#[allow(dead_code, reason = "another scheduler replaces `follow`")]
+        mod $name {
             use crate::report::send_report;
 
             include!(concat!(env!("OUT_DIR"), "/", stringify!($name), ".rs"));
@@ -26,10 +27,14 @@ macro_rules! programs {
 }
 
 programs!(
+    unchanged,
+    daily_own,
     daily_tokio_cron,
     daily_apalis_cron,
+    frequent_own,
     frequent_tokio_cron,
     frequent_apalis_cron,
+    local_own,
     local_tokio_cron,
     local_apalis_cron
 );

@@ -19,9 +19,9 @@ const GRACE: Duration = Duration::from_secs(15);
 /// The minutes in which a deploy replaces one replica each. The daily run of eight minutes is in flight then.
 const DEPLOY: std::ops::Range<u32> = 152..155;
 
-/// Returns how many ticks run in a day. A daily job first catches up on the previous day.
+/// Returns how many ticks run in a day.
 fn ticks(schedule: Schedule) -> usize {
-    if matches!(schedule, Schedule::Daily) { 2 } else { 24 * 60 }
+    if matches!(schedule, Schedule::Daily) { 1 } else { 24 * 60 }
 }
 
 /// Runs the job all day. The replicas share an exporter, which is cheaper, and the rules add up their series anyway.

@@ -1,4 +1,4 @@
-//! The manual's scheduled job on three real replicas, under each scheduler.
+//! The manual's scheduled job on three real replicas, with its own loop and under each scheduler.
 
 mod fleet;
 
@@ -36,7 +36,7 @@ macro_rules! under_schedulers {
     )*};
 }
 
-under_schedulers!(tokio_cron, apalis_cron);
+under_schedulers!(own, tokio_cron, apalis_cron);
 
 fn millis(time: &str) -> i64 {
     time.parse::<DateTime<Utc>>().unwrap().timestamp_millis()
@@ -54,6 +54,10 @@ fn every_tick_finishes_once(scheduler: &str) {
         fleet.start(offset);
     }
     fleet.wait_for("finished", |entry| fleet.count("fired", entry.tick) >= 3);
+    // Only the first replica has caught up on the oldest ticks, so stopping it now would lose them.
+    for fired in fleet.entries("fired") {
+        fleet.wait_for("finished", |entry| entry.tick == fired.tick);
+    }
 
     fleet.order("hang-once", true);
     let stopped = fleet.wait_for("hung", |_| true);
@@ -86,7 +90,7 @@ fn every_tick_finishes_once(scheduler: &str) {
 
 fn a_run_outlasts_a_deploy_that_replaces_every_replica(scheduler: &str) {
     let mut fleet = Fleet::new("daily", scheduler);
-    let offset = offset_to("2027-01-15T15:00:00Z");
+    let offset = offset_to("2027-01-15T03:00:00Z");
     fleet.order("hold", true);
     let old = [(); 3].map(|()| fleet.start(offset));
     fleet.wait_for("started", |_| true);
