@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 
 use crate::codec::DecodeError;
+use crate::engine::current::HOW_TO_PROVIDE_AN_ENGINE;
 use crate::fingerprint::FingerprintError;
 use crate::identity::Identity;
 use crate::key::InvalidKey;
@@ -91,7 +92,7 @@ pub(crate) enum Failure {
     Undecodable(#[source] DecodeError),
     #[error("the record for this key is corrupt or has an unsupported format")]
     Corrupt(#[source] Corrupt),
-    #[error("no engine: call `idem::install` at startup, or `idem::test_engine!()` in a test")]
+    #[error("no engine: {HOW_TO_PROVIDE_AN_ENGINE}")]
     NoEngine,
     #[error("the operation's policy is invalid")]
     Policy(#[source] ConfigError),

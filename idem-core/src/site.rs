@@ -1,6 +1,7 @@
 //! The static description of a function that has the `#[idempotent]` attribute.
 
 use std::any::type_name;
+use std::fmt;
 use std::panic::Location;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -102,8 +103,21 @@ impl Site {
 
 /// Two functions have the same operation name, so each would replay the other's results.
 #[derive(Debug, thiserror::Error)]
-#[error("two functions have this name: {first} and {second}; give one of them another `name`")]
 pub(crate) struct NameError {
     pub(crate) first: &'static Location<'static>,
     pub(crate) second: &'static Location<'static>,
+}
+
+impl fmt::Display for NameError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { first, second } = self;
+        if first != second {
+            return write!(f, "two functions have this name: {first} and {second}; give one of them another `name`");
+        }
+        write!(
+            f,
+            "two functions have this name, both from the attribute at {first}; another macro may have copied it, so move \
+             the attribute and the body to a separate function"
+        )
+    }
 }

@@ -213,3 +213,32 @@ fn test_engine_gives_each_test_runtime_its_own_engine() {
         });
     }
 }
+
+/// Copies a function's attributes to a wrapper around it, as Leptos's `#[server]` does.
+macro_rules! with_wrapper {
+    ($(#[$attribute:meta])* async fn $name:ident($id:ident: u64) -> $result:ty $body:block) => {
+        $(#[$attribute])*
+        async fn inner($id: u64) -> $result $body
+
+        $(#[$attribute])*
+        async fn $name($id: u64) -> $result {
+            inner($id).await
+        }
+    };
+}
+
+with_wrapper! {
+    #[idempotent(name = "copied", key = id)]
+    async fn copied(id: u64) -> Result<u64, Error> {
+        Ok(id)
+    }
+}
+
+#[tokio::test]
+async fn the_error_about_a_copied_attribute_says_where_to_put_it() {
+    let error = with_engine(Engine::in_memory(), copied(1)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Config);
+    let message = error.to_string();
+    assert_eq!(message.matches("tests/api/names.rs:").count(), 1, "{message}");
+    assert!(message.contains("another macro may have copied it, so move"), "{message}");
+}

@@ -12,6 +12,7 @@ use tracing::field::{Empty, display};
 
 use crate::clock::Instant;
 use crate::engine::Engine;
+use crate::engine::current::HOW_TO_PROVIDE_AN_ENGINE;
 use crate::engine::nesting::{Listener, Nesting};
 use crate::error::{Error, ErrorKind, Failure};
 use crate::identity::Identity;
@@ -208,11 +209,7 @@ pub(crate) fn no_engine(operation: Cow<'static, str>) -> Error {
     let error = Error::new(operation.clone(), None, Failure::NoEngine);
     // This log is often the only clue. When an existing test calls a newly annotated function, idem's error is
     // converted to the function's own error type, which can hide the cause.
-    tracing::error!(
-        %operation,
-        "idem has no engine, so this function did not run: call `idem::install` when the program starts; in a test, write \
-         `idem::test_engine!();` first"
-    );
+    tracing::error!(%operation, "idem has no engine, so this function did not run: {HOW_TO_PROVIDE_AN_ENGINE}");
     instruments::call_without_engine(operation, error.kind().as_str());
     error
 }

@@ -8,6 +8,11 @@ use tokio::runtime::{Handle, Id};
 
 use super::Engine;
 
+/// The advice for a missing engine, and for one that is installed twice.
+pub(crate) const HOW_TO_PROVIDE_AN_ENGINE: &str = "call `idem::install` once in `main`, and `idem::test_engine!()` in \
+    each test; that macro does not reach a server on other runtimes, such as actix-web, so wrap its requests in \
+    `idem::with_engine`";
+
 static INSTALLED: OnceLock<Engine> = OnceLock::new();
 
 /// The engines that [`test_engine!`](crate::test_engine) created, by runtime. Only tests initialize this, so other
@@ -19,6 +24,8 @@ tokio::task_local! {
 }
 
 /// Installs `engine` as the process-wide default for annotated functions.
+///
+/// Call it in `main`, and not in a startup function that tests call too, because they share one process.
 ///
 /// # Errors
 ///
@@ -53,8 +60,8 @@ pub async fn with_engine<F: Future>(engine: Engine, future: F) -> F::Output {
 ///
 /// Call it at the start of a test or in a shared setup function. Further calls in the same test have no effect.
 ///
-/// The engine belongs to the test's runtime, so spawned tasks use it too. It overrides the [installed](crate::install)
-/// engine and is overridden by [`with_engine`](crate::with_engine). The macro compiles only under `cfg(test)`.
+/// The engine belongs to the test's runtime, so spawned tasks use it too, but a server with runtimes of its own does
+/// not. It overrides the [installed](crate::install) engine and is overridden by [`with_engine`](crate::with_engine). The macro compiles only under `cfg(test)`.
 ///
 /// ```
 /// #[cfg(test)]
@@ -117,13 +124,13 @@ fn current_test_engine() -> Option<Engine> {
 
 /// The error returned by [`install`] if an engine is already installed.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("an engine is already installed")]
+#[error("an engine is already installed in this process, which tests share: {HOW_TO_PROVIDE_AN_ENGINE}")]
 pub struct AlreadyInstalled;
 
 /// Includes the message, because `unwrap` and `main` print an error with `Debug`.
 impl fmt::Debug for AlreadyInstalled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "AlreadyInstalled: {self}; call `idem::install` only once, and use `idem::test_engine!()` in tests")
+        write!(f, "AlreadyInstalled: {self}")
     }
 }
 
@@ -154,7 +161,8 @@ impl Engine {
     #[must_use]
     #[track_caller]
     pub fn current() -> Self {
-        Self::try_current().expect("no engine: call `idem::install` at startup, or `idem::test_engine!()` in a test")
+        let Some(engine) = Self::try_current() else { panic!("no engine: {HOW_TO_PROVIDE_AN_ENGINE}") };
+        engine
     }
 
     /// Returns the [current](Self::current) engine, or `None` if there is none.

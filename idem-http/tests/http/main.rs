@@ -28,6 +28,7 @@ mod responses;
 mod routes;
 mod scenarios;
 mod secrets;
+mod startup;
 mod stores;
 mod streams;
 mod support;
