@@ -184,7 +184,10 @@ impl Admission {
             return Some(Err(Overloaded::Budget.into()));
         }
         let is_long_wait = waited > self.timeout / LONG_WAIT_DIVISOR;
-        if is_long_wait && let Some(cause) = self.misconfiguration(shard, queue.priority, arrived) {
+        if is_long_wait
+            && shard.refusals.is_lasting(self.timeout)
+            && let Some(cause) = shard.misconfiguration(queue.priority, instruments.operation(), arrived)
+        {
             return Some(Err(cause.into()));
         }
         if is_long_wait && self.refuses(shard, queue.priority, &instruments, now) {
@@ -198,13 +201,6 @@ impl Admission {
         }
         let has_room = shard.window.has_room(queue.priority) || shard.queues.has_reserved_slot(queue);
         (has_room && !shard.queues.is_held_back(queue)).then_some(Ok(()))
-    }
-
-    /// Returns the reason to fail a request that has waited from `since` on, if the server refuses all others. A call
-    /// that holds a claim keeps waiting, because the server may be repaired in time for its outcome.
-    fn misconfiguration(&self, shard: &Shard, priority: Priority, since: Instant) -> Option<Overloaded> {
-        let reason = shard.refusals.reason_since(since, self.timeout)?;
-        priority.precedes_claim().then_some(Overloaded::Misconfigured(reason))
     }
 
     fn is_over_budget(&self) -> bool {
@@ -227,6 +223,15 @@ impl Admission {
     }
 }
 
+impl Shard {
+    /// Returns the reason to fail a request that has waited from `since` on, if the server refuses its operation. A call
+    /// that holds a claim keeps waiting, because the server may be repaired in time for its outcome.
+    fn misconfiguration(&self, priority: Priority, operation: &str, since: Instant) -> Option<Overloaded> {
+        let reason = self.refusals.reason(operation, since)?;
+        priority.precedes_claim().then_some(Overloaded::Misconfigured(reason))
+    }
+}
+
 impl Slot {
     /// Notes the reply to a request that was `sent` at the given time.
     pub(super) fn on_reply(&self, sent: Instant) {
@@ -238,8 +243,8 @@ impl Slot {
 
     /// Notes that the server has refused a request because of its setup or the credentials. That shows that it is
     /// alive, but not how much work it can take.
-    pub(super) fn on_refusal(&self, sent: Instant, reason: Arc<str>) {
-        self.note_reply(sent, |shard, _| shard.refusals.add(reason, Instant::now()));
+    pub(super) fn on_refusal(&self, sent: Instant, operation: Cow<'static, str>, reason: Arc<str>) {
+        self.note_reply(sent, |shard, _| shard.refusals.add(operation, reason, Instant::now()));
     }
 
     /// Notes that the server has found a corrupt record, which says nothing about other keys.
@@ -257,16 +262,18 @@ impl Slot {
     }
 
     /// Notes an error that looks like an outage, and returns the one for the call. A stalled shard's queues fail too.
-    pub(super) fn on_failure(&self, sent: Instant, error: StoreError) -> StoreError {
+    pub(super) fn on_failure(&self, sent: Instant, operation: &str, error: StoreError) -> StoreError {
         let now = Instant::now();
         let symptom = self.symptom(&error, now - sent);
         let may_be_local = error.kind() == StoreErrorKind::Ambiguous && is_runtime_backlogged();
         let mut shards = self.admission.lock();
         let shard = self.admission.shard(&mut shards, self.shard_id);
         let diagnosis = shard.health.on_failure(FailedRequest { sent, symptom, may_be_local }, now);
-        // A server that has refused other requests since this one was sent is not down, however fast it was.
-        let refusal = self.admission.misconfiguration(shard, self.flight.priority, sent);
-        if let Some(cause) = refusal.filter(|_| !shard.health.is_disconnected()) {
+        // A server that has refused a request since this one was sent is not down, however fast it was. One refusal does
+        // not explain an overload, whose requests may succeed when they are retried.
+        let is_explained = diagnosis != Diagnosis::Overload || shard.refusals.is_lasting(self.admission.timeout);
+        let refusal = shard.misconfiguration(self.flight.priority, operation, sent);
+        if let Some(cause) = refusal.filter(|_| is_explained && !shard.health.is_disconnected()) {
             shard.window.on_overload();
             return error.with_cause(cause);
         }

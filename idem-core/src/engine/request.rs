@@ -83,11 +83,11 @@ impl Admitted<'_> {
                 slot.on_reply(sent);
                 Ok(reply)
             }
-            Err(error) if error.is_outage() => Err(slot.on_failure(sent, error)),
+            Err(error) if error.is_outage() => Err(slot.on_failure(sent, self.instruments.operation(), error)),
             Err(error) => {
                 match &error {
                     StoreError::Config(cause) | StoreError::Denied(cause) => {
-                        slot.on_refusal(sent, cause.to_string().into());
+                        slot.on_refusal(sent, self.instruments.operation().clone(), cause.to_string().into());
                     }
                     StoreError::Corrupt(_) => slot.on_corrupt_record(sent),
                     _ => {}

@@ -80,6 +80,10 @@ async fn a_claim_that_times_out_between_fast_refusals_does_not_run_unprotected()
     for (_, result) in results(offer(&server.engine(FAILS_OPEN), Duration::from_millis(25)).await).await {
         assert!(names_the_refusal(&result.expect_err("no call runs unprotected")));
     }
+
+    // A single refusal is enough, as in a process that has just started.
+    let calls = results(burst(&server.engine(FAILS_OPEN), 7..9, Duration::ZERO)).await;
+    assert!(calls.into_iter().all(|result| names_the_refusal(&result.expect_err("no call runs unprotected"))));
 }
 
 #[tokio::test(start_paused = true)]
@@ -87,6 +91,22 @@ async fn refusals_among_good_replies_fail_no_other_call() {
     let server = pool(|identity| identity.text().ends_with(['0', '5']).then(|| StoreError::Config(REASON.into())));
     let results = results(burst(&server.engine(Policy::new()), 0..200, Duration::ZERO)).await;
     assert_eq!(results.iter().filter(|result| ran_once(result)).count(), 160);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operation_that_is_denied_fails_no_call_of_another() {
+    let server = Server::new(64, 200);
+    server.refuse(|identity| (identity.name() == "denied").then(|| StoreError::Denied(REASON.into())));
+    let engine = server.engine(Policy::new());
+    // The server's only replies are refusals for a while, although calls of the other operation are waiting.
+    let denied = |key: usize| tokio::spawn(engine.operation("denied").key(&key).run(async |_| Ok::<_, Error>(())));
+    let mut refused: Vec<_> = (0..200).map(denied).collect();
+    sleep(Duration::from_millis(250)).await;
+    server.0.job_millis.store(250, SeqCst);
+    let allowed = burst(&engine, 0..100, Duration::ZERO);
+    refused.extend((200..400).map(denied));
+    assert_eq!(results(allowed).await.iter().filter(|result| ran_once(result)).count(), 100);
+    assert!(results(refused).await.iter().all(|result| names_the_refusal(result.as_ref().unwrap_err())));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,8 @@
 //! Such a server is not down, so calls must not run unprotected. But waiting for it is pointless, and its errors can
 //! take longer than successful requests, so that even a light load would fill the queue.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,26 +23,34 @@ struct Streak {
     first: Instant,
     last: Instant,
     count: u32,
-    /// The message of the last refusal.
-    reason: Arc<str>,
+    /// The message of each operation's last refusal. An ACL can deny some operations and allow others.
+    reasons: BTreeMap<Cow<'static, str>, Arc<str>>,
 }
 
 impl Refusals {
-    pub(super) fn add(&mut self, reason: Arc<str>, now: Instant) {
-        let (first, count) = self.0.as_ref().map_or((now, 0), |streak| (streak.first, streak.count));
-        self.0 = Some(Streak { first, last: now, count: count.saturating_add(1), reason });
+    pub(super) fn add(&mut self, operation: Cow<'static, str>, reason: Arc<str>, now: Instant) {
+        let streak = self.0.get_or_insert_with(|| Streak { first: now, last: now, count: 0, reasons: BTreeMap::new() });
+        streak.last = now;
+        streak.count = streak.count.saturating_add(1);
+        streak.reasons.insert(operation, reason);
     }
 
     pub(super) fn clear(&mut self) {
         self.0 = None;
     }
 
-    /// Returns why the server refuses every request, if it has still done so after `since`. Earlier refusals prove
-    /// nothing, because the server may have been repaired or have gone down since.
-    pub(super) fn reason_since(&self, since: Instant, timeout: Duration) -> Option<Arc<str>> {
-        let streak = self.0.as_ref()?;
-        let is_lasting = streak.count >= MIN_REFUSALS && streak.last - streak.first >= timing::round(timeout);
-        (is_lasting && streak.last > since).then(|| Arc::clone(&streak.reason))
+    /// Returns why the server refuses `operation`, if it has still refused a request after `since`. Earlier refusals
+    /// prove nothing, because the server may have been repaired or have gone down since.
+    pub(super) fn reason(&self, operation: &str, since: Instant) -> Option<Arc<str>> {
+        let streak = self.0.as_ref().filter(|streak| streak.last > since)?;
+        streak.reasons.get(operation).cloned()
+    }
+
+    /// Returns whether the server has only refused for so long that waiting for it is pointless.
+    pub(super) fn is_lasting(&self, timeout: Duration) -> bool {
+        let is_lasting =
+            |streak: &Streak| streak.count >= MIN_REFUSALS && streak.last - streak.first >= timing::round(timeout);
+        self.0.as_ref().is_some_and(is_lasting)
     }
 }
 
@@ -48,22 +58,27 @@ impl Refusals {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_a_lasting_and_recent_streak_has_a_reason() {
-        let start = Instant::now();
-        let at = |millis| start + Duration::from_millis(millis);
-        for (times, since, expected) in [
-            (&[0, 1, 2, 334][..], 333, Some("at 334")),
-            (&[0, 1, 2, 334], 334, None),
-            (&[0, 1, 2, 333], 0, None),
-            (&[0, 1, 900], 0, None),
-        ] {
-            let mut refusals = Refusals::default();
-            for &time in times {
-                refusals.add(format!("at {time}").into(), at(time));
-            }
-            let reason = refusals.reason_since(at(since), Duration::from_secs(1));
-            assert_eq!(reason.as_deref(), expected, "{times:?} since {since}");
+    fn refusals_at(start: Instant, times: &[u64]) -> Refusals {
+        let mut refusals = Refusals::default();
+        for &time in times {
+            refusals.add("pay".into(), format!("at {time}").into(), start + Duration::from_millis(time));
         }
+        refusals
+    }
+
+    #[test]
+    fn a_lasting_streak_has_four_refusals_over_a_third_of_the_timeout() {
+        for (times, expected) in [(&[0, 1, 2, 334][..], true), (&[0, 1, 2, 333], false), (&[0, 1, 900], false)] {
+            assert_eq!(refusals_at(Instant::now(), times).is_lasting(Duration::from_secs(1)), expected, "{times:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_recent_streak_has_a_reason_and_only_for_the_operations_in_it() {
+        let start = Instant::now();
+        let refusals = refusals_at(start, &[0, 9]);
+        let reason = |operation, since| refusals.reason(operation, start + Duration::from_millis(since));
+        assert_eq!(reason("pay", 8).as_deref(), Some("at 9"));
+        assert_eq!((reason("pay", 9), reason("ship", 8)), (None, None));
     }
 }

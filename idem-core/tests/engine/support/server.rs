@@ -32,6 +32,8 @@ pub(crate) struct Inner {
     /// The additional time for each request for a key after its first. On a slow link, a result takes longer than a
     /// claim.
     pub(crate) result_millis: AtomicU64,
+    /// The additional time for each request of the operation that [`call`] uses.
+    pub(crate) job_millis: AtomicU64,
     /// Whether every tenth request takes only a third of the time.
     pub(crate) has_jitter: AtomicBool,
     /// Whether a request gives up after waiting a third of a second for a worker, as on Postgres.
@@ -52,6 +54,7 @@ impl Server {
             workers: Semaphore::new(workers).into(),
             millis: millis.into(),
             result_millis: 0.into(),
+            job_millis: 0.into(),
             seen: Mutex::default(),
             has_jitter: false.into(),
             sheds: false.into(),
@@ -97,6 +100,7 @@ impl RecordStore for Server {
         }
         let is_later = !self.0.seen.lock().expect("no request panics").insert(identity.clone());
         let millis = self.0.millis.load(SeqCst) + u64::from(is_later) * self.0.result_millis.load(SeqCst);
+        let millis = millis + u64::from(identity.name() == "job") * self.0.job_millis.load(SeqCst);
         let workers = Arc::clone(&self.0.workers);
         let latency = Duration::from_millis(millis) / if is_fast { 3 } else { 1 };
         let patience = if self.0.sheds.load(SeqCst) { SECOND / 3 } else { 3600 * SECOND };
