@@ -61,6 +61,12 @@ impl PostgresError {
         self.sqlstate.as_deref()
     }
 
+    /// Returns the server's primary message, without the advice.
+    #[cfg(any(feature = "sqlx", feature = "sqlx-09"))]
+    pub(crate) fn message(&self) -> &str {
+        &self.message
+    }
+
     /// Returns the remedy for an error that a retry cannot fix.
     fn advice(&self) -> Option<&'static str> {
         Some(match self.sqlstate()? {

@@ -47,7 +47,8 @@ async fn a_refusal_takes_no_round_trips_for_a_transaction() {
     db.run("DROP SCHEMA public CASCADE").await;
     ship(&engine(&db.pool), "order").await.unwrap_err();
     let log = &db.server.log().unwrap()[before..];
-    assert!(log.contains("permission denied") && log.contains("\"idem_records\" does not exist"), "{log}");
+    assert_eq!(log.matches("ERROR:  permission denied").count(), 1, "{log}");
+    assert!(log.contains("\"idem_records\" does not exist"), "{log}");
     assert!(!log.contains("statement: BEGIN") && !log.contains("statement: ROLLBACK"), "{log}");
 }
 

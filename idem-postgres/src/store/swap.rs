@@ -17,7 +17,7 @@ use super::abandoned::{Stalled, new_tag};
 use super::admission::Priority;
 use super::connections::{Connections, sqlstate};
 use super::statement::{Statement, is_caused_by};
-use crate::error::{warn_missing_swap_grant, warn_outdated_schema};
+use crate::error::{PostgresError, warn_missing_swap_grant, warn_outdated_schema};
 use crate::row::{Fields, Row};
 
 /// Calls `idem_swap`. `$6` is the [tag](Statement::tag).
@@ -161,8 +161,8 @@ impl Swapper {
             match reply.as_ref().err().and_then(sqlstate) {
                 // The function does not exist.
                 Some("42883") => warning = Some(warn_outdated_schema),
-                // This role may not execute the function. If it lacks a grant on the table, `INLINE` fails too.
-                Some("42501") => warning = Some(warn_missing_swap_grant),
+                // This role may not execute the function. If it lacks a grant on the table, `INLINE` would fail too.
+                Some("42501") if !reply.as_ref().is_err_and(names_the_table) => warning = Some(warn_missing_swap_grant),
                 // A serialization failure means that the default isolation level is stricter than the statement needs.
                 // Retry below, in a `READ COMMITTED` transaction.
                 Some("40001") => {}
@@ -173,7 +173,7 @@ impl Swapper {
             statement.priority = priority.max(Priority::Normal);
         }
         statement.sql = INLINE;
-        // After a refusal, `INLINE` is usually refused too. A transaction would add two round trips, with which that
+        // Without the schema, `INLINE` is refused too. A transaction would add two round trips, with which that
         // error can miss the timeout on a distant server, and the server would count as down.
         statement.in_transaction |= warning.is_none();
         let mut reply = connections.send(&statement).await;
@@ -188,4 +188,9 @@ impl Swapper {
         }
         Ok(rows)
     }
+}
+
+/// Returns whether `error` is about idem's table. Its message has that name in every language.
+fn names_the_table(error: &StoreError) -> bool {
+    PostgresError::find(error).is_some_and(|error| error.message().contains("idem_records"))
 }
