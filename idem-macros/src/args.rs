@@ -27,7 +27,7 @@ pub(crate) struct Args {
     pub(crate) reject: Option<ParsedArg<Predicate>>,
     pub(crate) map_err: Option<ParsedArg<Conversion>>,
     pub(crate) recover: Option<ParsedArg<Expr>>,
-    pub(crate) recover_after: Option<ParsedArg<Duration>>,
+    pub(crate) recover_after: Option<ParsedArg<Delay>>,
     pub(crate) detach: Option<ParsedArg<Flag>>,
     pub(crate) tx: Option<ParsedArg<Tx>>,
     pub(crate) krate: Option<ParsedArg<Path>>,
@@ -232,22 +232,36 @@ pub(crate) struct Duration {
 
 impl Value for Duration {
     fn parse_value(input: ParseStream<'_>) -> Result<Self> {
-        let expr = Expr::parse_value(input)?;
-        let literal = string_literal(&expr);
-        if let Some(literal) = literal
-            && let Some(millis) = parse_millis(&literal.value())
-        {
-            return Ok(Self { literal: literal.clone(), millis });
-        }
-        let message = match (&expr, literal) {
-            (_, Some(literal)) => invalid_duration(&literal.value()),
-            (Expr::Lit(ExprLit { lit: Lit::Int(number), .. }), None) => invalid_duration(&number.to_string()),
-            _ => "expected a string literal such as \"30s\", with the unit ms, s, m, h or d; to use a `Duration`, set it \
-             in a `policy`"
-                .to_owned(),
-        };
-        Err(Error::new_spanned(expr, message))
+        parse_duration(input, "set it in a `policy`")
     }
+}
+
+/// A duration that is not part of a policy: `recover_after = "5m"`.
+pub(crate) struct Delay(pub(crate) Duration);
+
+impl Value for Delay {
+    fn parse_value(input: ParseStream<'_>) -> Result<Self> {
+        parse_duration(input, "call `Recovering::after` in the closure API").map(Self)
+    }
+}
+
+/// `advice` says how to use a duration that is not a literal.
+fn parse_duration(input: ParseStream<'_>, advice: &str) -> Result<Duration> {
+    let expr = Expr::parse_value(input)?;
+    let literal = string_literal(&expr);
+    if let Some(literal) = literal
+        && let Some(millis) = parse_millis(&literal.value())
+    {
+        return Ok(Duration { literal: literal.clone(), millis });
+    }
+    let message = match (&expr, literal) {
+        (_, Some(literal)) => invalid_duration(&literal.value()),
+        (Expr::Lit(ExprLit { lit: Lit::Int(number), .. }), None) => invalid_duration(&number.to_string()),
+        _ => format!(
+            "expected a string literal such as \"30s\", with the unit ms, s, m, h or d; to use a `Duration`, {advice}"
+        ),
+    };
+    Err(Error::new_spanned(expr, message))
 }
 
 fn invalid_duration(written: &str) -> String {
@@ -332,6 +346,7 @@ mod tests {
         for computed in ["lease = DAY", "retention = Duration::from_secs(30)"] {
             assert!(error(computed).ends_with("a `Duration`, set it in a `policy`"), "{computed}");
         }
+        assert!(error("recover_after = DAY").ends_with("call `Recovering::after` in the closure API"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use quote::ToTokens;
 use syn::{Error, Expr, Ident, Result};
 
-use crate::args::{Args, Duration, ParsedArg};
+use crate::args::{Args, Delay, Duration, ParsedArg};
 use crate::detach::Detach;
 use crate::function::Function;
 use crate::words::Words;
@@ -55,7 +55,7 @@ impl Options {
             reject: args.reject.take().map(|arg| arg.value.0),
             map_err: args.map_err.take().map(|arg| arg.value.0),
             recover: args.recover.take().map(|arg| arg.value),
-            recover_after: args.recover_after.take().map(|arg| arg.value),
+            recover_after: args.recover_after.take().map(|arg| arg.value.0),
             detach,
             tx,
         })
@@ -128,7 +128,7 @@ fn check_durations(args: &Args) -> Result<()> {
 const ONE_DAY_MILLIS: u64 = 86_400_000;
 
 fn check_recover_after(args: &Args) -> Result<()> {
-    let Some(ParsedArg { keyword, value }) = &args.recover_after else { return Ok(()) };
+    let Some(ParsedArg { keyword, value: Delay(value) }) = &args.recover_after else { return Ok(()) };
     if args.recover.is_none() {
         return Err(Error::new(
             keyword.span(),

@@ -199,6 +199,13 @@ impl Run {
             }
             self.claim.instruments.add_one(metrics::UNKNOWN_OUTCOMES);
             match reply {
+                // No operator is needed, and one who rejects the attempt now may cause a repeat.
+                Ok(Reply::Accepted) if self.claim.request.recover_after.is_some() => tracing::warn!(
+                    parent: self.span.tracing_span(),
+                    operation = self.claim.request.identity.name(),
+                    fence = self.claim.grant.fence.get(),
+                    "the outcome is unknown; a retry looks it up once `recover_after` has passed"
+                ),
                 Ok(Reply::Accepted) => {
                     self.log_error("the outcome is unknown; the key is blocked until it is resolved");
                 }

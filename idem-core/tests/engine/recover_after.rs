@@ -158,15 +158,16 @@ async fn a_second_timeout_or_a_failed_lookup_restarts_the_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_counts_no_conflict_and_logs_no_warning() {
+async fn only_the_timeout_logs_a_warning_and_waiting_counts_no_conflict() {
     let recorder = DebuggingRecorder::new();
     let _recording = metrics::set_default_local_recorder(&recorder);
     let engine = engine(Policy::new());
     let provider = Provider::default();
-    provider.time_out(&engine).await;
     let (traced, _tracing) = Traced::begin();
+    provider.time_out(&engine).await;
     retry_after(provider.pay(&engine).await);
-    assert_eq!(traced.seen().severest(), Some(Level::DEBUG));
+    let levels: Vec<_> = traced.seen().events.iter().map(|(level, _)| *level).collect();
+    assert_eq!(levels, [Level::WARN, Level::DEBUG]);
     let measured = Measured::take(&recorder.snapshotter());
     assert_eq!([CONFLICTS, UNKNOWN_OUTCOMES].map(|name| measured.count(name, &[])), [0, 1]);
 }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
-use tracing::subscriber::DefaultGuard;
-use tracing::{Event, Level, Subscriber};
+use tracing::subscriber::{DefaultGuard, NoSubscriber};
+use tracing::{Dispatch, Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::registry::LookupSpan;
@@ -30,6 +30,10 @@ struct At(usize);
 impl Traced {
     /// Traces everything from now on, on this thread, until the guard is dropped.
     pub(crate) fn begin() -> (Self, DefaultGuard) {
+        // While only one dispatcher exists, `tracing` asks the first thread that reaches an event whether anyone wants it,
+        // and that may be another test's.
+        static SECOND_DISPATCHER: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
+        LazyLock::force(&SECOND_DISPATCHER);
         let traced = Self::default();
         let guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(traced.clone()));
         (traced, guard)
