@@ -101,15 +101,6 @@ impl Shop {
         Ok(())
     }
 
-    /// Stores the return first, so that the job finishes its refund after any failure.
-    pub(crate) async fn accept_return(
-        &self,
-        row: &Return,
-    ) -> Result<Requested, ShopError> {
-        self.db.insert_return(row).await?;
-        self.refund_return(row).await
-    }
-
     /// The job for refunds, which is safe to run in every instance.
     pub(crate) async fn refund_open_returns(&self) -> Result<(), ShopError> {
         for row in self.db.open_returns().await? {
@@ -120,7 +111,13 @@ impl Shop {
         Ok(())
     }
 
-    async fn refund_return(&self, row: &Return) -> Result<Requested, ShopError> {
+    /// Stores the return first, so that the job finishes its refund after any failure.
+    pub(crate) async fn refund_return(
+        &self,
+        row: &Return,
+    ) -> Result<Requested, ShopError> {
+        // This fails if the stored return has another amount, or is flagged.
+        self.db.insert_return(row).await?;
         let result = self.refund(&row.payment, row.number, row.cents).await;
         match &result {
             Ok(_) => self.db.close_return(row).await?,

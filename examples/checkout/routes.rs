@@ -109,7 +109,7 @@ async fn refund(
 ) -> Result<(StatusCode, Json<Requested>), ShopError> {
     let payment = shop.db.order(&order).await?.payment.ok_or(ShopError::Refused)?;
     let row = Return { payment, number, cents: amount.cents.into() };
-    let requested = shop.accept_return(&row).await?;
+    let requested = shop.refund_return(&row).await?;
     Ok((StatusCode::ACCEPTED, Json(requested)))
 }
 

@@ -47,7 +47,7 @@ async fn crash(shop: &Shop, engine: &Engine) {
         shop.provider.account().faults.insert(Endpoint::Refund, fault);
         let row = Return { payment: payment.clone(), number, cents: 1000 };
         for _ in 0..2 {
-            survive(engine, shop.accept_return(&row)).await;
+            survive(engine, shop.refund_return(&row)).await;
         }
     }
 }

@@ -93,7 +93,7 @@ impl World for Returns {
             Event::Excessive(_) => drop(self.accept(TOTAL + 1).await),
             Event::Hangup => {
                 let row = self.row(self.world.cents);
-                hang_up(&self.world.engine, self.world.shop.accept_return(&row)).await;
+                hang_up(&self.world.engine, self.world.shop.refund_return(&row)).await;
             }
             Event::EarlyJob => self.run_job(DELAY / 2 - Duration::from_secs(1)).await,
             Event::Job | Event::JobWithFault(..) => self.run_job(WAIT).await,
@@ -160,7 +160,7 @@ impl Returns {
 
     async fn accept(&mut self, cents: i64) -> Option<Result<Requested, ShopError>> {
         let row = self.row(cents);
-        let result = survive(&self.world.engine, self.world.shop.accept_return(&row)).await;
+        let result = survive(&self.world.engine, self.world.shop.refund_return(&row)).await;
         match &result {
             Some(Ok(requested)) => {
                 let books = self.world.recorded().await;
@@ -232,4 +232,22 @@ async fn a_refused_return_is_not_sent_again() {
     }
     assert_eq!(shop.world.shop.provider.account().saved.len(), 1);
     assert!(matches!(shop.accept(1000).await, Some(Err(ShopError::OtherAmount))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_job_skips_a_return_that_was_flagged_after_it_was_listed() {
+    let shop = Returns::new().await;
+    let Refunds { shop: ref service, ref engine, ref payment, .. } = shop.world;
+    let [first, excessive] =
+        [(1, 100), (2, TOTAL + 1)].map(|(number, cents)| Return { payment: payment.clone(), number, cents });
+    for row in [&first, &excessive] {
+        service.db.insert_return(row).await.unwrap();
+    }
+    let other_instance = async {
+        sleep(Duration::from_millis(1)).await;
+        service.db.flag_return(&excessive).await
+    };
+    let (job, flagged) = tokio::join!(survive(engine, service.refund_open_returns()), other_instance);
+    job.unwrap().and(flagged).unwrap();
+    assert_eq!(service.provider.account().saved.len(), 1, "requests");
 }
