@@ -21,6 +21,7 @@ use tracing::Level;
 
 use crate::support::measured::Measured;
 use crate::support::traced::Traced;
+use crate::support::watched::{Trouble, Watched, trouble};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -196,6 +197,21 @@ async fn the_last_attempt_is_still_looked_up_but_not_early() {
         let paid = provider.pay(&engine).await;
         assert_eq!(paid.map_err(|error| refusal(Err(error)).kind()), expected);
         assert_eq!(provider.counts(), (1, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_that_may_still_arrive_after_the_wait_is_withdrawn() {
+    for (claims, is_withdrawn) in [(&[][..], false), (&[Trouble::Unheard], true)] {
+        let store = Watched::new();
+        let engine = store.engine(Policy::new());
+        let provider = Provider::default();
+        provider.time_out(&engine).await;
+        trouble(&store.0.claims, claims);
+        trouble(&store.0.releases, &[Trouble::DoneLate(Duration::ZERO)]);
+        retry_after(provider.pay(&engine).await);
+        sleep(SECOND * 5).await;
+        assert_eq!(store.0.releases.lock().unwrap().is_empty(), is_withdrawn);
     }
 }
 
