@@ -273,7 +273,12 @@ impl Run {
     /// Ends a call that has a result, but whose claim has been replaced.
     fn superseded(&self, ending: Ending, is_recovered: bool) -> Error {
         if ending == Ending::Completed && !is_recovered {
-            self.log_error("the body succeeded after it was superseded, so its side effect may have happened twice");
+            tracing::warn!(
+                parent: self.span.tracing_span(),
+                operation = self.claim.request.identity.name(),
+                fence = self.claim.grant.fence.get(),
+                "the body succeeded after it was superseded, so its side effect may have happened twice"
+            );
         }
         self.lost(Loss::Lost)
     }

@@ -26,8 +26,8 @@ fn call(engine: &Engine) -> Call {
     engine.operation("pay").policy(policy).key("k")
 }
 
-/// Returns the errors that are logged when `slow` is superseded after four seconds.
-async fn errors(engine: &Engine, slow: impl Future<Output = Result<u32, PayError>>) -> Vec<String> {
+/// Returns the warnings about a repeat that are logged when `slow` is superseded after four seconds.
+async fn warnings(engine: &Engine, slow: impl Future<Output = Result<u32, PayError>>) -> Vec<String> {
     let (traced, _tracing) = Traced::begin();
     let successor = async {
         sleep(SECOND * 4).await;
@@ -37,8 +37,8 @@ async fn errors(engine: &Engine, slow: impl Future<Output = Result<u32, PayError
     assert_eq!(successor, Ok(2));
     assert!(matches!(&slow, Err(PayError::Idem(error)) if error.kind() == ErrorKind::LeaseLost), "{slow:?}");
     let seen = traced.seen();
-    let errors = seen.events.iter().filter(|(level, _)| *level == Level::ERROR);
-    errors.map(|(_, fields)| fields["message"].clone()).collect()
+    let warnings = seen.events.iter().filter(|(level, _)| *level == Level::WARN);
+    warnings.map(|(_, fields)| fields["message"].clone()).filter(|message| message.contains("twice")).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -51,7 +51,7 @@ async fn a_success_is_logged_as_a_possible_repeat() {
             Ok(1)
         });
         let expected = "the body succeeded after it was superseded, so its side effect may have happened twice";
-        assert_eq!(errors(&engine, slow).await, [expected], "{time:?}");
+        assert_eq!(warnings(&engine, slow).await, [expected], "{time:?}");
     }
 }
 
@@ -62,7 +62,7 @@ async fn a_stored_error_is_not_logged() {
         sleep(SECOND * 4 + SECOND / 1000).await;
         Err(PayError::Declined)
     });
-    assert_eq!(errors(&engine, slow).await, [""; 0]);
+    assert_eq!(warnings(&engine, slow).await, [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -74,5 +74,5 @@ async fn the_result_of_a_lookup_is_not_logged() {
         Ok(Some(1))
     };
     let slow = call(&engine).recover(look_up).run(async |_| Ok(1));
-    assert_eq!(errors(&engine, slow).await, [""; 0]);
+    assert_eq!(warnings(&engine, slow).await, [""; 0]);
 }
