@@ -40,8 +40,9 @@ jobs:
     idem_in_flight{operation="pay"}: '3x21, 4x21'
     idem_oldest_running_seconds{operation="pay"}: '12x21, 40x21'
     idem_connections: '2x21, 3x21'
-    # The third process's scans fail, so its values are stale.
-    idem_sampler_up: '1x21, 1x21, 0x21'
+    # The third process's scans fail, so its values are stale. The fourth is taking its first sample.
+    idem_sampler_up: '1x21, 1x21, 0x21, 0x21'
+    idem_sampler_starting: '0x21, 0x21, 0x21, 1x21'
     idem_records{operation="pay", status="unknown"}: '2x21, 2x21, 90x21'
     idem_records{operation="pay", status="crashed"}: '1x21, 1x21, 90x21'
     idem_records{operation="pay", status="completed"}: '500x21, 499x21, 900x21'
@@ -155,6 +156,8 @@ expect:
     operation="pay", status="crashed": 1
     operation="pay", status="completed": 500
   Connections: {instance="p0": 2, instance="p1": 3}
+  Samplers A: 2
+  Samplers B: 1
   Deliveries A: {'queue="q", disposition="ack"': 4}
   Deliveries B: {'queue="q", reason="unparsable"': 0.5}
   Paused consumers: {queue="q": 3}
