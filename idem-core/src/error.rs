@@ -11,7 +11,6 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 
 use crate::codec::DecodeError;
-use crate::engine::current::HOW_TO_PROVIDE_AN_ENGINE;
 use crate::fingerprint::FingerprintError;
 use crate::identity::Identity;
 use crate::key::InvalidKey;
@@ -19,6 +18,11 @@ use crate::policy::ConfigError;
 use crate::record::{Corrupt, Fence, Kept};
 use crate::site::NameError;
 use crate::store::{Cause, StoreError, StoreErrorKind};
+
+/// The advice for a missing engine, and for one that is installed twice.
+pub(crate) const HOW_TO_PROVIDE_AN_ENGINE: &str = "call `idem::install` once in `main`, and `idem::test_engine!()` in \
+    each test; that macro does not reach a server on other runtimes, such as actix-web, so wrap its requests in \
+    `idem::with_engine`";
 
 /// An error produced by idem, as opposed to one returned by the function body.
 ///

@@ -21,6 +21,6 @@ pub(crate) use backoff::MAX_BACKOFF;
 pub(crate) use connector::Deployment;
 pub(crate) use endpoint::Endpoint;
 pub(crate) use multiplexed::Connection;
-pub(crate) use node::{Node, Purpose, WATCH_INTERVAL};
+pub(crate) use node::{Node, Purpose};
 pub(crate) use settings::Settings;
 pub(crate) use waits::{WaitOutcome, WaitResult};

@@ -9,10 +9,12 @@ use std::time::{Duration, Instant};
 
 use crate::info::Info;
 
+/// How often to check whether the server has evicted or flushed keys. The check is skipped while the connection is idle.
+pub(crate) const WATCH_INTERVAL: Duration = Duration::from_secs(30);
 /// A record that is missing this close to its expiry proves nothing, because its TTL started before the reply arrived.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
 /// A witness needs this TTL to last until the next periodic poll.
-const MIN_TTL: Duration = crate::connection::WATCH_INTERVAL.saturating_add(EXPIRY_MARGIN);
+const MIN_TTL: Duration = WATCH_INTERVAL.saturating_add(EXPIRY_MARGIN);
 /// A record must outlive the witnesses by this long to become one, so that few completions take the lock.
 const MIN_GAIN: Duration = Duration::from_secs(1);
 /// The server's clock may differ from the local one by this much, plus the elapsed time divided by [`DRIFT_DIVISOR`].

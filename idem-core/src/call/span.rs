@@ -12,9 +12,8 @@ use tracing::field::{Empty, display};
 
 use crate::clock::Instant;
 use crate::engine::Engine;
-use crate::engine::current::HOW_TO_PROVIDE_AN_ENGINE;
 use crate::engine::nesting::{Listener, Nesting};
-use crate::error::{Error, ErrorKind, Failure};
+use crate::error::{Error, ErrorKind, Failure, HOW_TO_PROVIDE_AN_ENGINE};
 use crate::identity::Identity;
 use crate::metrics;
 use crate::outcome::Answered;

@@ -7,11 +7,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::runtime::{Handle, Id};
 
 use super::Engine;
-
-/// The advice for a missing engine, and for one that is installed twice.
-pub(crate) const HOW_TO_PROVIDE_AN_ENGINE: &str = "call `idem::install` once in `main`, and `idem::test_engine!()` in \
-    each test; that macro does not reach a server on other runtimes, such as actix-web, so wrap its requests in \
-    `idem::with_engine`";
+use crate::error::HOW_TO_PROVIDE_AN_ENGINE;
 
 static INSTALLED: OnceLock<Engine> = OnceLock::new();
 
@@ -124,7 +120,9 @@ fn current_test_engine() -> Option<Engine> {
 
 /// The error returned by [`install`] if an engine is already installed.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("an engine is already installed in this process, which tests share: {HOW_TO_PROVIDE_AN_ENGINE}")]
+#[error(
+    "an engine is already installed; that is possible only once in a process, which tests share: {HOW_TO_PROVIDE_AN_ENGINE}"
+)]
 pub struct AlreadyInstalled;
 
 /// Includes the message, because `unwrap` and `main` print an error with `Debug`.

@@ -20,8 +20,8 @@ use crate::store::client::Client;
 impl Engine {
     /// Starts a task that updates the [`RECORDS`], [`OLDEST_UNRESOLVED_SECONDS`], [`OLDEST_IN_FLIGHT_SECONDS`] and
     /// [`MOST_ATTEMPTS`] gauges. It sleeps for `interval` (at least one second) between samples, and stops when the
-    /// sampler or the engine is dropped. [`SAMPLER_UP`] reports whether those gauges are current, and [`SAMPLER_STARTING`] whether the first
-    /// sample is still running.
+    /// sampler or the engine is dropped. [`SAMPLER_UP`] reports whether those gauges are current, and
+    /// [`SAMPLER_STARTING`] whether the first sample is still running.
     ///
     /// Each sample scans the store and any fallback stores in small batches with pauses in between, so one sampler per
     /// store is enough. Records that change during the scan may be missed or counted twice.

@@ -26,9 +26,7 @@ use super::poll::check_for_incidents;
 use super::waits::WaitResult;
 use crate::address::Address;
 use crate::error::{RedisCause, RequestError};
-
-/// How often to check whether the server has evicted or flushed keys. The check is skipped while the connection is idle.
-pub(crate) const WATCH_INTERVAL: Duration = Duration::from_secs(30);
+use crate::flushes::WATCH_INTERVAL;
 
 /// One server.
 pub(crate) struct Node {
