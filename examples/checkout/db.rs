@@ -35,7 +35,8 @@ pub(crate) trait Db: Send + Sync {
 
     async fn order(&self, id: &str) -> Result<Order, ShopError>;
 
-    /// Changes the cart. Fails with `Conflict` if the order has a payment.
+    /// Changes the cart. Fails with `Conflict` if the order has a payment. After `settle`,
+    /// that one has succeeded, is processing, or belongs to a checkout that has just begun.
     async fn set_total(&self, id: &str, cents: i64) -> Result<(), ShopError>;
 
     /// Sets the payment and takes the stock. Fails with `Conflict` if the order has a
@@ -43,6 +44,8 @@ pub(crate) trait Db: Send + Sync {
     async fn reserve(&self, id: &str, payment: &Payment) -> Result<(), ShopError>;
 
     /// Clears the payment and returns the stock, if the order still has this payment.
+    /// Otherwise a second caller would return the stock again, and a late one would detach
+    /// a newer payment, which could then succeed unnoticed.
     async fn release(&self, id: &str, payment: &str) -> Result<(), ShopError>;
 
     /// Gives the customer the whole hold again, for example to approve a challenge.
