@@ -21,8 +21,8 @@ use crate::store::{Cause, StoreError, StoreErrorKind};
 
 /// The advice for a missing engine, and for one that is installed twice.
 pub(crate) const HOW_TO_PROVIDE_AN_ENGINE: &str = "call `idem::install` once in `main`, and `idem::test_engine!()` in \
-    each test; that macro does not reach a server on other runtimes, such as actix-web, so wrap its requests in \
-    `idem::with_engine`";
+    each test; that macro does not reach a server on other runtimes, such as actix-web, so wrap its requests, and \
+    the tasks that they spawn, in `idem::with_engine`";
 
 /// An error produced by idem, as opposed to one returned by the function body.
 ///
