@@ -63,7 +63,8 @@ fn main() {
 fn simulated(program: &str, nearest: &str, exclusive: &str) -> String {
     let (functions, _) = program.split_once("#[tokio::main]").expect("the program has `main`");
     let nearest = format!(
-        "fn fire_nearest(schedule: cron::Schedule, zone: chrono_tz::Tz) -> impl Fn((), ()) -> Firing {{ {nearest} fire }}"
+        "#[expect(clippy::let_and_return, reason = \"the listing names its closure\")]\n\
+        fn fire_nearest(schedule: cron::Schedule, zone: chrono_tz::Tz) -> impl Fn((), ()) -> Firing {{ {nearest} fire }}"
     );
     let token = "static STOP: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::new);";
     let source = replace_all(&format!("{functions}{exclusive}{nearest}"), &[(token, ""), ("tokio::spawn(", "spawn(")]);

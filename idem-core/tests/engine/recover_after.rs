@@ -77,7 +77,7 @@ impl Provider {
 }
 
 fn engine(policy: Policy) -> Engine {
-    Engine::builder(MemoryStore::new()).policy(policy).build().unwrap()
+    Engine::builder(MemoryStore::new()).policy(policy).build().expect("an engine")
 }
 
 fn call(engine: &Engine) -> Call {
@@ -85,11 +85,11 @@ fn call(engine: &Engine) -> Call {
 }
 
 fn identity() -> Identity {
-    Identity::new("pay", None, &Key::of("k").unwrap())
+    Identity::new("pay", None, &Key::of("k").expect("a key"))
 }
 
 async fn status(engine: &Engine) -> (Status, Fence) {
-    let InspectReply::Known(known) = engine.inspect(&identity()).await.unwrap() else { panic!("no record") };
+    let InspectReply::Known(known) = engine.inspect(&identity()).await.expect("a reply") else { panic!("no record") };
     (known.status, known.fence)
 }
 
@@ -103,7 +103,7 @@ fn retry_after(paid: Paid) -> Duration {
     let error = refusal(paid);
     assert_eq!(error.kind(), ErrorKind::InFlight);
     assert!(error.to_string().contains("`recover_after`"), "{error}");
-    error.retry_after().unwrap()
+    error.retry_after().expect("a delay")
 }
 
 #[tokio::test(start_paused = true)]

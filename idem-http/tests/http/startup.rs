@@ -32,17 +32,17 @@ fn routes(config: &mut web::ServiceConfig) {
 
 /// Starts a server, and returns its responses to two requests with the same key.
 async fn greetings(start: impl FnOnce(TcpListener) -> io::Result<Server>, paths: [&str; 2]) -> Vec<String> {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(start(listener).unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("an address");
+    tokio::spawn(start(listener).expect("a server"));
     let mut bodies = Vec::new();
     for path in paths {
-        let mut socket = TcpStream::connect(address).await.unwrap();
+        let mut socket = TcpStream::connect(address).await.expect("a connection");
         let request = format!("GET /{path} HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n");
-        socket.write_all(request.as_bytes()).await.unwrap();
+        socket.write_all(request.as_bytes()).await.expect("the request is sent");
         let mut response = String::new();
-        socket.read_to_string(&mut response).await.unwrap();
-        bodies.push(response.split_once("\r\n\r\n").unwrap().1.to_owned());
+        socket.read_to_string(&mut response).await.expect("a response");
+        bodies.push(response.split_once("\r\n\r\n").expect("a body").1.to_owned());
     }
     bodies
 }

@@ -159,18 +159,19 @@ async fn evaluate(trouble: Trouble, checks: &[Value]) {
     let inputs: Vec<_> = run_shop(trouble).await.into_iter().map(input).collect();
 
     let alert = listings("yaml").find(|yaml| yaml.starts_with("- alert:")).expect("the page's alert");
-    let own = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&own, format!("groups:\n- name: shop\n  rules:\n  {}", alert.replace('\n', "\n  "))).unwrap();
+    let own = tempfile::NamedTempFile::new().expect("a temporary file");
+    fs::write(&own, format!("groups:\n- name: shop\n  rules:\n  {}", alert.replace('\n', "\n  ")))
+        .expect("the rule is written");
     let shipped = |name| format!("{}/dashboards/prometheus/{name}.yml", env!("CARGO_MANIFEST_DIR"));
     let rules = [shipped("rules"), shipped("alerts"), own.path().display().to_string()];
     let test = json!({"interval": "1m", "input_series": inputs, "promql_expr_test": checks});
     // JSON is valid YAML.
     let suite = json!({"rule_files": rules, "evaluation_interval": "1m", "tests": [test]});
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, suite.to_string()).unwrap();
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    fs::write(&file, suite.to_string()).expect("the test is written");
 
     let mut promtool = Command::new(prometheus.with_file_name("promtool"));
-    let output = promtool.args(["test", "rules"]).arg(file.path()).output().unwrap();
+    let output = promtool.args(["test", "rules"]).arg(file.path()).output().expect("promtool runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
 }
 

@@ -94,7 +94,7 @@ impl World for Refunds {
             Event::Refund | Event::RefundWithFault(_) => drop(self.refund(self.cents).await),
             Event::Excessive(_) => drop(self.refund(TOTAL + 1).await),
             Event::Hangup => {
-                hang_up(&self.engine, self.shop.refund_without_recover(&self.payment, 1, self.cents)).await
+                hang_up(&self.engine, self.shop.refund_without_recover(&self.payment, 1, self.cents)).await;
             }
             Event::NewAmount => self.cents += 100,
             Event::Job | Event::JobWithFailedLookup => self.run_job(Duration::ZERO).await,

@@ -95,7 +95,7 @@ impl World for Returns {
                 let row = self.row(self.world.cents);
                 hang_up(&self.world.engine, self.world.shop.refund_return(&row)).await;
             }
-            Event::EarlyJob => self.run_job(DELAY / 2 - Duration::from_secs(1)).await,
+            Event::EarlyJob => self.run_job((DELAY / 2).saturating_sub(Duration::from_secs(1))).await,
             Event::Job | Event::JobWithFault(..) => self.run_job(WAIT).await,
             Event::ScanningJob => {
                 sleep(WAIT).await;

@@ -188,7 +188,8 @@ async fn moving_a_daily_job_in_the_afternoon_repeats_no_day() {
 
 #[tokio::test(start_paused = true)]
 async fn a_scheduler_that_fires_early_or_late_gets_the_nearest_tick() {
-    let schedules: [(&str, fn(Tick) -> bool); 3] = [
+    type IsTick = fn(Tick) -> bool;
+    let schedules: [(&str, IsTick); 3] = [
         ("0 30 2 * * *", |tick| is_at(tick, 2, 30)),
         ("0 0 3 * * Sun", |tick| is_at(tick, 3, 0) && tick.weekday() == Weekday::Sun),
         ("0 0 0 1,31 * *", |tick| is_at(tick, 0, 0) && [1, 31].contains(&tick.day())),
