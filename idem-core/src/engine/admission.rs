@@ -247,11 +247,6 @@ impl Slot {
         self.note_reply(sent, |shard, _| shard.refusals.add(operation, reason, Instant::now()));
     }
 
-    /// Notes that the server has found a corrupt record, which says nothing about other keys.
-    pub(super) fn on_corrupt_record(&self, sent: Instant) {
-        self.note_reply(sent, |shard, _| shard.refusals.clear());
-    }
-
     fn note_reply(&self, sent: Instant, update: impl FnOnce(&mut Shard, f32)) {
         let now = Instant::now();
         let latency = (now - sent).as_secs_f32() / self.admission.timeout.as_secs_f32();

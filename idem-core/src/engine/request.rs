@@ -89,7 +89,8 @@ impl Admitted<'_> {
                     StoreError::Config(cause) | StoreError::Denied(cause) => {
                         slot.on_refusal(sent, self.instruments.operation().clone(), cause.to_string().into());
                     }
-                    StoreError::Corrupt(_) => slot.on_corrupt_record(sent),
+                    // A corrupt record says nothing about other keys.
+                    StoreError::Corrupt(_) => slot.on_reply(sent),
                     _ => {}
                 }
                 Err(error)
