@@ -149,6 +149,18 @@ async fn calls_run_unprotected_in_an_outage_that_follows_refusals() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_connection_that_breaks_just_after_a_refusal_is_an_outage() {
+    let server = Server::new(1, 10);
+    server.refuse(|identity| {
+        let is_first = identity.text().ends_with("::0");
+        Some(if is_first { StoreError::Denied(REASON.into()) } else { StoreError::Unavailable("reset".into()) })
+    });
+    let calls = results(burst(&server.engine(FAILS_OPEN), 0..2, Duration::ZERO)).await;
+    assert!(names_the_refusal(calls[0].as_ref().unwrap_err()));
+    assert_eq!(**calls[1].as_ref().unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_outcome_waits_for_its_turn_while_the_store_refuses() {
     let server = Server::new(64, 200);
     let engine = server.engine(Policy::new());

@@ -78,6 +78,14 @@ fn a_witness_that_survives_a_restart_reveals_the_next_flush() {
 }
 
 #[test]
+fn a_record_that_would_not_last_until_the_next_poll_is_no_witness() {
+    let flushes = with_witnesses(&[]);
+    flushes.offer("short", Duration::from_secs(39), &info("a", 1));
+    flushes.offer("long", Duration::from_secs(40), &info("a", 1));
+    assert_eq!(keys(&flushes), ["long"]);
+}
+
+#[test]
 fn a_witness_near_its_expiry_proves_nothing_and_is_replaced() {
     let flushes = with_witnesses(&[1]);
     age(&flushes, EXPIRY_MARGIN / 2);
