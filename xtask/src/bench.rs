@@ -23,7 +23,7 @@ pub(crate) struct Args {
     #[arg(long)]
     quick: bool,
     /// Run only this section (overhead, alternatives, http, compression, durability, postgres, sqlite, queues,
-    /// bursts, overload, isolation), or kafka, which runs only on request; can be repeated
+    /// bursts, overload, isolation, listing), or kafka, which runs only on request; can be repeated
     #[arg(long, value_name = "SECTION")]
     only: Vec<String>,
     /// Use this server from conda-forge instead of the installed Redis
