@@ -86,8 +86,8 @@ fn scheduled_jobs() -> Vec<Traffic> {
     let inner = ("IdemDuplicatesZero", "reports.resource");
     let jobs = vec![
         Traffic::new("daily, short", || steady(Daily, 3, SHORT)),
-        Traffic::new("daily, long", || steady(Daily, 3, LONG)).fires_in_first_hour(stuck),
-        Traffic::new("daily, long, deploy", || rolling_deploy(Daily, LONG)).fires_in_first_hour(stuck),
+        Traffic::new("daily, long", || steady(Daily, 3, LONG)).fires_later(stuck),
+        Traffic::new("daily, long, deploy", || rolling_deploy(Daily, LONG)).fires_later(stuck),
         Traffic::new("every minute, 1 replica", || steady(EveryMinute, 1, SHORT)).fires_later(outer),
         Traffic::new("every minute, 2 replicas", || steady(EveryMinute, 2, SHORT)),
         Traffic::new("every minute, 3 replicas", || steady(EveryMinute, 3, SHORT)),
