@@ -93,11 +93,13 @@ fn uses_a_fresh_key(run: &Run<'_>, call: &Call) -> Ruling {
             return NotApplicable;
         }
         let since = earlier.at..sent_at;
+        // A body writes the counter before it sends its request, so a failover in between can lose that write too.
+        let since_start = body.period.start..sent_at;
         // No durability level applies to `rejected`.
         let is_finding_lost = || run.history.losses_of(&finding_of(call)).any(|loss| since.contains(&loss.at));
         Ruling::of(earlier.key.as_ref() != Some(key))
             .excuse("a call ran unprotected", || has_unprotected_call(run, call))
-            .excuse("the store lost the counter", || is_counter_lost(run, call, &since))
+            .excuse("the store lost the counter", || is_counter_lost(run, call, &since_start))
             .excuse("the store lost the finding", || !is_declined && is_finding_lost())
     };
     Ruling::worst(run.history.duplicates_of(call).map(differs_from))
