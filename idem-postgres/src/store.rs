@@ -127,6 +127,9 @@ impl PostgresStore {
     /// Do not run other queries on this pool, because they could take the connections reserved for renewals. Keep a
     /// clone to rotate credentials or to close it. `test_before_acquire(false)` saves a round trip per request.
     ///
+    /// Each running call renews its lease on this pool. With a small pool and a lease of about a second or less, a burst's
+    /// renewals can occupy every connection, and other requests then fail as in an outage.
+    ///
     /// # Errors
     ///
     /// Fails if the pool allows fewer than three connections.
