@@ -5,6 +5,9 @@ use idem_core::Identity;
 use crate::error::BuildError;
 use crate::url::QUOTES;
 
+/// The reply of `PTTL` for a key that does not exist.
+pub(crate) const NO_KEY: i64 = -2;
+
 /// All keys of one store.
 #[derive(Debug, Clone)]
 pub(crate) struct Keyspace {

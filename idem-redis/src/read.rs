@@ -6,6 +6,7 @@ use idem_core::record::{Corrupt, Record, State};
 use redis::{Cmd, Value};
 
 use crate::error::RequestError;
+use crate::keyspace::NO_KEY;
 use crate::topology::Route;
 
 /// Returns the record at `key`, or why the key holds none.
@@ -51,9 +52,6 @@ pub(crate) async fn replay(route: &mut Route<'_>, key: &str, request: &Claim) ->
     let Ok(Some(found)) = record(route, key).await? else { return Ok(None) };
     Ok(if let Some(ClaimReply::Replay(replay)) = protocol::recognise(&found, request) { Some(replay) } else { None })
 }
-
-/// The reply of `PTTL` for a key that does not exist.
-pub(crate) const NO_KEY: i64 = -2;
 
 fn command(name: &str, key: &str) -> Cmd {
     let mut command = Cmd::with_capacity(2, name.len() + key.len());

@@ -10,7 +10,7 @@ use crate::error::RequestError;
 use crate::flushes::Presence;
 use crate::incidents;
 use crate::info::{Info, text};
-use crate::read::NO_KEY;
+use crate::keyspace::NO_KEY;
 
 pub(super) async fn check_for_incidents(connector: &Connector, connection: &Connection) {
     if connection.info().field("run_id").is_none() {
