@@ -36,7 +36,11 @@ async fn fill(watcher: &Watcher, server: &RedisServer, database: u32) {
 }
 
 fn pool(url: &str) -> RedisStore {
-    let pool = deadpool_redis::Config::from_url(url).create_pool(Some(deadpool_redis::Runtime::Tokio1));
+    // Some servers would log the pool's own `CLIENT SETINFO` as denied.
+    let info: redis::ConnectionInfo = url.parse().expect("a URL");
+    let settings = info.redis_settings().clone().set_skip_set_lib_name();
+    let manager = deadpool_redis::Manager::new(info.set_redis_settings(settings)).expect("a manager");
+    let pool = deadpool_redis::Pool::builder(manager).runtime(deadpool_redis::Runtime::Tokio1).build();
     RedisStore::new(pool.expect("a pool"))
 }
 
