@@ -62,7 +62,7 @@ pub(crate) struct Claiming {
     /// Whether any reply has shown a record of another attempt. If so, the call never runs unprotected during an
     /// outage.
     has_seen_record: AtomicBool,
-    /// Whether the call continues without one of the stores of a migration.
+    /// Whether the call continues without one of the stores of a migration, because it is unavailable.
     ignores_a_store: AtomicBool,
     in_tx: bool,
     /// Whether a task claims on behalf of the caller.

@@ -212,8 +212,11 @@ impl Claiming {
     }
 
     fn report_outage(&self, lookups: &[Lookup]) {
-        if lookups.iter().any(|lookup| lookup.failure().is_some()) {
-            self.ignores_a_store.store(true, Ordering::Relaxed);
+        let failures = || lookups.iter().filter_map(Lookup::failure);
+        if failures().next().is_some() {
+            // A store whose grants came too late has replied, so its provider keys can still be read.
+            let is_unreachable = failures().any(|failure| !matches!(failure, Failure::TooLate));
+            self.ignores_a_store.store(is_unreachable, Ordering::Relaxed);
             self.span.instruments().add_one(metrics::UNPROTECTED);
             let operation = self.claim.identity.name();
             tracing::warn!(operation, "one store of a migration is unavailable; ignoring its records");

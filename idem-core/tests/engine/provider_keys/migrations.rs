@@ -7,7 +7,7 @@ use idem_core::{Engine, ErrorKind, Fallback, MemoryStore, StoreErrorKind};
 
 use super::{LABEL, PayError, decline, identity, key, pay, payment, record, recover, reject, time_out};
 use crate::support::scripted::{Fault, Scripted};
-use crate::support::server::{FAILS_OPEN, Server};
+use crate::support::server::{FAILS_OPEN, SECOND, Server};
 
 /// The stores of a move, and an engine for each step.
 struct Move {
@@ -98,6 +98,18 @@ async fn a_call_that_does_without_the_old_store_still_gets_its_keys() {
             assert_eq!(pay(payment(&engine), PayError::Declined).await, Ok(key(number)));
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_store_whose_grants_come_too_late_still_provides_its_counter() {
+    let old = Server::new(10, 1);
+    assert_eq!(decline(&Engine::new(old.clone())).await, Ok(key(0)));
+    old.0.millis.store(450, SeqCst);
+    let new = Scripted::default();
+    let builder = Engine::builder(new.clone()).fallback(Fallback::new().store(old).overlap());
+    let engine = builder.policy(FAILS_OPEN.lease(SECOND / 2)).build().unwrap();
+    assert_eq!(pay(payment(&engine), PayError::Declined).await, Ok(key(1)));
+    assert_eq!(record(&Engine::new(new)).await.attempt, 1, "the call has claimed in the new store");
 }
 
 #[tokio::test(start_paused = true)]
