@@ -88,6 +88,13 @@ impl Identity {
         &self.name
     }
 
+    /// Returns whether this identifies a counter or a finding of provider keys, and not a call. Not public API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_about_provider_keys(&self) -> bool {
+        self.name == PROVIDER_KEYS
+    }
+
     /// Returns the text form, which contains no braces, whitespace or control characters.
     #[must_use]
     pub fn text(&self) -> &str {

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `shed` < `unsent` | A claim that passes the first of Postgres's queues still has time for the others |
 //! | `unsent` < `first_try` | The store reports that nothing was sent before the engine has to assume that something was |
+//! | `unsent_provider_key` < the timeout | The same for a request about a provider key, whose try gets the whole timeout |
 //! | `round` ≤ `unsent` | The engine recognizes a failure to connect as a timeout, and not as a refusal |
 //! | `round` ≤ `shed` | Each round of shed requests counts toward a stall |
 //! | 2 × `discovery` ≤ `unsent` | After one silent Sentinel or Cluster node, another can still reply |
@@ -48,6 +49,12 @@ pub fn first_try(timeout: Duration) -> Duration {
 #[must_use]
 pub fn unsent(timeout: Duration) -> Duration {
     timeout * 2 / 5
+}
+
+/// Like [`unsent`], for a request about a provider key on Postgres.
+#[must_use]
+pub fn unsent_provider_key(timeout: Duration) -> Duration {
+    timeout * 4 / 5
 }
 
 /// Returns when a store sheds a request that is waiting behind others, or for a lock.
@@ -95,6 +102,7 @@ mod tests {
             let timeout = Duration::from_millis(millis);
             assert!(shed(timeout) < unsent(timeout), "{timeout:?}");
             assert!(unsent(timeout) < first_try(timeout), "{timeout:?}");
+            assert!(unsent_provider_key(timeout) < timeout, "{timeout:?}");
             assert!(round(timeout) <= unsent(timeout), "{timeout:?}");
             assert!(round(timeout) <= shed(timeout), "{timeout:?}");
             assert!(2 * discovery(timeout) <= unsent(timeout), "{timeout:?}");

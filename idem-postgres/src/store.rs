@@ -128,7 +128,7 @@ impl PostgresStore {
     /// clone to rotate credentials or to close it. `test_before_acquire(false)` saves a round trip per request.
     ///
     /// Each running call renews its lease on this pool. With a small pool and a lease of about a second or less, a burst's
-    /// renewals can occupy every connection, and other requests then fail as in an outage.
+    /// renewals can occupy every connection, and other requests may then fail as in an outage.
     ///
     /// # Errors
     ///

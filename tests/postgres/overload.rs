@@ -3,11 +3,15 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use idem::postgres::PostgresStore;
-use idem::store::StoreErrorKind;
+use idem::store::conformance::Intent;
+use idem::store::protocol::{Amendment, Expected};
+use idem::store::{Store, StoreErrorKind};
 use idem::{Engine, Error, ErrorKind, Identity, Loss, OnOutage, Outcome, Policy};
 use sqlx::Executor;
+use sqlx::postgres::PgPoolOptions;
 use test_support::{Direction, Proxy};
 
 use crate::support::{Db, engine, eventually, pool, ship, ship_in, url};
@@ -95,6 +99,33 @@ async fn a_provider_key_is_read_without_looking_for_locks() {
     assert_eq!(lock_queries(), 0);
     engine.read(&Identity::from_text("payments.refund::1").unwrap()).await.unwrap();
     assert_eq!(lock_queries(), 1);
+}
+
+#[tokio::test]
+async fn a_request_about_a_provider_key_waits_twice_as_long_as_a_claim_behind_running_calls() {
+    // This server accepts connections and never replies.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let options = PgPoolOptions::new().max_connections(3).acquire_timeout(Duration::from_secs(3600));
+    let pool = options.connect_lazy(&url(silent.local_addr().unwrap().port())).unwrap();
+    let mut store = PostgresStore::with_pool(pool).unwrap();
+    store.set_timeout(Duration::from_secs(10));
+    tokio::time::pause();
+    // Two outcomes take every connection but the one for renewals.
+    let running = Intent::new();
+    let release = running.release(&running.claim(), None);
+    let mut outcomes = Box::pin(join_all([store.release(&release), store.release(&release)]));
+    assert!(outcomes.as_mut().now_or_never().is_none());
+
+    for (name, seconds) in [("orders.ship", 4), ("idem.provider_key", 8)] {
+        let mut intent = Intent::new();
+        intent.identity = Identity::from_text(&format!("{name}::1")).unwrap();
+        let began = tokio::time::Instant::now();
+        assert_eq!(store.inspect(&intent.identity).await.unwrap_err().kind(), StoreErrorKind::Unavailable);
+        assert_eq!(began.elapsed().as_secs(), seconds, "a read of {name}");
+        let amend = intent.amend(Expected::Absent, Amendment::Forget);
+        assert_eq!(store.amend(&amend).await.unwrap_err().kind(), StoreErrorKind::Unavailable);
+        assert_eq!(began.elapsed().as_secs(), 2 * seconds, "a write of {name}");
+    }
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use crate::durability::Durability;
-use crate::identity::{Identity, PROVIDER_KEYS};
+use crate::identity::Identity;
 use crate::preflight::Preflight;
 use crate::protocol::{
     self, Amend, AmendReply, Claim, ClaimReply, Complete, CompleteReply, Confirm, ConfirmReply, InspectReply, List,
@@ -195,7 +195,7 @@ impl<S: RecordStore> Store for S {
         // Check the lock before reading the record. If a transaction commits between the two requests, the reply then
         // shows both its lock and its record. In the opposite order it would show neither, and the key would look
         // unused. No transaction holds a counter or a finding, and a payment reads two of those.
-        let is_locked = identity.name() != PROVIDER_KEYS && self.check_locked(identity).await?;
+        let is_locked = !identity.is_about_provider_keys() && self.check_locked(identity).await?;
         let reply = self.update(identity, |stored| Step::unchanged(protocol::read(stored))).await;
         Ok(Reading { is_locked, ..or_corrupt(reply, Reading::from)? })
     }

@@ -7,7 +7,7 @@ use idem_core::timing;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-/// One connection for each [`Priority`].
+/// One connection for each queue.
 pub(super) const MIN_CONNECTIONS: usize = 3;
 
 /// The right to use one connection, until it is dropped.
@@ -18,15 +18,29 @@ pub(super) type Permits = Vec<OwnedSemaphorePermit>;
 pub(super) enum Priority {
     /// A new claim may use three quarters of the connections, and always leaves at least two for other requests.
     Claim,
+    /// A request about a provider key waits in the queue for claims, but has more time to pass the other queues. If
+    /// renewals fill those, the running bodies can therefore still finish while new claims are shed.
+    ProviderKey,
     /// Completions, releases and administrative requests may use all but one.
     Normal,
     /// A renewal may use any connection.
     Renewal,
 }
 
-/// One FIFO queue per priority. A request takes a permit from its own queue, and then from the queue of each higher
-/// priority. A backlog therefore waits in its own queue, and at most one of its requests per connection can be ahead of
-/// a request of higher priority.
+impl Priority {
+    /// Returns the index of the request's own queue.
+    fn queue(self) -> usize {
+        match self {
+            Self::Claim | Self::ProviderKey => 0,
+            Self::Normal => 1,
+            Self::Renewal => 2,
+        }
+    }
+}
+
+/// Three FIFO queues. A request takes a permit from its own queue, and then from the queue of each higher priority. A
+/// backlog therefore waits in its own queue, and at most one of its requests per connection can be ahead of a request
+/// of higher priority.
 #[derive(Debug)]
 pub(super) struct Admission([Arc<Semaphore>; 3]);
 
@@ -38,10 +52,10 @@ impl Admission {
 
     /// Returns the permits if the request does not have to wait.
     pub(super) fn try_admit(&self, priority: Priority) -> Option<Permits> {
-        self.0[priority as usize..].iter().map(|queue| Arc::clone(queue).try_acquire_owned().ok()).collect()
+        self.0[priority.queue()..].iter().map(|queue| Arc::clone(queue).try_acquire_owned().ok()).collect()
     }
 
-    /// Waits for the permits. Returns `None` if a claim is shed, which depends on the time since `queued_at`.
+    /// Waits for the permits. Returns `None` if the request is shed, which depends on the time since `queued_at`.
     ///
     /// Await this in a task of its own, because a semaphore also assigns permits to a future that nobody polls.
     pub(super) async fn admit(
@@ -50,12 +64,14 @@ impl Admission {
         queued_at: Instant,
         store_timeout: Duration,
     ) -> Option<Permits> {
-        let queues = &self.0[priority as usize..];
-        if priority != Priority::Claim {
-            return Some(acquire_all(queues).await);
-        }
-        // Shed the claim before the engine abandons it, which would have to release it in case it was written.
-        let admitted = timeout_at(queued_at + timing::unsent(store_timeout), async {
+        let queues = &self.0[priority.queue()..];
+        // Shed a claim before the engine abandons it, which would have to release it in case it was written.
+        let limit = match priority {
+            Priority::Claim => timing::unsent(store_timeout),
+            Priority::ProviderKey => timing::unsent_provider_key(store_timeout),
+            Priority::Normal | Priority::Renewal => return Some(acquire_all(queues).await),
+        };
+        let admitted = timeout_at(queued_at + limit, async {
             // Under overload, a claim reaches the front of the first queue just before it times out. Give that queue a
             // shorter timeout, so that a claim which gets through still has time to pass the remaining queues.
             let mut permits =

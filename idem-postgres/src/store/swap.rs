@@ -79,8 +79,9 @@ impl Swapper {
         hint: Option<UpdateHint<'_, R>>,
         decide: impl Fn(Option<Stored<'_>>) -> Step<R>,
     ) -> Result<R, StoreError> {
+        let lowest = if identity.is_about_provider_keys() { Priority::ProviderKey } else { Priority::Claim };
         let (mut expected, mut priority, locked) = match hint {
-            Some(UpdateHint::Claim { locked }) => (Expected::assumed(None), Priority::Claim, Some(locked)),
+            Some(UpdateHint::Claim { locked }) => (Expected::assumed(None), lowest, Some(locked)),
             Some(UpdateHint::Renew(record)) => (Expected::assumed(Some(record)), Priority::Renewal, None),
             Some(UpdateHint::Complete(record)) => (Expected::assumed(Some(record)), Priority::Normal, None),
             Some(_) => (Expected::assumed(None), Priority::Normal, None),
@@ -88,7 +89,7 @@ impl Swapper {
             // the SELECT privilege. The read has the priority of a claim, because a call with a migration fallback
             // makes such a read before each claim.
             None => {
-                let rows = connections.read_at(Priority::Claim, READ, &[identity.text()]).await?;
+                let rows = connections.read_at(lowest, READ, &[identity.text()]).await?;
                 (Expected::found(Fields::first(rows))?, Priority::Normal, None)
             }
         };
@@ -132,9 +133,7 @@ impl Swapper {
             expected = Expected::found(fields)?;
             // This claim has already waited in the admission queue, so raise its priority to keep its next attempt from
             // queueing behind new claims.
-            if priority == Priority::Claim {
-                priority = Priority::Normal;
-            }
+            priority = priority.max(Priority::Normal);
         }
     }
 

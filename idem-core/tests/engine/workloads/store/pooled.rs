@@ -75,8 +75,12 @@ impl Pool {
             _ => {
                 let mut permits =
                     timeout_at(queued_at + timing::shed(self.timeout()), acquire(&self.queues[..1])).await.ok()?;
-                let others =
-                    timeout_at(queued_at + timing::unsent(self.timeout()), acquire(&self.queues[1..])).await.ok()?;
+                let limit = if request.identity().is_about_provider_keys() {
+                    timing::unsent_provider_key(self.timeout())
+                } else {
+                    timing::unsent(self.timeout())
+                };
+                let others = timeout_at(queued_at + limit, acquire(&self.queues[1..])).await.ok()?;
                 permits.extend(others);
                 Some(permits)
             }
