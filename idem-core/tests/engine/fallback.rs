@@ -2,6 +2,7 @@
 
 mod forget;
 mod phases;
+mod withdrawals;
 
 use std::future::pending;
 use std::sync::Arc;

@@ -13,14 +13,14 @@ use crate::engine::admission::Priority;
 use crate::engine::request::{Peek, Progress, Terms};
 use crate::error::{Error, Failure};
 use crate::metrics;
-use crate::policy::OnOutage;
+use crate::policy::{OnConflict, OnOutage};
 use crate::protocol::locate::{Finding, locate};
 use crate::protocol::{Claim, Grant, InspectReply, Inspection, Renew, RenewReply, Replay};
 use crate::seeded::jitter;
 use crate::store::Overloaded;
 use crate::timing;
 
-/// A call reports a conflict after it has withdrawn this many claims in a row.
+/// A call gives up after it has withdrawn this many claims in a row.
 const MAX_WITHDRAWALS: u32 = 4;
 
 /// What a call knows about one location.
@@ -58,6 +58,7 @@ impl Claiming {
         let home = locations.home;
         self.span.instruments().has_follow_ups.store(true, Ordering::Relaxed);
         let mut withdrawals = 0;
+        let mut has_competitor = false;
         while withdrawals < MAX_WITHDRAWALS {
             let began = Instant::now();
             if self.engine.store().backend().has_cached_result(&self.claim) && lookups[0].failure().is_none() {
@@ -89,6 +90,7 @@ impl Claiming {
                         self.report_outage(&lookups);
                         return (index, Ok(Decision::Acquired(guarded, grant, lease)));
                     }
+                    has_competitor |= !is_target;
                     if let Err(error) = guarded.pending.withdraw(None).await {
                         lookups[index] = Lookup::Failed(Failure::Store(error));
                     }
@@ -106,7 +108,12 @@ impl Claiming {
                 result => return (index, result),
             }
         }
-        (home, Err(Failure::InFlight { retry_after: FIRST_PAUSE }))
+        // A call that waits for conflicts also uses that time to outlast slow lookups.
+        if has_competitor || matches!(self.policy.on_conflict, OnConflict::Wait(_)) {
+            return (home, Err(Failure::InFlight { retry_after: FIRST_PAUSE }));
+        }
+        let overload = Overloaded::Slow("the lookups of a migration left too little of the lease".into());
+        (home, Err(Failure::Store(overload.into())))
     }
 
     /// Returns whether any location has a record. The outage policy applies to failed lookups.
