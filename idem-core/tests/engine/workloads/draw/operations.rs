@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::service::{Backend, BatchKind, Callers, Load, Operation, Plan, Setting};
+use super::super::service::{Backend, BatchKind, Callers, Client, Load, Operation, Plan, Setting};
 use super::{AMPLE_LIMIT, Draw, Ingredient};
 
 const ENDPOINTS: [&str; 3] = ["charge", "notify", "ship"];
@@ -141,7 +141,7 @@ impl Draw {
             operation.mishaps.retain(|plan| *plan != Plan::Panics);
             operation.settings.retain(|setting| !matches!(setting, Setting::MaxRun(_)));
         }
-        let per_timeout = self.calls_per_timeout(&operation, backend);
+        let per_timeout = self.calls_per_timeout(operation.cost(), backend);
         let mut share = |percent| (per_timeout * self.random.number(percent) / 100).max(1);
         let (size, width) = match ingredient {
             Ingredient::SmallJob => (share(10..=30), share(1..=2)),
@@ -166,7 +166,9 @@ impl Draw {
     fn surge(&mut self, backend: Backend) -> Operation {
         let mut operation = self.operation("search");
         let processes = if self.has(Ingredient::SecondProcess) && self.has(Ingredient::Pool) { 2 } else { 1 };
-        let per_timeout = self.calls_per_timeout(&operation, backend) * processes;
+        // On a pool, the confirmations of the claim and of the outcome take a connection as other requests do.
+        let confirmations = if operation.is_replicated() && backend.client != Client::Multiplexed { 2 } else { 0 };
+        let per_timeout = self.calls_per_timeout(operation.cost() + confirmations, backend) * processes;
         operation.load = Load::Surge(self.timeout * 100 / (per_timeout * self.random.number(160..=220)));
         let start = self.timeouts(0..=150);
         operation.period = start..start + self.timeout * 10;
@@ -178,9 +180,9 @@ impl Draw {
         operation
     }
 
-    /// Returns how many first calls of `operation` the store can serve in one `store_timeout`.
-    fn calls_per_timeout(&self, operation: &Operation, backend: Backend) -> u32 {
-        let calls = self.timeout.as_micros() * backend.shards as u128 / backend.time_for(operation.cost()).as_micros();
+    /// Returns how many calls of `cost` requests each the store can serve in one `store_timeout`.
+    fn calls_per_timeout(&self, cost: u32, backend: Backend) -> u32 {
+        let calls = self.timeout.as_micros() * backend.shards as u128 / backend.time_for(cost).as_micros();
         calls.try_into().expect("a few hundred")
     }
 }
