@@ -31,6 +31,11 @@ pub enum OnOutage {
     ///
     /// The call still fails if the store denies access or is misconfigured, if the engine is overloaded, or if a
     /// [bounded](crate::MemoryStore::bounded) in-memory store is full, because none of these is an outage.
+    ///
+    /// The engine recognizes an outage by missing replies, so it can mistake a slow store for one that is down. Each try
+    /// of a claim waits for half of [`store_timeout`](crate::EngineBuilder::store_timeout), and on Redis a duplicate of
+    /// an unfinished call needs two round trips in that time. Choose a timeout of more than four times the slowest reply
+    /// that you expect. After a real outage, a process that is blocked while it reconnects can also miss the recovery.
     RunUnprotected,
 }
 
