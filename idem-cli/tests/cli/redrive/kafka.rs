@@ -86,6 +86,8 @@ async fn a_properties_file_logs_in_and_an_unchecked_topic_needs_consent() {
         SERVER.sasl_servers()
     );
     let command = "idem redrive kafka secured --config client.properties --timeout 1m --limit 1 --yes";
+    // Allow the group first. Otherwise, its refusal could arrive before the topic's.
+    SERVER.allow(&[Permission::Group("g.redrive")]).unwrap();
     for (code, last_line, expected) in [
         (2, "hunter2", "line 8"),
         (2, "sasl.jaas.config=PlainLoginModule required password=hunter2;", "sasl.jaas.config"),
@@ -97,14 +99,7 @@ async fn a_properties_file_logs_in_and_an_unchecked_topic_needs_consent() {
         assert!(text.contains(expected) && !text.contains("hunter2"), "{text}");
     }
     let dead = "secured.dead";
-    SERVER
-        .allow(&[
-            Permission::Read(dead),
-            Permission::Write(dead),
-            Permission::Group("g.redrive"),
-            Permission::Write("secured"),
-        ])
-        .unwrap();
+    SERVER.allow(&[Permission::Read(dead), Permission::Write(dead), Permission::Write("secured")]).unwrap();
     shell.prints(1, command, "DescribeConfigs");
     shell.prints(0, &format!("{command} --ignore-warnings"), "Moved 1");
     SERVER.allow(&[Permission::DescribeConfigs("secured")]).unwrap();

@@ -157,26 +157,40 @@ async fn a_dead_letter_topic_that_is_missing_forbidden_or_compacted_is_named_at_
 }
 
 #[tokio::test]
+async fn a_redrive_with_a_wrong_password_names_its_topic_but_not_the_password() {
+    let broker = log_in(Apache::with(EAGER), &SERVER, "hunter2");
+    let error = broker.member().redrive_with(Redrive::new()).await.unwrap_err().to_string();
+    assert!(error.contains("Authentication") && error.contains(&broker.dead_topic()), "{error}");
+    assert!(!error.contains("hunter2"), "{error}");
+}
+
+/// Each case lacks a single permission, because the refusals of a topic and a group can arrive in either order.
+#[tokio::test]
 async fn a_redrive_names_each_missing_permission_and_needs_only_the_documented_ones() {
-    let broker = Apache::with(EAGER);
-    let topic = broker.topic.clone();
-    let dead = broker.dead_topic();
-    let group = format!("{}.redrive", broker.topic);
-    let letters = ordered(["a", "b", "c"]).map(|letter| letter.with_header("idem-dead-reason", "permanent"));
-    broker.publish_to(&dead, &letters).await;
-    let user = |password| log_in(Apache::named("", &topic, EAGER), &SERVER, password).member();
-    let error = user("hunter2").redrive_with(Redrive::new()).await.unwrap_err().to_string();
-    assert!(error.contains("Authentication") && error.contains(&dead) && !error.contains("hunter2"), "{error}");
-    for (name, permission) in [
-        (&dead, Permission::Read(&dead)),
-        (&group, Permission::Group(&group)),
-        (&topic, Permission::Write(&topic)),
-        (&dead, Permission::Write(&dead)),
-    ] {
-        let error = user("secret").redrive_with(Redrive::new()).await.unwrap_err().to_string();
-        assert!(error.contains("Authorization") && error.contains(&format!("{name:?}")), "{name}: {error}");
-        SERVER.allow(&[permission]).unwrap();
+    for case in 0..4 {
+        let broker = Apache::with(EAGER);
+        let topic = &broker.topic;
+        let dead = broker.dead_topic();
+        let group = format!("{topic}.redrive");
+        let letters = ordered(["a", "b", "c"]).map(|letter| letter.with_header("idem-dead-reason", "permanent"));
+        broker.publish_to(&dead, &letters).await;
+        // Without the last permission, the first copy is written without its marker, and is therefore repeated.
+        let mut documented = vec![
+            (Permission::Read(&dead), &dead, 3),
+            (Permission::Group(&group), &group, 3),
+            (Permission::Write(topic), topic, 3),
+            (Permission::Write(&dead), &dead, 4),
+        ];
+        let (missing, name, copies) = documented.remove(case);
+        let granted: Vec<_> = documented.iter().map(|(permission, ..)| *permission).collect();
+        SERVER.allow(&granted).unwrap();
+        let user = log_in(Apache::named("", topic, EAGER), &SERVER, "secret");
+
+        let error = user.member().redrive_with(Redrive::new()).await.unwrap_err().to_string();
+        assert!(error.contains("Authorization") && error.contains(&format!("{name:?}")), "{missing:?}: {error}");
+
+        SERVER.allow(&[missing]).unwrap();
+        assert_eq!(user.member().redrive_with(Redrive::new()).await.unwrap().total_selected(), 3, "{missing:?}");
+        assert_eq!(broker.backlog().await, copies, "{missing:?}");
     }
-    assert_eq!(user("secret").redrive_with(Redrive::new()).await.unwrap().total_selected(), 3);
-    assert_eq!(broker.backlog().await, 4, "only the first copy was written without its marker");
 }
