@@ -86,8 +86,8 @@ impl Swapper {
             Some(UpdateHint::Complete(record)) => (Expected::assumed(Some(record)), Priority::Normal, None),
             Some(_) => (Expected::assumed(None), Priority::Normal, None),
             // Without a hint, start with a plain read, which lets operators inspect records on a replica or with only
-            // the SELECT privilege. The read has the priority of a claim, because a call with a migration fallback
-            // makes such a read before each claim.
+            // the SELECT privilege. The read has the priority that a claim of this key would have, because a call with
+            // a migration fallback makes such a read before each claim.
             None => {
                 let rows = connections.read_at(lowest, READ, &[identity.text()]).await?;
                 (Expected::found(Fields::first(rows))?, Priority::Normal, None)
