@@ -165,6 +165,15 @@ async fn play_tombstones<S: Store>(server: &impl Server, store: impl Fn() -> S) 
     fixtures
 }
 
+async fn play_settling<S: Store>(server: &impl Server, store: impl Fn() -> S) -> Vec<Fixture> {
+    let engine = engine(store(), Codec::Json);
+    let mut fixtures = play(server, store, compat::settling::histories()).await;
+    for fixture in &mut fixtures {
+        fixture.expected = compat::settling::probe(server, &engine, &fixture.records).await;
+    }
+    fixtures
+}
+
 /// Makes `calls` twice: once to write their records, and once to observe the duplicates.
 async fn record(server: &impl Server, case: &str, calls: impl AsyncFn() -> Vec<String>) -> Fixture {
     server.load(&[]).await;
@@ -187,6 +196,7 @@ async fn write_sqlite(out: &Path) {
     let engine = engine(store(), Codec::Json);
     let file = rusqlite::Connection::open(&path).expect("a database");
     save(out, "sqlite-states.jsonl", &play(&file, store, histories()).await);
+    save(out, "sqlite-settling.jsonl", &play_settling(&file, store).await);
     save(out, "sqlite-file.jsonl", &[record(&file, "file", async || compat::sqlite::call_all(&engine).await).await]);
 }
 
@@ -231,6 +241,7 @@ async fn main() {
     save(&out, "provider-keys.jsonl", &provider_keys::write(&redis, &crate::engine(store(), Codec::Json)).await);
     save(&out, "findings.jsonl", &findings::write(&redis, &crate::engine(store(), Codec::Json)).await);
     save(&out, "tombstones.jsonl", &play_tombstones(&redis, store).await);
+    save(&out, "settling.jsonl", &play_settling(&redis, store).await);
 
     let write = |name: &str, text: &str| std::fs::write(out.join(name), text).expect("a writable directory");
     write("downstream.txt", &downstream::derive_all().await);
@@ -254,6 +265,7 @@ async fn main() {
     save(&out, "postgres-provider-keys.jsonl", &provider_keys::write(&pool, &on_postgres).await);
     save(&out, "postgres-findings.jsonl", &findings::write(&pool, &on_postgres).await);
     save(&out, "postgres-tombstones.jsonl", &play_tombstones(&pool, store).await);
+    save(&out, "postgres-settling.jsonl", &play_settling(&pool, store).await);
     let calls = async || compat::postgres::call_all(&engine, &pool, &postgres.url()).await;
     save(&out, "postgres-tx.jsonl", &[record(&pool, "tx", calls).await]);
     sqlx::raw_sql(idem::queue::outbox::SCHEMA).execute(&pool).await.expect("a valid schema");

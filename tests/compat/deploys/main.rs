@@ -125,6 +125,12 @@ tests! {
 
 // Each older release takes a build of its own, so only `cargo xtask release-check` runs the tests below.
 
+mod release_982ca0c {
+    use super::*;
+
+    beside!("982ca0c", #[ignore = "builds an older release"]);
+}
+
 mod release_ce13f3a {
     use super::*;
 

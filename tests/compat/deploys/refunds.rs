@@ -88,6 +88,7 @@ fn upgrade_and_roll_back(url: &str, skip: impl Fn(u32, u64)) {
 }
 
 #[test]
+#[ignore = "builds an older release"]
 fn a_refund_in_doubt_is_paid_once_by_either_release_on_redis() {
     let redis = RedisServer::start().unwrap();
     upgrade_and_roll_back(&redis.url(), |number, seconds| {
@@ -98,6 +99,7 @@ fn a_refund_in_doubt_is_paid_once_by_either_release_on_redis() {
 }
 
 #[test]
+#[ignore = "builds an older release"]
 fn a_refund_in_doubt_is_paid_once_by_either_release_on_postgres() {
     let Some(postgres) = Postgres::start_or_skip(&["fsync=off"]) else { return };
     postgres.psql(idem::postgres::SCHEMA).unwrap();

@@ -19,6 +19,7 @@ pub mod postgres;
 pub mod provider_keys;
 pub mod queue;
 pub mod redrive;
+pub mod settling;
 pub mod sqlite;
 mod stack;
 pub mod states;
