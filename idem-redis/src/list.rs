@@ -90,7 +90,7 @@ async fn try_page(topology: &Topology, keyspace: &Keyspace, request: &List) -> R
         node.check_for_incidents(&connection).await;
     }
     let (next, found) = scan(&connection, keyspace, request.name.as_deref(), position.scan).await?;
-    if let Some((ttl, witness)) = found.iter().filter_map(with_ttl_if_finished).max_by_key(|(ttl, _)| *ttl) {
+    if let Some((ttl, witness)) = found.iter().filter_map(as_witness).max_by_key(|(ttl, _)| *ttl) {
         node.offer_witness(&connection, &keyspace.key(&witness.identity), ttl);
     }
     position = Position {
@@ -108,7 +108,12 @@ async fn try_page(topology: &Topology, keyspace: &Keyspace, request: &List) -> R
     Ok(Page { found, next: None })
 }
 
-fn with_ttl_if_finished(found: &Found) -> Option<(Duration, &Found)> {
+/// Returns `found` and its TTL, if it stays unchanged until it expires and can therefore reveal a flush.
+fn as_witness(found: &Found) -> Option<(Duration, &Found)> {
+    // These are the only finished records that idem writes again, which would look like a loss.
+    if found.identity.is_about_provider_keys() {
+        return None;
+    }
     let InspectReply::Known(Inspection { status: Status::Completed | Status::Failed, expires_in, .. }) = found.reply
     else {
         return None;

@@ -78,7 +78,9 @@ pub use builder::RedisStoreBuilder;
 /// A process misses a `FLUSHDB` unless a finished record that it has completed or listed on that server has 40 seconds
 /// left. It has none if its calls have only replayed or failed, or if all its retentions are shorter. It misses
 /// every flush if `INFO commandstats` is denied. A `FLUSHDB` of another database counts by mistake if the remembered
-/// record is evicted, or is deleted or changed by another process, within two checks of that flush.
+/// record is evicted, or if an operator or `forget` in another process deletes or changes it, within two checks of that
+/// flush. The first check of a process has no earlier count to compare with, so it blames such a loss on any flush since
+/// the server started.
 ///
 /// # Timeouts
 ///

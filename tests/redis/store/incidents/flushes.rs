@@ -201,6 +201,28 @@ async fn a_witness_that_a_duplicate_has_written_again_reveals_the_flush() {
 }
 
 #[tokio::test]
+async fn a_counter_that_another_process_extends_does_not_turn_the_flush_of_another_database_into_an_incident() {
+    let server = server();
+    let replica = idem::Engine::new(RedisStore::from_url(&server.url()).unwrap());
+    let pay = async |retention: u64, reply: anyhow::Result<()>| {
+        let policy = idem::Policy::new().retention(Duration::from_millis(retention));
+        let call = replica.operation("pay").policy(policy).key("order");
+        call.run(async |attempt| attempt.with_provider_key("charge", async |_| reply, |_| true).await).await
+    };
+    pay(DAY, Err(anyhow::anyhow!("declined"))).await.unwrap_err();
+    let watcher = Watcher::of(&server).await;
+    // The longer retention stands for the five seconds that the customer takes to enter another card.
+    pay(DAY + 5000, Ok(())).await.unwrap();
+    flush(&server, 1);
+    watcher.watches().await;
+    assert_eq!(watcher.counts(), []);
+
+    flush(&server, 0);
+    watcher.watches().await;
+    assert_eq!(watcher.counts(), once("flush"), "the payment's own record is a witness");
+}
+
+#[tokio::test]
 async fn the_flush_of_one_shard_is_counted() {
     let cluster = Cluster::start(3, 0).expect("a private cluster");
     let watcher = Watcher::of(&cluster.masters[0]).await;
