@@ -1,9 +1,12 @@
 //! What a call costs beside the bare transaction.
 
+use std::ops::Range;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use idem::Engine;
 use idem::postgres::PostgresStore;
+use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection, PgConnection};
 
 use crate::support::{Db, LIMIT, capture, engine, eventually, ship, ship_in};
@@ -48,10 +51,37 @@ async fn no_store_request_reads_the_whole_table() {
     }
     // Sessions report their statistics when they end.
     drop(engine);
-    let stat =
-        async |name| db.number(&format!("SELECT {name} FROM pg_stat_user_tables WHERE relname = 'idem_records'")).await;
-    eventually("the statistics arrive", async || stat("n_tup_upd").await == 20).await;
-    assert_eq!(stat("seq_tup_read").await, 0);
+    eventually("the statistics arrive", async || statistic(&db, "n_tup_upd").await == 20).await;
+    assert_eq!(statistic(&db, "seq_tup_read").await, 0);
+}
+
+#[tokio::test]
+async fn without_idem_swap_no_plan_from_a_small_table_reads_a_large_one() {
+    let Some(db) = Db::start(&["autovacuum=off"]).await else { return };
+    db.run("REVOKE EXECUTE ON ROUTINE idem_swap FROM PUBLIC; ANALYZE idem_records").await;
+    db.run("CREATE ROLE app LOGIN; GRANT SELECT, INSERT, UPDATE, DELETE ON idem_records TO app").await;
+    let url = db.server.url().replace("postgres@", "app@");
+    let pool = PgPoolOptions::new().max_connections(3).connect(&url).await.unwrap();
+    let store = PostgresStore::with_pool(pool.clone()).unwrap();
+    let engine = Engine::builder(store).store_timeout(LIMIT).build().unwrap();
+    let burst = async |orders: Range<u32>| {
+        let calls = orders.map(async |order| ship(&engine, &order.to_string()).await);
+        assert!(join_all(calls).await.iter().all(Result::is_ok));
+    };
+    // These calls all discover the missing grant, which is enough for the server to cache a plan.
+    burst(0..60).await;
+    db.run("INSERT INTO idem_records SELECT g, '', now() + interval '1 day' FROM generate_series(1, 100000) g").await;
+    burst(60..70).await;
+
+    // Sessions report their statistics when they end.
+    pool.close().await;
+    eventually("the statistics arrive", async || statistic(&db, "n_tup_upd").await == 70).await;
+    let scanned = statistic(&db, "seq_tup_read").await;
+    assert!(scanned < 100_000, "{scanned} rows");
+}
+
+async fn statistic(db: &Db, name: &str) -> i64 {
+    db.number(&format!("SELECT {name} FROM pg_stat_user_tables WHERE relname = 'idem_records'")).await
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use idem_core::store::{StoreError, UpdateHint};
 use super::abandoned::{Stalled, new_tag};
 use super::admission::Priority;
 use super::connections::{Connections, sqlstate};
-use super::statement::{Statement, is_caused_by};
+use super::statement::{Reply, Statement, is_caused_by};
 use crate::error::{PostgresError, warn_missing_swap_grant, warn_outdated_schema};
 use crate::row::{Fields, Row};
 
@@ -30,6 +30,14 @@ const FUNCTION: &str =
 /// the exclusive lock that `idem_claim` takes for a `tx` call.
 const INLINE: &str =
     concat!(include_str!("swap.sql"), ", pg_try_advisory_xact_lock_shared(encode($6, 'escape')::bigint)");
+
+/// [`INLINE`] for use outside a transaction, where the planner may choose a sequential scan. Statements are cached by
+/// their text, so the comment keeps `INLINE` from inheriting that plan.
+const FIRST_INLINE: &str = concat!(
+    "/* without a transaction */ ",
+    include_str!("swap.sql"),
+    ", pg_try_advisory_xact_lock_shared(encode($6, 'escape')::bigint)"
+);
 
 const READ: &str = "
     SELECT xidsend(xmin) || int8send((extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint) || record
@@ -171,22 +179,31 @@ impl Swapper {
             // of its calls saw the server's error, and the server would count as down.
             statement.priority = priority.max(Priority::Normal);
         }
-        statement.sql = INLINE;
-        // Without the schema, `INLINE` is refused too. A transaction would add two round trips, with which that
-        // error can miss the timeout on a distant server, and the server would count as down.
-        statement.in_transaction |= warning.is_none();
-        let mut reply = connections.send(&statement).await;
-        if !statement.in_transaction && reply.as_ref().err().and_then(sqlstate) == Some("40001") {
-            statement.in_transaction = true;
-            reply = connections.send(&statement).await;
-        }
-        let rows = reply?;
+        let is_first_use = warning.is_some() && missing_at().is_none();
+        let rows = send_inline(connections, statement, is_first_use).await?;
         if let Some(warn) = warning {
             *missing_at() = Some(Instant::now());
             warn();
         }
         Ok(rows)
     }
+}
+
+/// Sends the parameters of `statement` with [`INLINE`], in a transaction whose settings rule out sequential scans.
+///
+/// At its first use, the whole schema may be missing. A transaction would add two round trips, with which that error can
+/// miss the timeout on a distant server, and the server would count as down. The first use therefore tries without one.
+async fn send_inline(connections: &Connections, mut statement: Statement, is_first_use: bool) -> Reply {
+    if is_first_use && !statement.in_transaction {
+        statement.sql = FIRST_INLINE;
+        let reply = connections.send(&statement).await;
+        if reply.as_ref().err().and_then(sqlstate) != Some("40001") {
+            return reply;
+        }
+    }
+    statement.sql = INLINE;
+    statement.in_transaction = true;
+    connections.send(&statement).await
 }
 
 /// Returns whether `error` is about idem's table. Its message has that name in every language.
