@@ -19,8 +19,6 @@
 --   'unknown'          the record's outcome is unknown
 --   'unchanged'        nothing was written, because the caller has lost the claim or has already released it
 --   {'corrupt', kind}  the value is not a valid record
---
--- A server that is out of memory keeps less of the record, as the end of this script describes.
 
 -- include record.lua
 
@@ -100,23 +98,8 @@ if not string.find(written.err, 'OOM', 1, true) then
   return written
 end
 
--- The server has reached `maxmemory`, so it rejects SET but still accepts PEXPIRE and DEL. Compare
--- `release_without_memory`.
-if is_withdrawal then
-  -- Redis stops enforcing the limit once a script has written, and the new value is no larger than the old one.
-  redis.call('PEXPIRE', key, new_ttl)
-  redis.call('SET', key, value, 'PX', new_ttl)
-  return reply
-end
-if reply == 'released' and not follows_takeover(record) then
-  -- This frees the key and its memory. The next call counts as a first one, so it may have different arguments.
-  redis.call('DEL', key)
-  return reply
-end
-if reply == 'released' and record.state == IN_FLIGHT then
-  -- The earlier crash must stay visible, so end the lease instead. The next call then finds a crashed attempt.
-  redis.call('PEXPIRE', key, tonumber(record.floor))
-  return reply
-end
--- The caller receives the error, and sends the request again. If its lease expires first, the next call finds a crash.
-return written
+-- The server has reached `maxmemory`, so it rejects SET but still accepts PEXPIRE. It stops enforcing the limit once a
+-- script has written, and the new value is no larger than the old one.
+redis.call('PEXPIRE', key, new_ttl)
+redis.call('SET', key, value, 'PX', new_ttl)
+return reply

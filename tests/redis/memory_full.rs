@@ -120,24 +120,23 @@ async fn a_result_is_recorded_once_there_is_memory_again() {
     assert_eq!(runs.count(), 1);
 }
 
-/// No record says "free" as well as a released one. Only the attempts start again.
 #[tokio::test]
-async fn a_release_on_a_full_redis_frees_the_key() {
+async fn a_release_on_a_full_redis_keeps_the_key_bound_to_its_arguments() {
     let server = server();
     let engine = engine_at(&server.url(), LONG_LEASE);
     fails_after(&engine, "k", async || set_full(&server, true)).await;
-    assert_eq!(value(&server, &record_of("k")), None);
-    let (kind, said) = trouble(call(&engine, "k", &Runs::default()).await);
-    assert_eq!(kind, "unavailable");
+    let (refusal, said) = trouble(call(&engine, "k", &Runs::default()).await);
+    assert_eq!(refusal, "unavailable");
     assert!(said.contains("OOM"), "{said}");
 
     set_full(&server, false);
-    assert_eq!(until_it_runs(&engine, "k").await, (1, false));
+    let other = engine.operation("story").key("k").fingerprint(&200).run(async |_| Ok(()));
+    assert_eq!(kind(other.await), ErrorKind::Mismatch);
+    assert_eq!(until_it_runs(&engine, "k").await, (2, false));
 }
 
-/// After a takeover it is not forgotten that an earlier attempt may have had its effect.
 #[tokio::test]
-async fn a_release_on_a_full_redis_ends_the_lease_of_a_takeover() {
+async fn a_release_on_a_full_redis_preserves_an_earlier_crash() {
     let server = server();
     let engine = engine_at(&server.url(), LONG_LEASE);
     crash(&engine, "k").await;
@@ -148,8 +147,8 @@ async fn a_release_on_a_full_redis_ends_the_lease_of_a_takeover() {
     })
     .await;
     let left = value(&server, &record_of("k")).expect("the record stays");
-    assert!(left.starts_with(b"1I"), "{}", String::from_utf8_lossy(&left));
-    assert!(lease_is_over(&server, "k") && pttl(&server, &record_of("k")) > 0);
+    assert!(left.starts_with(b"1R"), "{}", String::from_utf8_lossy(&left));
+    assert!(pttl(&server, &record_of("k")) > 0);
 
     set_full(&server, false);
     assert_eq!(until_it_runs(&engine, "k").await, (3, true));

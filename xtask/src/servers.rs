@@ -35,6 +35,7 @@ const MODULES: &[&str] = &[
     "completion::",
     "conformance::",
     "durability::",
+    "full::",
     "incidents::flushes::",
     "listing::",
     "ready::",

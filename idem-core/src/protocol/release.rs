@@ -135,8 +135,8 @@ fn released(record: &Record, owner: Owner, had_no_effect: bool) -> Record {
 /// The record is deleted, which frees the key but resets its attempt count and fingerprint. After a takeover, the lease
 /// is ended instead, so that the next call still finds a crash. Recording an unknown outcome requires memory.
 ///
-/// A store that can still overwrite a record with one of the same size should use [`release`] for withdrawals, as the
-/// Redis store does.
+/// A store that can still overwrite a record with one of the same size should use [`release`] instead, as the Redis
+/// store does.
 #[must_use]
 pub fn release_without_memory(stored: Option<Stored<'_>>, request: &Release) -> Option<Step<ReleaseReply>> {
     let step = release(stored, request);

@@ -3,10 +3,10 @@
 use idem_core::Store;
 use idem_core::conformance::Intent;
 use idem_core::protocol::{
-    Claim, ClaimReply, GivenUp, Grant, InspectReply, OnCrash, Release, ReleaseReply, Resolution, ResolveReply, Status,
-    UNKNOWN_TTL,
+    self, Claim, ClaimReply, GivenUp, Grant, InspectReply, OnCrash, Release, ReleaseReply, Resolution, ResolveReply,
+    Status, Stored, UNKNOWN_TTL, Write,
 };
-use idem_core::record::Origin;
+use idem_core::record::{Origin, Record};
 use idem_core::store::StoreError;
 use idem_redis::RedisStore;
 use test_support::RedisServer;
@@ -46,9 +46,19 @@ impl Full {
         self.won(on_crash).await
     }
 
+    fn key(&self) -> String {
+        format!("idem:{{{}}}", self.intent.identity.text())
+    }
+
     fn end_lease(&self) {
-        let key = format!("idem:{{{}}}", self.intent.identity.text());
-        self.server.command(&["PEXPIRE", &key, "39000"]).expect("PEXPIRE");
+        self.server.command(&["PEXPIRE", &self.key(), "39000"]).expect("PEXPIRE");
+    }
+
+    /// Returns the record and its TTL.
+    fn stored(&self) -> (Record, u64) {
+        let value = self.server.command(&["GET", &self.key()]).expect("GET").text().expect("a value");
+        let ttl = self.server.command(&["PTTL", &self.key()]).expect("PTTL").int().expect("an integer");
+        (Record::from_bytes(&value.into()).expect("a record"), ttl.try_into().expect("a TTL"))
     }
 
     /// Gives up while the server is full; `ran` tells whether a body ran under the claim.
@@ -77,24 +87,34 @@ fn is_refused<R: std::fmt::Debug>(reply: &Result<R, StoreError>) {
 }
 
 #[tokio::test]
-async fn releasing_a_first_attempt_deletes_its_record() {
-    let full = Full::soon();
-    for given_up in [GivenUp::Released, GivenUp::Rejected] {
-        let won = full.won(OnCrash::Rerun).await;
-        assert_eq!(full.gives_up(&won, true, given_up).await.expect("an answer"), ReleaseReply::Released);
-        assert_eq!(full.status().await, None, "{given_up:?}");
-    }
-}
+async fn a_release_leaves_the_same_record_as_on_a_server_with_room() {
+    let mut full = Full::soon();
+    let endings =
+        [(true, GivenUp::Released), (true, GivenUp::Rejected), (true, GivenUp::Unknown), (false, GivenUp::Released)];
+    for after_crash in [None, Some(OnCrash::Rerun), Some(OnCrash::Recover)] {
+        for ((ran, given_up), is_late) in endings.into_iter().flat_map(|ending| [(ending, false), (ending, true)]) {
+            let case = format!("after {after_crash:?}, ran: {ran}, {given_up:?}, late: {is_late}");
+            full.intent = Intent::new();
+            let won = match after_crash {
+                Some(on_crash) => full.won_after_a_crash(on_crash).await,
+                None => full.won(OnCrash::Rerun).await,
+            };
+            if is_late {
+                full.end_lease();
+                let reply = full.store.claim(&full.intent.claim_on_crash(OnCrash::Refuse)).await.expect("a reply");
+                assert_eq!(reply, ClaimReply::Unknown { fence: won.1.fence });
+            }
+            let (before, ttl) = full.stored();
+            let mut release = full.intent.release(&won.0, ran.then_some(won.1));
+            release.given_up = given_up;
+            let expected = protocol::release(Some(Stored { record: &before, left: Some(ttl) }), &release);
+            let Write::Put { record, life } = expected.write else { panic!("{case}") };
 
-#[tokio::test]
-async fn releasing_a_takeover_ends_its_lease_and_preserves_the_crash() {
-    for (ran, given_up) in [(true, GivenUp::Released), (true, GivenUp::Rejected), (false, GivenUp::Released)] {
-        let full = Full::soon();
-        let won = full.won_after_a_crash(OnCrash::Rerun).await;
-        assert_eq!(full.gives_up(&won, ran, given_up).await.expect("an answer"), ReleaseReply::Released);
-        assert_eq!(full.status().await, Some(Status::Crashed), "{ran} {given_up:?}");
-        let (_, next) = full.won(OnCrash::Rerun).await;
-        assert_eq!((next.attempt, next.origin), (2 + u32::from(ran), Origin::Takeover));
+            assert_eq!(full.gives_up(&won, ran, given_up).await.expect(&case), expected.reply, "{case}");
+            let (after, ttl) = full.stored();
+            assert_eq!(after, record, "{case}");
+            assert!((life.saturating_sub(10_000)..=life).contains(&ttl), "{case}: {ttl}");
+        }
     }
 }
 
@@ -114,44 +134,6 @@ async fn a_withdrawal_preserves_earlier_attempts() {
             full.store.release(&full.intent.release(&claim, Some(grant))).await.expect("released");
         }
     }
-}
-
-#[tokio::test]
-async fn releasing_a_recovery_leaves_the_outcome_unknown() {
-    let full = Full::soon();
-    let won = full.won_after_a_crash(OnCrash::Recover).await;
-    assert_eq!(full.gives_up(&won, true, GivenUp::Released).await.expect("an answer"), ReleaseReply::Released);
-    assert_eq!(full.status().await, Some(Status::Crashed));
-    let reply = full.store.claim(&full.intent.claim()).await.expect("an answer");
-    assert_eq!(reply, ClaimReply::Unknown { fence: won.1.fence }, "nobody runs who would not recover");
-}
-
-/// Nothing that could still be written says "unknown": the caller is told, and tries again.
-#[tokio::test]
-async fn storing_an_unknown_outcome_fails_and_leaves_the_claim_in_flight() {
-    for won_by in [OnCrash::Rerun, OnCrash::Recover] {
-        let full = Full::soon();
-        let won = full.won_after_a_crash(won_by).await;
-        is_refused(&full.gives_up(&won, true, GivenUp::Unknown).await);
-        assert!(matches!(full.status().await, Some(Status::InFlight { .. })));
-    }
-}
-
-#[tokio::test]
-async fn a_late_release_deletes_an_unknown_outcome_only_without_an_earlier_crash() {
-    let full = Full::soon();
-    let recorded = async |won: (Claim, Grant)| {
-        full.end_lease();
-        let reply = full.store.claim(&full.intent.claim_on_crash(OnCrash::Refuse)).await.expect("an answer");
-        assert_eq!(reply, ClaimReply::Unknown { fence: won.1.fence });
-        won
-    };
-    let first = recorded(full.won(OnCrash::Rerun).await).await;
-    assert_eq!(full.gives_up(&first, true, GivenUp::Released).await.expect("an answer"), ReleaseReply::Released);
-    assert_eq!(full.status().await, None);
-    let second = recorded(full.won_after_a_crash(OnCrash::Rerun).await).await;
-    is_refused(&full.gives_up(&second, true, GivenUp::Released).await);
-    assert_eq!(full.status().await, Some(Status::Unknown));
 }
 
 #[tokio::test]
