@@ -185,7 +185,7 @@ impl Admission {
         }
         let is_long_wait = waited > self.timeout / LONG_WAIT_DIVISOR;
         if is_long_wait
-            && shard.refusals.is_lasting(self.timeout)
+            && shard.refusals.ends_wait(arrived, self.timeout)
             && let Some(cause) = shard.misconfiguration(queue.priority, instruments.operation(), arrived)
         {
             return Some(Err(cause.into()));
@@ -236,7 +236,7 @@ impl Slot {
     /// Notes the reply to a request that was `sent` at the given time.
     pub(super) fn on_reply(&self, sent: Instant) {
         self.note_reply(sent, |shard, latency| {
-            shard.refusals.clear();
+            shard.refusals.on_served(sent);
             shard.window.on_reply(self.flight, latency);
         });
     }

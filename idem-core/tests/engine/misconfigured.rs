@@ -134,6 +134,44 @@ async fn a_burst_just_after_the_repair_fails_no_call() {
     assert!(results(calls).await.iter().all(ran_once));
 }
 
+/// Starts 1,000 calls that take the server ten seconds, and makes it refuse after the first of those.
+async fn interrupt_a_batch(server: &Server) -> Vec<JoinHandle<Result<Outcome<u32>, Error>>> {
+    let calls = burst(&server.engine(Policy::new()), 0..1000, Duration::ZERO);
+    sleep(SECOND).await;
+    server.refuse(MISSING_TABLE);
+    calls
+}
+
+#[tokio::test(start_paused = true)]
+async fn most_of_a_batch_outlasts_a_second_of_refusals() {
+    let server = Server::new(10, 50);
+    let calls = interrupt_a_batch(&server).await;
+    sleep(SECOND).await;
+    server.refuse(|_| None);
+    let served = results(calls).await.iter().filter(|result| result.is_ok()).count();
+    assert!(served >= 800, "{served}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_stops_waiting_after_three_timeouts_of_refusals() {
+    let server = Server::new(10, 50);
+    let mut calls = interrupt_a_batch(&server).await;
+    let began = Instant::now();
+    assert!(names_the_refusal(&calls.pop().unwrap().await.unwrap().unwrap_err()));
+    assert!((3 * SECOND..SECOND * 33 / 10).contains(&began.elapsed()), "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_arrive_after_a_store_has_broken_fail_within_about_one_timeout() {
+    let server = pool(|_| None);
+    let engine = server.engine(Policy::new());
+    assert!(ran_once(&call(engine.clone(), 400, Duration::ZERO).await));
+    server.refuse(MISSING_TABLE);
+    for (time, result) in results(offer(&engine, Duration::ZERO).await).await {
+        assert!(result.is_err() && time < SECOND * 12 / 10, "{time:?}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn calls_run_unprotected_in_an_outage_that_follows_refusals() {
     for is_silent in [false, true] {

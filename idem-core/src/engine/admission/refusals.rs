@@ -13,10 +13,16 @@ use crate::timing;
 
 /// With fewer refusals in a row, a short stall between the refusals of two bad keys would fail all waiting calls.
 const MIN_REFUSALS: u32 = 4;
+/// A backlog that the server was working through outlasts refusals for this many store timeouts.
+const BACKLOG_PATIENCE: u32 = 3;
 
-/// The refusals since the last reply that was not one.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(Option<Streak>);
+pub(super) struct Refusals {
+    /// The refusals since the last reply that was not one.
+    streak: Option<Streak>,
+    /// When the latest request that the server has served was sent.
+    last_served: Option<Instant>,
+}
 
 #[derive(Debug)]
 struct Streak {
@@ -29,28 +35,44 @@ struct Streak {
 
 impl Refusals {
     pub(super) fn add(&mut self, operation: Cow<'static, str>, reason: Arc<str>, now: Instant) {
-        let streak = self.0.get_or_insert_with(|| Streak { first: now, last: now, count: 0, reasons: BTreeMap::new() });
+        let streak =
+            self.streak.get_or_insert_with(|| Streak { first: now, last: now, count: 0, reasons: BTreeMap::new() });
         streak.last = now;
         streak.count = streak.count.saturating_add(1);
         streak.reasons.insert(operation, reason);
     }
 
-    pub(super) fn clear(&mut self) {
-        self.0 = None;
+    /// Notes that the server has served a request that was `sent` at the given time.
+    pub(super) fn on_served(&mut self, sent: Instant) {
+        self.streak = None;
+        self.last_served = self.last_served.max(Some(sent));
     }
 
     /// Returns why the server refuses `operation`, if it has still refused a request after `since`. Earlier refusals
     /// prove nothing, because the server may have been repaired or have gone down since.
     pub(super) fn reason(&self, operation: &str, since: Instant) -> Option<Arc<str>> {
-        let streak = self.0.as_ref().filter(|streak| streak.last > since)?;
+        let streak = self.streak.as_ref().filter(|streak| streak.last > since)?;
         streak.reasons.get(operation).cloned()
     }
 
-    /// Returns whether the server has only refused for so long that waiting for it is pointless.
+    /// Returns whether the server has only refused for so long that it counts as misconfigured.
     pub(super) fn is_lasting(&self, timeout: Duration) -> bool {
         let is_lasting =
             |streak: &Streak| streak.count >= MIN_REFUSALS && streak.last - streak.first >= timing::round(timeout);
-        self.0.as_ref().is_some_and(is_lasting)
+        self.streak.as_ref().is_some_and(is_lasting)
+    }
+
+    /// Returns whether a request that `arrived` at the given time should stop waiting for the server.
+    ///
+    /// If the server has served others since then, the request is part of a backlog. A short fault, such as a grant that
+    /// is revoked and restored, must not fail all of that backlog at once.
+    pub(super) fn ends_wait(&self, arrived: Instant, timeout: Duration) -> bool {
+        let Some(streak) = &self.streak else { return false };
+        let is_backlog = self.last_served >= Some(arrived);
+        if is_backlog && streak.last - streak.first < timeout * BACKLOG_PATIENCE {
+            return false;
+        }
+        self.is_lasting(timeout)
     }
 }
 
