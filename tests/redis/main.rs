@@ -30,6 +30,7 @@ mod results;
 mod runtimes;
 mod scripts;
 mod secrets;
+mod slow;
 mod storm;
 mod support;
 mod trouble;

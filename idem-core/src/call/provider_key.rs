@@ -73,7 +73,8 @@ impl Attempt {
     /// `idem.provider_key`, which holds only a counter and outlives the call's own record. Neither `run_again` nor
     /// [`forget`](crate::Call::forget) changes the key, and an [unprotected](Self::is_protected) attempt always gets
     /// the first one. During a [move](crate::Fallback), it reads every store of the call and continues from the highest
-    /// counter.
+    /// counter. Fencing tokens from different stores are ordered only as well as the hosts' clocks agree. If those are
+    /// minutes apart during a move, the key may therefore stay the same after `rejected`.
     ///
     /// If the store loses the counter, the key reverts to the first one. If the provider has seen that key, it repeats
     /// its reply and refuses other cards until the key expires. If it has not, as after an empty lookup, it charges

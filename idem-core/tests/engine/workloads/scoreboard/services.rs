@@ -50,6 +50,8 @@ pub(super) fn all() -> Vec<(&'static str, Service)> {
         ("distant-burst", distant_burst()),
         ("misconfigured-burst", misconfigured_burst()),
         ("misconfigured-steady", misconfigured_steady()),
+        ("revoked-briefly", revoked(2000..3000)),
+        ("revoked-for-good", revoked(2000..60_000)),
         ("blocked-after-outage", blocked_after_outage()),
     ]
 }
@@ -184,6 +186,13 @@ fn misconfigured_steady() -> Service {
     let backend = Backend { client: Client::Pooled(4), round_trip: ms(90), handshake: 2, ..POSTGRES };
     let faults = vec![fault(FaultKind::Misconfigured, 0..60_000)];
     Service { faults, ..service(backend, vec![steady(charge()), steady(notify())]) }
+}
+
+/// A grant is revoked while the pool is working through a batch.
+fn revoked(millis: Range<u64>) -> Service {
+    let import = batch("import", Load::Batch { size: 1000, width: 1000, kind: BatchKind::Flat }, notify());
+    let backend = Backend { round_trip: ms(30), ..POSTGRES };
+    Service { faults: vec![fault(FaultKind::Misconfigured, millis)], ..service(backend, vec![import]) }
 }
 
 /// One wave of calls meets an outage, and the next one is blocked while it connects.
