@@ -148,8 +148,8 @@ async fn most_of_a_batch_outlasts_a_second_of_refusals() {
     let calls = interrupt_a_batch(&server).await;
     sleep(SECOND).await;
     server.refuse(|_| None);
-    let served = results(calls).await.iter().filter(|result| result.is_ok()).count();
-    assert!(served >= 800, "{served}");
+    let successes = results(calls).await.iter().filter(|result| result.is_ok()).count();
+    assert!(successes >= 800, "{successes}");
 }
 
 #[tokio::test(start_paused = true)]
