@@ -128,6 +128,9 @@ pub enum ErrorKind {
     Exhausted,
     /// The call lost its lease while the body was running: the lease expired, an operator resolved the record, or the
     /// runtime shut down during a detached call. The side effect may have happened, and another call may repeat it.
+    ///
+    /// With [`recover_after`](crate::Recovering::after), it also means that a lookup found nothing, but left too little of
+    /// the lease to start the body.
     LeaseLost,
     /// A store request failed. The body either did not run, or ran in a [transaction](crate::Call::run_in) that cannot
     /// commit.

@@ -98,7 +98,10 @@ impl Run {
                 // Too little of the lease remains, so another call may have taken over and run during the lookup.
                 // Dropping this call leaves the outcome unknown.
                 Ok(None) if !self.claim.lease.has_time_to_start() => {
-                    let failure = Failure::UnknownOutcome { fence: self.claim.grant.fence };
+                    let failure = match self.claim.request.recover_after {
+                        Some(_) => Failure::LeaseLost,
+                        None => Failure::UnknownOutcome { fence: self.claim.grant.fence },
+                    };
                     return Err(returns.refuse(self.span.refuse(failure)));
                 }
                 Ok(None) => self.claim.found_nothing.store(true, Ordering::Relaxed),

@@ -367,3 +367,23 @@ impl Store for Unaware {
         self.0.list(request).await
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_lookup_that_leaves_too_little_of_the_lease_can_be_retried() {
+    let store = Watched::new();
+    let engine = store.engine(Policy::new());
+    let provider = Provider::default();
+    provider.time_out(&engine).await;
+    sleep(WAIT).await;
+
+    trouble(&store.0.renewals, &vec![Trouble::Refused; 1000]);
+    let look_up = async || {
+        sleep(25 * SECOND).await;
+        Ok(None)
+    };
+    let slow = call(&engine).at_most_once().recover(look_up).after(DELAY);
+    let error = refusal(slow.run(async |_| panic!("the body runs")).await);
+    assert_eq!((error.kind(), error.is_retryable()), (ErrorKind::LeaseLost, true));
+    sleep(WAIT).await;
+    assert_eq!(provider.pay(&engine).await, Ok(2));
+}

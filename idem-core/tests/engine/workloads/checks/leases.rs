@@ -180,7 +180,9 @@ fn loses_lease_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
     // The owner's own clock decides this, and a lost reply leaves it behind the store's.
     let seems_expired = is_hung || !run.is_undisturbed(call, &(call.ended.saturating_sub(lease)..call.ended));
     let is_superseded = grant.superseded_at().is_some_and(|at| at <= call.ended);
-    Ruling::of(is_superseded || (run.has(call, Setting::CancelOnExpiry) && seems_expired))
+    let ended_after_lookup = run.operation(call).recover_after().is_some() && call.body.is_none();
+    let heeds_expiry = run.has(call, Setting::CancelOnExpiry) || ended_after_lookup;
+    Ruling::of(is_superseded || (heeds_expiry && seems_expired))
         .excuse("the store lost the record", || grant.lost_at().is_some())
 }
 
