@@ -91,8 +91,8 @@ pub use compat::*;
 pub use idem_core::CachedStore;
 pub use idem_core::{
     Attempt, Codec, ConfigError, Engine, EngineBuilder, Error, ErrorKind, Fallback, Fence, IdempotencyKey, Identity,
-    KeyWriter, Loss, MemoryStore, OnConflict, OnCrash, OnOutage, OnUnrecorded, Outcome, Policy, Sampler, install,
-    metrics, test_engine, with_engine,
+    KeyWriter, Loss, MemoryStore, OnConflict, OnCrash, OnOutage, OnUnrecorded, Outcome, Policy, ProviderReply, Sampler,
+    install, metrics, test_engine, with_engine,
 };
 pub use idem_core::{Durability, preflight};
 #[cfg(feature = "http")]

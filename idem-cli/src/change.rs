@@ -129,8 +129,8 @@ impl Change {
             ),
             Self::Rejected => (
                 "Record that nothing happened, and free the key.",
-                "Runs the operation with any arguments and a new provider key. If the side effect did happen, it is \
-                 repeated.",
+                "Runs the operation with any arguments, and possibly a new provider key. If the side effect did \
+                 happen, it can be repeated.",
             ),
             Self::RunAgain => (
                 "Free the key and reset its attempts.",

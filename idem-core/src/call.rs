@@ -9,7 +9,7 @@ mod forget;
 mod locations;
 pub(crate) mod mapped;
 mod prepare;
-mod provider_key;
+pub(crate) mod provider_key;
 mod record;
 mod recovering;
 mod replay;

@@ -44,6 +44,7 @@ mod unique;
 
 pub use call::attempt::Attempt;
 pub use call::mapped::Mapped;
+pub use call::provider_key::ProviderReply;
 pub use call::{Call, Judged, Operation, Recovering};
 pub use codec::{Codec, DecodeError, DecodeReason, EncodeError};
 #[doc(hidden)]

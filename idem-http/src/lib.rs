@@ -97,8 +97,8 @@
 //! The downstream key stays the same when a client corrects a rejected request. An annotated function that uses it must
 //! therefore `reject` the errors that the client may correct, or the corrected call fails with `Mismatch`.
 //!
-//! For payments, use [`Attempt::with_provider_key`](idem_core::Attempt::with_provider_key) instead, because a payment
-//! provider repeats a decline for as long as the key stays the same.
+//! For payments, use [`Attempt::with_stable_provider_key`](idem_core::Attempt::with_stable_provider_key) instead,
+//! because a payment provider repeats a decline for as long as the key stays the same.
 //!
 //! A request that has a protected method but no key gets an unprotected `Attempt`, until the engine shuts down. A
 //! request with any other method gets none.

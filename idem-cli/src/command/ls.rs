@@ -24,7 +24,7 @@ use crate::{id, text};
 pub(crate) struct Args {
     #[command(flatten)]
     filter: Filter,
-    /// Also print the latest key that `downstream_key(NAME)` or `with_provider_key(NAME, …)` has derived
+    /// Also print the latest key that the body has derived for the label NAME, as a downstream key or a provider key
     ///
     /// Search for it in the provider's records to find out whether the side effect happened. This takes one more
     /// request to the store for each record. If the user may not read the operation `idem.provider_key`, the key is

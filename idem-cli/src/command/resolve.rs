@@ -58,10 +58,11 @@ pub(crate) struct Args {
     /// By default, this applies to crashed and unknown records.
     #[arg(long, group = "outcome", value_name = "JSON", allow_negative_numbers = true)]
     failed: Option<String>,
-    /// The side effect did not happen: the next call runs with any arguments and a new provider key
+    /// The side effect did not happen: the next call runs with any arguments
     ///
-    /// First wait until no request of the attempt can still take effect. Every request of the body gets a new key, so
-    /// none of them may have succeeded. --unknown does not bring the old keys back.
+    /// First wait until no request of the attempt can still take effect. None of the body's requests may have
+    /// succeeded, because their provider keys can change: with `with_stable_provider_key` those that the provider has
+    /// answered with a failure, and with `with_provider_key` all of them. --unknown does not bring the old keys back.
     ///
     /// This applies to crashed, unknown and released records. Services on idem 0.1.5 or earlier keep the old provider
     /// key, so finish the upgrade first.

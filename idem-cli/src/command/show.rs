@@ -30,7 +30,7 @@ pub(crate) struct Args {
     /// JSON, MessagePack and HTTP responses are decoded, even if they are compressed.
     #[arg(long)]
     result: bool,
-    /// Also print the latest key that `downstream_key(NAME)` or `with_provider_key(NAME, …)` has derived
+    /// Also print the latest key that the body has derived for the label NAME, as a downstream key or a provider key
     ///
     /// Search for it in the provider's records to find out whether the side effect happened. If it ends in -1, -2 and
     /// so on, the earlier keys were declined or had no effect. NAME is not checked, so copy it exactly from the code.

@@ -138,7 +138,7 @@ impl Attempt {
     ///
     /// If the body runs again after a crash, the service recognizes the key and does not repeat the side effect. A
     /// service that also repeats its refusals, as payment providers do, needs
-    /// [`with_provider_key`](Self::with_provider_key) instead.
+    /// [`with_stable_provider_key`](Self::with_stable_provider_key) instead.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), idem::Error> {

@@ -3,23 +3,135 @@
 //! The key's counter advances only when the provider declines a request or a lookup finds nothing, never because of the
 //! state of the call's own record. If the counter is lost, numbering restarts.
 
-use std::sync::atomic::Ordering;
+mod numbering;
 
+use self::numbering::{Numbering, OnFinding};
 use super::attempt::Attempt;
-use crate::engine::provider_keys::{Generation, Route, counter, finding, numbered_key};
-use crate::error::{Error, Failure};
-use crate::identity::Identity;
-use crate::protocol::{UNKNOWN_TTL, Written};
-use crate::record::{Fence, Origin};
-use crate::store::StoreError;
+use crate::engine::provider_keys::numbered_key;
+use crate::error::Error;
 
-/// A few tries suffice, because a write conflicts only with a superseded attempt or a concurrent request under the same
-/// label.
-const MAX_TRIES: usize = 3;
+/// What the error of a request says about its provider key. See [`Attempt::with_stable_provider_key`].
+///
+/// If you cannot tell which variant applies, choose `Unknown`, which never moves money twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProviderReply {
+    /// The provider has refused the request for good, which proves that no request with this key has succeeded. The next
+    /// request gets a new key.
+    Declined,
+    /// The provider has saved a failure under this key, or complains that the key had different parameters. It will
+    /// repeat that reply, but money may have moved. The key changes once a later lookup has found nothing.
+    ///
+    /// In Stripe's API v1, this is a 500, a 400 of the type `idempotency_error`, or any other 5xx that has the header
+    /// `Idempotent-Replayed`.
+    Failed,
+    /// The provider has not answered this key, so a request with it may still succeed. The key stays the same.
+    ///
+    /// This includes a timeout, a connection error, a 429, a gateway's 502 or 503, and the complaint that the key is in
+    /// use, which is a 409 at Stripe.
+    Unknown,
+}
 
 impl Attempt {
+    /// Sends a request with an idempotency key that changes only after the provider has answered that key.
+    ///
+    /// Payment providers repeat their first reply to a key, even a decline or a 500. A constant
+    /// [`downstream_key`](Self::downstream_key) would therefore repeat an error, whereas a new key for each attempt would
+    /// pay twice. `classify` says what an error of `request` means for the key:
+    ///
+    /// | [`ProviderReply`] | The key changes |
+    /// |---|---|
+    /// | `Declined` | At once |
+    /// | `Failed` | After a [`recover`](crate::Call::recover) lookup has found nothing, or the attempt is resolved as [`rejected`](crate::Resolving::rejected) |
+    /// | `Unknown`, or a crash | Never, so the provider deduplicates a request that is still pending |
+    ///
+    /// ```
+    /// use idem::{Attempt, ProviderReply};
+    ///
+    /// #[derive(Debug, thiserror::Error)]
+    /// enum RefundError {
+    ///     #[error("the provider refused the refund")]
+    ///     Refused,
+    ///     #[error("the provider responded with a 500")]
+    ///     Failed,
+    ///     #[error("the request timed out")]
+    ///     Timeout,
+    ///     #[error(transparent)]
+    ///     Idem(#[from] idem::Error),
+    /// }
+    ///
+    /// async fn refund(attempt: &Attempt, cents: u64) -> Result<String, RefundError> {
+    ///     let request = |key| send_refund(key, cents);
+    ///     let classify = |error: &RefundError| match error {
+    ///         RefundError::Refused => ProviderReply::Declined,
+    ///         RefundError::Failed => ProviderReply::Failed,
+    ///         _ => ProviderReply::Unknown,
+    ///     };
+    ///     attempt.with_stable_provider_key("production/refund", request, classify).await
+    /// }
+    /// # async fn send_refund(key: String, cents: u64) -> Result<String, RefundError> { Ok(key) }
+    /// ```
+    ///
+    /// # Guarantee
+    ///
+    /// **Money moves twice only if it moves under a key that was also answered with `Declined` or `Failed`.** This holds
+    /// while the provider remembers its keys, and every process uses this method with the same operation name and label.
+    /// It depends neither on any clock nor on the store keeping its data.
+    ///
+    /// Use a lookup and [`recover_after`](crate::Recovering::after) as well. They cover a request that completes after
+    /// its 500, a key that the provider has expired, and a provider that ignores keys.
+    ///
+    /// # Costs
+    ///
+    /// - If a timeout hides a saved 500, the next attempt only learns of that 500. The payment therefore takes one more
+    ///   attempt and one more wait. The same applies if the store fails or loses data just after a `Failed` reply.
+    /// - A saved error that `classify` reports as `Unknown` repeats until the provider's key expires, which takes at
+    ///   least 24 hours at Stripe. Resolving the attempt as `rejected` does not end that, but correcting `classify` does.
+    ///
+    /// # Labels
+    ///
+    /// Give each request of a body its own `label`. If several deployments share an account at the provider, put the
+    /// deployment in the label too, because their orders may have equal keys. **Never change a label that is in use**,
+    /// because a request in doubt would get a second key.
+    ///
+    /// The first key is `downstream_key(label)`, and later ones append `-1`, `-2` and so on.
+    /// [`with_provider_key`](Self::with_provider_key) shares these keys, so you can switch from either method in a rolling
+    /// deploy.
+    ///
+    /// Inside `recover`, `request` receives the key of the attempt in question. Use it only to look that attempt up, and
+    /// classify every error as `Unknown`, because a failed lookup says nothing about the key.
+    ///
+    /// # Storage
+    ///
+    /// A first call reads the store twice. After a decline, a failure or an empty lookup, this method also writes small
+    /// records of the operation `idem.provider_key`, which outlive the call's own. If the store loses them, the key
+    /// reverts to the first one, and the provider's saved replies advance it again. An
+    /// [unprotected](Self::is_protected) attempt always gets the first key.
+    ///
+    /// During a [move](crate::Fallback), it reads every store of the call. If the hosts' clocks are minutes apart then,
+    /// an empty lookup or `rejected` may leave a failed key unchanged until a later one.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`with_provider_key`](Self::with_provider_key).
+    pub async fn with_stable_provider_key<T, E, F>(
+        &self,
+        label: &str,
+        request: impl FnOnce(String) -> F,
+        classify: impl FnOnce(&E) -> ProviderReply,
+    ) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: Future<Output = Result<T, E>>,
+    {
+        self.send_with_key(label, OnFinding::AdvanceIfFailed, request, classify).await
+    }
+
     /// Sends a request with an idempotency key that stays the same while a payment is in doubt, and changes after a
     /// decline.
+    ///
+    /// Prefer [`with_stable_provider_key`](Self::with_stable_provider_key). With this method, a request that is still
+    /// pending when a lookup finds nothing is sent again under a new key, and paid twice.
     ///
     /// Payment providers repeat their first reply to a key, even a decline, and refuse the key with different
     /// parameters. With [`downstream_key`](Self::downstream_key), a declined order could therefore never be paid. The
@@ -102,94 +214,42 @@ impl Attempt {
         E: From<Error>,
         F: Future<Output = Result<T, E>>,
     {
+        let classify = |error: &E| if is_declined(error) { ProviderReply::Declined } else { ProviderReply::Unknown };
+        self.send_with_key(label, OnFinding::Advance, request, classify).await
+    }
+
+    async fn send_with_key<T, E, F>(
+        &self,
+        label: &str,
+        on_finding: OnFinding,
+        request: impl FnOnce(String) -> F,
+        classify: impl FnOnce(&E) -> ProviderReply,
+    ) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: Future<Output = Result<T, E>>,
+    {
         let base_key = self.downstream_key(label);
         if !self.is_protected() {
             return request(base_key).await;
         }
         let failed = |failure| Error::about(self.identity(), failure);
-        // Advancing stores the finding's fencing token, so each finding advances the key only once.
-        let finding_fence = Box::pin(self.latest_finding()).await.map_err(failed)?;
-        let used = Box::pin(self.advance(&base_key, finding_fence, None)).await.map_err(failed)?;
+        let numbering = Box::pin(Numbering::read(self, &base_key, on_finding)).await.map_err(failed)?;
+        let used = Box::pin(numbering.advance(None)).await.map_err(failed)?;
         let error = match request(numbered_key(&base_key, used)).await {
             Err(error) => error,
             success => return success,
         };
-        if is_declined(&error) {
-            Box::pin(self.advance(&base_key, finding_fence, Some(used))).await.map_err(failed)?;
+        match classify(&error) {
+            ProviderReply::Declined => {
+                Box::pin(numbering.advance(Some(used))).await.map_err(failed)?;
+            }
+            ProviderReply::Failed => {
+                // Without the mark, the next attempt repeats this key and receives the same failure, which is safe.
+                let _ = Box::pin(numbering.mark_failed(used)).await;
+            }
+            ProviderReply::Unknown => {}
         }
         Err(error)
-    }
-
-    /// Returns the fencing token of the latest finding that earlier attempts had no side effect, or 0 if none applies.
-    async fn latest_finding(&self) -> Result<u64, Failure> {
-        let claim = &self.0;
-        if claim.found_nothing.load(Ordering::Relaxed) {
-            return Ok(self.fence().get());
-        }
-        // `recover` needs the key that was last sent, even if a rejection has stored a finding and was then undone.
-        if claim.grant.origin == Origin::Recovering {
-            return Ok(0);
-        }
-        let finding = finding(claim.continues.as_deref().unwrap_or(self.identity()));
-        let (_, own) = claim.engine.read_generation(&finding, self.route(), &claim.instruments).await?;
-        Ok(own.fence.max(self.highest_elsewhere(&finding).await?.fence))
-    }
-
-    /// Returns the number of the current key. First advances it if it is older than the finding `finding_fence`, or if
-    /// it is the `declined` one.
-    async fn advance(&self, base_key: &str, finding_fence: u64, declined: Option<u32>) -> Result<u32, Failure> {
-        let claim = &self.0;
-        let counter = counter(base_key);
-        let route = self.route();
-        // The TTL of the call's record restarts when the attempt ends, and the counter must still outlive it.
-        let ttl = claim.request.ttl + UNKNOWN_TTL;
-        let elsewhere = self.highest_elsewhere(&counter).await?;
-        for _ in 0..MAX_TRIES {
-            let (expected, own) = claim.engine.read_generation(&counter, route, &claim.instruments).await?;
-            let highest = own.max(elsewhere);
-            // Release 0.1.6 restarts the numbering in each store, so the key in doubt may have a lower number.
-            let is_own_in_doubt = self.may_repeat() && own.fence > highest.fence;
-            let mut generation = if is_own_in_doubt { own } else { highest };
-            if generation.fence < finding_fence || declined == Some(generation.number) {
-                let fence = generation.fence.max(finding_fence).max(self.fence().get());
-                generation = Generation { number: highest.number.saturating_add(1), fence };
-            }
-            if generation.number == 0 {
-                return Ok(0);
-            }
-            // The number is written even if it is unchanged, to extend the counter's TTL.
-            let written = claim.engine.write_generation(&counter, expected, generation, ttl, route, &claim.instruments);
-            if let Some(fence) = written.await? {
-                self.confirm_counter(&counter, fence).await?;
-                return Ok(generation.number);
-            }
-        }
-        Err(Failure::NoAnswer(StoreError::Unavailable("other requests keep changing the provider's key".into())))
-    }
-
-    /// Returns the highest value of a counter or a finding in the other stores of a migration.
-    async fn highest_elsewhere(&self, identity: &Identity) -> Result<Generation, Failure> {
-        let mut highest = Generation::default();
-        for store in &self.0.other_stores {
-            match store.read_generation(identity, self.route(), &self.0.instruments).await {
-                Ok((_, generation)) => highest = highest.max(generation),
-                // The store has replied to the call's lookup, so it only lacks `read`, and cannot hold provider keys.
-                Err(Failure::NoAnswer(StoreError::Config(_))) => {}
-                Err(failure) => return Err(failure),
-            }
-        }
-        Ok(highest)
-    }
-
-    /// Waits until the counter is as durable as the claim. A call in a transaction has no durability level.
-    async fn confirm_counter(&self, counter: &Identity, fence: Fence) -> Result<(), Failure> {
-        let claim = &self.0;
-        let write = (counter, fence, Written::Result);
-        let confirm = |_| claim.engine.confirm("resolve", write, claim.policy.claim_durability, &claim.instruments);
-        claim.engine.retry(confirm).await.map(drop)
-    }
-
-    fn route(&self) -> Route {
-        if self.0.in_tx { Route::Direct } else { Route::Admitted(self.0.next_priority()) }
     }
 }

@@ -154,7 +154,7 @@ impl EngineBuilder {
     /// | The wait for admission while an operation's callers keep giving up | 1/3 | The call is refused. At a wait of 1/5, new calls are refused at once |
     /// | The time without such a refusal | 5 | Refusals end |
     /// | The wait for admission otherwise | 30 | The call fails with a retryable `Store` error |
-    /// | The retries of [`with_provider_key`](crate::Attempt::with_provider_key) | 3 | It fails. While an overloaded store makes progress, the limit is 30 |
+    /// | The retries for a [provider key](crate::Attempt::with_stable_provider_key) | 3 | It fails. While an overloaded store makes progress, the limit is 30 |
     /// | The check for a takeover after a process was [stopped](Policy::lease) | 4 | The body continues |
     /// | A grant that its caller has left unread | 2 | If too little of its lease remains, a task claims again |
     ///

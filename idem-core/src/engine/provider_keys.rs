@@ -1,7 +1,8 @@
 //! The records behind provider keys.
 //!
 //! The keys of one request are numbered, and a *counter* record holds the current number. A *finding* record says that
-//! an operator or a job has found that a call's earlier attempts had no side effect.
+//! an operator or a job has found that a call's earlier attempts had no side effect. A *mark* record holds the number of
+//! the latest key under which the provider has saved a failure.
 
 use std::cmp;
 use std::sync::Arc;
@@ -20,16 +21,17 @@ use crate::protocol::{Amend, AmendReply, Amendment, Expected, InspectReply};
 use crate::record::{Ending, Fence, Kept};
 use crate::telemetry::instruments::Instruments;
 
-/// The value of a counter or a finding, ordered by `number` first. This format is stored, and therefore frozen.
+/// The value of a counter, a mark or a finding, ordered by `number` first. This format is stored, and therefore frozen.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Generation {
-    /// The number of the current key. A finding does not use it.
+    /// The number of the current key, or in a mark, of the failed one. A finding does not use it.
     pub(crate) number: u32,
-    /// The fencing token of the latest attempt or finding that advanced `number`, or that of the finding.
+    /// In a counter, the fencing token up to which declines and findings have been applied. In a mark, that of the failed
+    /// attempt, and in a finding, its own.
     pub(crate) fence: u64,
 }
 
-/// How to send the requests about a counter or a finding.
+/// How to send the requests about a counter, a mark or a finding.
 #[derive(Clone, Copy)]
 pub(crate) enum Route {
     /// Through admission control, with retries. This is for a body whose failure could block its key.
@@ -41,6 +43,11 @@ pub(crate) enum Route {
 /// Returns the identity of the counter for the keys that start with `base_key`.
 pub(crate) fn counter(base_key: &str) -> Identity {
     Identity::new(PROVIDER_KEYS, None, &Key::of(base_key).expect("a downstream key is not blank"))
+}
+
+/// Returns the identity of the mark for the keys that start with `base_key`.
+pub(crate) fn mark(base_key: &str) -> Identity {
+    Identity::new(PROVIDER_KEYS, None, &Key::of(&("failed", base_key)).expect("the key is not blank"))
 }
 
 /// Returns the identity of the finding about the call `identity`.
@@ -56,8 +63,9 @@ pub(crate) fn numbered_key(base_key: &str, number: u32) -> String {
 
 /// # Administration: provider keys
 impl Engine {
-    /// Returns the latest key that [`with_provider_key`](crate::Attempt::with_provider_key) has derived for `identity`
-    /// and `label`. If the outcome is unknown, this is the key to search for in the provider's records.
+    /// Returns the latest key that [`with_stable_provider_key`](crate::Attempt::with_stable_provider_key) or
+    /// `with_provider_key` has derived for `identity` and `label`. If the outcome is unknown, this is the key to search
+    /// for in the provider's records.
     ///
     /// The result equals [`Identity::downstream_key`] until the key first changes. During a rename, it is the key of
     /// the record that [`inspect`](Self::inspect) finds, which may have the old name.
@@ -82,7 +90,7 @@ impl Engine {
         Ok(numbered_key(&base_key, latest.number))
     }
 
-    /// Reads a counter or a finding from this engine's own store.
+    /// Reads a counter, a mark or a finding from this engine's own store.
     pub(crate) async fn read_generation(
         &self,
         identity: &Identity,
@@ -101,7 +109,7 @@ impl Engine {
         Ok((Expected::of(&known), generation.unwrap_or_default()))
     }
 
-    /// Writes a counter or a finding, and returns the record's fencing token. Returns `None` if the record is no longer
+    /// Writes a counter, a mark or a finding, and returns the record's fencing token. Returns `None` if the record is no longer
     /// in the `expected` state. A retry repeats the same amendment, so it is applied at most once.
     pub(crate) async fn write_generation(
         &self,

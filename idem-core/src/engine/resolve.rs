@@ -152,7 +152,9 @@ impl Resolving<'_> {
     }
 
     /// Records that the side effect did not happen and will not happen. The next call runs as attempt 1, with any
-    /// arguments, and gets a new key from [`with_provider_key`](crate::Attempt::with_provider_key) for every label.
+    /// arguments. It gets a new key from [`with_stable_provider_key`](crate::Attempt::with_stable_provider_key) only if the
+    /// provider has answered the old one with a failure. [`with_provider_key`](crate::Attempt::with_provider_key) changes
+    /// the key of every label.
     ///
     /// Unlike the other resolutions, this also applies to an attempt that returned an ordinary error, and it raises the
     /// record's fencing token. If it fails partway, the outcome is left unknown, so look the record up again.

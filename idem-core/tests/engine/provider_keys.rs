@@ -2,6 +2,7 @@
 
 mod faults;
 mod migrations;
+mod stable;
 
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ enum PayError {
     Declined(String),
     #[error("the request with the key {0} timed out")]
     TimedOut(String),
+    #[error("the provider saved a failure under the key {0}")]
+    Failed(String),
     #[error(transparent)]
     Idem(#[from] Error),
 }
@@ -52,7 +55,7 @@ async fn send(attempt: &Attempt, answer: Answer) -> Result<(), PayError> {
 /// Returns the key that a failed payment has sent, or the kind of idem's error.
 fn sent(result: Result<(), PayError>) -> Result<String, ErrorKind> {
     match result.expect_err("no payment succeeds") {
-        PayError::Declined(key) | PayError::TimedOut(key) => Ok(key),
+        PayError::Declined(key) | PayError::TimedOut(key) | PayError::Failed(key) => Ok(key),
         PayError::Idem(error) => Err(error.kind()),
     }
 }

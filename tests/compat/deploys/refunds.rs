@@ -1,5 +1,7 @@
 //! A refund with `recover_after` beside 0.1.10, whose refund has no `recover` and is settled by a scanning job.
 
+mod stable_key;
+
 use std::fs;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::path::Path;
@@ -15,6 +17,9 @@ use crate::refund_protocol::{Fault, Request};
 const LEASE: u64 = 30;
 const DELAY: u64 = 300;
 
+/// Ages the record of the refund with a given number by some seconds.
+type Skip<'a> = &'a dyn Fn(u32, u64);
+
 struct Worker {
     child: Child,
     replies: Lines<BufReader<ChildStdout>>,
@@ -23,7 +28,10 @@ struct Worker {
 impl Worker {
     fn start(is_new: bool, url: &str, ledger: &Path) -> Self {
         let program = if is_new { env!("CARGO_BIN_EXE_compat-worker").as_ref() } else { previous::worker("982ca0c") };
-        let mut command = Command::new(program);
+        Self::spawn(&mut Command::new(program), url, ledger)
+    }
+
+    fn spawn(command: &mut Command, url: &str, ledger: &Path) -> Self {
         let mut child = command.arg(url).arg(ledger).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         Self { replies: BufReader::new(child.stdout.take().unwrap()).lines(), child }
     }
@@ -45,8 +53,8 @@ impl Drop for Worker {
     }
 }
 
-/// Leaves a refund in doubt in one release, and settles it in either. `skip` ages the refund's record by some seconds.
-fn upgrade_and_roll_back(url: &str, skip: impl Fn(u32, u64)) {
+/// Leaves a refund in doubt in one release, and settles it in either.
+fn upgrade_and_roll_back(url: &str, skip: Skip<'_>) {
     let either = [false, true];
     let mut number = 0;
     for (starts_in_new, settles_in_new) in either.into_iter().flat_map(|first| either.map(|second| (first, second))) {
@@ -87,23 +95,31 @@ fn upgrade_and_roll_back(url: &str, skip: impl Fn(u32, u64)) {
     }
 }
 
-#[test]
-#[ignore = "builds an older release"]
-fn a_refund_in_doubt_is_paid_once_by_either_release_on_redis() {
+fn on_redis(scenario: fn(&str, Skip<'_>)) {
     let redis = RedisServer::start().unwrap();
-    upgrade_and_roll_back(&redis.url(), |number, seconds| {
+    scenario(&redis.url(), &|number, seconds| {
         let script = "return redis.call('PEXPIRE', KEYS[1], redis.call('PTTL', KEYS[1]) - ARGV[1] * 1000)";
         let key = format!("idem:{{payments.refund::{number}}}");
         redis.command(&["EVAL", script, "1", &key, &seconds.to_string()]).unwrap();
     });
 }
 
+fn on_postgres(scenario: fn(&str, Skip<'_>)) {
+    let Some(postgres) = Postgres::start_or_skip(&["fsync=off"]) else { return };
+    postgres.psql(idem::postgres::SCHEMA).unwrap();
+    scenario(&postgres.url(), &|_, seconds| {
+        postgres.psql(&format!("UPDATE idem_records SET expires_at = expires_at - interval '{seconds} s'")).unwrap();
+    });
+}
+
+#[test]
+#[ignore = "builds an older release"]
+fn a_refund_in_doubt_is_paid_once_by_either_release_on_redis() {
+    on_redis(upgrade_and_roll_back);
+}
+
 #[test]
 #[ignore = "builds an older release"]
 fn a_refund_in_doubt_is_paid_once_by_either_release_on_postgres() {
-    let Some(postgres) = Postgres::start_or_skip(&["fsync=off"]) else { return };
-    postgres.psql(idem::postgres::SCHEMA).unwrap();
-    upgrade_and_roll_back(&postgres.url(), |_, seconds| {
-        postgres.psql(&format!("UPDATE idem_records SET expires_at = expires_at - interval '{seconds} s'")).unwrap();
-    });
+    on_postgres(upgrade_and_roll_back);
 }

@@ -21,4 +21,6 @@ pub(crate) enum Request {
 pub(crate) enum Fault {
     Timeout,
     Crash,
+    /// The provider saves a 500 under the key.
+    ServerError,
 }

@@ -30,16 +30,27 @@ impl Provider {
         if let Some(refund) = self.find(number)? {
             return Ok(refund);
         }
-        let request = async |key: String| {
-            let status = if fault.is_some() { "pending" } else { "paid" };
-            writeln!(OpenOptions::new().append(true).open(&self.ledger)?, "{number} {key} {status}")?;
-            match fault {
-                None => Ok(key),
-                Some(Fault::Timeout) => Err(Failure::from("timeout")),
-                Some(Fault::Crash) => std::process::exit(1),
-            }
-        };
+        let request = async |key| self.send(number, key, fault);
         Attempt::current().with_provider_key("production/refund", request, |_| false).await
+    }
+
+    /// Sends a request. A key that is in the ledger repeats its 500, or is still in use.
+    pub(crate) fn send(&self, number: u32, key: String, fault: Option<Fault>) -> Result<String, Failure> {
+        let ledger = fs::read_to_string(&self.ledger)?;
+        if let Some(status) = ledger.lines().find_map(|line| line.strip_prefix(&format!("{number} {key} "))) {
+            return Err(Failure::from(status));
+        }
+        let status = match fault {
+            None => "paid",
+            Some(Fault::ServerError) => "failed",
+            Some(Fault::Timeout | Fault::Crash) => "pending",
+        };
+        writeln!(OpenOptions::new().append(true).open(&self.ledger)?, "{number} {key} {status}")?;
+        match fault {
+            None => Ok(key),
+            Some(Fault::Timeout | Fault::ServerError) => Err(Failure::from(status)),
+            Some(Fault::Crash) => std::process::exit(1),
+        }
     }
 
     async fn settle(&self, age: Duration) -> Result<String, Failure> {
