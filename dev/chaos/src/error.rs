@@ -52,6 +52,8 @@ pub(crate) enum PayError {
     Refused,
     #[error("could not connect to the provider")]
     Unreachable,
+    #[error("the provider responded with a 500")]
+    Failed,
     #[error("the provider failed or timed out")]
     Provider,
     #[error(transparent)]

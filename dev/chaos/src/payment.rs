@@ -10,10 +10,10 @@ use crate::journal::{SECOND, Time};
 pub(crate) const FIRST_KEY: u32 = 1_000_000_000;
 /// How long a worker waits for the provider.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
-/// How long after a call began the provider still accepts its refund.
+/// How long after a call began the provider still accepts its refund, if that refund [meets an upgrade](is_upgrading).
 ///
-/// The manual assumes that five minutes outlast any request. A frozen worker or a slow host can outlast a few seconds,
-/// so here the provider enforces the assumption.
+/// `with_provider_key` assumes that the wait outlasts any request. A frozen worker or a slow host can outlast a few
+/// seconds, so here the provider enforces the assumption. The other refunds don't need it.
 pub(crate) const LIFETIME: Time = 3 * SECOND;
 /// How old an attempt must be before the scanning job looks it up.
 pub(crate) const AGE: Duration = Duration::from_micros((LIFETIME + SECOND).unsigned_abs());
@@ -33,7 +33,7 @@ impl Operation {
 }
 
 /// Returns whether a refund meets a service in the middle of its upgrade to `recover_after`. The scanning job then
-/// settles it too, and every second worker calls it without `recover`.
+/// settles it too, and every second worker calls it with `with_provider_key` and without `recover`.
 pub(crate) fn is_upgrading(key: u32) -> bool {
     key.is_multiple_of(3)
 }
@@ -46,6 +46,8 @@ pub(crate) enum Scenario {
     Disconnect,
     /// The request takes effect after its timeout.
     Late,
+    /// The request takes effect after the wait of `recover_after` too.
+    Stall,
     LoseReply,
     LoseRequest,
     Refuse,
@@ -55,10 +57,11 @@ pub(crate) enum Scenario {
 }
 
 impl Scenario {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Succeed,
         Self::Disconnect,
         Self::Late,
+        Self::Stall,
         Self::LoseReply,
         Self::LoseRequest,
         Self::Refuse,
@@ -71,6 +74,7 @@ impl Scenario {
         match self {
             Self::Disconnect => Duration::from_millis(400),
             Self::Late => Duration::from_millis(2600),
+            Self::Stall => Duration::from_secs(14),
             _ => Duration::ZERO,
         }
     }

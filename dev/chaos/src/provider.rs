@@ -45,7 +45,10 @@ enum Response {
     Paid(CallId),
     NotFound,
     Refused,
+    /// A 500, which is saved under a refund's key.
     Failed,
+    /// The request was too old to reach the ledger.
+    Expired,
 }
 
 /// Dropping this waits for the requests in flight, so stop the workers first.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use idem::call::Errors;
-use idem::{Attempt, Engine, ErrorKind, Policy, idempotent};
+use idem::{Attempt, Engine, ErrorKind, Policy, ProviderReply, idempotent};
 use tokio::time::timeout;
 
 use crate::error::PayError;
@@ -48,7 +48,7 @@ impl Handler {
     async fn pay(&self) -> Result<CallId, PayError> {
         let CallId { key, number } = self.sender.call;
         if Operation::of(key) == Some(Operation::Refund) {
-            if is_upgrading(key) && self.shop.worker.is_multiple_of(2) {
+            if self.has_old_refund() {
                 return self.refund_without_recover(key, 1, CENTS).await;
             }
             return self.refund(key, 1, CENTS).await;
@@ -133,10 +133,22 @@ impl Handler {
 
     async fn send_refund(&self, payment: u32, number: i32, cents: u64) -> Result<CallId, PayError> {
         let request = |key| self.shop.provider.refund(self.sender, key, payment, number, cents);
-        // Only the provider's own refusal proves that a key has moved no money.
-        let is_refused = |error: &PayError| matches!(error, PayError::Refused);
         let attempt = Attempt::current();
-        attempt.with_provider_key("production/refund", request, is_refused).await
+        if self.has_old_refund() {
+            let is_refused = |error: &PayError| matches!(error, PayError::Refused);
+            return attempt.with_provider_key("production/refund", request, is_refused).await;
+        }
+        let classify = |error: &PayError| match error {
+            PayError::Refused => ProviderReply::Declined,
+            PayError::Failed => ProviderReply::Failed,
+            _ => ProviderReply::Unknown,
+        };
+        attempt.with_stable_provider_key("production/refund", request, classify).await
+    }
+
+    /// Returns whether this call stands for a process that has neither `recover` nor a stable provider key yet.
+    fn has_old_refund(&self) -> bool {
+        is_upgrading(self.sender.call.key) && self.shop.worker.is_multiple_of(2)
     }
 
     fn log_start(&self) {
@@ -154,6 +166,8 @@ fn reply(result: Result<CallId, PayError>) -> Reply {
         Err(PayError::Refused) => Reply::Declined,
         Err(PayError::Idem(error)) if error.kind() == ErrorKind::UnknownOutcome => Reply::Blocked,
         Err(PayError::Idem(error)) => Reply::of_error(error.kind().as_str(), format!("{error:?}")),
-        Err(error @ (PayError::Unreachable | PayError::Provider)) => Reply::Failed(error.to_string()),
+        Err(error @ (PayError::Unreachable | PayError::Failed | PayError::Provider)) => {
+            Reply::Failed(error.to_string())
+        }
     }
 }

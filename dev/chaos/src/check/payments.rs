@@ -9,7 +9,7 @@ mod tests;
 use super::{Anomaly, Finding, History};
 use crate::fault::Kind;
 use crate::journal::{CallId, Event, Reply, Step, Time};
-use crate::payment::Operation;
+use crate::payment::{Operation, is_upgrading};
 
 /// A call whose request moved money.
 struct Transfer {
@@ -32,7 +32,8 @@ impl History {
             findings.push(match operation {
                 Operation::Charge => Finding { key, anomaly: Anomaly::ChargedTwice, cause },
                 Operation::Refund => {
-                    let cause = cause.filter(|_| evades_lookup_and_key(first, second, events));
+                    // No fault excuses a repeat once every process has a stable provider key.
+                    let cause = cause.filter(|_| is_upgrading(key) && evades_lookup_and_key(first, second, events));
                     Finding { key, anomaly: Anomaly::RefundedTwice, cause }
                 }
             });

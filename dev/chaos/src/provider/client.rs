@@ -41,7 +41,7 @@ impl Client {
         match self.send(Request::FindRefund { payment, number }).await? {
             Response::Paid(receipt) => Ok(Some(receipt)),
             Response::NotFound => Ok(None),
-            Response::Refused | Response::Failed => Err(PayError::Provider),
+            Response::Refused | Response::Failed | Response::Expired => Err(PayError::Provider),
         }
     }
 
@@ -52,7 +52,8 @@ impl Client {
         match self.send(request).await? {
             Response::Paid(receipt) => Ok(receipt),
             Response::Refused => Err(PayError::Refused),
-            Response::NotFound | Response::Failed => Err(PayError::Provider),
+            Response::Failed => Err(PayError::Failed),
+            Response::NotFound | Response::Expired => Err(PayError::Provider),
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::{Request, Response, Sender};
 use crate::journal::{CallId, Step, Writer, now};
-use crate::payment::{LIFETIME, Scenario};
+use crate::payment::{LIFETIME, Scenario, is_upgrading};
 
 #[derive(Debug)]
 pub(super) struct Ledger {
@@ -24,8 +24,8 @@ impl Ledger {
         match request {
             Request::Charge { sender, card, cents } => self.transfer(sender, &card, cents),
             Request::Refund { sender, key, payment, number, cents } => {
-                if now() > sender.called + LIFETIME {
-                    return Response::Failed;
+                if is_upgrading(sender.call.key) && now() > sender.called + LIFETIME {
+                    return Response::Expired;
                 }
                 if let Some(&response) = self.responses.get(&key) {
                     return response;
@@ -96,7 +96,7 @@ mod tests {
             (1, "a", Scenario::Succeed, FRESH, Response::Refused, Response::NotFound),
             (2, "b", Scenario::Fail, FRESH, Response::Failed, Response::NotFound),
             (3, "b", Scenario::Succeed, FRESH, Response::Failed, Response::NotFound),
-            (4, "c", Scenario::Succeed, LIFETIME + 1, Response::Failed, Response::NotFound),
+            (4, "c", Scenario::Succeed, LIFETIME + 1, Response::Expired, Response::NotFound),
             (5, "c", Scenario::Succeed, FRESH, first, first),
             (6, "c", Scenario::Succeed, FRESH, first, first),
             (7, "d", Scenario::Succeed, FRESH, Response::Paid(id(7)), first),

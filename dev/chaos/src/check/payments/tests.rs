@@ -8,6 +8,7 @@ use crate::setup::Setup;
 
 const CHARGE: u32 = FIRST_KEY;
 const REFUND: u32 = FIRST_KEY + 1;
+const UPGRADING_REFUND: u32 = FIRST_KEY + 5;
 const SLOT: usize = 70;
 
 /// A call's number, a time and a step.
@@ -92,7 +93,9 @@ fn a_second_refund_needs_a_rejection_and_a_lost_claim_whose_request_is_in_flight
         (vec![(2, 13, Step::FoundNothing)], 14, Harm::Interrupts, false),
     ] {
         let calls = [rejection, pays(1, 10, 10, moved), pays(2, 13, 13, 13)];
-        let found = check(Setup::Redis, REFUND, &calls, fault(harm, SLOT, 11));
+        let stable = check(Setup::Redis, REFUND, &calls, fault(harm, SLOT, 11));
+        assert_eq!(stable, [(Anomaly::RefundedTwice, false)], "{harm:?}, {calls:?}");
+        let found = check(Setup::Redis, UPGRADING_REFUND, &calls, fault(harm, SLOT, 11));
         assert_eq!(found, [(Anomaly::RefundedTwice, explained)], "{harm:?}, {calls:?}");
     }
 }
