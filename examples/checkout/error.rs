@@ -18,8 +18,7 @@ pub(crate) enum ShopError {
     NeedsApproval(String),
     #[error("the payment is being processed")]
     Processing,
-    /// A final refusal of a refund. A 429, or an error about the idempotency key, is
-    /// `Provider`.
+    /// A final refusal of a refund, which is never a 429 or an error about the key.
     #[error("the provider refused the refund")]
     Refused,
     #[error("this return has another amount")]
@@ -27,7 +26,12 @@ pub(crate) enum ShopError {
     /// Nothing was sent to the provider, not even by an earlier try of its client.
     #[error("could not connect to the provider")]
     Unreachable,
-    /// The request may or may not have had its effect.
+    /// The provider has saved a 500 under the request's idempotency key, or that key had
+    /// other parameters. The request may or may not have had its effect.
+    #[error("the provider failed")]
+    Failed,
+    /// A timeout, a 429, "key in use", or any other reply that the provider does not save.
+    /// The request may have had its effect, or may still have it.
     #[error("the provider failed or timed out")]
     Provider,
     #[error("the mail was not sent")]
@@ -47,7 +51,9 @@ impl IntoResponse for ShopError {
             Self::NotFound => StatusCode::NOT_FOUND,
             Self::OutOfStock | Self::Conflict => StatusCode::CONFLICT,
             Self::Refused | Self::OtherAmount => StatusCode::UNPROCESSABLE_ENTITY,
-            Self::Unreachable | Self::Provider | Self::Mail => StatusCode::BAD_GATEWAY,
+            Self::Unreachable | Self::Failed | Self::Provider | Self::Mail => {
+                StatusCode::BAD_GATEWAY
+            }
             Self::Database(error) => {
                 tracing::error!(%error, "the database failed");
                 return StatusCode::INTERNAL_SERVER_ERROR.into_response();

@@ -3,6 +3,7 @@
 //! - A payment succeeds at most once. Confirming it again replaces a pending challenge.
 //! - An open payment can be cancelled, after which it cannot succeed.
 //! - The first reply to an idempotency key is saved for 24 hours, even if it is an error.
+//!   While its request is pending, the key is in use.
 //! - A refund can fail after it was accepted, and even after it has succeeded.
 //!
 //! The card `declined` is declined, `challenge` needs approval, and `debit` stays
@@ -36,6 +37,8 @@ pub(crate) enum Fault {
     Unreachable,
     Timeout,
     LateTimeout,
+    /// A timeout, after which the request stays pending and holds its idempotency key.
+    Stall,
     /// A 500, which is saved under the request's idempotency key.
     ServerError,
     LateServerError,
@@ -71,6 +74,7 @@ pub(crate) enum Reply {
     Refunded(usize),
     Refused,
     ServerError,
+    Pending,
 }
 
 impl Provider {
@@ -123,8 +127,10 @@ impl Provider {
                     Ok(self.account().refunds[index].clone())
                 }
                 Reply::Refused if saved.cents == cents => Err(ShopError::Refused),
+                // The key is in use.
+                Reply::Pending => Err(ShopError::Provider),
                 // A saved 500, or the complaint that the key had other parameters.
-                _ => Err(ShopError::Provider),
+                _ => Err(ShopError::Failed),
             };
         }
         let keyed = Some((key, cents));
@@ -159,16 +165,18 @@ impl Provider {
             Some(Fault::Unreachable) => return Err(ShopError::Unreachable),
             Some(Fault::Timeout) => return Err(ShopError::Provider),
             Some(Fault::Crash) => crash(),
-            Some(Fault::ServerError) => Err(ShopError::Provider),
+            Some(Fault::Stall) => Err(ShopError::Provider),
+            Some(Fault::ServerError) => Err(ShopError::Failed),
             _ => apply(&mut account),
         };
         if fault == Some(Fault::LateServerError) {
-            result = Err(ShopError::Provider);
+            result = Err(ShopError::Failed);
         }
         if let Some((key, cents)) = keyed {
             let reply = match result {
                 Ok(_) => Reply::Refunded(account.refunds.len() - 1),
                 Err(ShopError::Refused) => Reply::Refused,
+                Err(ShopError::Provider) => Reply::Pending,
                 Err(_) => Reply::ServerError,
             };
             account.saved.insert(key, Saved { at: Instant::now(), cents, reply });

@@ -2,11 +2,12 @@
 //! the shop's books.
 //!
 //! Unlike a payment object, each refund request moves money. After a timeout, a retry
-//! therefore waits until that request can no longer be pending, and then looks it up.
+//! therefore waits, and looks the request up. If it finds nothing, it sends the request
+//! again under the same provider key, in case the first one is still pending.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use idem::{Attempt, idempotent};
+use idem::{Attempt, ProviderReply, idempotent};
 use serde::{Deserialize, Serialize};
 
 use super::db::Return;
@@ -87,10 +88,13 @@ impl Shop {
         cents: i64,
     ) -> Result<Refund, ShopError> {
         let request = |key| self.provider.refund(key, payment, number, cents);
-        // Only the provider's own refusal proves that a key has moved no money.
-        let is_refused = |error: &ShopError| matches!(error, ShopError::Refused);
+        let classify = |error: &ShopError| match error {
+            ShopError::Refused => ProviderReply::Declined, // a new key at once
+            ShopError::Failed => ProviderReply::Failed, // a new key after an empty lookup
+            _ => ProviderReply::Unknown,                // the same key
+        };
         let attempt = Attempt::current();
-        attempt.with_provider_key("production/refund", request, is_refused).await
+        attempt.with_stable_provider_key("production/refund", request, classify).await
     }
 
     /// Brings the books up to date. Call this for every webhook about a refund.

@@ -1,11 +1,14 @@
 //! Takes the code of `examples/checkout` through every sequence of events.
 
 mod alerts;
+mod keys;
 mod orders;
+mod recipe;
 mod refunds;
 mod returns;
 mod scanning;
 mod tables;
+mod tries;
 
 /// The example has its own formatting.
 #[rustfmt::skip]
@@ -34,6 +37,7 @@ use idem::{Engine, IdempotencyKey, Identity};
 use self::example::memory::Memory;
 use self::example::provider::Fault;
 use self::example::shop::Shop;
+use self::recipe::{ChangingKey, StableKey};
 
 const PAGE: &str = include_str!("../../../examples/checkout/README.md");
 
@@ -139,6 +143,9 @@ async fn two_events_never_break_the_examples_order_or_refund() {
     assert!(explore::<orders::Orders>(2).await > 10);
     assert!(explore::<refunds::Refunds>(2).await > 10);
     assert!(explore::<returns::Returns>(2).await > 10);
+    assert!(explore::<returns::Returns<ChangingKey>>(2).await > 10);
+    assert!(explore::<keys::Keys<StableKey>>(2).await > 10);
+    assert!(explore::<tries::Tries>(2).await > 10);
 }
 
 /// `cargo xtask release-check` runs the tests of four events in the step `payments`.
@@ -161,4 +168,25 @@ async fn four_events_never_repeat_a_refund_that_the_scanning_job_settles_or_leav
     let states = explore::<refunds::Refunds>(4).await;
     println!("{states} states");
     assert!(states > 50, "{states}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn four_events_never_repeat_a_refund_under_with_provider_key_or_leave_it_unpaid() {
+    let states = explore::<returns::Returns<ChangingKey>>(4).await;
+    println!("{states} states");
+    assert!(states > 200, "{states}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn four_events_never_break_the_guarantee_of_a_stable_key() {
+    let states = explore::<keys::Keys<StableKey>>(4).await;
+    println!("{states} states");
+    assert!(states > 200, "{states}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn four_events_never_charge_two_tries_of_an_order_or_leave_it_stuck() {
+    let states = explore::<tries::Tries>(4).await;
+    println!("{states} states");
+    assert!(states > 200, "{states}");
 }

@@ -1,6 +1,7 @@
 //! The example refunds each return once, without its client and without an operator, also beside the scanning job. Only
 //! a request that met a 500 and completes after the wait can make a second refund, as it can with that job.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,13 +14,14 @@ use super::example::db::Return;
 use super::example::error::ShopError;
 use super::example::provider::{Endpoint, Fault};
 use super::example::refunds::Requested;
+use super::recipe::{Recipe, StableKey};
 use super::refunds::{self, Refunds, TOTAL};
 use super::{FAULTS, World, hang_up, replay, status, survive};
 
 /// The example's `recover_after`.
 const DELAY: Duration = Duration::from_secs(300);
 /// `DELAY`, the lease and a second.
-const WAIT: Duration = Duration::from_secs(331);
+pub(super) const WAIT: Duration = Duration::from_secs(331);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Event {
@@ -40,7 +42,8 @@ pub(super) enum Event {
     Other(refunds::Event),
 }
 
-pub(super) struct Returns {
+pub(super) struct Returns<R = StableKey> {
+    recipe: PhantomData<R>,
     world: Refunds,
     /// The first return, which is the only one that the shop accepts.
     stored: Option<Return>,
@@ -48,7 +51,7 @@ pub(super) struct Returns {
     slow: Option<(JoinHandle<()>, Instant)>,
 }
 
-impl World for Returns {
+impl<R: Recipe> World for Returns<R> {
     type Event = Event;
 
     fn events() -> Vec<Event> {
@@ -75,7 +78,7 @@ impl World for Returns {
     }
 
     async fn new() -> Self {
-        Self { world: Refunds::new().await, stored: None, slow: None }
+        Self { recipe: PhantomData, world: Refunds::new().await, stored: None, slow: None }
     }
 
     async fn apply(&mut self, event: Event) {
@@ -93,7 +96,7 @@ impl World for Returns {
             Event::Excessive(_) => drop(self.accept(TOTAL + 1).await),
             Event::Hangup => {
                 let row = self.row(self.world.cents);
-                hang_up(&self.world.engine, self.world.shop.refund_return(&row)).await;
+                hang_up(&self.world.engine, R::refund_return(&self.world.shop, &row)).await;
             }
             Event::EarlyJob => self.run_job((DELAY / 2).saturating_sub(Duration::from_secs(1))).await,
             Event::Job | Event::JobWithFault(..) => self.run_job(WAIT).await,
@@ -151,7 +154,7 @@ impl World for Returns {
     }
 }
 
-impl Returns {
+impl<R: Recipe> Returns<R> {
     fn row(&mut self, cents: i64) -> Return {
         let row = Return { payment: self.world.payment.clone(), number: 1, cents };
         self.stored.get_or_insert_with(|| row.clone());
@@ -160,7 +163,7 @@ impl Returns {
 
     async fn accept(&mut self, cents: i64) -> Option<Result<Requested, ShopError>> {
         let row = self.row(cents);
-        let result = survive(&self.world.engine, self.world.shop.refund_return(&row)).await;
+        let result = survive(&self.world.engine, R::refund_return(&self.world.shop, &row)).await;
         match &result {
             Some(Ok(requested)) => {
                 let books = self.world.recorded().await;
@@ -175,7 +178,7 @@ impl Returns {
 
     async fn run_job(&self, pause: Duration) {
         sleep(pause).await;
-        let job = survive(&self.world.engine, self.world.shop.refund_open_returns()).await;
+        let job = survive(&self.world.engine, R::refund_open_returns(&self.world.shop)).await;
         job.transpose().expect("the returns");
     }
 
@@ -218,7 +221,7 @@ async fn a_return_stays_open_after_the_webhook_has_booked_its_refund() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refund_under_a_later_key_is_not_repeated_after_the_store_is_lost() {
-    let mut shop: Returns = replay(&[Event::ReturnWithFault(Fault::Timeout), Event::Job]).await;
+    let mut shop: Returns = replay(&[Event::ReturnWithFault(Fault::ServerError), Event::Job]).await;
     shop.world.engine = Engine::in_memory();
     shop.accept(1000).await.unwrap().unwrap();
     assert_eq!(shop.world.refunded().len(), 1);
@@ -236,7 +239,7 @@ async fn a_refused_return_is_not_sent_again() {
 
 #[tokio::test(start_paused = true)]
 async fn the_job_skips_a_return_that_was_flagged_after_it_was_listed() {
-    let shop = Returns::new().await;
+    let shop: Returns = Returns::new().await;
     let Refunds { shop: ref service, ref engine, ref payment, .. } = shop.world;
     let [first, excessive] =
         [(1, 100), (2, TOTAL + 1)].map(|(number, cents)| Return { payment: payment.clone(), number, cents });

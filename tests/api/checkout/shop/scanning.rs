@@ -37,12 +37,12 @@ impl Shop {
     }
 
     /// Finds a refund in any status, because a pending one can still move the money.
-    async fn find_earlier(&self, payment: &str, number: i32) -> Result<Option<Refund>, ShopError> {
+    pub(super) async fn find_earlier(&self, payment: &str, number: i32) -> Result<Option<Refund>, ShopError> {
         let refunds = self.provider.refunds(payment).await?;
         Ok(refunds.into_iter().find(|refund| refund.number == Some(number)))
     }
 
-    async fn send_request(&self, payment: &str, number: i32, cents: i64) -> Result<Refund, ShopError> {
+    pub(super) async fn send_request(&self, payment: &str, number: i32, cents: i64) -> Result<Refund, ShopError> {
         let request = |key| self.provider.refund(key, payment, number, cents);
         // Only the provider's own refusal proves that a key has moved no money.
         let is_refused = |error: &ShopError| matches!(error, ShopError::Refused);
