@@ -74,6 +74,10 @@ metrics! {
         "In-flight records that were missing from the store.";
     UNKNOWN_OUTCOMES: Counter = "idem_unknown_outcomes_total" ["operation"] Count,
         "Calls that found or recorded an unknown outcome.";
+    RECOVERY_RERUNS: Counter = "idem_recovery_reruns_total" ["operation"] Count,
+        "With `recover_after`, bodies that ran again because the lookup found nothing.";
+    STUCK_RECOVERIES: Counter = "idem_stuck_recoveries_total" ["operation"] Count,
+        "With `recover_after`, recoveries that began at attempt five or later, panicked, or were cancelled during the lookup.";
     EXHAUSTED: Counter = "idem_exhausted_total" ["operation"] Count,
         "Calls that failed because their key had reached the attempt limit.";
     UNRECORDED: Counter = "idem_unrecorded_total" ["operation"] Count,
@@ -116,6 +120,8 @@ metrics! {
         "Age of the oldest body running in this process at the last lease renewal, or 0.";
     COUNTED_SINCE_SECONDS: Gauge = "idem_counted_since_seconds" ["operation"] Seconds,
         "Unix time at which this process started counting calls to the operation.";
+    RECOVERY_WAIT_SECONDS: Gauge = "idem_recovery_wait_seconds" ["operation"] Seconds,
+        "The lease plus `recover_after`, for an operation that has that option and no `max_attempts`.";
     CONNECTIONS: Gauge = "idem_connections" [] Count,
         "Open connections to Redis.";
     SAMPLER_UP: Gauge = "idem_sampler_up" [] Count,

@@ -104,7 +104,12 @@ impl Run {
                     };
                     return Err(returns.refuse(self.span.refuse(failure)));
                 }
-                Ok(None) => self.claim.found_nothing.store(true, Ordering::Relaxed),
+                Ok(None) => {
+                    self.claim.found_nothing.store(true, Ordering::Relaxed);
+                    if let Some(recoveries) = self.claim.instruments.recoveries() {
+                        recoveries.on_rerun();
+                    }
+                }
                 Err(loss) => return Err(returns.refuse(self.lost(loss))),
             }
         }
@@ -155,6 +160,14 @@ impl Run {
         if is_done { Poll::Pending } else { loss.poll(cx) }
     }
 
+    /// Returns whether a recovery that is being dropped has panicked, or was cancelled during its lookup.
+    fn is_abandoned(&self) -> bool {
+        let is_looking_up = self.began.is_none() && !self.claim.is_ending();
+        // A lookup that has ended the call has lost its lease. Without `max_run`, that takes a fault, which passes.
+        let is_cancelled = !self.span.has_ended() || self.claim.policy.max_run.is_some();
+        panicking() || (is_looking_up && is_cancelled)
+    }
+
     /// Waits until the lease is expired or lost, whichever the policy's `cancel_on` selects.
     async fn loss(&self) -> Loss {
         match self.claim.policy.cancel_on {
@@ -166,6 +179,12 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
+        if self.claim.grant.origin == Origin::Recovering
+            && let Some(recoveries) = self.claim.instruments.recoveries()
+            && self.is_abandoned()
+        {
+            recoveries.on_abandoned(self.claim.grant.attempt);
+        }
         // Warn only if a body was cancelled under a lease. A panic prints its own message, and neither a transaction
         // nor an unprotected call leaves a claim behind.
         let is_running = !self.span.has_ended() && !self.claim.is_ending() && self.began.is_some();

@@ -4,9 +4,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Once, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
+use super::recoveries::Recoveries;
 use super::throttle::Throttle;
 use crate::clock;
 use crate::metrics::facade::{Counter, Gauge, Histogram, RecorderId, Recorders, counter, gauge, histogram};
@@ -42,6 +43,7 @@ pub(crate) struct Instruments {
     outcomes: Table<Counter>,
     not_durable: Table<Counter>,
     in_flight: Gauge,
+    recoveries: OnceLock<Recoveries>,
     pub(crate) oldest: Arc<Oldest>,
     store: Arc<StoreLatencies>,
     pub(crate) store_warning: Throttle,
@@ -132,7 +134,7 @@ impl Instruments {
             let all = ALL.iter().filter(move |metric| metric.kind == kind && metric.labels == ["operation"]);
             all.map(|metric| metric.name)
         };
-        let counters = names_of_kind(MetricKind::Counter);
+        let counters = names_of_kind(MetricKind::Counter).filter(|name| !Recoveries::COUNTERS.contains(name));
         let histograms = names_of_kind(MetricKind::Histogram);
         for op in CALL_OPS {
             // Register the error counters now, so that they start at 0.
@@ -147,6 +149,7 @@ impl Instruments {
                 counter(NOT_DURABLE, &[("operation", operation.clone()), ("op", op.into())])
             }),
             in_flight: gauge(IN_FLIGHT, &labels),
+            recoveries: OnceLock::new(),
             oldest: Oldest::new(Arc::default(), gauge(OLDEST_RUNNING_SECONDS, &labels)),
             store,
             store_warning: Throttle::default(),
@@ -166,6 +169,16 @@ impl Instruments {
 
     pub(crate) fn store(&self) -> &StoreLatencies {
         &self.store
+    }
+
+    /// Reports that a retry settles an unknown outcome of this operation after `wait`.
+    pub(crate) fn set_recovery_wait(&self, wait: Duration) {
+        self.recoveries.get_or_init(|| Recoveries::register(self.operation.clone())).set_wait(wait);
+    }
+
+    /// Returns `None` unless the operation has a [recovery wait](Self::set_recovery_wait).
+    pub(crate) fn recoveries(&self) -> Option<&Recoveries> {
+        self.recoveries.get()
     }
 
     /// Adds one to the counter `name`.

@@ -11,7 +11,8 @@ use futures_util::FutureExt as _;
 use idem_core::metrics::{
     ALL, BODY_SECONDS, CALLS, COUNTED_SINCE_SECONDS, DUPLICATE_AGE_SECONDS, IN_FLIGHT, LATE_DUPLICATES,
     LEASE_LEFT_SECONDS, MOST_ATTEMPTS, MetricKind, OLDEST_IN_FLIGHT_SECONDS, OLDEST_UNRESOLVED_SECONDS, RECORDS,
-    RENEWER_LAG_SECONDS, RESULT_BYTES, SAMPLER_STARTING, SAMPLER_UP, STORE_ERRORS, STORE_SECONDS, WAIT_SECONDS,
+    RECOVERY_RERUNS, RECOVERY_WAIT_SECONDS, RENEWER_LAG_SECONDS, RESULT_BYTES, SAMPLER_STARTING, SAMPLER_UP,
+    STORE_ERRORS, STORE_SECONDS, STUCK_RECOVERIES, WAIT_SECONDS,
 };
 use idem_core::protocol::InspectReply;
 use idem_core::{Engine, Error, Fallback, Identity, Key, OnConflict};
@@ -64,7 +65,8 @@ async fn the_first_call_registers_the_series_that_alerts_use() {
     let measured = Measured::take(&snapshotter);
     let of_the_sampler = [OLDEST_UNRESOLVED_SECONDS, OLDEST_IN_FLIGHT_SECONDS, MOST_ATTEMPTS];
     for metric in ALL.iter().filter(|metric| metric.labels == ["operation"] && !of_the_sampler.contains(&metric.name)) {
-        assert!(measured.has(metric.name, &[("operation", OPERATION)]), "{}", metric.name);
+        let needs_recover_after = [RECOVERY_RERUNS, STUCK_RECOVERIES, RECOVERY_WAIT_SECONDS].contains(&metric.name);
+        assert_eq!(measured.has(metric.name, &[("operation", OPERATION)]), !needs_recover_after, "{}", metric.name);
     }
     for verb in ["claim", "renew", "complete", "release"] {
         for kind in ["unavailable", "ambiguous"] {

@@ -1,5 +1,7 @@
 //! A lookup that waits until the previous attempt's request can no longer be pending.
 
+mod telemetry;
+
 use std::cell::Cell;
 use std::future::pending;
 use std::num::NonZeroU32;
