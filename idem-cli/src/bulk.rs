@@ -59,7 +59,12 @@ pub(crate) async fn run(
     }
     drop(progress);
     backend.require_primary().await?;
-    if !is_dry_run && !yes {
+    let needs_confirmation = !is_dry_run && !yes;
+    let is_for_operator = needs_confirmation || !out.is_json;
+    if is_for_operator && let Some(warning) = plans.iter().find_map(|(_, plan)| plan.change.warning()) {
+        out.remark(warning);
+    }
+    if needs_confirmation {
         confirm(plans, &checks, backend, out).await?;
     }
 

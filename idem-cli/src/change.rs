@@ -6,6 +6,7 @@ use idem::store::record::{Ending, Kept, Record, State};
 
 use crate::outcome::{Outcome, Value};
 use crate::result::StoredResult;
+use crate::summary::RETRY_INSTEAD;
 
 /// A status that the operator has seen.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -102,6 +103,11 @@ impl Change {
             (Self::Forget, Expect::Completed | Expect::Failed) => "deleted",
             (Self::RunAgain | Self::Rejected | Self::Forget, _) => "released",
         }
+    }
+
+    /// Returns what an operator must know before confirming this change.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        matches!(self, Self::Rejected).then_some(RETRY_INSTEAD)
     }
 
     /// Describes the change to a record that is `before`, and what the next call will do.

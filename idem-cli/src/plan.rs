@@ -250,6 +250,7 @@ impl Plan {
             let mut rows = vec![["Store", &*backend.location], ["Change", &change]];
             rows.extend(preview.as_deref().map(|preview| ["Result", preview]));
             rows.push(["Next call", next]);
+            rows.extend(self.change.warning().map(|warning| ["Warning", warning]));
             output::note(format_args!("{}\n", summary::describe(&self.id, &reading, &rows)));
             if !yes {
                 output::confirm().await?;

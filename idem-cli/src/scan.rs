@@ -50,6 +50,8 @@ pub(crate) struct Filter {
     status: Vec<String>,
     /// Only records whose latest attempt started at least this long ago, such as 5m
     ///
+    /// The start comes from the worker's clock, so this does not prove that a request is no longer pending.
+    ///
     /// Corrupt records have no age, so neither this filter nor --newer-than excludes them.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     older_than: Option<Duration>,

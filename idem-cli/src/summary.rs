@@ -8,6 +8,11 @@ use idem::{Fence, Identity};
 use crate::downstream::DownstreamKey;
 use crate::{id, output, text};
 
+/// A record does not say whether its operation has `recover_after`, so this is shown for every operation.
+pub(crate) const RETRY_INSTEAD: &str = "If the operation has `recover_after`, retry the call instead of resolving it. \
+    Rejecting a request that is still pending can pay twice, and the age comes from the worker's clock. If retries \
+    cannot settle it, stop them, let one wait pass, ask the provider, and then resolve it.";
+
 pub(crate) const HELD: &str = "a call in an open transaction holds the key";
 
 /// The JSON form of a record. Fields that are not known are null.

@@ -60,6 +60,8 @@ pub(crate) struct Args {
     failed: Option<String>,
     /// The side effect did not happen: the next call runs with any arguments
     ///
+    /// An operation with `recover_after` needs a retry instead. Rejecting a request that is still pending can pay twice.
+    ///
     /// First wait until no request of the attempt can still take effect. None of the body's requests may have
     /// succeeded, because their provider keys can change: with `with_stable_provider_key` those that the provider has
     /// answered with a failure, and with `with_provider_key` all of them. --unknown does not bring the old keys back.

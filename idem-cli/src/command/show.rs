@@ -1,7 +1,7 @@
 //! `idem show`
 
 use idem::call::Fingerprint;
-use idem::store::protocol::{InspectReply, Status};
+use idem::store::protocol::{InspectReply, Inspection, Status};
 use idem::store::record::{Origin, State};
 
 use crate::backend::Backend;
@@ -101,13 +101,20 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         extra_rows.insert(0, ["Arguments", arguments]);
     }
     extra_rows.extend(key_row.as_ref().map(|(title, key)| [*title, key.as_str()]));
+    let is_unresolved = summary::known(&reading.reply).is_some_and(Inspection::is_unresolved);
+    if is_unresolved && !reading.record.as_ref().is_some_and(|record| is_blocked_by_operator(&record.state)) {
+        extra_rows.push(["Warning", summary::RETRY_INSTEAD]);
+    }
     out.line(summary::describe(&id, &reading, &extra_rows))?;
     result.map_or(Ok(()), |result| out.line(format_args!("\n{result}")))
 }
 
+fn is_blocked_by_operator(state: &State) -> bool {
+    state.owner().is_some_and(|owner| owner.floor == 0)
+}
+
 fn next_call(status: Status, state: &State) -> &'static str {
     let was_recovering = state.owner().is_some_and(|owner| owner.origin == Origin::Recovering);
-    let is_blocked_by_operator = state.owner().is_some_and(|owner| owner.floor == 0);
     let has_result = state.kept().is_some_and(|(_, kept)| !kept.payload.is_empty());
     match status {
         Status::InFlight { .. } => "Fails with InFlight, or waits under OnConflict::Wait.",
@@ -115,7 +122,7 @@ fn next_call(status: Status, state: &State) -> &'static str {
             "Takes over and runs the operation again by default. Runs `recover` first if there is one. Fails with \
              UnknownOutcome under `at_most_once` or OnCrash::Refuse."
         }
-        Status::Unknown if is_blocked_by_operator => {
+        Status::Unknown if is_blocked_by_operator(state) => {
             "Fails with UnknownOutcome, unless the operation has `recover` without `recover_after`."
         }
         Status::Crashed | Status::Unknown => {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use sqlx::PgPool;
 use test_support::{Cluster, Postgres, RedisServer, expect_within};
 
-use crate::support::{PATIENCE, Shell, connect, pay};
+use crate::support::{PATIENCE, Shell, connect, leave_unknown, pay, redis};
 
 const WORKER_URL: &str = "IDEM_TEST_WORKER_URL";
 
@@ -101,4 +101,20 @@ async fn an_incident_is_resolved_on_postgres() {
     Shell::new(server.url()).prints(1, "idem doctor", "not ready");
     sqlx::raw_sql(SCHEMA).execute(&PgPool::connect(&server.url()).await.unwrap()).await.unwrap();
     play(&server.url()).await;
+}
+
+#[tokio::test]
+async fn an_operator_who_may_reject_a_pending_request_is_told_to_retry_it() {
+    let (_server, engine, shell) = redis();
+    leave_unknown(&engine, "pay", "a").await;
+    let warns = |line: &str| shell.exits(0, line).contains("retry the call instead");
+    assert!(warns("idem show pay::a"));
+    assert!(warns("idem ls --json | idem resolve --from - --rejected --dry-run"));
+    assert!(!warns("idem ls --json | idem resolve --from - --rejected --dry-run --json"));
+    assert!(warns(&format!("echo y | idem resolve {} --rejected", shell.target("pay::a"))));
+    assert!(!warns("idem show pay::a"));
+
+    // No retry settles a key that an operator has blocked.
+    assert!(!warns(&format!("echo y | idem resolve {} --expect released --unknown", shell.target("pay::a"))));
+    assert!(!warns("idem show pay::a"));
 }
