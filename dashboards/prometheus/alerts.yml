@@ -116,20 +116,22 @@ groups:
   - name: idem-crashes
     interval: 15s
     rules:
+      # In this alert and the next, the first term exists only for operations with `recover_after`. Its range keeps the
+      # second term from applying for a moment when both series end.
       - alert: IdemTakeovers
-        expr: idem:takeovers:count15m > 0
+        expr: (last_over_time(idem:repeating_takeovers:count15m[2m]) or idem:takeovers:count15m) > 0
         labels: {severity: warning}
         annotations:
           summary: Crashed attempts of {{ $labels.operation }} were taken over
           description: >-
-            A call was cancelled or panicked, or its process died or froze. If its side effect had already happened, the
-            takeover may have repeated it.
+            A call was cancelled or panicked, or its process died or froze. With `recover_after`, a lookup found nothing
+            and the body ran again. If the side effect had already happened, the takeover may have repeated it.
           action: >-
             Check the "dropped" and "panicked" outcomes, then look for killed processes. Reconcile the side effects of
             the takeovers in the log.
           runbook: dashboards/runbook.md#idemtakeovers
       - alert: IdemUnknownOutcomes
-        expr: idem:unknown_outcomes:count15m > 0
+        expr: (last_over_time(idem:blocking_outcomes:count15m[2m]) or idem:unknown_outcomes:count15m) > 0
         labels: {severity: critical}
         annotations:
           summary: Calls to {{ $labels.operation }} found or recorded an unknown outcome
@@ -137,17 +139,38 @@ groups:
             An attempt crashed or returned an unclassified error under `at_most_once`, crashed under OnCrash::Refuse, or
             returned an `unknown` error. Its key is blocked until an operator or `recover` resolves it, or the record
             expires.
-          action: List the unresolved records, check the downstream system, and resolve each record.
+          action: >-
+            If the operation has `recover_after`, retry the call instead of resolving it, because rejecting a pending
+            request can pay twice. Otherwise, list the unresolved records, check the downstream system, and resolve each.
           runbook: dashboards/runbook.md#idemunknownoutcomes
+      - alert: IdemRecoveryStuck
+        expr: idem:stuck_recoveries:count15m > 0 or idem:blocked_recoveries:count15m > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Recovery of {{ $labels.operation }} keeps failing
+          description: >-
+            Retries are not settling an unknown outcome in spite of `recover_after`. A key has reached its fifth attempt, its
+            lookup panics or is cancelled, or an operator has blocked it.
+          action: >-
+            Fix the error in the application log, and let the call retry. Rejecting a pending request can pay twice. If
+            retries cannot settle it, stop the job, let one wait pass, ask the provider, and only then resolve it.
+          runbook: dashboards/runbook.md#idemrecoverystuck
+      # With `recover_after`, the threshold starts after the wait, unless the sampler is stale.
       - alert: IdemUnresolved
-        expr: idem:oldest_unresolved:seconds > 300
+        expr: >-
+          idem:oldest_unresolved:seconds > 300
+          unless (idem:oldest_unresolved:seconds <= 300 + last_over_time(idem:recovery_wait:seconds[24h])
+          and ignoring (operation) last_over_time(idem:sampler:watching[3m]))
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: An outcome of {{ $labels.operation }} has been unknown for {{ $value | humanizeDuration }}
           description: >-
-            An attempt crashed or its outcome is unknown, and neither a retry nor an operator has resolved it.
-          action: List the unresolved records, check the downstream system, and resolve each record.
+            An attempt crashed or its outcome is unknown, and neither a retry nor an operator has resolved it. With
+            `recover_after`, this usually means that nothing retries the call.
+          action: >-
+            If the operation has `recover_after`, retry the call instead of resolving it, because rejecting a pending
+            request can pay twice. Otherwise, list the unresolved records, check the downstream system, and resolve each.
           runbook: dashboards/runbook.md#idemunresolved
       # A first sample takes minutes on a large store. It is exempt until no sample has ended for an hour, including `for`.
       - alert: IdemSamplerStale
@@ -269,7 +292,8 @@ groups:
         expr: >-
           sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (increase(idem_queue_messages_total{disposition=~"dead_letter.*"}[15m])) > 0
           or sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (
-            idem_queue_messages_total{disposition=~"dead_letter.*"} unless idem_queue_messages_total offset 15m) > 0
+            idem_queue_messages_total{disposition=~"dead_letter.*"}
+            unless last_over_time(idem_queue_messages_total[1h] offset 15m)) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.queue }} has messages that cannot be processed ({{ $labels.disposition }})"

@@ -44,7 +44,20 @@ groups:
         expr: >-
           max without (instance, pod, node, pod_template_hash, controller_revision_hash) (idem_sampler_up)
           or 0 * max without (instance, pod, node, pod_template_hash, controller_revision_hash) (last_over_time(idem_sampler_up[24h]))
-          unless on (job, cluster, namespace, env, environment) idem_sampler_up
+          unless on (job, cluster, namespace, env, environment, container, app, app_kubernetes_io_name) idem_sampler_up
+      # 1 if the service has a sampler that is not stale. The second half is the condition of IdemSamplerStale. Readers
+      # look back three minutes, which covers a deploy as that alert's `for` does.
+      - record: idem:sampler:watching
+        expr: >-
+          group without (instance, pod, node, pod_template_hash, controller_revision_hash) (last_over_time(idem_sampler_up[15m]))
+          unless (idem:sampler:up == 0
+          unless (max without (instance, pod, node, pod_template_hash, controller_revision_hash) (idem_sampler_starting) == 1
+          unless (max_over_time(idem:sampler:up[58m]) == 0 and idem:sampler:up offset 58m)))
+      # How long an operation with `recover_after` waits. It is 0 while any process runs the operation without that gauge.
+      - record: idem:recovery_wait:seconds
+        expr: >-
+          min without (instance, pod, node, pod_template_hash, controller_revision_hash) (idem_recovery_wait_seconds or 0 * idem_counted_since_seconds)
+          and group without (instance, pod, node, pod_template_hash, controller_revision_hash) (last_over_time(idem_recovery_wait_seconds[24h]))
       # Keeps its last value while no sampler works.
       - record: idem:oldest_unresolved:seconds
         expr: >-
@@ -56,6 +69,50 @@ groups:
   - name: idem-events
     interval: 15s
     rules:
+      # Each process whose unknown outcomes need no operator: a retry settles them, and the sampler notices if none comes.
+      # The second line excludes a process that was rolled back under the same labels.
+      - record: idem:self_settling:info
+        expr: >-
+          sgn(last_over_time(idem_recovery_wait_seconds[15m]))
+          unless (idem_counted_since_seconds unless idem_recovery_wait_seconds)
+          and ignoring (instance, pod, node, pod_template_hash, controller_revision_hash, operation) last_over_time(idem:sampler:watching[3m])
+      # The next two rules exist only for operations with `recover_after`. Where they do, they replace the plain counts, so
+      # they must be evaluated before those. This one omits the unknown outcomes of self-settling processes.
+      - record: idem:blocking_outcomes:count15m
+        expr: >-
+          sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (
+          0 * idem:self_settling:info
+          or (last_over_time(idem_unknown_outcomes_total[15m])
+          and last_over_time(idem_counted_since_seconds[15m]) > time() - 900) > 0
+          or increase(idem_unknown_outcomes_total[15m]))
+          and group without (instance, pod, node, pod_template_hash, controller_revision_hash) (last_over_time(idem_recovery_wait_seconds[15m]))
+      # Of a self-settling process, this counts only the takeovers that ran the body again.
+      - record: idem:repeating_takeovers:count15m
+        expr: >-
+          sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (
+          ((last_over_time(idem_recovery_reruns_total[15m])
+          and last_over_time(idem_counted_since_seconds[15m]) > time() - 900) > 0
+          or increase(idem_recovery_reruns_total[15m])
+          or 0 * last_over_time(idem_recovery_reruns_total[15m]))
+          and idem:self_settling:info
+          or (last_over_time(idem_takeovers_total[15m])
+          and last_over_time(idem_counted_since_seconds[15m]) > time() - 900) > 0
+          or increase(idem_takeovers_total[15m]))
+          and group without (instance, pod, node, pod_template_hash, controller_revision_hash) (last_over_time(idem_recovery_wait_seconds[15m]))
+      - record: idem:stuck_recoveries:count15m
+        expr: >-
+          sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (
+          (last_over_time(idem_stuck_recoveries_total[15m])
+          and last_over_time(idem_counted_since_seconds[15m]) > time() - 900) > 0
+          or increase(idem_stuck_recoveries_total[15m]))
+      # Calls that have failed with UnknownOutcome in spite of `recover_after`.
+      - record: idem:blocked_recoveries:count15m
+        expr: >-
+          sum without (instance, pod, node, pod_template_hash, controller_revision_hash, outcome) (
+          ((last_over_time(idem_calls_total{outcome="unknown_outcome"}[15m])
+          and ignoring (outcome) last_over_time(idem_counted_since_seconds[15m]) > time() - 900) > 0
+          or increase(idem_calls_total{outcome="unknown_outcome"}[15m]))
+          and ignoring (outcome) last_over_time(idem_recovery_wait_seconds[15m]))
       - record: idem:takeovers:count15m
         expr: >-
           sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (

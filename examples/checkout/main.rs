@@ -51,6 +51,8 @@ async fn main() -> anyhow::Result<()> {
     if let Some(address) = std::env::args().nth(1) {
         let listener = TcpListener::bind(address).await?;
         println!("listening on {}", listener.local_addr()?);
+        // Without a sampler, idem's alerts page for every refund that is in doubt.
+        let _sampler = engine.sample(JOB_INTERVAL);
         tokio::spawn(settle_periodically(shop.clone()));
         let serving = axum::serve(listener, router(shop));
         serving.with_graceful_shutdown(idem::shutdown_signal()?).await?;

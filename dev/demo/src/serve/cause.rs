@@ -39,6 +39,8 @@ pub(crate) enum Cause {
     /// Requests to the bank time out, and clients retry
     #[value(alias = "uncertain")]
     UnknownOutcomes,
+    /// A transfer times out, and so does every lookup
+    RecoveryStuck,
     /// A payout crashed ten minutes ago and was never retried
     #[value(alias = "unsettled")]
     Unresolved,
@@ -135,6 +137,7 @@ impl Cause {
                 // The repeat is told that the outcome is unknown.
                 let _ = (pay_out(bank, &order).await, pay_out(Bank::QUICK, &order).await);
             }
+            Self::RecoveryStuck => fail_to_recover(shop).await,
             Self::Unresolved => {
                 let hangs = Bank { latency: Duration::from_secs(60), ..Bank::QUICK };
                 // Its caller goes away, and with it all that was known.
@@ -180,6 +183,15 @@ impl Cause {
 }
 
 const CHARGE: &str = "payments.charge";
+
+/// Retries one transfer, whose wait is only its short lease.
+async fn fail_to_recover(shop: &Shop) {
+    let timeout = || Box::<dyn std::error::Error + Send + Sync>::from("the bank timed out");
+    let policy = shop.engine.policy().lease(Duration::from_secs(1));
+    let transfer = shop.engine.operation("payments.transfer").policy(policy).key("transfer-1").at_most_once();
+    let transfer = transfer.recover(async || Err(timeout())).after(Duration::ZERO);
+    let _ = transfer.run(async |_| Err::<(), _>(timeout())).await;
+}
 
 /// Computes where it should wait: nothing else runs on this thread meanwhile, and the claim of who waits is not
 /// renewed.

@@ -25,7 +25,7 @@ use crate::expression::mentions;
 const MINUTE: Duration = Duration::from_secs(60);
 const WAITS: Policy = Policy::inherit().on_conflict(OnConflict::Wait(MINUTE));
 
-#[idempotent(name = "charge", key = order, policy = WAITS)]
+#[idempotent(name = "charge", key = order, policy = WAITS, at_most_once, recover = async { Ok(None) }, recover_after = "5m")]
 async fn charge(order: &str, seconds: u64) -> Result<u64, Error> {
     sleep(Duration::from_secs(seconds)).await;
     Ok(seconds)

@@ -178,3 +178,30 @@ tests:
       - expr: 'count by (job) (ALERTS{alertname="IdemDuplicatesDropped", alertstate="firing"})'
         eval_time: 27m
         exp_samples: [{labels: '{job="a"}', value: 1}]
+  # One scrape of "b" fails at 30m, long after its dead letter. "a" starts a pod then, whose first scrape has one.
+  - name: a failed scrape after an old dead letter
+    interval: 1m
+    input_series:
+      - {series: 'idem_queue_messages_total{job="a",instance="i",queue="q",disposition="dead_letter"}', values: '_x30 1x30'}
+      - {series: 'idem_queue_messages_total{job="b",instance="i",queue="q",disposition="dead_letter"}', values: '1x29 stale 1x29'}
+    promql_expr_test:
+      - expr: 'count by (job) (max_over_time(ALERTS{alertname="IdemDeadLetters", alertstate="firing"}[40m]))'
+        eval_time: 60m
+        exp_samples: [{labels: '{job="a"}', value: 1}]
+  # Each job has two services, which differ in the label that it is named after. One's sampler dies at 10m.
+  - name: two services that share a job
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{job="container",container="mail",instance="j"}', values: '1x30'}
+      - {series: 'idem_sampler_up{job="container",container="shop",instance="i"}', values: '1x10 stale'}
+      - {series: 'idem_oldest_unresolved_seconds{job="container",container="shop",instance="i",operation="o"}', values: '600x10 stale'}
+      - {series: 'idem_sampler_up{job="app",app="mail",instance="j"}', values: '1x30'}
+      - {series: 'idem_sampler_up{job="app",app="shop",instance="i"}', values: '1x10 stale'}
+      - {series: 'idem_oldest_unresolved_seconds{job="app",app="shop",instance="i",operation="o"}', values: '600x10 stale'}
+      - {series: 'idem_sampler_up{job="app_kubernetes_io_name",app_kubernetes_io_name="mail",instance="j"}', values: '1x30'}
+      - {series: 'idem_sampler_up{job="app_kubernetes_io_name",app_kubernetes_io_name="shop",instance="i"}', values: '1x10 stale'}
+      - {series: 'idem_oldest_unresolved_seconds{job="app_kubernetes_io_name",app_kubernetes_io_name="shop",instance="i",operation="o"}', values: '600x10 stale'}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="IdemSamplerStale"}', value: 3}, {labels: '{alertname="IdemUnresolved"}', value: 3}]

@@ -56,13 +56,15 @@ fn start(name: String, args: &[&str]) -> (String, Served) {
 
 #[test]
 fn rules_and_alerts_pass_promtool_checks_and_tests() {
-    let cases = [include_str!("alerts.test.yml"), include_str!("incidents.test.yml")].concat();
+    let cases =
+        [include_str!("alerts.test.yml"), include_str!("incidents.test.yml"), include_str!("recoveries.test.yml")]
+            .concat();
     for alert in files::alerts() {
         assert!(cases.contains(&format!("- name: {}\n", alert.name)), "{} has no case", alert.name);
     }
     if tools::is_there() {
         assert_content(&promtool(&["check", "rules", "prometheus/rules.yml", "prometheus/alerts.yml"], ""));
-        for cases in ["alerts", "incidents"] {
+        for cases in ["alerts", "incidents", "recoveries"] {
             assert_content(&promtool(
                 &["test", "rules", &format!("../dev/demo/tests/dashboards/{cases}.test.yml")],
                 "",

@@ -30,6 +30,11 @@ jobs:
     idem_unprotected_total{operation="pay"}: '0x9 1x11, 0x14 4x6'
     idem_lost_records_total{operation="pay"}: '0x9 1x11, 0x14 5x6'
     idem_unknown_outcomes_total{operation="pay"}: '0x9 1x11, 0x14 6x6'
+    idem_recovery_wait_seconds{operation="pay"}: '330x21, 330x21'
+    idem_recovery_reruns_total{operation="pay"}: '0x9 1x11, 0x14 1x6'
+    idem_stuck_recoveries_total{operation="pay"}: '0x9 1x11, 0x14 7x6'
+    idem_calls_total{operation="pay", outcome="recovered"}: '0x21, 0x21'
+    idem_calls_total{operation="pay", outcome="unknown_outcome"}: '0x21, 0x21'
     idem_evicted_records_total: '0x9 3x11, 0x14 5x6'
     idem_store_incidents_total{reason="restart"}: '0x9 1x11, 0x9 1x11'
     idem_store_incidents_total{reason="failover"}: '0x9 1x4 2x6, 0x14 1x6'
@@ -114,6 +119,10 @@ expect:
   Why something may have run twice (15 min) H: 1
   Why something may have run twice (15 min) I: 8
   Why something may have run twice (15 min) J: 3
+  Recoveries (15 min) A: {operation="pay": 0}
+  Recoveries (15 min) B: {operation="pay": 2}
+  Recoveries (15 min) C: {operation="pay": 8}
+  Recoveries (15 min) D: {operation="pay": 0}
   In the last hour, at least A: 24000
   In the last hour, at least B: 9600
   In the last hour, at least C: 2400
@@ -483,3 +492,80 @@ expect:
   Calls answered with a stored result (5 min): 0.4
   Calls that found their key in flight (5 min): 0.1
   In the last hour, at least A: {}
+---
+name: a lookup that finds the result is no repeat
+jobs:
+  shop:
+    idem_sampler_up: '1x21'
+    idem_counted_since_seconds{operation="pay"}: '0x21'
+    idem_recovery_wait_seconds{operation="pay"}: '330x21'
+    idem_takeovers_total{operation="pay"}: '0x9 3x11'
+    idem_recovery_reruns_total{operation="pay"}: '0x9 0x11'
+    idem_calls_total{operation="pay", outcome="recovered"}: '0x9 3x11'
+    idem_calls_total{operation="pay", outcome="unknown_outcome"}: '0x9 4x11'
+expect:
+  May anything have run twice?: 0
+  Why something may have run twice (15 min) A: 0
+  Recoveries (15 min) A: {operation="pay": 3}
+  Recoveries (15 min) B: {operation="pay": 0}
+  Recoveries (15 min) D: {operation="pay": 4}
+---
+name: a body that runs after an empty lookup may be a repeat
+jobs:
+  shop:
+    idem_sampler_up: '1x21'
+    idem_counted_since_seconds{operation="pay"}: '0x21'
+    idem_recovery_wait_seconds{operation="pay"}: '330x21'
+    idem_takeovers_total{operation="pay"}: '0x9 3x11'
+    idem_recovery_reruns_total{operation="pay"}: '0x9 1x11'
+    idem_calls_total{operation="pay", outcome="recovered"}: '0x9 2x11'
+    idem_calls_total{operation="pay", outcome="unknown_outcome"}: '0x9 4x11'
+expect:
+  May anything have run twice?: 1
+  Why something may have run twice (15 min) A: 1
+  Recoveries (15 min) A: {operation="pay": 2}
+  Recoveries (15 min) B: {operation="pay": 1}
+  Recoveries (15 min) D: {operation="pay": 4}
+---
+name: a failed scrape does not make an old eviction new
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '0x21'
+    idem_takeovers_total{operation="pay"}: '0x21'
+    idem_evicted_records_total: '3x4 stale 3x15'
+expect:
+  May anything have run twice?: 0
+  Why something may have run twice (15 min) I: 0
+---
+name: a busy environment does not hide the conflicts and retries of another
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '0x21'
+    idem_calls_total{env="staging", operation="pay", outcome="executed"}: '0+6000x21'
+    idem_conflicts_total{env="staging", operation="pay"}: '0x21'
+    idem_retries_total{env="staging", operation="pay"}: '0x21'
+    idem_calls_total{operation="pay", outcome="executed"}: '0+60x21'
+    idem_calls_total{operation="pay", outcome="conflict"}: '0+60x21'
+    idem_conflicts_total{operation="pay"}: '0+60x21'
+    idem_retries_total{operation="pay"}: '0+15x21'
+expect:
+  Are calls conflicting?: 2
+  Conflict ratio by operation (5 min): {operation="pay": 0.5}
+  Retry ratio (5 min): {operation="pay": 0.25}
+---
+name: a busy environment does not hide the conflicts and retries of another, also without the rules
+rules: false
+jobs:
+  shop:
+    idem_counted_since_seconds{operation="pay"}: '0x21'
+    idem_calls_total{env="staging", operation="pay", outcome="executed"}: '0+6000x21'
+    idem_conflicts_total{env="staging", operation="pay"}: '0x21'
+    idem_retries_total{env="staging", operation="pay"}: '0x21'
+    idem_calls_total{operation="pay", outcome="executed"}: '0+60x21'
+    idem_calls_total{operation="pay", outcome="conflict"}: '0+60x21'
+    idem_conflicts_total{operation="pay"}: '0+60x21'
+    idem_retries_total{operation="pay"}: '0+15x21'
+expect:
+  Are calls conflicting?: 2
+  Conflict ratio by operation (5 min): {operation="pay": 0.5}
+  Retry ratio (5 min): {operation="pay": 0.25}

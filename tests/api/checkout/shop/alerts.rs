@@ -18,7 +18,7 @@ use super::example::provider::{Endpoint, Fault};
 use super::example::shop::Shop;
 use super::{listings, shop, survive};
 
-const MINUTES: u32 = 24;
+const MINUTES: u32 = 32;
 const MINUTE: Duration = Duration::from_secs(60);
 const CRASH_MINUTE: u32 = 2;
 const RETURNS_SETTLED: &str = "checkout_returns_settled_timestamp_seconds";
@@ -52,11 +52,22 @@ async fn crash(shop: &Shop, engine: &Engine) {
     }
 }
 
-/// What keeps the job from settling the refund.
+/// Refunds a new order. The request succeeds, but times out.
+async fn time_out(shop: &Shop, engine: &Engine) {
+    let order = order(shop, engine, &["visa"]).await;
+    let payment = shop.db.order(&order).await.expect("the order").payment.expect("its payment");
+    shop.provider.account().faults.insert(Endpoint::Refund, Fault::LateTimeout);
+    survive(engine, shop.refund_return(&Return { payment, number: 1, cents: 1000 })).await;
+}
+
+/// What happens to the refunds.
 #[derive(Clone, Copy, PartialEq)]
 enum Trouble {
     None,
+    /// Instead of the crashes, one refund times out each minute for eight minutes.
+    Timeouts,
     LookupsFail,
+    LookupsPanic,
     JobStops,
 }
 
@@ -75,26 +86,37 @@ async fn run_shop(trouble: Trouble) -> Series {
     for minute in 1..=MINUTES {
         order(&shop, &engine, &["declined", "visa"]).await;
         order(&shop, &engine, &["visa"]).await;
-        if minute == CRASH_MINUTE {
+        if trouble == Trouble::Timeouts {
+            if (CRASH_MINUTE..CRASH_MINUTE + 8).contains(&minute) {
+                time_out(&shop, &engine).await;
+            }
+        } else if minute == CRASH_MINUTE {
             crash(&shop, &engine).await;
         }
         survive(&engine, shop.settle_orders(30 * MINUTE)).await.expect("no crash").expect("the orders");
         if trouble == Trouble::JobStops && minute > CRASH_MINUTE {
             settled.push(settled[settled.len() - 1]);
         } else {
-            if trouble == Trouble::LookupsFail {
-                shop.provider.account().faults.insert(Endpoint::Read, Fault::Timeout);
+            let fault = match trouble {
+                Trouble::LookupsFail => Some((Endpoint::Read, Fault::Timeout)),
+                Trouble::LookupsPanic => Some((Endpoint::Read, Fault::Crash)),
+                _ => None,
+            };
+            shop.provider.account().faults.extend(fault);
+            // Unlike the example's job, this continues with the next return after a panic.
+            for row in shop.db.open_returns().await.expect("the returns") {
+                survive(&engine, shop.refund_return(&row)).await;
             }
-            survive(&engine, shop.refund_open_returns()).await.expect("no crash").expect("the returns");
             shop.provider.account().faults.clear();
             shop.report_open_returns().await.expect("the returns");
             settled.push(began.elapsed().as_secs_f64() - reported_age(&shops_recorder));
         }
         sleep_until(began + minute * MINUTE).await;
-        scrape(&recorder.handle().render(), minute, &mut series);
+        scrape(&recorder.handle().render(), minute, oldest_refund(&engine).await, &mut series);
     }
     assert!(shop.db.unsettled_orders().await.expect("the orders").is_empty());
-    assert_eq!(shop.db.open_returns().await.expect("the returns").is_empty(), trouble == Trouble::None);
+    let settles = matches!(trouble, Trouble::None | Trouble::Timeouts);
+    assert_eq!(shop.db.open_returns().await.expect("the returns").is_empty(), settles);
     series.insert(RETURNS_SETTLED.to_owned(), settled);
     series
 }
@@ -107,17 +129,23 @@ fn reported_age(recorder: &DebuggingRecorder) -> f64 {
     UNIX_EPOCH.elapsed().expect("a time").as_secs_f64() - settled.0
 }
 
+/// Returns the age of the oldest refund in doubt on the paused clock, which its TTL follows.
+async fn oldest_refund(engine: &Engine) -> Duration {
+    let unresolved = engine.unresolved("payments.refund", Duration::ZERO).await.expect("a listing");
+    let ttl = unresolved.iter().filter_map(|(_, record)| record.expires_in).min();
+    ttl.map_or(Duration::ZERO, |ttl| (30 * 24 * 60 * MINUTE).saturating_sub(ttl))
+}
+
 /// Appends a minute's samples. Two gauges follow the wall clock, so this converts them to the paused one.
-fn scrape(text: &str, minute: u32, series: &mut Series) {
+fn scrape(text: &str, minute: u32, oldest_refund: Duration, series: &mut Series) {
     for (name, value) in text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' ')) {
         let mut value: f64 = value.parse().expect("a number");
         if name.starts_with(COUNTED_SINCE_SECONDS) {
             value = 0.0;
         }
         if name.starts_with(OLDEST_UNRESOLVED_SECONDS) && value > 0.0 {
-            // A refund's age restarts with each lookup, which is at most seven minutes after the previous one.
-            let minutes = minute + 1 - CRASH_MINUTE;
-            value = f64::from(if name.contains("payments.refund") { minutes % 7 } else { minutes }) * 60.0;
+            let since_crash = (minute + 1 - CRASH_MINUTE) * MINUTE;
+            value = if name.contains("payments.refund") { oldest_refund } else { since_crash }.as_secs_f64();
         }
         let values = series.entry(name.to_owned()).or_default();
         values.resize(minute as usize, 0.0);
@@ -183,23 +211,33 @@ fn remaining() -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_page_excludes_every_alert_that_declines_and_crashes_raise() {
+async fn declines_and_crashes_leave_only_the_warning_about_a_refund_that_was_sent_again() {
     let raised = [
         ("IdemRetries", "orders.checkout"),
         ("IdemTakeovers", "orders.checkout"),
         ("IdemTakeovers", "payments.refund"),
         ("IdemUnresolved", "orders.checkout"),
-        ("IdemUnknownOutcomes", "payments.refund"),
     ];
-    evaluate(Trouble::None, &[expect(FIRED, &raised), expect(&remaining(), &[])]).await;
+    evaluate(Trouble::None, &[expect(FIRED, &raised), expect(&remaining(), &[("IdemTakeovers", "payments.refund")])])
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refund_that_stays_in_doubt_raises_the_pages_alert() {
+async fn refunds_that_their_lookups_find_raise_no_alert() {
+    evaluate(Trouble::Timeouts, &[expect(&remaining(), &[])]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_that_stays_in_doubt_raises_the_pages_alert_and_one_critical_alert_of_idem() {
     let own = r#"last_over_time(ALERTS{alertstate="firing",alertname="ReturnNotRefunded"}[1h])"#;
     let undiscarded = format!("count({own} and ({}))", remaining());
     let check = json!({"expr": undiscarded, "eval_time": format!("{MINUTES}m"), "exp_samples": [{"value": 1}]});
-    for trouble in [Trouble::LookupsFail, Trouble::JobStops] {
-        evaluate(trouble, std::slice::from_ref(&check)).await;
+    let critical = r#"last_over_time(ALERTS{alertstate="firing",severity="critical",operation="payments.refund"}[1h])"#;
+    for (trouble, alert) in [
+        (Trouble::LookupsFail, "IdemRecoveryStuck"),
+        (Trouble::LookupsPanic, "IdemRecoveryStuck"),
+        (Trouble::JobStops, "IdemUnresolved"),
+    ] {
+        evaluate(trouble, &[check.clone(), expect(critical, &[(alert, "payments.refund")])]).await;
     }
 }

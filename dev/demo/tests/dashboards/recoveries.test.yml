@@ -1,0 +1,268 @@
+# The alerts of operations with `recover_after` (`promtool test rules`). Unless a case says otherwise, a request times out
+# at 10m, and the wait is 15.5 minutes. Each check lists every alert that has fired so far.
+rule_files:
+  - ../../../../dashboards/prometheus/rules.yml
+  - ../../../../dashboards/prometheus/alerts.yml
+evaluation_interval: 30s
+group_eval_order: [idem-ratios, idem-health, idem-events, idem-calls, idem-repeats, idem-crashes, idem-store]
+tests:
+  - name: the lookup finds the result
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x60'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x60'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x9 1x50'}
+      - {series: 'idem_takeovers_total{instance="i",operation="o"}', values: '0x25 1x34'}
+      - {series: 'idem_recovery_reruns_total{instance="i",operation="o"}', values: '0x60'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="o"}', values: '0x9 0+60x16 0x33'}
+    promql_expr_test:
+      - expr: &fired 'group by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))'
+        eval_time: 60m
+        exp_samples: []
+  - name: the body runs again
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x60'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x60'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x9 1x50'}
+      - {series: 'idem_takeovers_total{instance="i",operation="o"}', values: '0x25 1x34'}
+      - {series: 'idem_recovery_reruns_total{instance="i",operation="o"}', values: '0x25 1x34'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="o"}', values: '0x9 0+60x16 0x33'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 25m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="IdemTakeovers"}', value: 1}
+  - name: nothing retries
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x60'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x60'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x9 1x50'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="o"}', values: '0x9 0+60x50'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 35m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 36m
+        exp_samples:
+          - {labels: '{alertname="IdemUnresolved"}', value: 1}
+  - name: IdemRecoveryStuck
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x60'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x60'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x9 1x50'}
+      - {series: 'idem_stuck_recoveries_total{instance="i",operation="o"}', values: '0x29 1x30'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 29m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="IdemRecoveryStuck"}', value: 1}
+  - name: an operator has blocked the key
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x60'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x60'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x9 1x50'}
+      - {series: 'idem_calls_total{instance="i",operation="o",outcome="unknown_outcome"}', values: '0x9 1x50'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="IdemRecoveryStuck"}', value: 1}
+  - name: the service has no sampler, although another environment has one
+    interval: 1m
+    input_series:
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x60'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x9 1x50'}
+      - {series: 'idem_takeovers_total{instance="i",operation="o"}', values: '0x25 1x34'}
+      - {series: 'idem_recovery_reruns_total{instance="i",operation="o"}', values: '0x60'}
+      - {series: 'idem_sampler_up{instance="j",stage="test"}', values: '1x60'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="IdemUnknownOutcomes"}', value: 1}
+      - expr: *fired
+        eval_time: 26m
+        exp_samples:
+          - {labels: '{alertname="IdemUnknownOutcomes"}', value: 1}
+          - {labels: '{alertname="IdemTakeovers"}', value: 1}
+  - name: the sampler fails at 18m
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x17 0x42'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x60'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x9 1x50'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="o"}', values: '0x9 0+60x7 420x42'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 19m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="IdemSamplerStale"}', value: 1}
+          - {labels: '{alertname="IdemUnknownOutcomes"}', value: 1}
+      - expr: *fired
+        eval_time: 26m
+        exp_samples:
+          - {labels: '{alertname="IdemSamplerStale"}', value: 1}
+          - {labels: '{alertname="IdemUnknownOutcomes"}', value: 1}
+          - {labels: '{alertname="IdemUnresolved"}', value: 1}
+  - name: the first sample never ends, and a request times out at 55m
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '0x70'}
+      - {series: 'idem_sampler_starting{instance="i"}', values: '1x70'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x70'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x54 1x15'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 59m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 62m
+        exp_samples:
+          - {labels: '{alertname="IdemSamplerStale"}', value: 1}
+          - {labels: '{alertname="IdemUnknownOutcomes"}', value: 1}
+  - name: a process without the gauge runs beside one with it
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x60'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x60'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x60'}
+      - {series: 'idem_recovery_reruns_total{instance="i",operation="o"}', values: '0x60'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="o"}', values: '0x9 0+60x16 0x33'}
+      - {series: 'idem_counted_since_seconds{instance="j",operation="o"}', values: '0x60'}
+      - {series: 'idem_unknown_outcomes_total{instance="j",operation="o"}', values: '0x9 1x50'}
+      - {series: 'idem_calls_total{instance="j",operation="o",outcome="unknown_outcome"}', values: '0x9 1x50'}
+      - {series: 'idem_takeovers_total{instance="j",operation="o"}', values: '0x25 1x34'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="IdemUnknownOutcomes"}', value: 1}
+      - expr: *fired
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="IdemUnknownOutcomes"}', value: 1}
+          - {labels: '{alertname="IdemUnresolved"}', value: 1}
+      - expr: *fired
+        eval_time: 26m
+        exp_samples:
+          - {labels: '{alertname="IdemUnknownOutcomes"}', value: 1}
+          - {labels: '{alertname="IdemUnresolved"}', value: 1}
+          - {labels: '{alertname="IdemTakeovers"}', value: 1}
+  - name: a process is rolled back at 8m under the same labels
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x60'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x7 stale'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x9 1x50'}
+      - {series: 'idem_counted_since_seconds{instance="i",operation="o"}', values: '0x7 470x52'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="o"}', values: '0x9 0+60x50'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="IdemUnknownOutcomes"}', value: 1}
+      - expr: *fired
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="IdemUnknownOutcomes"}', value: 1}
+          - {labels: '{alertname="IdemUnresolved"}', value: 1}
+  - name: a deploy at 17m has a gap and a slow first sample, and its first call finds the result
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x16 stale'}
+      - {series: 'idem_counted_since_seconds{instance="i",operation="o"}', values: '0x16 stale'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x16 stale'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x9 1x6 stale'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="o"}', values: '0x9 0+60x6 stale'}
+      - {series: 'idem_counted_since_seconds{instance="j",operation="o"}', values: '_x26 1550x34'}
+      - {series: 'idem_recovery_wait_seconds{instance="j",operation="o"}', values: '_x26 930x34'}
+      - {series: 'idem_takeovers_total{instance="j",operation="o"}', values: '_x26 1x34'}
+      - {series: 'idem_recovery_reruns_total{instance="j",operation="o"}', values: '_x26 0x34'}
+      - {series: 'idem_sampler_up{instance="j"}', values: '_x18 0x6 1x35'}
+      - {series: 'idem_sampler_starting{instance="j"}', values: '_x18 1x6 0x35'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="j",operation="o"}', values: '_x25 900 0x34'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 60m
+        exp_samples: []
+  - name: a deploy changes a label
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i",revision="1"}', values: '1x16 stale'}
+      - {series: 'idem_counted_since_seconds{instance="i",revision="1",operation="o"}', values: '0x16 stale'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",revision="1",operation="o"}', values: '930x16 stale'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",revision="1",operation="o"}', values: '0x9 1x6 stale'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",revision="1",operation="o"}', values: '0x9 0+60x6 stale'}
+      - {series: 'idem_sampler_up{instance="j",revision="2"}', values: '_x17 1x43'}
+      - {series: 'idem_recovery_wait_seconds{instance="j",revision="2",operation="o"}', values: '_x18 930x42'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="j",revision="2",operation="o"}', values: '_x17 420+60x9 0x33'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 60m
+        exp_samples: []
+  - name: nothing retries after a deploy
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x16 stale'}
+      - {series: 'idem_counted_since_seconds{instance="i",operation="o"}', values: '0x16 stale'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x16 stale'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x9 1x6 stale'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="o"}', values: '0x9 0+60x6 stale'}
+      - {series: 'idem_sampler_up{instance="j"}', values: '_x17 1x43'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="j",operation="o"}', values: '_x17 420+60x43'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 35m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 36m
+        exp_samples:
+          - {labels: '{alertname="IdemUnresolved"}', value: 1}
+  - name: the first call after a deploy is stuck
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x16 stale'}
+      - {series: 'idem_counted_since_seconds{instance="i",operation="o"}', values: '0x16 stale'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '930x16 stale'}
+      - {series: 'idem_unknown_outcomes_total{instance="i",operation="o"}', values: '0x9 1x6 stale'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="o"}', values: '0x9 0+60x6 stale'}
+      - {series: 'idem_counted_since_seconds{instance="j",operation="o"}', values: '_x26 1550x34'}
+      - {series: 'idem_recovery_wait_seconds{instance="j",operation="o"}', values: '_x26 930x34'}
+      - {series: 'idem_takeovers_total{instance="j",operation="o"}', values: '_x26 1x34'}
+      - {series: 'idem_recovery_reruns_total{instance="j",operation="o"}', values: '_x26 0x34'}
+      - {series: 'idem_sampler_up{instance="j"}', values: '_x17 1x43'}
+      - {series: 'idem_stuck_recoveries_total{instance="j",operation="o"}', values: '_x26 1x34'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 26m
+        exp_samples:
+          - {labels: '{alertname="IdemRecoveryStuck"}', value: 1}
+  - name: the latest wait counts, and not the longest
+    interval: 1m
+    input_series:
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '3630x4 stale'}
+      - {series: 'idem_recovery_wait_seconds{instance="j",operation="o"}', values: '_x5 330x6 stale'}
+      - {series: 'idem_sampler_up{instance="k"}', values: '1x60'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="k",operation="o"}', values: '0x9 0+60x50'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 25m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 26m
+        exp_samples:
+          - {labels: '{alertname="IdemUnresolved"}', value: 1}
