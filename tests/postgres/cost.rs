@@ -9,7 +9,7 @@ use idem::postgres::PostgresStore;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection, PgConnection};
 
-use crate::support::{Db, LIMIT, capture, engine, eventually, ship, ship_in};
+use crate::support::{Db, LIMIT, capture, engine, eventually, pool, ship, ship_in};
 
 /// A plan that was made while the table was empty would read all of it.
 #[tokio::test]
@@ -78,6 +78,26 @@ async fn without_idem_swap_no_plan_from_a_small_table_reads_a_large_one() {
     eventually("the statistics arrive", async || statistic(&db, "n_tup_upd").await == 70).await;
     let scanned = statistic(&db, "seq_tup_read").await;
     assert!(scanned < 100_000, "{scanned} rows");
+}
+
+#[tokio::test]
+async fn idem_swap_is_checked_again_once_a_minute_even_if_the_request_then_fails() {
+    let Some(db) = Db::start(&[]).await else { return };
+    db.run("REVOKE EXECUTE ON ROUTINE idem_swap FROM PUBLIC").await;
+    db.run("CREATE ROLE app LOGIN; GRANT SELECT, INSERT, UPDATE, DELETE ON idem_records TO app").await;
+    let engine = engine(&pool(&db.server.url().replace("postgres@", "app@")));
+    ship(&engine, "first").await.unwrap();
+    db.run("REVOKE INSERT ON idem_records FROM app").await;
+
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(61)).await;
+    tokio::time::resume();
+    for order in ["second", "third"] {
+        ship(&engine, order).await.unwrap_err();
+    }
+    let log = db.server.log().unwrap();
+    assert_eq!(log.matches("STATEMENT:  SELECT idem_swap").count(), 2, "{log}");
+    assert!(!log.contains("without a transaction"), "only the first use may scan the table");
 }
 
 async fn statistic(db: &Db, name: &str) -> i64 {

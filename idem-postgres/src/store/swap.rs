@@ -5,13 +5,14 @@
 //! If the assumption was wrong, the request is decided again from the returned row.
 
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use idem_core::Identity;
 use idem_core::protocol::{Step, Stored, Write};
 use idem_core::record::Record;
 use idem_core::store::{StoreError, UpdateHint};
+use tokio::time::Instant;
 
 use super::abandoned::{Stalled, new_tag};
 use super::admission::Priority;
@@ -180,6 +181,10 @@ impl Swapper {
             statement.priority = priority.max(Priority::Normal);
         }
         let is_first_use = warning.is_some() && missing_at().is_none();
+        if warning.is_some() && !is_first_use {
+            // On a distant server, this check and a transaction can outlast a try, whose retry must not repeat both.
+            *missing_at() = Some(Instant::now());
+        }
         let rows = send_inline(connections, statement, is_first_use).await?;
         if let Some(warn) = warning {
             *missing_at() = Some(Instant::now());
