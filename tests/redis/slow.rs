@@ -46,3 +46,19 @@ async fn a_duplicate_whose_server_falls_silent_after_returning_the_record_does_n
     assert!(result.unwrap_err().is_retryable());
     assert_eq!(runs.count(), 0);
 }
+
+#[tokio::test]
+async fn a_duplicate_whose_server_stops_after_returning_the_record_does_not_run() {
+    let server = server();
+    let (engine, proxy) = behind_a_slow_link(&server).await;
+    let runs = Runs::default();
+    server.accepts(&["CONFIG", "RESETSTAT"]).unwrap();
+    let stop = async {
+        eventually("the second request arrives", || server.info("commandstats").contains("cmdstat_pttl:")).await;
+        proxy.refuse(true);
+        proxy.cut();
+    };
+    let (result, ()) = tokio::join!(call(&engine, "k", &runs), stop);
+    assert!(result.unwrap_err().is_retryable());
+    assert_eq!(runs.count(), 0);
+}

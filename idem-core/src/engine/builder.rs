@@ -150,7 +150,7 @@ impl EngineBuilder {
     /// | Continuous failures of a shard | 1 | Calls that may run unprotected stop retrying |
     /// | The latency that admission control adds to a request | 1/10 | It sends no more requests at a time. The same applies at a total latency of 3/10 |
     /// | The wait for admission on a store that has stopped replying | 1 | The call fails as in an outage. After overload, the limit is 3. If requests were already waiting for a Postgres connection, it can be 2/3 |
-    /// | The wait for admission on a store that only refuses, as for a missing table | 1/3 | A call that has not claimed fails with a retryable `Store` error, whose source quotes the refusal. If it was already waiting while the store still worked, the limit is 3 |
+    /// | The wait for admission on a store that only refuses, as for a missing table | 1/3 | A call that has not claimed fails with a retryable `Store` error, whose source quotes the refusal. If its operation already had a backlog, the limit is 3 |
     /// | The wait for admission while an operation's callers keep giving up | 1/3 | The call is refused. At a wait of 1/5, new calls are refused at once |
     /// | The time without such a refusal | 5 | Refusals end |
     /// | The wait for admission otherwise | 30 | The call fails with a retryable `Store` error |
