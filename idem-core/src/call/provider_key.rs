@@ -22,12 +22,12 @@ pub enum ProviderReply {
     /// The provider has saved a failure under this key, or complains that the key had different parameters. It will
     /// repeat that reply, but money may have moved. The key changes once a later lookup has found nothing.
     ///
-    /// In Stripe's API v1, this is a 500, a 400 of the type `idempotency_error`, or any other 5xx that has the header
-    /// `Idempotent-Replayed`.
+    /// In Stripe's API v1, this is Stripe's own 500, a 400 of the type `idempotency_error`, or any error other than a
+    /// decline that has the header `Idempotent-Replayed`.
     Failed,
     /// The provider has not answered this key, so a request with it may still succeed. The key stays the same.
     ///
-    /// This includes a timeout, a connection error, a 429, a gateway's 502 or 503, and the complaint that the key is in
+    /// This includes a timeout, a connection error, a 429, a gateway's 5xx, and the complaint that the key is in
     /// use, which is a 409 at Stripe.
     Unknown,
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use idem::admin::InspectReply;
 use idem::{Attempt, Engine, ErrorKind, ProviderReply, idempotent};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -13,7 +14,7 @@ use super::example::provider::Fault;
 use super::returns::WAIT;
 use super::{World, identity, replay, status, survive};
 
-/// How a try has ended. `Unpaid` is a decline or a cancellation.
+/// How a try has ended. `Unpaid` is a decline, a cancellation or a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 enum Charged {
     Paid,
@@ -49,6 +50,8 @@ impl Account {
         let saved = match (fault, self.saved.get(&key)) {
             (Some(Fault::Unreachable), _) => return Err(ShopError::Unreachable),
             (Some(Fault::Timeout), _) => return Err(ShopError::Provider),
+            // The provider neither creates a charge nor saves this reply.
+            _ if request.card == "invalid" => return Ok(Try { end: Some(Charged::Unpaid), ..request }),
             (_, Some(&saved)) => saved,
             (Some(Fault::Stall), None) => Saved::InUse(request),
             (Some(Fault::ServerError), None) => Saved::ServerError,
@@ -132,6 +135,8 @@ pub(super) enum Event {
     Approve,
     /// Pending requests complete, and a challenge is cancelled.
     Cancel,
+    /// The provider reports how the open try has ended, if it has.
+    Webhook,
     LoseStore,
 }
 
@@ -148,6 +153,7 @@ impl World for Tries {
     fn events() -> Vec<Event> {
         let faults = [Fault::Unreachable, Fault::Timeout, Fault::LateTimeout, Fault::Stall, Fault::ServerError];
         let mut events = vec![Event::ChangeCart, Event::Job, Event::Approve, Event::Cancel, Event::LoseStore];
+        events.extend([Event::Webhook, Event::Pay("invalid", None), Event::Pay("invalid", Some(Fault::Timeout))]);
         for card in ["visa", "declined", "challenge"] {
             events.push(Event::Pay(card, None));
             events.extend(faults.map(|fault| Event::Pay(card, Some(fault))));
@@ -176,10 +182,11 @@ impl World for Tries {
             }
             Event::Approve => self.payments.account().settle(Charged::Paid),
             Event::Cancel => self.payments.account().settle(Charged::Unpaid),
+            Event::Webhook => self.resolve_open_try().await,
             Event::LoseStore => self.engine = Engine::in_memory(),
         }
         let account = self.payments.account();
-        for row in &self.rows {
+        for row in self.rows.iter().filter(|row| row.card != "invalid") {
             let charges: Vec<_> = account.charges.iter().filter(|charge| charge.number == row.number).collect();
             assert!(charges.len() <= 1, "a try was sent twice");
             assert!(row.end.is_none() || charges == [row], "a try has ended otherwise at the provider");
@@ -213,6 +220,16 @@ impl Tries {
         }
     }
 
+    async fn resolve_open_try(&mut self) {
+        let Some(row) = self.rows.iter().find(|row| row.end.is_none()) else { return };
+        let Ok(Some(end)) = self.payments.find_charge(row.number) else { return };
+        let identity = identity("payments.charge", (1_u32, row.number));
+        if let Ok(InspectReply::Known(known)) = self.engine.inspect(&identity).await {
+            self.engine.resolve(&identity, known.fence).completed(&end).await.expect("a reply");
+        }
+        self.charge_open_try().await;
+    }
+
     /// Returns the amounts that the provider has charged.
     fn paid(&self) -> Vec<i64> {
         let account = self.payments.account();
@@ -225,4 +242,10 @@ async fn a_cart_can_change_after_a_lost_request_was_resent_and_declined() {
     let events =
         [Event::Pay("declined", Some(Fault::Timeout)), Event::Job, Event::ChangeCart, Event::Pay("visa", None)];
     assert_eq!(replay::<Tries>(&events).await.paid(), [4300]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_card_needs_no_wait_after_an_invalid_token_or_a_cancelled_challenge() {
+    let [invalid, challenge, visa] = ["invalid", "challenge", "visa"].map(|card| Event::Pay(card, None));
+    assert_eq!(replay::<Tries>(&[invalid, challenge, Event::Cancel, Event::Webhook, visa]).await.paid(), [4200]);
 }
