@@ -6,6 +6,7 @@ mod documents;
 mod examples;
 mod expressions;
 mod futures;
+mod joins;
 mod messages;
 mod names;
 mod payments;

@@ -194,6 +194,7 @@ impl Drop for Run {
                 operation = self.claim.request.identity.name(),
                 "a running body was dropped, which counts as a crash, so a duplicate may repeat its side effect or find the \
                  key blocked; put a timeout inside the body instead of around the call, use `detach` if callers disconnect, \
+                 use `join_all` instead of `try_join_all` or anything else that drops running calls at the first error, \
                  and await `Engine::shutdown` before the process exits"
             );
         }
