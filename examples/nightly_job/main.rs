@@ -1,5 +1,5 @@
 //! A daily job keyed by its date, which runs once even if several schedulers start it. `detach` protects it from a
-//! scheduler that stops waiting, and `recover` looks up its outcome after a crash.
+//! scheduler that stops waiting, and `recover` looks up its outcome after a crash, once `recover_after` has passed.
 //!
 //! ```text
 //! cargo run --example nightly_job --features chrono                                     # in memory
@@ -25,7 +25,7 @@ struct Bank {
 
 impl Bank {
     /// Stores the file immediately, but confirms it only after a delay.
-    async fn upload(&self, day: NaiveDate) -> u64 {
+    async fn upload(&self, day: NaiveDate) -> anyhow::Result<u64> {
         println!("  the bank receives the file for {day}");
         let number = {
             let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
@@ -34,7 +34,7 @@ impl Bank {
             number
         };
         sleep(Duration::from_millis(500)).await;
-        number
+        Ok(number)
     }
 
     /// Waits until the file has been stored, which is before it is confirmed.
@@ -52,7 +52,8 @@ impl Bank {
 }
 
 // The lease is short so that the example recovers quickly. It is renewed while the body runs, so it does not have to
-// cover the whole job.
+// cover the whole job. `recover_after` must outlast the time that the bank takes to list a file, or the lookup misses
+// it and the file is uploaded twice. Allow minutes for a real bank.
 #[idempotent(
     name = "settlement.upload",
     key = day,
@@ -61,10 +62,11 @@ impl Bank {
     retention = "30d",
     detach,
     at_most_once,
-    recover = bank.find(day)
+    recover = bank.find(day),
+    recover_after = "10s"
 )]
 async fn settle(bank: Arc<Bank>, day: NaiveDate) -> anyhow::Result<u64> {
-    Ok(bank.upload(day).await)
+    bank.upload(day).await
 }
 
 /// Starts the job, retrying while it is in flight elsewhere.

@@ -1,6 +1,9 @@
 //! A webhook whose sender retries for days until it receives a 2xx. The event ID is the key. Other fields change
 //! between deliveries, so `skip_all` excludes them, and the retention covers the sender's retry window.
 //!
+//! An event is handled at least once. The next delivery repeats a call that fails or crashes after its side effect,
+//! outlasts a graceful shutdown, or loses its lease in an outage of the store.
+//!
 //! ```text
 //! cargo run --example webhook                                     # in memory
 //! REDIS_URL=redis://127.0.0.1:6379 cargo run --example webhook    # a second run replays the results
@@ -8,10 +11,13 @@
 #![allow(clippy::print_stdout, reason = "an example shows what happened")]
 
 use std::error::Error;
+use std::sync::Arc;
 
 use idem::{Engine, ErrorKind, RedisStore, idempotent};
+use tokio::sync::Mutex;
 
 /// A delivered event. Verify its signature first, or an attacker could claim an event ID.
+#[derive(Clone)]
 struct Event {
     id: &'static str,
     invoice: &'static str,
@@ -20,10 +26,20 @@ struct Event {
 }
 
 /// The side effect: paid invoices, each with the number of the delivery that marked it.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 struct Ledger {
-    paid: Vec<(&'static str, u32)>,
+    paid: Arc<Mutex<Vec<(&'static str, u32)>>>,
     is_read_only: bool,
+}
+
+impl Ledger {
+    async fn mark_paid(&self, event: &Event) -> Result<(), WebhookError> {
+        if self.is_read_only {
+            return Err(WebhookError::ReadOnly);
+        }
+        self.paid.lock().await.push((event.invoice, event.redeliveries));
+        Ok(())
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -34,18 +50,15 @@ enum WebhookError {
     Idem(#[from] idem::Error),
 }
 
-/// With `skip_all`, a different event that reuses an ID is treated as a duplicate.
-#[idempotent(name = "billing.invoice_paid", key = event.id, skip_all, retention = "7d")]
-async fn invoice_paid(ledger: &mut Ledger, event: &Event) -> Result<(), WebhookError> {
-    if ledger.is_read_only {
-        return Err(WebhookError::ReadOnly); // not stored, so the next delivery runs
-    }
-    ledger.paid.push((event.invoice, event.redeliveries));
-    Ok(())
+/// With `skip_all`, a different event that reuses an ID is treated as a duplicate. With `detach`, the call finishes even
+/// if the sender hangs up first, so the next delivery is acknowledged.
+#[idempotent(name = "billing.invoice_paid", key = event.id, skip_all, retention = "7d", detach)]
+async fn invoice_paid(ledger: &Ledger, event: &Event) -> Result<(), WebhookError> {
+    ledger.mark_paid(event).await // an error is not stored, so the next delivery runs
 }
 
 /// Returns the response status. The sender retries anything other than 2xx.
-async fn webhook(ledger: &mut Ledger, event: &Event) -> u16 {
+async fn webhook(ledger: &Ledger, event: &Event) -> u16 {
     match invoice_paid(ledger, event).await {
         Ok(()) => 204,
         Err(WebhookError::ReadOnly) => 503,
@@ -64,15 +77,15 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let mut ledger = Ledger::default();
     let event = |id, invoice, redeliveries| Event { id, invoice, redeliveries };
 
-    println!("a first delivery: {}", webhook(&mut ledger, &event("evt_1", "inv-1", 0)).await);
-    println!("a retry: {}", webhook(&mut ledger, &event("evt_1", "inv-1", 1)).await);
+    println!("a first delivery: {}", webhook(&ledger, &event("evt_1", "inv-1", 0)).await);
+    println!("a retry: {}", webhook(&ledger, &event("evt_1", "inv-1", 1)).await);
 
     ledger.is_read_only = true;
-    println!("while the ledger is read-only: {}", webhook(&mut ledger, &event("evt_2", "inv-2", 0)).await);
+    println!("while the ledger is read-only: {}", webhook(&ledger, &event("evt_2", "inv-2", 0)).await);
     ledger.is_read_only = false;
-    println!("a retry: {}", webhook(&mut ledger, &event("evt_2", "inv-2", 1)).await);
+    println!("a retry: {}", webhook(&ledger, &event("evt_2", "inv-2", 1)).await);
 
-    println!("without an id: {}", webhook(&mut ledger, &event("", "inv-3", 0)).await);
-    println!("paid: {:?}", ledger.paid);
+    println!("without an id: {}", webhook(&ledger, &event("", "inv-3", 0)).await);
+    println!("paid: {:?}", ledger.paid.lock().await);
     Ok(())
 }

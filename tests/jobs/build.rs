@@ -4,6 +4,7 @@ use std::path::Path;
 use std::{env, fs};
 
 const PAGE: &str = "../../docs/scheduled-jobs.md";
+const RECIPES: &str = "../../docs/recipes.md";
 
 const SCHEDULE: &str = "\"0 30 2 * * *\"";
 /// The line of `main` that starts the job.
@@ -14,16 +15,15 @@ const FREQUENT: [(&str, &str); 5] = [
     (SCHEDULE, "\"*/2 * * * * *\""),
     ("Duration::from_secs(600)", "Duration::from_secs(30)"),
     ("RETRY_DELAY: Duration = Duration::from_secs(30)", "RETRY_DELAY: Duration = Duration::from_secs(2)"),
-    ("Duration::from_secs(3600)", "Duration::from_secs(35)"),
+    ("WAIT.saturating_add(TIME_LIMIT)", "Duration::from_secs(35)"),
     ("limited(send_report(tick))", "exclusively(\"reports\", || send_report(tick))"),
 ];
 const LOCAL: [(&str, &str); 1] = [("let zone = Utc;", "let zone = chrono_tz::Europe::Berlin;")];
-/// Every program stops sooner than the page's, and notes each tick that it fires.
-const OBSERVED: [(&str, &str); 2] = [
-    ("Duration::from_secs(15)", "Duration::from_secs(1)"),
-    ("for delay in [", "crate::report::note(\"fired\", tick);\n    for delay in ["),
-];
+const NOTE_TICKS: (&str, &str) = ("let began =", "crate::report::note(\"fired\", tick);\n    let began =");
+/// These programs stop sooner than the page's, and note each tick that they fire.
+const OBSERVED: [(&str, &str); 2] = [("Duration::from_secs(15)", "Duration::from_secs(1)"), NOTE_TICKS];
 
+const START: &str = "// Start the scheduler here.";
 /// How a service starts each scheduler, given the page's `fire`.
 const START_APALIS: &str = "
     let ticks = apalis_cron::CronScheduler::new(schedule.clone()).with_timezone(zone);
@@ -34,22 +34,18 @@ const START_TOKIO_CRON: &str = "
     scheduler.start().await?;";
 
 fn main() {
-    println!("cargo::rerun-if-changed={PAGE}");
-    let page = fs::read_to_string(PAGE).expect("the page exists").replace("\r\n", "\n");
-    let listings: Vec<&str> =
-        page.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
-    let [program, apalis, tokio_cron, catch_up, exclusive] = listings[..] else {
+    let [program, batch_body, apalis, tokio_cron, exclusive] = &listings(PAGE)[..] else {
         panic!("the page must have five listings")
     };
 
-    let with_copy = "let expression = schedule.to_string(); let schedule = schedule.clone();";
+    let parse = "let schedule: cron::Schedule = expression.parse()?;";
     let schedulers = [
-        ("own", "tokio::spawn(follow(schedule, zone, report));".to_owned()),
-        ("apalis_cron", format!("{apalis}{START_APALIS}\n{catch_up}")),
-        ("tokio_cron", format!("{{ {with_copy}\n{tokio_cron}{START_TOKIO_CRON} }}\n{catch_up}")),
+        ("own", format!("{parse}\ntokio::spawn(follow(schedule, zone, report));")),
+        ("apalis_cron", format!("{parse}\n{}", replace_all(apalis, &[(START, START_APALIS)]))),
+        ("tokio_cron", replace_all(tokio_cron, &[(START, START_TOKIO_CRON)])),
     ];
     for (scheduler, start) in schedulers {
-        let start = format!("let schedule: cron::Schedule = {SCHEDULE}.parse()?;\nlet zone = Utc;\n{start}");
+        let start = format!("let expression = {SCHEDULE};\nlet zone = Utc;\n{start}");
         let daily = replace_all(&replace_all(program, &OBSERVED), &[(FOLLOW, &start)]);
         write(&format!("frequent_{scheduler}"), &(replace_all(&daily, &FREQUENT) + exclusive));
         write(&format!("local_{scheduler}"), &replace_all(&daily, &LOCAL));
@@ -57,18 +53,28 @@ fn main() {
     }
     write("unchanged", program);
     write("simulated", &simulated(program, tokio_cron, exclusive));
+
+    let batch = listings(RECIPES).into_iter().find(|listing| listing.contains("fn run_batch")).expect("the batch");
+    let job =
+        replace_all(program, &[("limited(send_report(tick)).await", batch_body), (", idempotent}", "}"), NOTE_TICKS]);
+    write("batch_own", &(job + &batch));
+}
+
+fn listings(path: &str) -> Vec<String> {
+    println!("cargo::rerun-if-changed={path}");
+    let page = fs::read_to_string(path).expect("the page exists").replace("\r\n", "\n");
+    page.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split("```").next()).map(str::to_owned).collect()
 }
 
 /// Returns the page's functions for a simulation, which gives each replica its own clock, tasks and token.
 fn simulated(program: &str, nearest: &str, exclusive: &str) -> String {
     let (functions, _) = program.split_once("#[tokio::main]").expect("the program has `main`");
     let nearest = format!(
-        "#[expect(clippy::let_and_return, reason = \"the listing names its closure\")]\n\
-        fn fire_nearest(schedule: cron::Schedule, zone: chrono_tz::Tz) -> impl Fn((), ()) -> Firing {{ {nearest} fire }}"
+        "fn fire_nearest(expression: &str, zone: chrono_tz::Tz) -> Result<impl Fn((), ()) -> Firing> {{ {nearest} Ok(fire) }}"
     );
     let token = "static STOP: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::new);";
-    let source = replace_all(&format!("{functions}{exclusive}{nearest}"), &[(token, ""), ("tokio::spawn(", "spawn(")]);
-    source.replace("Utc::now()", "now()")
+    let source = replace_all(&format!("{functions}{exclusive}{nearest}"), &[(token, "")]);
+    source.replace("tokio::spawn(", "spawn(").replace("Utc::now()", "now()")
 }
 
 fn write(name: &str, source: &str) {

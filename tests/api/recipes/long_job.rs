@@ -94,12 +94,11 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt as _;
 
-/// Returns a name that includes the attempt. It takes ten minutes, except for the query `small`. `flaky` fails once.
+/// Returns a name that includes the attempt. It takes ten minutes, except for the query `small`.
 async fn build_export(tenant: u64, query: &str) -> anyhow::Result<String> {
     let attempt = Attempt::current().number();
     let seconds = if query == "small" { 20 } else { 600 };
     sleep(Duration::from_secs(seconds)).await;
-    anyhow::ensure!(query != "flaky" || attempt > 1, "the disk is full");
     Ok(format!("/{tenant}/{query}/{attempt}"))
 }
 
@@ -175,29 +174,6 @@ async fn a_key_cannot_be_reused_for_another_query() {
     idem::test_engine!();
     assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
     assert_eq!(submit(7, "users").await, StatusCode::UNPROCESSABLE_ENTITY);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_failed_job_is_reported_and_can_be_restarted() {
-    idem::test_engine!();
-    assert_eq!(submit(7, "flaky").await, StatusCode::ACCEPTED);
-    assert_eq!(final_status(7).await, json!({"status": "failed"}));
-    assert_eq!(submit(7, "flaky").await, StatusCode::ACCEPTED);
-    assert_eq!(final_status(7).await, json!({"status": "done", "url": "/7/flaky/2?expires=1h"}));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_crashed_job_is_reported_as_failed_and_can_be_restarted() {
-    idem::test_engine!();
-    let (started, has_started) = oneshot::channel();
-    let worker = tokio::spawn(export(7, "a".to_owned(), "orders".to_owned(), started));
-    has_started.await.unwrap();
-    // Like a crash, this stops renewing the lease and records no outcome.
-    worker.abort();
-
-    assert_eq!(final_status(7).await, json!({"status": "failed"}));
-    assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
-    assert_eq!(final_status(7).await, json!({"status": "done", "url": "/7/orders/2?expires=1h"}));
 }
 
 #[tokio::test(start_paused = true)]

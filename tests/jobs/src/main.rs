@@ -8,7 +8,7 @@ macro_rules! programs {
     ($($name:ident),*) => {
         $(#[allow(dead_code, reason = "another scheduler replaces `follow`")]
         mod $name {
-            use crate::report::send_report;
+            use crate::report::*;
 
             include!(concat!(env!("OUT_DIR"), "/", stringify!($name), ".rs"));
 
@@ -28,6 +28,7 @@ macro_rules! programs {
 
 programs!(
     unchanged,
+    batch_own,
     daily_own,
     daily_tokio_cron,
     daily_apalis_cron,

@@ -41,3 +41,14 @@ pub(crate) async fn send_report(tick: NaiveDateTime) -> anyhow::Result<()> {
     note("finished", tick);
     Ok(())
 }
+
+pub(crate) async fn invoices_due(_tick: NaiveDateTime) -> anyhow::Result<Vec<u64>> {
+    Ok((0..200).collect())
+}
+
+/// Sends an invoice at once, and confirms it later. The ledger has its number in place of a tick.
+pub(crate) async fn deliver(invoice: u64) -> anyhow::Result<()> {
+    println!("sent {} {invoice}", process::id());
+    sleep(Duration::from_secs(2)).await;
+    Ok(())
+}

@@ -99,11 +99,8 @@ impl Replica {
     /// Shuts down as the page's `main` does, shortly after the tick.
     async fn stop(self) -> Scrapes {
         sleep(Duration::from_secs(1)).await;
-        let cancel = async {
-            sleep(GRACE).await;
-            self.stop.cancel();
-        };
-        tokio::join!(cancel, self.engine.shutdown(GRACE + Duration::from_secs(5)));
+        self.stop.cancel();
+        self.engine.shutdown(GRACE + Duration::from_secs(5)).await;
         self.exporter.assert_no_faults();
         self.scrapes
     }

@@ -131,3 +131,23 @@ fn a_local_schedule_follows_daylight_saving_time(scheduler: &str) {
         fleet.wait_for("finished", |entry| entry.tick == millis(tick));
     }
 }
+
+#[test]
+fn a_batch_sends_each_item_once_through_a_deploy() {
+    let mut fleet = Fleet::new("batch", "own");
+    let offset = offset_to("2027-01-15T02:31:00Z");
+    let old = [(); 2].map(|()| fleet.start(offset));
+    fleet.wait_for("sent", |entry| entry.tick == 50);
+    let new = old.map(|pid| {
+        let successor = fleet.start(offset);
+        fleet.stop(pid);
+        successor
+    });
+    assert!(new.contains(&fleet.wait_for("sent", |entry| entry.tick == 199).pid));
+    for pid in new {
+        fleet.stop(pid);
+    }
+    let mut sent: Vec<_> = fleet.entries("sent").iter().map(|entry| entry.tick).collect();
+    sent.sort_unstable();
+    assert_eq!(sent, Vec::from_iter(0..200));
+}

@@ -26,12 +26,12 @@ mod page {
 
     pub(crate) const STOP_GRACE: StdDuration = GRACE;
 
-    #[idempotent(name = "first", key = tick, skip_all, retention = "7d", wait = "2h")]
+    #[idempotent(name = "first", key = tick, skip_all, retention = "7d", policy = WAITS)]
     async fn first(tick: NaiveDateTime) -> Result<()> {
         exclusively("reports", || send("first".to_owned(), tick)).await
     }
 
-    #[idempotent(name = "second", key = tick, skip_all, retention = "7d", wait = "2h")]
+    #[idempotent(name = "second", key = tick, skip_all, retention = "7d", policy = WAITS)]
     async fn second(tick: NaiveDateTime) -> Result<()> {
         exclusively("reports", || send("second".to_owned(), tick)).await
     }
@@ -45,10 +45,12 @@ mod page {
         replica.spawn(follow(expression.parse().unwrap(), zone, second));
     }
 
-    /// Does what the page says when tokio-cron-scheduler fires.
-    pub(crate) fn fire(replica: &Replica, expression: &str, zone: chrono_tz::Tz) {
-        let fire = fire_nearest(expression.parse().unwrap(), zone);
-        replica.spawn(async move { fire((), ()).await });
+    /// Does what the page says when tokio-cron-scheduler starts, and when it fires.
+    pub(crate) fn fire(replica: &Replica, expression: &'static str, zone: chrono_tz::Tz) {
+        replica.spawn(async move {
+            let fire = fire_nearest(expression, zone).unwrap();
+            fire((), ()).await;
+        });
     }
 }
 
@@ -189,7 +191,9 @@ async fn moving_a_daily_job_in_the_afternoon_repeats_no_day() {
 #[tokio::test(start_paused = true)]
 async fn a_scheduler_that_fires_early_or_late_gets_the_nearest_tick() {
     type IsTick = fn(Tick) -> bool;
-    let schedules: [(&str, IsTick); 3] = [
+    let schedules: [(&str, IsTick); 5] = [
+        ("0 0 9 * * 1-5", |tick| is_at(tick, 9, 0) && tick.weekday().number_from_monday() <= 5),
+        ("0 0 12 1-7 * 1", |tick| is_at(tick, 12, 0) && tick.day() <= 7 && tick.weekday() == Weekday::Mon),
         ("0 30 2 * * *", |tick| is_at(tick, 2, 30)),
         ("0 0 3 * * Sun", |tick| is_at(tick, 3, 0) && tick.weekday() == Weekday::Sun),
         ("0 0 0 1,31 * *", |tick| is_at(tick, 0, 0) && [1, 31].contains(&tick.day())),

@@ -95,11 +95,7 @@ impl Replica {
 
     /// Shuts down as the page's `main` does.
     pub(crate) async fn stop(self, grace: Duration) {
-        let stop = self.stop.clone();
-        self.spawn(async move {
-            sleep(grace).await;
-            stop.cancel();
-        });
+        self.stop.cancel();
         self.engine.shutdown(grace + Duration::from_secs(5)).await;
         self.kill();
     }
@@ -116,8 +112,16 @@ pub(crate) struct Stop;
 pub(crate) static STOP: Stop = Stop;
 
 impl Stop {
-    pub(crate) async fn run_until_cancelled<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        CURRENT.with(|replica| replica.stop.clone()).run_until_cancelled(work).await
+    fn token() -> CancellationToken {
+        CURRENT.with(|replica| replica.stop.clone())
+    }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        Self::token().is_cancelled()
+    }
+
+    pub(crate) async fn cancelled(&self) {
+        Self::token().cancelled().await;
     }
 }
 
