@@ -68,6 +68,8 @@ pub(crate) enum Step {
     Sqs,
     /// The manual's scheduled job through a simulated year, and on three replicas, also under two schedulers
     Jobs,
+    /// Every recipe through the drills with long work and long outages, in an optimized build
+    Drills,
     /// A day of each recipe's ordinary traffic fires no unexpected alert, and the runbook resolves 500 records
     Recipes,
     /// The slow tests on Apache Kafka, with killed consumers and brokers
@@ -105,6 +107,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Ui,
     Step::Payments,
     Step::Simulation,
+    Step::Drills,
     Step::Counts,
     Step::Msrv,
     Step::Published,
@@ -215,6 +218,7 @@ impl Step {
             Self::PlainCli => brokers::plain_cli(),
             Self::Sqs => brokers::sqs(),
             Self::Jobs => jobs::check(),
+            Self::Drills => check_some(&mut cargo(&["test", "--release", "--package", "drills", "--", "--ignored"])),
             Self::Recipes => recipes(),
             Self::Kafka => brokers::slow_kafka(),
             Self::Exits => brokers::exits(),

@@ -1,0 +1,163 @@
+//! The downstream service of every recipe, and the ledger that judges what it has seen.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use tokio::time::sleep;
+
+use crate::fleet;
+
+/// How long the service takes to list a side effect.
+const LISTING_LAG: Duration = Duration::from_secs(5);
+
+thread_local! {
+    pub(crate) static LEDGER: RefCell<Ledger> = RefCell::default();
+}
+
+#[derive(Default)]
+pub(crate) struct Ledger {
+    /// How long a request takes. Its side effect comes after a quarter of that.
+    pub(crate) work: Duration,
+    pub(crate) is_down: bool,
+    /// The stage at which every request for item 0 fails.
+    pub(crate) bad_item: Option<Stage>,
+    requests: Vec<Request>,
+    /// The items whose side effect the service has confirmed, in a response or a lookup.
+    confirmed: BTreeSet<u64>,
+    /// The items that the recipe has reported as done.
+    reported: BTreeSet<u64>,
+    findings: BTreeSet<Finding>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Stage {
+    BeforeEffect,
+    AfterEffect,
+}
+
+struct Request {
+    item: u64,
+    acted_at: Option<Duration>,
+    end: End,
+}
+
+/// What has become of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum End {
+    Running,
+    Confirmed,
+    Failed,
+    /// Its future was dropped in a live process.
+    Cancelled,
+    /// Its process has ended.
+    Killed,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Finding {
+    /// An item was reported as done before the service had confirmed it.
+    FalseReport,
+    /// An item was never done, or never reported as done.
+    Lost,
+    /// A side effect happened again, after a request that ended in this way.
+    Repeat(End),
+    /// Two requests ran concurrently.
+    Overlap,
+}
+
+impl Ledger {
+    pub(crate) fn is_done(&self, items: u64) -> bool {
+        (0..items).all(|item| self.reported.contains(&item))
+    }
+
+    pub(crate) fn findings(&self, items: u64) -> BTreeSet<Finding> {
+        let is_complete = match self.bad_item {
+            Some(_) => (1..items).all(|item| self.confirmed.contains(&item)),
+            None => self.is_done(items),
+        };
+        let mut findings = self.findings.clone();
+        findings.extend((!is_complete).then_some(Finding::Lost));
+        findings
+    }
+
+    fn begin(&mut self, item: u64) -> usize {
+        if self.requests.iter().any(|request| request.end == End::Running) {
+            self.findings.insert(Finding::Overlap);
+        }
+        self.requests.push(Request { item, acted_at: None, end: End::Running });
+        self.requests.len() - 1
+    }
+
+    fn act(&mut self, index: usize) -> Result<()> {
+        self.fail_at(Stage::BeforeEffect, index)?;
+        let item = self.requests[index].item;
+        let earlier = self.requests.iter().rfind(|request| request.item == item && request.acted_at.is_some());
+        self.findings.extend(earlier.map(|request| Finding::Repeat(request.end)));
+        self.requests[index].acted_at = Some(fleet::elapsed());
+        Ok(())
+    }
+
+    fn confirm(&mut self, index: usize) -> Result<()> {
+        self.fail_at(Stage::AfterEffect, index)?;
+        self.requests[index].end = End::Confirmed;
+        self.confirmed.insert(self.requests[index].item);
+        Ok(())
+    }
+
+    fn fail_at(&mut self, stage: Stage, index: usize) -> Result<()> {
+        let request = &mut self.requests[index];
+        if self.is_down || (request.item == 0 && self.bad_item == Some(stage)) {
+            request.end = End::Failed;
+            anyhow::bail!("the downstream service failed");
+        }
+        Ok(())
+    }
+}
+
+/// Notes the end of a request that is dropped.
+struct Running(usize);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        LEDGER.with_borrow_mut(|ledger| {
+            let end = &mut ledger.requests[self.0].end;
+            if *end == End::Running {
+                *end = if fleet::is_alive() { End::Cancelled } else { End::Killed };
+            }
+        });
+    }
+}
+
+/// Performs the side effect of `item`, and confirms it later.
+pub(crate) async fn perform(item: u64) -> Result<()> {
+    let work = LEDGER.with_borrow(|ledger| ledger.work);
+    let request = Running(LEDGER.with_borrow_mut(|ledger| ledger.begin(item)));
+    sleep(work / 4).await;
+    LEDGER.with_borrow_mut(|ledger| ledger.act(request.0))?;
+    sleep(work * 3 / 4).await;
+    LEDGER.with_borrow_mut(|ledger| ledger.confirm(request.0))
+}
+
+/// Returns whether the service lists the side effect of `item`.
+pub(crate) fn look_up(item: u64) -> Result<bool> {
+    LEDGER.with_borrow_mut(|ledger| {
+        ensure!(!ledger.is_down, "the downstream service is down");
+        let mut times = ledger.requests.iter().filter(|it| it.item == item).filter_map(|it| it.acted_at);
+        let is_listed = times.any(|at| at + LISTING_LAG <= fleet::elapsed());
+        ledger.confirmed.extend(is_listed.then_some(item));
+        Ok(is_listed)
+    })
+}
+
+/// Notes that the recipe has told its caller that `items` are done.
+pub(crate) fn report_done(items: Range<u64>) {
+    LEDGER.with_borrow_mut(|ledger| {
+        ledger.reported.extend(items);
+        if !ledger.reported.is_subset(&ledger.confirmed) {
+            ledger.findings.insert(Finding::FalseReport);
+        }
+    });
+}

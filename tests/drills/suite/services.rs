@@ -1,0 +1,172 @@
+//! The recipes that have a caller. Each module has a listing, the code that its reader supplies, and one request, which
+//! returns whether the caller may stop retrying.
+
+use std::time::Duration;
+
+use axum::extract::Request;
+use tower::ServiceExt as _;
+
+use crate::ledger::{look_up, perform, report_done};
+
+/// More than two rounds of the batch's 20 concurrent calls.
+pub(crate) const BATCH_SIZE: u64 = 45;
+
+/// The `main` of a service that shuts down as the Production page says.
+pub(crate) async fn serve() {
+    crate::fleet::sigterm().await;
+    idem::Engine::current().shutdown(Duration::from_secs(20)).await;
+}
+
+/// Tells the ledger if a response says that its one item `is_done`.
+fn respond(is_done: bool) -> bool {
+    if is_done {
+        report_done(0..1);
+    }
+    is_done
+}
+
+pub(crate) mod batch {
+    use super::{BATCH_SIZE, perform as deliver, report_done};
+
+    listing!(batch);
+
+    pub(crate) async fn request() -> bool {
+        let result = run_batch((0..BATCH_SIZE).collect(), crate::fleet::sigterm()).await;
+        result.inspect(|()| report_done(0..BATCH_SIZE)).is_ok()
+    }
+}
+
+pub(crate) mod form {
+    use super::*;
+
+    listing!(form);
+
+    async fn insert_order(_user: u64, _quantity: u32) -> anyhow::Result<u64> {
+        perform(0).await.map(|()| 1)
+    }
+
+    pub(crate) async fn request() -> bool {
+        respond(place_order(7, OrderForm { token: "a".to_owned(), quantity: 1 }).await.is_ok())
+    }
+}
+
+pub(crate) mod webhook {
+    use axum::{http::StatusCode, middleware::Next, response::Response};
+
+    use super::*;
+
+    listing!(webhook);
+
+    async fn handle_event() -> Result<(), StatusCode> {
+        perform(0).await.map_err(|_| StatusCode::BAD_GATEWAY)
+    }
+
+    async fn verify_signature(request: Request, next: Next) -> Response {
+        next.run(request).await
+    }
+
+    pub(crate) async fn request() -> bool {
+        let request = Request::post("/webhooks/billing").header("webhook-id", "evt_1").body(String::new());
+        let Ok(response) = webhooks(&Engine::current()).oneshot(request.expect("a request")).await;
+        respond(response.status().is_success())
+    }
+}
+
+pub(crate) mod tool_call {
+    use super::*;
+
+    listing!(tool_call);
+
+    async fn create_ticket(_arguments: &Value) -> anyhow::Result<String> {
+        perform(0).await.map(|()| "ticket".to_owned())
+    }
+
+    pub(crate) async fn request() -> bool {
+        respond(call_tool("run", Some("call-1"), json!({ "title": "Refund" })).await["is_error"] == false)
+    }
+}
+
+pub(crate) mod long_job {
+    use super::*;
+
+    listing!(long_job);
+
+    async fn build_export(_tenant: u64, _query: &str) -> anyhow::Result<String> {
+        perform(0).await.map(|()| "object".to_owned())
+    }
+
+    async fn sign_link(object: &str) -> anyhow::Result<String> {
+        Ok(object.to_owned())
+    }
+
+    async fn send(method: &str) -> (StatusCode, serde_json::Value) {
+        let request = Request::builder().method(method).uri("/exports/a").extension(Tenant(7)).body(String::new());
+        let Ok(response) = exports().oneshot(request.expect("a request")).await;
+        let status = response.status();
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.expect("a body");
+        (status, serde_json::from_slice(&body).unwrap_or_default())
+    }
+
+    /// Starts the job and polls it. Starts it again if it is unknown or has failed.
+    pub(crate) async fn request(is_retry: bool) -> bool {
+        let (status, job) = send("GET").await;
+        if !is_retry || status == StatusCode::NOT_FOUND || job["status"] == "failed" {
+            send("POST").await;
+        }
+        respond(job["status"] == "done")
+    }
+}
+
+pub(crate) mod webhook_example {
+    use idem::{ErrorKind, idempotent};
+
+    use super::*;
+
+    listing!(webhook_example);
+
+    #[derive(Clone)]
+    struct Event {
+        id: &'static str,
+    }
+
+    #[derive(Clone)]
+    struct Ledger;
+
+    impl Ledger {
+        async fn mark_paid(&self, _event: &Event) -> Result<(), WebhookError> {
+            perform(0).await.map_err(|_| WebhookError::ReadOnly)
+        }
+    }
+
+    pub(crate) async fn request() -> bool {
+        respond(webhook(&Ledger, &Event { id: "evt_1" }).await == 204)
+    }
+}
+
+pub(crate) mod nightly_job {
+    use std::sync::Arc;
+
+    use chrono::NaiveDate;
+    use idem::{ErrorKind, idempotent};
+    use tokio::time::sleep;
+
+    use super::*;
+
+    listing!(nightly_job);
+
+    struct Bank;
+
+    impl Bank {
+        async fn upload(&self, _day: NaiveDate) -> anyhow::Result<u64> {
+            perform(0).await.map(|()| 1)
+        }
+
+        async fn find(&self, _day: NaiveDate) -> anyhow::Result<Option<u64>> {
+            Ok(look_up(0)?.then_some(1))
+        }
+    }
+
+    pub(crate) async fn request() -> bool {
+        respond(run(&Arc::new(Bank), NaiveDate::default()).await.is_ok())
+    }
+}
