@@ -29,7 +29,7 @@ mod readme {}
 /// | Correct, erase or delete a record | [`Engine::amend`] | [`Expected`](admin::Expected), [`Amending`](admin::Amending), [`AmendReply`](admin::AmendReply) |
 /// | Export gauges | [`Engine::sample`] | [`Sampler`] |
 ///
-/// The manual has a [job](crate::manual::payments#refunds-and-other-single-requests) that resolves unknown outcomes.
+/// See [Resolving unknown outcomes](crate::manual::recovery#resolving-unknown-outcomes) in the manual.
 pub mod admin {
     pub use idem_core::protocol::{
         AmendReply, Expected, Found, InspectReply, Inspection, Reading, ResolveReply, Status,

@@ -98,13 +98,7 @@ use crate::error::PostgresError;
 ///
 /// # pgbouncer
 ///
-/// idem works in transaction mode, and is tested on pgbouncer 1.18. tokio-postgres needs no setup. For sqlx:
-///
-/// 1. Set `ignore_startup_parameters = extra_float_digits` in pgbouncer.
-/// 2. Add `?statement-cache-capacity=0` to the URL, at the cost of more round trips. On sqlx 0.8, your own queries also
-///    need `.persistent(false)`. From pgbouncer 1.21, `max_prepared_statements` can replace this step, but idem's tests
-///    do not cover that.
-/// 3. Set any `search_path` on the role, because a `SET` in `after_connect` reaches only one server connection.
+/// idem works in transaction mode. The Postgres page of the manual lists the settings that sqlx needs.
 ///
 /// # Supporting another driver
 ///

@@ -13,12 +13,15 @@ const PGBOUNCER_REJECTIONS: [&str; 5] =
 /// It holds the SQLSTATE and the primary message, but not the driver's error, whose details can contain keys and
 /// results.
 ///
-/// A call fails with `Config` if the schema, a grant or the transaction is missing. Other failures are `Store` errors,
-/// which can be retried. With `tx`, roll back after either kind: if Postgres has aborted the transaction, sqlx and
-/// tokio-postgres return `Ok` from `commit()` although nothing was written.
+/// If the schema, a grant or the transaction is missing, a call fails with `Config`, or under load with `Store`. Other
+/// failures are `Store` errors, which can be retried. With `tx`, roll back after either kind: if Postgres has aborted
+/// the transaction, sqlx and tokio-postgres return `Ok` from `commit()` although nothing was written.
 ///
-/// [`OnOutage::RunUnprotected`](idem_core::OnOutage::RunUnprotected) does not apply to a `Config` error or a rejected
-/// login. It does apply to a failing `after_connect` hook, because sqlx reports that as a timeout.
+/// [`OnOutage::RunUnprotected`](idem_core::OnOutage::RunUnprotected) does not apply to a `Config` error or a login
+/// that Postgres rejects. It does apply to a failing `after_connect` hook, because sqlx reports that as a timeout. A
+/// pooler's rejection can count as an outage too, such as pgbouncer's of an unsupported startup parameter, of a
+/// connection without TLS or of an unknown database. [`Engine::ready`](idem_core::Engine::ready) reveals these at
+/// startup.
 ///
 /// ```
 /// use idem::postgres::PostgresError;

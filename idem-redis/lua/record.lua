@@ -1,5 +1,7 @@
 -- The stored record. Only this file knows its layout, which docs/decisions/record-layout.md specifies.
 -- A script's `include` comment is replaced with the constants below, and with the functions that the script uses.
+-- For that to work, put a blank line and a comment before each function, call it by name, and keep constants above
+-- the first one.
 --
 -- Each idempotency key has one record, which is a Redis string with a TTL. A call claims the record, runs its body,
 -- and then either completes the record with a result or releases it. Each granted claim is one attempt.

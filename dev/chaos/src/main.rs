@@ -63,7 +63,7 @@ struct Args {
     /// Determines the options and the sequence of faults [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// The setups to run, separated by commas [default: all]
+    /// The setups to run, separated by commas. Each also kills, freezes and overloads its workers [default: all]
     #[arg(long, value_delimiter = ',')]
     setup: Vec<Setup>,
     /// Calls per second and setup, up to 1000

@@ -10,16 +10,28 @@ use serde::Serialize;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Setup {
+    /// Redis without persistence, with connection resets, partitions, slow links, long outages, kills, freezes, flushed
+    /// scripts and full memory.
     Redis,
+    /// Like `redis`, with an append-only file.
     RedisAof,
+    /// Redis Sentinel, with the faults of `redis` except long outages, and with planned and lagging failovers.
     Sentinel,
+    /// Like `sentinel`, at the durability level `Replicated`.
     SentinelReplicated,
+    /// Redis Cluster, with the faults of `sentinel`, and with resharding.
     Cluster,
+    /// Like `cluster`, at the durability level `Replicated`.
     ClusterReplicated,
+    /// `PostgresStore`, with connection resets, partitions, slow links, long outages and kills.
     Postgres,
+    /// Records and side effects in one transaction, with the faults of `postgres`.
     Tx,
+    /// A rename, and a move between two servers, each with the faults of `redis-aof`.
     Migration,
+    /// The transactional outbox from Postgres to a Redis stream, with the faults of `postgres` and `redis`.
     Outbox,
+    /// `SqliteStore`, whose file another program locks.
     Sqlite,
 }
 

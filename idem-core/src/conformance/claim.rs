@@ -48,7 +48,7 @@ async fn a_retried_claim_gets_the_same_grant(store: &impl Store) {
     let next = intent.claim();
     let taken_over = granted(store.claim(&next).await);
     assert_eq!(taken_over.origin, Origin::Takeover);
-    assert_eq!(granted(store.claim(&next).await), taken_over, "a takeover is told again as one");
+    assert_eq!(granted(store.claim(&next).await), taken_over, "a repeated claim must still be a takeover");
 }
 
 async fn only_one_concurrent_claim_is_acquired(store: &impl Store) {
@@ -175,7 +175,7 @@ async fn a_recovering_claim_acquires_an_unknown_outcome(store: &impl Store) {
         assert!(grant.fence >= first.fence, "{} follows {}", grant.fence, first.fence);
         assert_eq!(granted(store.claim(&claim).await), grant, "it recognises itself");
         let reply = expect_ok(store.claim(&intent.claim_on_crash(OnCrash::Recover)).await);
-        assert!(matches!(reply, ClaimReply::InFlight { .. }), "one asks at a time, not {reply:?}");
+        assert!(matches!(reply, ClaimReply::InFlight { .. }), "only one call may recover at a time, but got {reply:?}");
     }
 }
 
@@ -190,7 +190,7 @@ async fn an_unknown_outcome_survives_a_crash_while_recovering(store: &impl Store
     assert_eq!((next.attempt, next.origin), (3, Origin::Recovering));
     intent.wait_for_expiry().await;
     let next = granted(store.claim(&intent.claim_on_crash(OnCrash::Recover)).await);
-    assert_eq!((next.attempt, next.origin), (4, Origin::Recovering), "another asks, without a word in between");
+    assert_eq!((next.attempt, next.origin), (4, Origin::Recovering), "an expired recovery must be taken over");
 }
 
 async fn an_unknown_outcome_survives_a_withdrawn_recovering_claim(store: &impl Store) {

@@ -91,7 +91,7 @@ async fn a_late_owner_releases_an_unknown_outcome(store: &impl Store) {
     assert_eq!(expect_ok(store.release(&foreign).await), ReleaseReply::Unchanged);
     assert_eq!(expect_ok(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Released);
     let next = granted(store.claim(&intent.claim()).await);
-    assert_eq!((next.attempt, next.origin), (2, Origin::Fresh), "its owner has told what came of it");
+    assert_eq!((next.attempt, next.origin), (2, Origin::Fresh), "the owner's release must end an unknown outcome");
 }
 
 async fn a_rejection_allows_different_arguments(store: &impl Store) {

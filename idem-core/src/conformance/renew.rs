@@ -116,7 +116,7 @@ async fn a_record_older_than_the_claim_counts_as_absent(store: &impl Store) {
     let (claim, grant) = past.acquire(store).await;
     let (later, later_grant) = second_attempt(store).await;
     let renew = |restore| Renew { identity: past.identity.clone(), ..past.renew(&later, later_grant, restore) };
-    assert_eq!(expect_ok(store.renew(&renew(true)).await), RenewReply::Lost, "somebody runs");
+    assert_eq!(expect_ok(store.renew(&renew(true)).await), RenewReply::Lost, "a live claim must not be replaced");
     expect_ok(store.release(&past.release(&claim, Some(grant))).await);
     assert_eq!(expect_ok(store.renew(&renew(false)).await), RenewReply::Absent);
     assert_eq!(expect_ok(store.renew(&renew(true)).await), RenewReply::Restored);
