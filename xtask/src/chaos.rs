@@ -17,7 +17,8 @@ pub(crate) struct Args {
     #[arg(long)]
     seed: Option<u64>,
     /// The setups to run, separated by commas: redis, redis-aof, sentinel, sentinel-replicated, cluster,
-    /// cluster-replicated, postgres, tx, migration, outbox, sqlite [default: all]
+    /// cluster-replicated, postgres, tx, migration, outbox, sqlite. `cargo run -p chaos -- --help` describes them
+    /// [default: all]
     #[arg(long, value_delimiter = ',')]
     setup: Vec<String>,
     /// Calls per second and setup, up to 1000 [default: 40]

@@ -7,6 +7,7 @@ mod attempts;
 mod availability;
 mod payments;
 mod pending;
+mod stalls;
 #[cfg(test)]
 mod tests;
 

@@ -67,6 +67,7 @@ impl Run<'_> {
         let keys = fleet.keys();
         let kinds: Vec<_> = faults.iter().map(|fault| fault.kind).collect();
         let mut history = History::new(self.setup, options.lease(), fleet.finish()?, faults);
+        let stalled = history.stalled_percent(now() - origin);
         deployment.annotate(&mut history)?;
         findings.extend(history.check());
         findings.extend(unserved.into_iter().map(|key| Finding { key, anomaly: Anomaly::NoRecovery, cause: None }));
@@ -80,7 +81,9 @@ impl Run<'_> {
                 self.command(&options)
             ));
         }
-        Ok(Summary::new(self.setup, options, calls, keys, &kinds, &findings).with_payments(&history))
+        Ok(Summary::new(self.setup, options, calls, keys, &kinds, &findings)
+            .with_payments(&history)
+            .with_stalls(stalled))
     }
 
     /// Delivers payments, if the setup has any, until the sender of `stop` is dropped.

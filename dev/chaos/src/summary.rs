@@ -14,6 +14,9 @@ use super::options::Options;
 use super::payment::Operation;
 use super::setup::Setup;
 
+/// The percentage of stalled time from which a busy host is a likely cause of a failure.
+const STARVED: i64 = 10;
+
 #[derive(Debug, Serialize)]
 pub(super) struct Summary {
     setup: Setup,
@@ -23,6 +26,7 @@ pub(super) struct Summary {
     #[serde(flatten)]
     total: Counts,
     pub(super) unexplained: usize,
+    stalled_percent: i64,
     by_fault: BTreeMap<Kind, Counts>,
     charges: Payments,
     refunds: Payments,
@@ -76,6 +80,7 @@ impl Summary {
             keys,
             total: counts(&|_| true),
             unexplained,
+            stalled_percent: 0,
             by_fault,
             charges: Payments::default(),
             refunds: Payments::default(),
@@ -86,6 +91,21 @@ impl Summary {
         let charges = Payments::count(history, Operation::Charge);
         let refunds = Payments::count(history, Operation::Refund);
         Self { charges, refunds, ..self }
+    }
+
+    pub(super) fn with_stalls(self, stalled_percent: i64) -> Self {
+        Self { stalled_percent, ..self }
+    }
+
+    /// Returns a hint if the run has failed, and its workers stalled for much of it.
+    fn starvation(&self) -> Option<String> {
+        let Self { setup, unexplained, stalled_percent, .. } = *self;
+        (unexplained > 0 && stalled_percent >= STARVED).then(|| {
+            format!(
+                "{setup}: the workers stalled for {stalled_percent}% of the run, so a busy host may have caused the \
+                 unexplained anomalies. Repeat the seed on idle cores."
+            )
+        })
     }
 }
 
@@ -105,6 +125,9 @@ pub(super) fn print_table(runs: &[Summary], out: Out) {
         out.line(run.charges.row(run.setup, "charges"));
         out.line(run.refunds.row(run.setup, "refunds"));
     }
+    for hint in runs.iter().filter_map(Summary::starvation) {
+        out.line(format_args!("\n{hint}"));
+    }
 }
 
 fn row(Summary { setup, options, calls, total, unexplained, .. }: &Summary) -> String {
@@ -118,6 +141,19 @@ fn row(Summary { setup, options, calls, total, unexplained, .. }: &Summary) -> S
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_run_that_fails_on_starved_cores_says_so_and_still_fails() {
+        let summary = |findings: &[Finding], stalled| {
+            Summary::new(Setup::Redis, Options::default(), 90, 30, &[], findings).with_stalls(stalled)
+        };
+        let unserved = [Finding { key: 0, anomaly: Anomaly::NoRecovery, cause: None }];
+        let starved = summary(&unserved, 60);
+        assert!(starved.starvation().unwrap().starts_with("redis: the workers stalled for 60% of the run"));
+        assert_eq!(starved.unexplained, 1);
+        assert_eq!(summary(&unserved, 2).starvation(), None);
+        assert_eq!(summary(&[], 60).starvation(), None);
+    }
 
     #[test]
     fn the_table_and_the_json_count_every_excused_anomaly() {

@@ -273,3 +273,12 @@ fn a_fault_of_one_shard_explains_no_store_error_on_another() {
         assert_eq!(history.check(), is_found.then_some(finding).into_iter().collect::<Vec<_>>());
     }
 }
+
+#[test]
+fn the_stalled_share_of_a_run_leaves_out_injected_freezes() {
+    let stall = |worker, start, end| Entry::Stall { worker, start: start * SECOND, end: end * SECOND };
+    let freeze = Fault { kind: Kind::FreezeWorker, end: 40 * SECOND, ..fault(Harm::Interrupts, Reach::Worker(0), 10) };
+    let stalls = vec![stall(0, 7, 43), stall(0, 60, 84), stall(1, 10, 40)];
+    let history = History::new(Setup::Redis, LEASE, stalls, vec![freeze]);
+    assert_eq!(history.stalled_percent(100 * SECOND), 20);
+}
