@@ -26,6 +26,9 @@ jobs:
       fail-fast: false
       matrix:
         command: [test, ci, demo, release-check]
+    env:
+      # Ubuntu 24.04 lets a browser start its sandbox only with an AppArmor profile, which the runner's Chromium lacks.
+      IDEM_CHROMIUM: /usr/bin/google-chrome
     steps:
       - uses: actions/checkout@v5
         with:

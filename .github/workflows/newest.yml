@@ -50,4 +50,6 @@ jobs:
           persist-credentials: false
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
+          # Without `--workspace`, only the library's dependencies are checked.
+          arguments: --workspace --all-features
           command: check advisories

@@ -45,11 +45,12 @@ pub(crate) fn plain_cli() -> Result<Outcome, Error> {
 
 pub(crate) fn sqs() -> Result<Outcome, Error> {
     let venv = workspace_root().join("target/tools/moto");
-    let moto = venv.join("bin/moto_server");
-    if !moto.exists() {
+    let server = "bin/moto_server";
+    let failed = |source| Error::Run { program: "pip".into(), source };
+    if !test_support::reuse_or_remove(&venv, server).map_err(failed)? {
         eprintln!("xtask: installing moto with pip into {}", venv.display());
         prepare(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
         prepare(Command::new(venv.join("bin/pip")).args(["install", "-q", "moto[sqs]==5.*", "flask", "flask-cors"]))?;
     }
-    check(cargo(&["test", "--test", "moto"]).args(SQS).env("IDEM_MOTO", moto))?.and(&mut clippy(&SQS))
+    check(cargo(&["test", "--test", "moto"]).args(SQS).env("IDEM_MOTO", venv.join(server)))?.and(&mut clippy(&SQS))
 }

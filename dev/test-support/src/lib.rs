@@ -20,6 +20,7 @@
 //! Everything here blocks its thread: the calls are short, and a test on a single-threaded runtime that waits for a
 //! task of its own should yield to that runtime instead of calling [`expect_within`].
 
+mod cached;
 pub mod chromium;
 mod cluster;
 mod disk;
@@ -43,6 +44,7 @@ mod sentinels;
 pub mod skip;
 mod wait;
 
+pub use cached::reuse_or_remove;
 pub use cluster::Cluster;
 pub use disk::Disk;
 pub use error::Error;

@@ -53,7 +53,7 @@ pub(crate) fn worker(commit: &str) -> &'static Path {
     release.worker.get_or_init(|| {
         let (compat, scratch) = (Path::new(env!("CARGO_MANIFEST_DIR")), Path::new(env!("CARGO_TARGET_TMPDIR")));
         let tree = scratch.join(commit);
-        if !tree.exists() {
+        if !test_support::reuse_or_remove(&tree, "Cargo.toml").unwrap() {
             export(&compat.join("../.."), commit, &tree);
         }
         // Cargo names an executable after its example, and all releases share the target directory.
@@ -102,7 +102,7 @@ fn export(repository: &Path, commit: &str, tree: &Path) {
         fs::write(path, distinct).unwrap();
     }
     // Another test process may have finished first.
-    assert!(fs::rename(partial, tree).is_ok() || tree.exists());
+    assert!(fs::rename(partial, tree).is_ok() || tree.join("Cargo.toml").exists());
 }
 
 fn build(tree: &Path, example: &str, release: &Release, target: &Path) -> PathBuf {

@@ -8,7 +8,7 @@ use std::{env, fs, io};
 use rustix::process::geteuid;
 use tempfile::TempDir;
 
-use crate::Error;
+use crate::{Error, reuse_or_remove};
 
 /// Creates the data directory `data` for the server `program`: as a copy of its template, or else with `initdb`.
 pub(super) fn copy_or_create(
@@ -17,7 +17,7 @@ pub(super) fn copy_or_create(
     initdb: impl FnOnce() -> Result<(), Error>,
 ) -> Result<(), Error> {
     let template = path(program)?;
-    if template.exists() {
+    if reuse_or_remove(&template, "PG_VERSION")? {
         return Ok(copy(&template, data)?);
     }
     initdb()?;

@@ -1,5 +1,6 @@
 //! Tests of the private servers and the fault-injecting proxy.
 
+mod cached;
 mod killed_owner;
 mod monitor;
 mod proxy;
