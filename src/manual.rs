@@ -5,9 +5,13 @@
 
 /// Declares a module for a page in `docs/`. Its examples run as doctests if all `features` are enabled. SVG `images`
 /// are embedded, because rustdoc does not copy image files.
+///
+/// A page links to an API item with a label, which it defines as the item's source file. `manual/api.md` defines the
+/// same label as the item's rustdoc page, and takes precedence here because it comes first.
 macro_rules! page {
     ($name:ident, $file:literal $(, features: [$($feature:literal),+])? $(, images: [$($image:literal),+])?) => {
         #[cfg(any(not(doctest), all(feature = "macros", feature = "redis", feature = "signal" $($(, feature = $feature)+)?)))]
+        #[cfg_attr(not(doctest), doc = include_str!("manual/api.md"))]
         #[doc = include_str!(concat!("../docs/", $file))]
         $($(#[doc = concat!(
             "<script type=\"image/svg+xml\" id=\"", $image, "\">",

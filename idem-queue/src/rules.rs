@@ -185,7 +185,7 @@ impl<E> Rules<E> {
     ///
     /// On Kafka, the delay holds up the record's partition, and a rebalance may retry the record sooner. On RabbitMQ, a
     /// crash or a lost connection does the same to a retry that
-    /// [waits in the process](https://docs.rs/idem-rs/latest/idem/queue/struct.RabbitMq.html#prefetch-and-ordering).
+    /// [waits in the process](./struct.RabbitMq.html#prefetch-and-ordering).
     ///
     /// # Examples
     ///

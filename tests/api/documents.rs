@@ -1,5 +1,7 @@
 //! Checks the documentation's links, test names, page list and error table.
 
+mod links;
+
 use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -57,41 +59,6 @@ fn each_test_cited_in_the_verification_page_exists() {
     assert!(!named.is_empty());
     let missing: Vec<&&str> = named.iter().filter(|name| !tests.contains(**name)).collect();
     assert!(missing.is_empty(), "no such test: {missing:#?}");
-}
-
-/// The links that a text defines at the begin of a line, `[name]: target`.
-fn definitions(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    text.lines().filter_map(|line| line.strip_prefix('[')?.split_once("]: "))
-}
-
-/// Returns `true` if `page` has a heading with this anchor.
-fn has_anchor(page: &Path, anchor: &str) -> bool {
-    let text = fs::read_to_string(page).expect("text");
-    text.lines().filter(|line| line.starts_with('#')).any(|heading| {
-        let mut slug = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-        slug.retain(|c| c.is_alphanumeric() || matches!(c, '-' | '_'));
-        slug == anchor
-    })
-}
-
-#[test]
-fn links_lead_to_existing_files_and_headings() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut dead = Vec::new();
-    for path in files(root, "md") {
-        let text = fs::read_to_string(&path).expect("text");
-        let inline = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-        let links = inline.chain(definitions(&text).map(|(_, link)| link));
-        // URLs and rustdoc paths contain a colon.
-        for link in links.filter(|link| !link.contains(':') && link.contains(['.', '/', '#'])) {
-            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-            let target = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
-            if !(target.exists() && (anchor.is_empty() || has_anchor(&target, anchor))) {
-                dead.push(format!("{}: {link}", path.display()));
-            }
-        }
-    }
-    assert!(dead.is_empty(), "{dead:#?}");
 }
 
 /// `src/manual/links.html` derives module names from file names.

@@ -18,6 +18,7 @@ mod error;
 mod features;
 mod jobs;
 mod kafka;
+mod links;
 mod lua;
 mod picture;
 mod published;

@@ -7,7 +7,7 @@ use test_support::find_program;
 use crate::cargo::{Outcome, UNOPTIMIZED_C, cargo, check, prepare, workspace_root};
 use crate::error::Error;
 use crate::features::PORTABLE;
-use crate::{conda, readme};
+use crate::{conda, links, readme};
 
 /// The latest release, and its libraries.
 pub(crate) const BASELINE: &str = "a8a4023";
@@ -36,11 +36,14 @@ pub(crate) fn semver() -> Result<Outcome, Error> {
     check(command.args(LIBRARIES.iter().flat_map(|name| ["--package", name])).current_dir(workspace_root()))
 }
 
-/// Builds the API documentation with all features.
+/// Builds the API documentation with all features, and follows the manual's links in it.
 pub(crate) fn docs() -> Result<Outcome, Error> {
     let mut command = cargo(&["doc", "--no-deps", "--all-features", "--target-dir", "target/all-features"]);
     command.args(LIBRARIES.iter().chain(&["idem-macros", "idem-sqlite"]).flat_map(|name| ["--package", name]));
-    check(command.env("RUSTDOCFLAGS", "-D warnings").envs(UNOPTIMIZED_C))
+    match check(command.env("RUSTDOCFLAGS", "-D warnings").envs(UNOPTIMIZED_C))? {
+        Outcome::Passed => links::check(&workspace_root().join("target/all-features/doc/idem")),
+        failed => Ok(failed),
+    }
 }
 
 pub(crate) fn deny() -> Result<Outcome, Error> {

@@ -62,7 +62,7 @@ pub(crate) enum Step {
     /// The built packages with their lowest dependency versions, for each group of features
     #[value(alias = "features", alias = "package")]
     Lowest,
-    /// rustdoc with all features, without warnings
+    /// rustdoc with all features, without warnings or dead links in the manual
     AllDocs,
     /// The SQS example, against moto
     Sqs,

@@ -108,7 +108,11 @@ async fn a_final_error_is_replayed_as_an_error(store: &impl Store) {
     let replay = replayed(store.claim(&intent.claim()).await);
     assert_eq!((replay.ending, replay.kept), (Ending::Failed, failed.kept.clone()));
     let completed = Complete { ending: Ending::Completed, ..failed };
-    assert_eq!(expect_ok(store.complete(&completed).await), CompleteReply::Lost, "a stored error must not become a result");
+    assert_eq!(
+        expect_ok(store.complete(&completed).await),
+        CompleteReply::Lost,
+        "a stored error must not become a result"
+    );
 }
 
 async fn a_record_older_than_the_claim_counts_as_absent(store: &impl Store) {
@@ -116,7 +120,11 @@ async fn a_record_older_than_the_claim_counts_as_absent(store: &impl Store) {
     let (claim, grant) = past.acquire(store).await;
     let (later, later_grant) = second_attempt(store).await;
     let complete = |restore| past.complete(&later, later_grant, "1", restore);
-    assert_eq!(expect_ok(store.complete(&complete(true)).await), CompleteReply::Lost, "a live claim must not be replaced");
+    assert_eq!(
+        expect_ok(store.complete(&complete(true)).await),
+        CompleteReply::Lost,
+        "a live claim must not be replaced"
+    );
     expect_ok(store.release(&past.release(&claim, Some(grant))).await);
     assert_eq!(expect_ok(store.complete(&complete(false)).await), CompleteReply::Absent);
     assert_eq!(expect_ok(store.complete(&complete(true)).await), CompleteReply::Restored);

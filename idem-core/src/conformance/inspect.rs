@@ -69,7 +69,10 @@ async fn crashed_and_unknown_attempts_are_both_unresolved(store: &impl Store) {
     let unknown = known(store, &unknown).await;
     assert_eq!((crashed.status, unknown.status), (Status::Crashed, Status::Unknown));
     assert!(crashed.is_unresolved() && unknown.is_unresolved());
-    assert!(unknown.expires_in.is_some_and(|ttl| ttl > MS * 6 * 86_400_000), "an unknown outcome must last for seven days: {unknown:?}");
+    assert!(
+        unknown.expires_in.is_some_and(|ttl| ttl > MS * 6 * 86_400_000),
+        "an unknown outcome must last for seven days: {unknown:?}"
+    );
 }
 
 async fn inspecting_does_not_change_the_record(store: &impl Store) {

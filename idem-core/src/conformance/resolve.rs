@@ -181,6 +181,10 @@ async fn a_late_owner_cannot_change_a_resolution(store: &impl Store) {
         assert_eq!(expect_ok(store.complete(&late).await), CompleteReply::Lost);
         assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
         assert_eq!(expect_ok(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Unchanged);
-        assert_eq!(resolve(store, &intent, grant.fence, &resolution).await, ResolveReply::Resolved, "a late owner must not change a resolved record");
+        assert_eq!(
+            resolve(store, &intent, grant.fence, &resolution).await,
+            ResolveReply::Resolved,
+            "a late owner must not change a resolved record"
+        );
     }
 }
