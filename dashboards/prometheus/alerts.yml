@@ -143,14 +143,18 @@ groups:
             If the operation has `recover_after`, retry the call instead of resolving it, because rejecting a pending
             request can pay twice. Otherwise, list the unresolved records, check the downstream system, and resolve each.
           runbook: dashboards/runbook.md#idemunknownoutcomes
+      # The second line covers a job that is not scraped, and the third keeps the alert firing between retries.
       - alert: IdemRecoveryStuck
-        expr: idem:stuck_recoveries:count15m > 0 or idem:blocked_recoveries:count15m > 0
+        expr: >-
+          idem:stuck_recoveries:count15m > 0 or idem:blocked_recoveries:count15m > 0 or idem:hung_recovery:seconds
+          or time() - idem:unsettled_since:seconds > 600 + last_over_time(idem:recovery_wait:seconds[24h])
+          or idem:unsettled_since:seconds and ignoring (alertname, alertstate, severity) ALERTS{alertname="IdemRecoveryStuck"}
         labels: {severity: critical}
         annotations:
           summary: Recovery of {{ $labels.operation }} keeps failing
           description: >-
-            Retries are not settling an unknown outcome in spite of `recover_after`. A key has reached its fifth attempt, its
-            lookup panics or is cancelled, or an operator has blocked it.
+            Retries are not settling an unknown outcome in spite of `recover_after`. A key has failed its fifth attempt, its
+            lookup hangs, panics or is cancelled, or an operator has blocked it.
           action: >-
             Fix the error in the application log, and let the call retry. Rejecting a pending request can pay twice. If
             retries cannot settle it, stop the job, let one wait pass, ask the provider, and only then resolve it.
@@ -287,13 +291,14 @@ groups:
             another call can take over while the first is still running.
           action: Add CPU capacity or move blocking work to `spawn_blocking`. Increase the lease in the meantime.
           runbook: dashboards/runbook.md#idemrenewerlag
-      # The second term covers a new process, whose first value `increase` ignores.
+      # The second term covers a new process, whose first value `increase` ignores. Its last line excludes a failed scrape.
       - alert: IdemDeadLetters
         expr: >-
           sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (increase(idem_queue_messages_total{disposition=~"dead_letter.*"}[15m])) > 0
           or sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (
             idem_queue_messages_total{disposition=~"dead_letter.*"}
-            unless last_over_time(idem_queue_messages_total[1h] offset 15m)) > 0
+            unless idem_queue_messages_total offset 15m
+            unless idem_queue_messages_total == last_over_time(idem_queue_messages_total[1h] offset 15m)) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.queue }} has messages that cannot be processed ({{ $labels.disposition }})"

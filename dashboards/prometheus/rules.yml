@@ -63,6 +63,20 @@ groups:
         expr: >-
           max without (instance, pod, node, pod_template_hash, controller_revision_hash) (idem_oldest_unresolved_seconds unless ignoring (operation) idem_sampler_up == 0)
           or idem:oldest_unresolved:seconds and ignoring (operation) idem:sampler:up == 0
+      # Since when the sampler has seen both an unknown outcome and a fifth attempt of an operation with `recover_after`.
+      # The ranges bridge a deploy, and a sample during a retry.
+      - record: idem:unsettled_since:seconds
+        expr: >-
+          (idem:unsettled_since:seconds or time() + 0 * idem:oldest_unresolved:seconds)
+          and max_over_time(idem:oldest_unresolved:seconds[2m]) > 0
+          and max without (instance, pod, node, pod_template_hash, controller_revision_hash) (last_over_time(idem_most_attempts[2m])) >= 5
+          and last_over_time(idem:recovery_wait:seconds[24h]) > 0
+      # The condition of IdemCallStuck, in a process that has begun a recovery under `recover_after`.
+      - record: idem:hung_recovery:seconds
+        expr: >-
+          max without (instance, pod, node, pod_template_hash, controller_revision_hash) (idem_oldest_running_seconds > 300 and idem_recovery_wait_seconds and idem_takeovers_total > 0)
+          unless sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (increase(idem_body_seconds_sum[48h]))
+          / sum without (instance, pod, node, pod_template_hash, controller_revision_hash) (increase(idem_body_seconds_count[48h])) > 120
   # The minimum number of rare events in the last 15 minutes. The first call of a new process may be the one that takes
   # over from a dead one, and `increase` ignores a series' first value. Everything that a new process has counted is
   # therefore new.

@@ -77,7 +77,8 @@ impl Shop {
         payment: &str,
         number: i32,
     ) -> Result<Option<Refund>, ShopError> {
-        let refunds = self.provider.refunds(payment).await?;
+        let warn = |error: &ShopError| tracing::warn!(%error, "the lookup failed");
+        let refunds = self.provider.refunds(payment).await.inspect_err(warn)?;
         Ok(refunds.into_iter().find(|refund| refund.number == Some(number)))
     }
 

@@ -77,7 +77,7 @@ metrics! {
     RECOVERY_RERUNS: Counter = "idem_recovery_reruns_total" ["operation"] Count,
         "With `recover_after`, bodies that ran again because the lookup found nothing.";
     STUCK_RECOVERIES: Counter = "idem_stuck_recoveries_total" ["operation"] Count,
-        "With `recover_after`, recoveries that began at attempt five or later, panicked, or were cancelled during the lookup.";
+        "With `recover_after`, recoveries that failed at attempt five or later, panicked, or were cancelled during the lookup.";
     EXHAUSTED: Counter = "idem_exhausted_total" ["operation"] Count,
         "Calls that failed because their key had reached the attempt limit.";
     UNRECORDED: Counter = "idem_unrecorded_total" ["operation"] Count,

@@ -198,6 +198,9 @@ impl Run {
                 return Ok(answered);
             }
             self.claim.instruments.add_one(metrics::UNKNOWN_OUTCOMES);
+            if let Some(recoveries) = self.recoveries() {
+                recoveries.on_unsettled(self.claim.grant.attempt);
+            }
             match reply {
                 // No operator is needed, and one who rejects the attempt now may cause a repeat.
                 Ok(Reply::Accepted) if self.claim.request.recover_after.is_some() => tracing::warn!(

@@ -20,6 +20,7 @@ use crate::lease::Loss;
 use crate::record::Origin;
 use crate::returns::Returns;
 use crate::store::transaction::nested;
+use crate::telemetry::recoveries::Recoveries;
 
 /// A call that may run its body. [`Pending`] decides what happens if it is dropped.
 pub(crate) struct Run {
@@ -106,7 +107,7 @@ impl Run {
                 }
                 Ok(None) => {
                     self.claim.found_nothing.store(true, Ordering::Relaxed);
-                    if let Some(recoveries) = self.claim.instruments.recoveries() {
+                    if let Some(recoveries) = self.recoveries() {
                         recoveries.on_rerun();
                     }
                 }
@@ -160,6 +161,11 @@ impl Run {
         if is_done { Poll::Pending } else { loss.poll(cx) }
     }
 
+    /// Returns the metrics of `recover_after`, if the operation has them and this call is a recovery.
+    pub(super) fn recoveries(&self) -> Option<&Recoveries> {
+        if self.claim.grant.origin == Origin::Recovering { self.claim.instruments.recoveries() } else { None }
+    }
+
     /// Returns whether a recovery that is being dropped has panicked, or was cancelled during its lookup.
     fn is_abandoned(&self) -> bool {
         let is_looking_up = self.began.is_none() && !self.claim.is_ending();
@@ -179,11 +185,12 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        if self.claim.grant.origin == Origin::Recovering
-            && let Some(recoveries) = self.claim.instruments.recoveries()
-            && self.is_abandoned()
-        {
-            recoveries.on_abandoned(self.claim.grant.attempt);
+        if let Some(recoveries) = self.recoveries() {
+            if self.is_abandoned() {
+                recoveries.on_abandoned();
+            } else if !self.claim.is_ending() {
+                recoveries.on_unsettled(self.claim.grant.attempt);
+            }
         }
         // Warn only if a body was cancelled under a lease. A panic prints its own message, and neither a transaction
         // nor an unprotected call leaves a claim behind.

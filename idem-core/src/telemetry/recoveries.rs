@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::metrics::facade::{Counter, Gauge, counter, gauge};
 use crate::metrics::{RECOVERY_RERUNS, RECOVERY_WAIT_SECONDS, STUCK_RECOVERIES};
 
-/// A recovery counts as stuck from this attempt on. A timeout that hides a saved 500 takes three attempts.
+/// A recovery that fails counts as stuck from this attempt on. A timeout that hides a saved 500 takes three attempts.
 const STUCK_ATTEMPT: u32 = 5;
 
 pub(crate) struct Recoveries {
@@ -32,8 +32,8 @@ impl Recoveries {
         self.wait.set(wait.as_secs_f64());
     }
 
-    /// Notes that a recovering claim was granted as the given `attempt`.
-    pub(crate) fn on_grant(&self, attempt: u32) {
+    /// Notes that a recovery has left the outcome unknown in the given `attempt`.
+    pub(crate) fn on_unsettled(&self, attempt: u32) {
         if attempt >= STUCK_ATTEMPT {
             self.stuck.increment(1);
         }
@@ -41,11 +41,8 @@ impl Recoveries {
 
     /// Notes that a recovery has ended without an outcome. Its claim may be withdrawn, in which case neither the attempt
     /// count nor the record's age would ever reveal that this keeps happening.
-    pub(crate) fn on_abandoned(&self, attempt: u32) {
-        let was_counted = attempt >= STUCK_ATTEMPT;
-        if !was_counted {
-            self.stuck.increment(1);
-        }
+    pub(crate) fn on_abandoned(&self) {
+        self.stuck.increment(1);
     }
 
     pub(crate) fn on_rerun(&self) {

@@ -184,10 +184,12 @@ tests:
     input_series:
       - {series: 'idem_queue_messages_total{job="a",instance="i",queue="q",disposition="dead_letter"}', values: '_x30 1x30'}
       - {series: 'idem_queue_messages_total{job="b",instance="i",queue="q",disposition="dead_letter"}', values: '1x29 stale 1x29'}
+      # This consumer returns under the same labels, with new dead letters.
+      - {series: 'idem_queue_messages_total{job="c",instance="i",queue="q",disposition="dead_letter"}', values: '0x10 stale _x20 3x28'}
     promql_expr_test:
       - expr: 'count by (job) (max_over_time(ALERTS{alertname="IdemDeadLetters", alertstate="firing"}[40m]))'
         eval_time: 60m
-        exp_samples: [{labels: '{job="a"}', value: 1}]
+        exp_samples: [{labels: '{job="a"}', value: 1}, {labels: '{job="c"}', value: 1}]
   # Each job has two services, which differ in the label that it is named after. One's sampler dies at 10m.
   - name: two services that share a job
     interval: 1m

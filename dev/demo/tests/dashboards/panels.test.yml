@@ -537,6 +537,14 @@ expect:
   May anything have run twice?: 0
   Why something may have run twice (15 min) I: 0
 ---
+name: a process returns under the same labels with new evictions
+jobs:
+  shop:
+    idem_evicted_records_total: '0x2 stale _x14 3x3'
+expect:
+  May anything have run twice?: 1
+  Why something may have run twice (15 min) I: 3
+---
 name: a busy environment does not hide the conflicts and retries of another
 jobs:
   shop:

@@ -266,3 +266,70 @@ tests:
         eval_time: 26m
         exp_samples:
           - {labels: '{alertname="IdemUnresolved"}', value: 1}
+  - name: only the sampler sees a fifth attempt, because the job is not scraped
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x60'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="stuck"}', values: '930x60'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="stuck"}', values: '0x9 1+60x15 0 1+60x15 1+60x17'}
+      - {series: 'idem_most_attempts{instance="i",operation="stuck"}', values: '0x9 5x15 6x34'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="settles"}', values: '930x60'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="settles"}', values: '0x9 1+60x17 0x32'}
+      - {series: 'idem_most_attempts{instance="i",operation="settles"}', values: '5x60'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="early"}', values: '930x60'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="early"}', values: '0x9 1+60x15 0 1+60x15 1+60x17'}
+      - {series: 'idem_most_attempts{instance="i",operation="early"}', values: '4x60'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="plain"}', values: '0x9 1+60x15 0 1+60x15 1+60x17'}
+      - {series: 'idem_most_attempts{instance="i",operation="plain"}', values: '5x60'}
+    promql_expr_test:
+      - expr: &stuck 'group by (operation) (max_over_time(ALERTS{alertname="IdemRecoveryStuck"}[2h]))'
+        eval_time: 35m
+        exp_samples: []
+      - expr: *stuck
+        eval_time: 36m
+        exp_samples: [{labels: '{operation="stuck"}', value: 1}]
+      - expr: *stuck
+        eval_time: 60m
+        exp_samples: [{labels: '{operation="stuck"}', value: 1}]
+      - expr: 'idem:unsettled_since:seconds{operation="plain"}'
+        eval_time: 60m
+        exp_samples: []
+  - name: the alert lasts through a long wait, until the key is settled
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x60'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="o"}', values: '1830x60'}
+      - {series: 'idem_stuck_recoveries_total{instance="i",operation="o"}', values: '0x9 1x50'}
+      - {series: 'idem_oldest_unresolved_seconds{instance="i",operation="o"}', values: '0x9 1+60x31 0x18'}
+      - {series: 'idem_most_attempts{instance="i",operation="o"}', values: '4x9 5x31 0x18'}
+    promql_expr_test:
+      - expr: &firing 'group by (operation) (ALERTS{alertname="IdemRecoveryStuck"})'
+        eval_time: 40m
+        exp_samples: [{labels: '{operation="o"}', value: 1}]
+      - expr: *firing
+        eval_time: 43m
+        exp_samples: []
+  - name: a lookup hangs
+    interval: 1m
+    input_series:
+      - {series: 'idem_sampler_up{instance="i"}', values: '1x60'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="hung"}', values: '930x10'}
+      - {series: 'idem_takeovers_total{instance="i",operation="hung"}', values: '1x10'}
+      - {series: 'idem_oldest_running_seconds{instance="i",operation="hung"}', values: '0+60x10'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="first"}', values: '930x10'}
+      - {series: 'idem_takeovers_total{instance="i",operation="first"}', values: '0x10'}
+      - {series: 'idem_oldest_running_seconds{instance="i",operation="first"}', values: '0+60x10'}
+      - {series: 'idem_recovery_wait_seconds{instance="i",operation="slow"}', values: '930x10'}
+      - {series: 'idem_takeovers_total{instance="i",operation="slow"}', values: '1x10'}
+      - {series: 'idem_oldest_running_seconds{instance="i",operation="slow"}', values: '0+60x10'}
+      - {series: 'idem_body_seconds_sum{instance="i",operation="slow"}', values: '0 600x9'}
+      - {series: 'idem_body_seconds_count{instance="i",operation="slow"}', values: '0 1x9'}
+      - {series: 'idem_takeovers_total{instance="i",operation="plain"}', values: '1x10'}
+      - {series: 'idem_oldest_running_seconds{instance="i",operation="plain"}', values: '0+60x10'}
+    promql_expr_test:
+      - expr: *stuck
+        eval_time: 5m
+        exp_samples: []
+      - expr: *stuck
+        eval_time: 6m
+        exp_samples: [{labels: '{operation="hung"}', value: 1}]

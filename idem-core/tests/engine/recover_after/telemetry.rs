@@ -48,9 +48,9 @@ async fn the_first_call_exports_the_wait_unless_its_attempts_are_limited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_lookup_is_a_rerun_and_the_fifth_attempt_is_stuck() {
+async fn an_empty_lookup_is_a_rerun_and_the_fifth_attempt_is_stuck_only_if_it_fails() {
     for (earlier, finds, expected) in
-        [(0, None, [0, 0]), (1, None, [1, 0]), (3, Some(1), [0, 0]), (4, Some(1), [0, 1]), (5, None, [1, 2])]
+        [(0, None, [0, 0]), (1, None, [1, 0]), (3, Some(1), [0, 0]), (4, Some(1), [0, 0]), (5, None, [1, 1])]
     {
         let engine = engine(Policy::new().max_run(60 * SECOND));
         let provider = Provider { finds, ..Provider::default() };
@@ -81,13 +81,15 @@ async fn a_lookup_that_its_caller_or_max_run_cancels_is_stuck_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn neither_an_outage_during_a_lookup_nor_a_cancelled_body_is_stuck() {
+async fn neither_an_outage_during_a_lookup_nor_a_cancelled_body_is_stuck_at_once() {
     let store = Watched::new();
     let engine = store.engine(Policy::new());
     trouble(&store.0.renewals, &vec![Trouble::Refused; 1000]);
     assert_eq!(counts(&engine, 1, look_up_slowly(&engine, 25 * SECOND)).await, [0, 0]);
 
-    let engine = Engine::in_memory();
-    let impatient = async { timeout(SECOND, Provider::default().call(call(&engine), DELAY, pending())).await };
-    assert_eq!(counts(&engine, 1, impatient).await, [1, 0]);
+    for (earlier, expected) in [(1, [1, 0]), (4, [1, 1])] {
+        let engine = Engine::in_memory();
+        let impatient = async { timeout(SECOND, Provider::default().call(call(&engine), DELAY, pending())).await };
+        assert_eq!(counts(&engine, earlier, impatient).await, expected, "after {earlier} attempts");
+    }
 }
