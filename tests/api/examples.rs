@@ -225,7 +225,7 @@ const CHECKOUT: [&str; 29] = [
     "  pay with visa: 200 4200 cents",
     "  pay with visa: 200 4200 cents",
     "A 500 without a charge, and then a coupon",
-    "  pay with visa: 502 the provider failed or timed out",
+    "  pay with visa: 502 the provider failed",
     "  change the total to 3900 cents: 200",
     "  pay with visa: 200 3900 cents",
     "The cart changes during a challenge, which is then approved",
