@@ -12,6 +12,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::time::Duration;
 
 use idem::{Engine, ErrorKind, RedisStore, idempotent};
 use tokio::sync::Mutex;
@@ -46,6 +47,8 @@ impl Ledger {
 enum WebhookError {
     #[error("the ledger is read-only")]
     ReadOnly,
+    #[error("the ledger did not respond")]
+    Timeout,
     #[error("{0}")]
     Idem(#[from] idem::Error),
 }
@@ -54,14 +57,16 @@ enum WebhookError {
 /// if the sender hangs up first, so the next delivery is acknowledged.
 #[idempotent(name = "billing.invoice_paid", key = event.id, skip_all, retention = "7d", detach)]
 async fn invoice_paid(ledger: &Ledger, event: &Event) -> Result<(), WebhookError> {
-    ledger.mark_paid(event).await // an error is not stored, so the next delivery runs
+    // Nothing else ends a detached call that hangs. An error is not stored, so the next delivery runs.
+    let marked = tokio::time::timeout(Duration::from_secs(60), ledger.mark_paid(event)).await;
+    marked.map_err(|_| WebhookError::Timeout)?
 }
 
 /// Returns the response status. The sender retries anything other than 2xx.
 async fn webhook(ledger: &Ledger, event: &Event) -> u16 {
     match invoice_paid(ledger, event).await {
         Ok(()) => 204,
-        Err(WebhookError::ReadOnly) => 503,
+        Err(WebhookError::ReadOnly | WebhookError::Timeout) => 503,
         // The event was handled, but its result has been erased.
         Err(WebhookError::Idem(error)) if error.kind() == ErrorKind::ResultNotKept => 204,
         Err(WebhookError::Idem(error)) => error.status(),
@@ -70,10 +75,11 @@ async fn webhook(ledger: &Ledger, event: &Event) -> u16 {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
-    idem::install(match std::env::var("REDIS_URL") {
+    let engine = match std::env::var("REDIS_URL") {
         Ok(url) => Engine::new(RedisStore::from_url(&url)?),
         Err(_) => Engine::in_memory(),
-    })?;
+    };
+    idem::install(engine.clone())?;
     let mut ledger = Ledger::default();
     let event = |id, invoice, redeliveries| Event { id, invoice, redeliveries };
 
@@ -87,5 +93,8 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
 
     println!("without an id: {}", webhook(&ledger, &event("", "inv-3", 0)).await);
     println!("paid: {:?}", ledger.paid.lock().await);
+
+    // A server's own graceful shutdown does not wait for the calls whose senders have disconnected.
+    engine.shutdown(Duration::from_secs(20)).await;
     Ok(())
 }

@@ -33,7 +33,8 @@ fn main() {
     let page = read("docs/scheduled-jobs.md");
     let job = listing(&page, "fn follow");
     let slow = replace(job, &[("Duration::from_secs(600)", "Duration::from_secs(7200)")]);
-    let around_batch = replace(job, &[(JOB_BODY, listing(&page, "run_batch(")), (", idempotent}", "}")]) + batch;
+    let slow_items = replace(batch, &[("from_secs(60)", "from_secs(300)")]);
+    let around_batch = replace(job, &[(JOB_BODY, listing(&page, "run_batch("))]) + &slow_items;
     let exclusive_body = between(&page, "exclusively(\"reports\"", "`");
     let exclusive = replace(job, &[(JOB_BODY, exclusive_body)]) + listing(&page, "fn exclusively");
     for (name, source) in [("alone", job), ("slow", &slow), ("around_batch", &around_batch), ("exclusive", &exclusive)]

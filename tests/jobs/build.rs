@@ -56,7 +56,7 @@ fn main() {
 
     let batch = listings(RECIPES).into_iter().find(|listing| listing.contains("fn run_batch")).expect("the batch");
     let job =
-        replace_all(program, &[("limited(send_report(tick)).await", batch_body), (", idempotent}", "}"), NOTE_TICKS]);
+        replace_all(program, &[("limited(send_report(tick)).await", batch_body), NOTE_TICKS]);
     write("batch_own", &(job + &batch));
 }
 

@@ -1,9 +1,8 @@
 //! A batch worker.
 
 use futures_util::{StreamExt as _, stream};
-use idem::idempotent;
 
-#[idempotent(
+#[idem::idempotent(
     name = "invoices.send",
     key = invoice,
     retention = "30d",
@@ -11,28 +10,34 @@ use idem::idempotent;
     detach,      // finish even if the batch is cancelled
 )]
 async fn send_invoice(invoice: u64) -> anyhow::Result<()> {
-    deliver(invoice).await // your code
+    let limit = std::time::Duration::from_secs(60); // fit this to your slowest item
+    tokio::time::timeout(limit, deliver(invoice)).await? // your code
 }
 
 async fn run_batch(invoices: Vec<u64>, shutdown: impl Future) -> anyhow::Result<()> {
     let mut left = invoices.len();
+    let mut cause = anyhow::anyhow!("the process is stopping");
     let send = async |invoice| (invoice, send_invoice(invoice).await);
     let calls = stream::iter(invoices).take_until(shutdown).map(send);
     let mut results = std::pin::pin!(calls.buffer_unordered(20));
     while let Some((invoice, result)) = results.next().await {
         match result {
             Ok(()) => left -= 1,
-            Err(error) => eprintln!("invoice {invoice} failed: {error}"),
+            Err(error) => {
+                eprintln!("invoice {invoice} failed: {error}");
+                cause = error;
+            }
         }
     }
-    anyhow::ensure!(left == 0, "{left} invoices are left for the next run");
+    if left > 0 {
+        return Err(cause.context(format!("{left} invoices are left for the next run")));
+    }
     Ok(())
 }
 
 // The rest tests the recipe.
 
 use std::cell::RefCell;
-use std::time::Duration;
 
 use tokio::time::sleep;
 
@@ -42,11 +47,11 @@ thread_local! {
 
 async fn deliver(invoice: u64) -> anyhow::Result<()> {
     SENT.with_borrow_mut(|sent| sent.push(invoice));
-    sleep(Duration::from_millis(100)).await;
+    sleep(std::time::Duration::from_millis(100)).await;
     Ok(())
 }
 
-#[idempotent(name = "invoices.preview", key = invoice)]
+#[idem::idempotent(name = "invoices.preview", key = invoice)]
 async fn preview(invoice: u64) -> Result<u64, idem::Error> {
     Ok(invoice)
 }
@@ -56,6 +61,15 @@ async fn the_engine_still_serves_calls_after_a_batch() {
     idem::test_engine!();
     Box::pin(run_batch(Vec::new(), std::future::pending::<()>())).await.expect("every item is done");
     assert_eq!(preview(7).await.unwrap(), 7);
+}
+
+/// The scheduled job relies on this, so that an outage of the store does not use up its tries.
+#[tokio::test]
+async fn a_batch_passes_on_a_retryable_error_of_idem() {
+    idem::test_engine!();
+    idem::Engine::current().shutdown(std::time::Duration::ZERO).await;
+    let error = Box::pin(run_batch(vec![1], std::future::pending::<()>())).await.unwrap_err();
+    assert!(error.downcast_ref().is_some_and(idem::Error::is_retryable), "{error:#}");
 }
 
 /// Sends 100 new invoices every hour, together with the last `repeated` ones of the previous batch.

@@ -26,6 +26,8 @@ pub(crate) enum Fault {
     StoreDown(u64),
     DownstreamDown(u64),
     BadItem(Stage),
+    /// The first request has no side effect, and never gets a response.
+    NoResponse,
     /// Another caller starts at another replica.
     Duplicate,
 }
@@ -60,6 +62,7 @@ impl Drill {
         }
         let bad_items = [Stage::BeforeEffect, Stage::AfterEffect].map(Fault::BadItem);
         drills.extend(bad_items.map(|fault| Self { fault, moment: BeforeCall, work }));
+        drills.push(Self { fault: Fault::NoResponse, moment: BeforeCall, work });
         drills
     }
 
@@ -131,6 +134,7 @@ impl Drill {
                 LEDGER.with_borrow_mut(|ledger| ledger.is_down = false);
             }
             Fault::BadItem(stage) => LEDGER.with_borrow_mut(|ledger| ledger.bad_item = Some(stage)),
+            Fault::NoResponse => LEDGER.with_borrow_mut(|ledger| ledger.ignores_next = true),
             Fault::Duplicate => {
                 // A replica that starts fires the scheduled job's tick again.
                 fleet.start_replica();

@@ -53,3 +53,9 @@ pub(crate) const TOO_SLOW: Excuse = Excuse {
     words: "A run fails or times out",
     covers: |drill, finding| matches!(finding, Lost | Repeat(Cancelled)) && drill.work > TIME_LIMIT,
 };
+
+/// For the recipes that leave the timeout to their reader's code.
+pub(crate) const HANG: Excuse = Excuse {
+    words: "keeps its key in flight until its process ends",
+    covers: |drill, finding| finding == Lost && drill.fault == Fault::NoResponse,
+};

@@ -22,6 +22,8 @@ pub(crate) struct Ledger {
     /// How long a request takes. Its side effect comes after a quarter of that.
     pub(crate) work: Duration,
     pub(crate) is_down: bool,
+    /// Whether the next request hangs.
+    pub(crate) ignores_next: bool,
     /// The stage at which every request for item 0 fails.
     pub(crate) bad_item: Option<Stage>,
     requests: Vec<Request>,
@@ -135,6 +137,9 @@ impl Drop for Running {
 pub(crate) async fn perform(item: u64) -> Result<()> {
     let work = LEDGER.with_borrow(|ledger| ledger.work);
     let request = Running(LEDGER.with_borrow_mut(|ledger| ledger.begin(item)));
+    if LEDGER.with_borrow_mut(|ledger| std::mem::take(&mut ledger.ignores_next)) {
+        std::future::pending::<()>().await;
+    }
     sleep(work / 4).await;
     LEDGER.with_borrow_mut(|ledger| ledger.act(request.0))?;
     sleep(work * 3 / 4).await;

@@ -24,7 +24,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 
 use crate::drill::Drill;
-use crate::excuses::{CRASH, DOWNTIME, ERROR, Excuse, GIVING_UP, LONG_OUTAGE, OUTAGE, SHUTDOWN, TOO_SLOW};
+use crate::excuses::{CRASH, DOWNTIME, ERROR, Excuse, GIVING_UP, HANG, LONG_OUTAGE, OUTAGE, SHUTDOWN, TOO_SLOW};
 use crate::ledger::Finding;
 use crate::services::BATCH_SIZE;
 
@@ -58,7 +58,7 @@ const SERVICE: Recipe = Recipe {
     // On both sides of a sender's timeout, of the grace period and of the lease.
     work: &[4, 12, 48],
     is_exclusive: false,
-    excuses: &[CRASH, ERROR, SHUTDOWN, OUTAGE],
+    excuses: &[CRASH, ERROR, SHUTDOWN, OUTAGE, HANG],
 };
 
 const JOB: Recipe = Recipe {
@@ -92,6 +92,7 @@ recipes! {
     batch: Recipe {
         caller: Some(Caller { request: |_| services::batch::request().boxed(), timeout: 3600, pause: 60 }),
         items: BATCH_SIZE,
+        excuses: &[CRASH, ERROR, SHUTDOWN, OUTAGE],
         ..SERVICE
     };
     form: Recipe {
