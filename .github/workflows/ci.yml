@@ -36,6 +36,9 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      # A runner guarantees only 14 GB of free space, and `release-check` makes several builds.
+      - run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+        if: matrix.command == 'release-check'
       - uses: Swatinem/rust-cache@v2
         with:
           # Each command builds its own set of features.

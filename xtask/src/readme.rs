@@ -41,17 +41,17 @@ struct Readme {
 }
 
 impl Readme {
-    /// Reads README.md, with `source` in place of its path dependency.
+    /// Reads README.md, and takes idem from `source`.
     fn read(source: &str) -> io::Result<Self> {
         let page = fs::read_to_string(workspace_root().join("README.md"))?;
         let manifest = blocks(&page, "toml").next().unwrap_or_default();
         let lines = manifest.lines().filter(|line| line.contains(" = ")).chain([SUBSCRIBER, EXPORTER]);
         let (idem, others): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("idem-rs "));
-        let (&[idem], &[_, _, program]) = (&idem[..], &blocks(&page, "rust").collect::<Vec<_>>()[..]) else {
+        let (&[_], &[_, _, program]) = (&idem[..], &blocks(&page, "rust").collect::<Vec<_>>()[..]) else {
             return Err(io::Error::other("expected a dependency on idem-rs, a first example, a handler and a payment"));
         };
         Ok(Self {
-            idem: idem.replace(r#"path = "../idem""#, source),
+            idem: format!("idem-rs = {{ {source} }}"),
             dependencies: others.into_iter().map(str::to_owned).collect(),
             program: program.replacen("fn main(", "fn readme_main(", 1),
             metrics: recorder_setup()?,
