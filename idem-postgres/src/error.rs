@@ -19,9 +19,8 @@ const PGBOUNCER_REJECTIONS: [&str; 5] =
 ///
 /// [`OnOutage::RunUnprotected`](idem_core::OnOutage::RunUnprotected) does not apply to a `Config` error or a login
 /// that Postgres rejects. It does apply to a failing `after_connect` hook, because sqlx reports that as a timeout. A
-/// pooler's rejection can count as an outage too, such as pgbouncer's of an unsupported startup parameter, of a
-/// connection without TLS or of an unknown database. [`Engine::ready`](idem_core::Engine::ready) reveals these at
-/// startup.
+/// pooler's rejection can count as an outage too, such as pgbouncer's of an unsupported startup parameter or of a
+/// connection without TLS. [`Engine::ready`](idem_core::Engine::ready) reveals these at startup.
 ///
 /// ```
 /// use idem::postgres::PostgresError;
