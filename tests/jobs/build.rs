@@ -55,8 +55,7 @@ fn main() {
     write("simulated", &simulated(program, tokio_cron, exclusive));
 
     let batch = listings(RECIPES).into_iter().find(|listing| listing.contains("fn run_batch")).expect("the batch");
-    let job =
-        replace_all(program, &[("limited(send_report(tick)).await", batch_body), NOTE_TICKS]);
+    let job = replace_all(program, &[("limited(send_report(tick)).await", batch_body), NOTE_TICKS]);
     write("batch_own", &(job + &batch));
 }
 
