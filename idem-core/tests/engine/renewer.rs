@@ -9,7 +9,7 @@ use crate::support::server::{SECOND, Server};
 use crate::support::watched::{LEASE, PERIOD, POLICY, TOGETHER, Trouble, Watched, job, trouble};
 use futures_util::future::join_all;
 use idem_core::metrics::LEASES_LOST;
-use idem_core::{Call, Engine, Error, ErrorKind, Loss, Outcome, Policy};
+use idem_core::{Call, Engine, Error, ErrorKind, Loss, OnOutage, Outcome, Policy};
 use metrics::atomics::AtomicU64;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use tokio::runtime::Handle;
@@ -68,6 +68,17 @@ async fn a_late_claim_that_cannot_be_released_is_a_store_error_and_not_a_conflic
     assert!(matches!(error.kind(), ErrorKind::Store(_)), "{error:?}");
     sleep(PERIOD).await;
     assert_eq!(runs_now(&engine).await, (1, false), "the outbox gave it up");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_grant_to_a_try_that_has_timed_out_does_not_make_the_call_run_unprotected() {
+    let store = Watched::new();
+    store.0.notes_records.store(true, Ordering::Relaxed);
+    trouble(&store.0.claims, &[Trouble::AnsweredLate(LEASE * 8 / 10); 4]);
+    let policy = POLICY.on_outage(OnOutage::RunUnprotected);
+    let engine = Engine::builder(store).policy(policy).store_timeout(LEASE).build().expect("a valid policy");
+    let error = job(&engine).run(async |_| Ok::<_, Error>(())).await.expect_err("the body must not run");
+    assert!(error.is_retryable() && !error.may_have_run(), "{error:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! A memory store that can be troubled.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -49,6 +49,8 @@ pub(crate) struct Inner {
     store: MemoryStore,
     began: Instant,
     pub(crate) claims: Mutex<Vec<Trouble>>,
+    /// Whether each claim reports that it has found a record, as Redis does before a second round trip.
+    pub(crate) notes_records: AtomicBool,
     pub(crate) renewals: Mutex<Vec<Trouble>>,
     pub(crate) completions: Mutex<Vec<Trouble>>,
     pub(crate) releases: Mutex<Vec<Trouble>>,
@@ -66,6 +68,7 @@ impl Watched {
             store: MemoryStore::new(),
             began: Instant::now(),
             claims: Mutex::default(),
+            notes_records: AtomicBool::new(false),
             renewals: Mutex::default(),
             completions: Mutex::default(),
             releases: Mutex::default(),
@@ -124,6 +127,9 @@ impl Store for Watched {
     async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
         let token = String::from_utf8_lossy(&request.token.to_text()).into_owned();
         self.0.tokens.lock().expect("no panic under it").push(token);
+        if self.0.notes_records.load(Relaxed) {
+            request.note_record();
+        }
         troubled(&self.0.claims, self.0.store.claim(request)).await
     }
 
