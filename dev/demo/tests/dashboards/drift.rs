@@ -66,17 +66,22 @@ fn every_metric_is_on_the_dashboard() {
 /// Returns the labels of a metric's or a recording rule's series.
 fn labels_of(mention: &Mention) -> BTreeSet<String> {
     if let Some(rule) = files::recorded().iter().find(|rule| rule.name == mention.name) {
-        return left_by(&rule.expr);
+        // A rule that reads its own earlier value gets its labels from the next series.
+        let source = mentions(&rule.expr).into_iter().find(|source| source.name != rule.name);
+        return after_grouping(&source.expect("a rule has a source"));
     }
     metric(mention).unwrap_or_else(|| panic!("there is no {}", mention.name)).1.into_iter().map(str::to_owned).collect()
 }
 
 /// Returns the labels of an expression's result, which its first series decides.
 fn left_by(expr: &str) -> BTreeSet<String> {
-    let first = mentions(expr).remove(0);
-    match &first.grouping {
+    after_grouping(&mentions(expr)[0])
+}
+
+fn after_grouping(mention: &Mention) -> BTreeSet<String> {
+    match &mention.grouping {
         Grouping::By(kept) => kept.clone(),
-        Grouping::Without(removed) => &labels_of(&first) - removed,
+        Grouping::Without(removed) => &labels_of(mention) - removed,
     }
 }
 
