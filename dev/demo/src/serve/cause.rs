@@ -39,7 +39,7 @@ pub(crate) enum Cause {
     /// Requests to the bank time out, and clients retry
     #[value(alias = "uncertain")]
     UnknownOutcomes,
-    /// A transfer times out, and so does every lookup
+    /// Two transfers time out. Every lookup of one fails, and that of the other hangs
     RecoveryStuck,
     /// A payout crashed ten minutes ago and was never retried
     #[value(alias = "unsettled")]
@@ -137,7 +137,10 @@ impl Cause {
                 // The repeat is told that the outcome is unknown.
                 let _ = (pay_out(bank, &order).await, pay_out(Bank::QUICK, &order).await);
             }
-            Self::RecoveryStuck => fail_to_recover(shop).await,
+            Self::RecoveryStuck => {
+                tokio::spawn(fail_to_recover(Arc::clone(shop), "hanging", Duration::MAX));
+                fail_to_recover(Arc::clone(shop), "failing", Duration::ZERO).await;
+            }
             Self::Unresolved => {
                 let hangs = Bank { latency: Duration::from_secs(60), ..Bank::QUICK };
                 // Its caller goes away, and with it all that was known.
@@ -184,12 +187,16 @@ impl Cause {
 
 const CHARGE: &str = "payments.charge";
 
-/// Retries one transfer, whose wait is only its short lease.
-async fn fail_to_recover(shop: &Shop) {
+/// Retries one transfer, whose wait is only its short lease. Its lookup fails after `lookup_time`.
+async fn fail_to_recover(shop: Arc<Shop>, key: &str, lookup_time: Duration) {
     let timeout = || Box::<dyn std::error::Error + Send + Sync>::from("the bank timed out");
     let policy = shop.engine.policy().lease(Duration::from_secs(1));
-    let transfer = shop.engine.operation("payments.transfer").policy(policy).key("transfer-1").at_most_once();
-    let transfer = transfer.recover(async || Err(timeout())).after(Duration::ZERO);
+    let transfer = shop.engine.operation("payments.transfer").policy(policy).key(key).at_most_once();
+    let look_up = async || {
+        sleep(lookup_time).await;
+        Err(timeout())
+    };
+    let transfer = transfer.recover(look_up).after(Duration::ZERO);
     let _ = transfer.run(async |_| Err::<(), _>(timeout())).await;
 }
 

@@ -64,12 +64,12 @@ fn rules_and_alerts_pass_promtool_checks_and_tests() {
     }
     if tools::is_there() {
         assert_content(&promtool(&["check", "rules", "prometheus/rules.yml", "prometheus/alerts.yml"], ""));
-        for cases in ["alerts", "incidents", "recoveries"] {
-            assert_content(&promtool(
-                &["test", "rules", &format!("../dev/demo/tests/dashboards/{cases}.test.yml")],
-                "",
-            ));
-        }
+        thread::scope(|scope| {
+            for cases in ["alerts", "incidents", "recoveries"] {
+                let path = format!("../dev/demo/tests/dashboards/{cases}.test.yml");
+                scope.spawn(move || assert_content(&promtool(&["test", "rules", &path], "")));
+            }
+        });
     }
 }
 
@@ -114,7 +114,7 @@ fn each_alert_fires_on_its_cause_and_none_in_a_healthy_run() {
 
 fn has_data(watching: &Prometheus, expr: &str) -> bool {
     let expr = expr.replace("$job", ".*").replace("$operation", ".*").replace("$__rate_interval", "30s");
-    query(watching, &expr).iter().any(|series| series["value"][1] != "NaN")
+    query(watching, &with_short_hangs(&expr)).iter().any(|series| series["value"][1] != "NaN")
 }
 
 /// A Prometheus that scrapes each of the jobs under its name.
@@ -167,8 +167,7 @@ fn hastened(rules: &str) -> String {
             "interval" => return format!("{key}: 1s\n"),
             _ => {}
         }
-        // Unlike a record, a running handler or body cannot be backdated.
-        let line = line.replace("_seconds) > 300", "_seconds) > 5");
+        let line = with_short_hangs(line);
         let mut parts = line.split('[');
         let before = parts.next().unwrap_or_default();
         let ranges = parts.map(|part| {
@@ -178,9 +177,16 @@ fn hastened(rules: &str) -> String {
         let line = format!("{before}{}\n", ranges.collect::<String>());
         let Some((before, ago)) = line.split_once(AGO) else { return line };
         let (seconds, rest) = ago.split_at(ago.find(|c: char| !c.is_ascii_digit()).unwrap_or(ago.len()));
-        format!("{before}{AGO}{}{rest}", seconds.parse::<u64>().expect("seconds") / 60)
+        // A series can be subtracted too, which yields its age.
+        let Ok(seconds) = seconds.parse::<u64>() else { return line };
+        format!("{before}{AGO}{}{rest}", seconds / 60)
     });
     hastened.collect()
+}
+
+/// Lowers the thresholds for a running handler or body, which unlike a record cannot be backdated.
+fn with_short_hangs(expr: &str) -> String {
+    expr.replace("_seconds) > 300", "_seconds) > 5").replace("running_seconds > 300", "running_seconds > 5")
 }
 
 const AGO: &str = "time() - ";
@@ -209,4 +215,5 @@ fn speeding_up_the_rules_changes_only_their_durations() {
     let rules = "    interval: 15s\n  expr: rate(a[5m]) > 300 # 5m\n  and b > time() - 900) > 0\n  for: 1h\n";
     let faster = "    interval: 1s\n  expr: rate(a[5000ms]) > 300 # 5m\n  and b > time() - 15) > 0\n  for: 60000ms\n";
     assert_eq!(hastened(rules), faster);
+    assert_eq!(hastened("  expr: time() - a > 0\n"), "  expr: time() - a > 0\n");
 }
