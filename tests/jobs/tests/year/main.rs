@@ -79,14 +79,20 @@ fn due(tick: Tick, zone: Tz) -> Time {
     shown.unwrap().to_utc()
 }
 
-/// Runs two replicas for a year. Half of the deploys come just before or during a run.
-async fn run_for_a_year(start: fn(&Replica, &str, Tz), expression: &str, zone: Tz, ticks: &[Tick]) -> Vec<Run> {
+/// Runs two replicas for a year. Half of the deploys come just before or during the runs of a tick's `jobs`.
+async fn run_for_a_year(
+    start: fn(&Replica, &str, Tz),
+    jobs: i32,
+    expression: &str,
+    zone: Tz,
+    ticks: &[Tick],
+) -> Vec<Run> {
     let mut rng = StdRng::seed_from_u64(ticks.len() as u64);
     let new_year = |year: i32| due(format!("{year}-01-01T00:00:00").parse().unwrap(), zone);
     let mut deploys: Vec<_> =
         (0..DEPLOYS / 2).map(|_| new_year(2028) + MINUTE * rng.random_range(0..365 * 1440)).collect();
     for _ in 0..DEPLOYS / 2 {
-        deploys.push(due(ticks[rng.random_range(0..ticks.len())], zone) + SECOND * rng.random_range(-20..20));
+        deploys.push(due(ticks[rng.random_range(0..ticks.len())], zone) + SECOND * rng.random_range(-20..20 * jobs));
     }
     deploys.sort();
 
@@ -144,7 +150,7 @@ macro_rules! years {
         #[tokio::test(start_paused = true)]
         async fn $name() {
             let ticks = ticks_of_the_year($is_tick);
-            let runs = run_for_a_year(start_report, $expression, $zone, &ticks).await;
+            let runs = run_for_a_year(start_report, 1, $expression, $zone, &ticks).await;
             check(&runs, "reports.daily", $zone, &ticks);
         }
     )*};
@@ -167,7 +173,7 @@ years! {
 #[tokio::test(start_paused = true)]
 async fn two_jobs_that_share_a_resource_and_are_due_together_both_run() {
     let ticks = ticks_of_the_year(|tick| is_at(tick, 2, 30));
-    let runs = run_for_a_year(start_two_jobs, "0 30 2 * * *", UTC, &ticks).await;
+    let runs = run_for_a_year(start_two_jobs, 2, "0 30 2 * * *", UTC, &ticks).await;
     check(&runs, "first", UTC, &ticks);
     check(&runs, "second", UTC, &ticks);
     for (run, next) in runs.iter().zip(&runs[1..]).filter(|(run, _)| run.has_finished) {
