@@ -87,6 +87,8 @@ fn each_alert_fires_on_its_cause_and_none_in_a_healthy_run() {
     let mut jobs: Vec<_> = services.into_iter().map(Job::ready).collect();
     let started = Instant::now();
     let watching = watch(&jobs, warm_up_ends);
+    // That many jobs can overload a Prometheus until its scrapes time out, which rightly fires `IdemSamplerStale`.
+    let watching_healthy = watch(&jobs[..1], warm_up_ends);
 
     let expected: BTreeSet<(String, String)> = alerts.iter().map(|alert| (alert.name.clone(), alert.cause())).collect();
     let rules = files::recorded().into_iter().map(|rule| (rule.name.clone(), rule.name));
@@ -106,7 +108,8 @@ fn each_alert_fires_on_its_cause_and_none_in_a_healthy_run() {
     let missing: Vec<_> = expected.difference(&fired).collect();
     assert!(missing.is_empty(), "silent in spite of their cause after {:?}: {missing:?}", started.elapsed());
     // It was watched for as long as the slowest alert took.
-    let false_alarms: Vec<_> = fired.iter().filter(|(_, job)| job == HEALTHY).collect();
+    assert!(has_data(&watching_healthy, &format!("idem:calls:count5m{{job='{HEALTHY}'}}")));
+    let false_alarms = have_fired(&watching_healthy);
     assert!(false_alarms.is_empty(), "without a cause: {false_alarms:?}");
     assert!(empty.is_empty(), "these show nothing: {empty:?}");
     jobs.into_iter().for_each(Job::end);
