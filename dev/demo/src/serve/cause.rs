@@ -9,7 +9,7 @@ use test_support::Out;
 use tokio::time::sleep;
 
 use super::charges::{declined_charge, quick_charge, slow_charge};
-use super::service::{Bank, export, pay_out};
+use super::service::{Bank, ServiceError, export, pay_out};
 use super::shop::{RETENTION, Shop};
 use super::{crash, outage, queue};
 use crate::charge::Order;
@@ -41,7 +41,7 @@ pub(crate) enum Cause {
     UnknownOutcomes,
     /// Two transfers time out. Every lookup of one fails, and that of the other hangs
     RecoveryStuck,
-    /// A payout crashed ten minutes ago and was never retried
+    /// A payout timed out ten minutes ago and was never retried
     #[value(alias = "unsettled")]
     Unresolved,
     /// The sampler loses its permission to scan the store
@@ -97,8 +97,6 @@ impl Cause {
             Self::Retries | Self::Conflicts | Self::DuplicateAge | Self::DuplicatesZero => 100,
             // Its next one must be there before the renewer has looked in vain.
             Self::RenewerLag => 1,
-            // Once is enough: it stays.
-            Self::Unresolved => 3_600_000,
             _ => 500,
         })
     }
@@ -142,10 +140,13 @@ impl Cause {
                 fail_to_recover(Arc::clone(shop), "failing", Duration::ZERO).await;
             }
             Self::Unresolved => {
-                let hangs = Bank { latency: Duration::from_secs(60), ..Bank::QUICK };
-                // Its caller goes away, and with it all that was known.
-                let _ = tokio::time::timeout(Duration::from_millis(200), pay_out(hangs, &order)).await;
-                shop.backdate("payments.payout", &order, Duration::from_secs(600)).await?;
+                let bank = Bank { answers: false, ..Bank::QUICK };
+                // On a busy machine the claim can fail, and the next round tries again.
+                if let Err(ServiceError::Timeout) = pay_out(bank, &order).await {
+                    shop.backdate("payments.payout", &order, Duration::from_secs(600)).await?;
+                    // One record is enough, because it stays unresolved.
+                    pending::<()>().await;
+                }
             }
             Self::SamplerStale => shop.server.accepts(&["ACL", "SETUSER", "default", "-scan"])?,
             Self::CallStuck => {
