@@ -39,7 +39,7 @@ pub(crate) enum Cause {
     /// Requests to the bank time out, and clients retry
     #[value(alias = "uncertain")]
     UnknownOutcomes,
-    /// Two transfers time out. Every lookup of one fails, and that of the other hangs
+    /// A transfer and a withdrawal time out. The transfer's lookups fail, and the withdrawal's hangs
     RecoveryStuck,
     /// A payout timed out ten minutes ago and was never retried
     #[value(alias = "unsettled")]
@@ -136,8 +136,8 @@ impl Cause {
                 let _ = (pay_out(bank, &order).await, pay_out(Bank::QUICK, &order).await);
             }
             Self::RecoveryStuck => {
-                tokio::spawn(fail_to_recover(Arc::clone(shop), "hanging", Duration::MAX));
-                fail_to_recover(Arc::clone(shop), "failing", Duration::ZERO).await;
+                tokio::spawn(fail_to_recover(Arc::clone(shop), "payments.withdrawal", Duration::MAX));
+                fail_to_recover(Arc::clone(shop), "payments.transfer", Duration::ZERO).await;
             }
             Self::Unresolved => {
                 let bank = Bank { answers: false, ..Bank::QUICK };
@@ -188,17 +188,17 @@ impl Cause {
 
 const CHARGE: &str = "payments.charge";
 
-/// Retries one transfer, whose wait is only its short lease. Its lookup fails after `lookup_time`.
-async fn fail_to_recover(shop: Arc<Shop>, key: &str, lookup_time: Duration) {
+/// Retries one call of `operation`, whose wait is only its short lease. Its lookup fails after `lookup_time`.
+async fn fail_to_recover(shop: Arc<Shop>, operation: &'static str, lookup_time: Duration) {
     let timeout = || Box::<dyn std::error::Error + Send + Sync>::from("the bank timed out");
     let policy = shop.engine.policy().lease(Duration::from_secs(1));
-    let transfer = shop.engine.operation("payments.transfer").policy(policy).key(key).at_most_once();
+    let call = shop.engine.operation(operation).policy(policy).key("stuck").at_most_once();
     let look_up = async || {
         sleep(lookup_time).await;
         Err(timeout())
     };
-    let transfer = transfer.recover(look_up).after(Duration::ZERO);
-    let _ = transfer.run(async |_| Err::<(), _>(timeout())).await;
+    let call = call.recover(look_up).after(Duration::ZERO);
+    let _ = call.run(async |_| Err::<(), _>(timeout())).await;
 }
 
 /// Computes where it should wait: nothing else runs on this thread meanwhile, and the claim of who waits is not

@@ -92,7 +92,12 @@ fn each_alert_fires_on_its_cause_and_none_in_a_healthy_run() {
 
     let expected: BTreeSet<(String, String)> = alerts.iter().map(|alert| (alert.name.clone(), alert.cause())).collect();
     let rules = files::recorded().into_iter().map(|rule| (rule.name.clone(), rule.name));
-    let mut empty: Vec<_> = files::expressions().chain(rules).collect();
+    // A lookup that fails and one that hangs must each fire the alert.
+    let recoveries = ["payments.transfer", "payments.withdrawal"].map(|operation| {
+        let firing = format!("ALERTS{{alertname='IdemRecoveryStuck', alertstate='firing', operation='{operation}'}}");
+        (operation.to_owned(), firing)
+    });
+    let mut empty: Vec<_> = files::expressions().chain(rules).chain(recoveries).collect();
     let mut fired = BTreeSet::new();
     let _ = wait_until(LIMIT, || {
         thread::sleep(Duration::from_secs(1));
@@ -111,6 +116,8 @@ fn each_alert_fires_on_its_cause_and_none_in_a_healthy_run() {
     assert!(has_data(&watching_healthy, &format!("idem:calls:count5m{{job='{HEALTHY}'}}")));
     let false_alarms = have_fired(&watching_healthy);
     assert!(false_alarms.is_empty(), "without a cause: {false_alarms:?}");
+    let leaked: Vec<_> = fired.iter().filter(|(alert, job)| job == HEALTHY && alert != "IdemSamplerStale").collect();
+    assert!(leaked.is_empty(), "caused by another job: {leaked:?}");
     assert!(empty.is_empty(), "these show nothing: {empty:?}");
     jobs.into_iter().for_each(Job::end);
 }
