@@ -91,8 +91,11 @@ async fn run_for_a_year(
     let new_year = |year: i32| due(format!("{year}-01-01T00:00:00").parse().unwrap(), zone);
     let mut deploys: Vec<_> =
         (0..DEPLOYS / 2).map(|_| new_year(2028) + MINUTE * rng.random_range(0..365 * 1440)).collect();
+    let run_seconds = i32::try_from(RUN_TIME.as_secs()).unwrap();
     for _ in 0..DEPLOYS / 2 {
-        deploys.push(due(ticks[rng.random_range(0..ticks.len())], zone) + SECOND * rng.random_range(-20..20 * jobs));
+        let tick = ticks[rng.random_range(0..ticks.len())];
+        let offset = SECOND * rng.random_range(-run_seconds..run_seconds * jobs);
+        deploys.push(due(tick, zone) + offset);
     }
     deploys.sort();
 
