@@ -64,31 +64,71 @@ async fn a_result_is_corrected_and_erased(store: &impl Store) {
     let (claim, grant) = intent.acquire(store).await;
     let complete = intent.complete(&claim, grant, "1", true);
     expect_ok(store.complete(&complete).await);
-    assert_eq!(amend(store, &intent, Expected::Failed(grant.fence), completed("2")).await, AmendReply::Changed);
+    assert_eq!(
+        amend(store, &intent, Expected::Failed(grant.fence), completed("2")).await,
+        AmendReply::Changed,
+        "an amendment that expects `Failed` must return `Changed` for a completed record"
+    );
 
     let fence = amended(store, &intent, Expected::Completed(grant.fence), completed(LONG)).await;
-    assert_eq!(amend(store, &intent, Expected::Completed(grant.fence), completed("3")).await, AmendReply::Changed);
-    assert_eq!(expect_ok(store.complete(&complete).await), CompleteReply::Lost);
-    assert_eq!(replayed(store.claim(&intent.claim()).await).kept, kept(LONG));
+    assert_eq!(
+        amend(store, &intent, Expected::Completed(grant.fence), completed("3")).await,
+        AmendReply::Changed,
+        "a different amendment with the previous fencing token must return `Changed`"
+    );
+    assert_eq!(
+        expect_ok(store.complete(&complete).await),
+        CompleteReply::Lost,
+        "a retried completion must return `Lost` after its result is amended"
+    );
+    assert_eq!(replayed(store.claim(&intent.claim()).await).kept, kept(LONG), "an amended result must be replayed");
     let record = expect_ok(store.read(&intent.identity).await).record;
-    assert_eq!(record.map(|record| record.state), Some(State::Completed(kept(LONG))));
+    assert_eq!(
+        record.map(|record| record.state),
+        Some(State::Completed(kept(LONG))),
+        "`read` must return the whole amended result"
+    );
 
     amended(store, &intent, Expected::Completed(fence), Amendment::Finished(Ending::Completed, Kept::nothing())).await;
-    assert_eq!(replayed(store.claim(&intent.claim()).await).kept, Kept::nothing());
-    assert_eq!(expect_ok(store.claim(&intent.with_other_arguments().claim()).await), ClaimReply::Mismatch);
+    assert_eq!(
+        replayed(store.claim(&intent.claim()).await).kept,
+        Kept::nothing(),
+        "an erased result must be replayed as `Kept::nothing()`"
+    );
+    assert_eq!(
+        expect_ok(store.claim(&intent.with_other_arguments().claim()).await),
+        ClaimReply::Mismatch,
+        "amending a result must keep the key's fingerprint"
+    );
 }
 
 async fn an_unbound_key_is_completed_for_any_arguments(store: &impl Store) {
     let absent = Intent::new();
     let rejected = Intent::new();
-    assert_eq!(expect_ok(store.read(&absent.identity).await).reply, InspectReply::Absent);
-    assert_eq!(amend(store, &absent, Expected::Released(Fence::new(1)), completed("1")).await, AmendReply::Absent);
+    assert_eq!(
+        expect_ok(store.read(&absent.identity).await).reply,
+        InspectReply::Absent,
+        "`read` must report a missing record as `Absent`"
+    );
+    assert_eq!(
+        amend(store, &absent, Expected::Released(Fence::new(1)), completed("1")).await,
+        AmendReply::Absent,
+        "an amendment that expects a record must return `Absent` if there is none"
+    );
     let (claim, grant) = rejected.acquire(store).await;
     expect_ok(store.release(&Release { given_up: GivenUp::Rejected, ..rejected.release(&claim, Some(grant)) }).await);
-    assert_eq!(amend(store, &rejected, Expected::Absent, completed("1")).await, AmendReply::Changed);
+    assert_eq!(
+        amend(store, &rejected, Expected::Absent, completed("1")).await,
+        AmendReply::Changed,
+        "an amendment that expects no record must return `Changed` for a released record"
+    );
     for (intent, expected) in [(absent, Expected::Absent), (rejected, Expected::Released(grant.fence))] {
         amended(store, &intent, expected, completed("1")).await;
-        assert_eq!(amend(store, &intent, expected, completed("2")).await, AmendReply::Changed);
+        assert_eq!(
+            amend(store, &intent, expected, completed("2")).await,
+            AmendReply::Changed,
+            "a second amendment that expects {expected:?} must return `Changed` if its result differs"
+        );
         for caller in [intent.with_other_arguments(), intent] {
             assert_eq!(
                 replayed(store.claim(&caller.claim()).await).kept,
@@ -103,23 +143,55 @@ async fn a_delayed_request_does_not_unblock_a_key(store: &impl Store) {
     let intent = Intent::new();
     let (claim, grant) = intent.release_as_unknown(store).await;
     let run_again = intent.resolve(grant.fence, Resolution::RunAgain);
-    assert_eq!(expect_ok(store.resolve(&run_again).await), ResolveReply::Resolved);
+    assert_eq!(
+        expect_ok(store.resolve(&run_again).await),
+        ResolveReply::Resolved,
+        "resolving an unknown outcome with `RunAgain` must return `Resolved`"
+    );
     let fence = amended(store, &intent, Expected::Released(grant.fence), Amendment::Unknown).await;
 
-    assert_eq!(expect_ok(store.resolve(&run_again).await), ResolveReply::Changed);
+    assert_eq!(
+        expect_ok(store.resolve(&run_again).await),
+        ResolveReply::Changed,
+        "a delayed copy of a resolution must return `Changed` after an amendment"
+    );
     for grant in [Some(grant), None] {
-        assert_eq!(expect_ok(store.release(&intent.release(&claim, grant)).await), ReleaseReply::Unchanged);
+        assert_eq!(
+            expect_ok(store.release(&intent.release(&claim, grant)).await),
+            ReleaseReply::Unchanged,
+            "the previous owner's release with grant {grant:?} must return `Unchanged` after `amend` blocks the key"
+        );
     }
-    assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
-    assert_eq!(expect_ok(store.complete(&intent.complete(&claim, grant, "1", true)).await), CompleteReply::Lost);
-    assert_eq!(expect_ok(store.claim(&intent.claim()).await), ClaimReply::Unknown { fence });
+    assert_eq!(
+        expect_ok(store.renew(&intent.renew(&claim, grant, true)).await),
+        RenewReply::Lost,
+        "the previous owner's renewal must return `Lost` after `amend` blocks the key"
+    );
+    assert_eq!(
+        expect_ok(store.complete(&intent.complete(&claim, grant, "1", true)).await),
+        CompleteReply::Lost,
+        "the previous owner's completion must return `Lost` after `amend` blocks the key"
+    );
+    assert_eq!(
+        expect_ok(store.claim(&intent.claim()).await),
+        ClaimReply::Unknown { fence },
+        "a key that `amend` blocks must stay blocked, with the amendment's fencing token, after delayed requests"
+    );
 }
 
 async fn only_the_expected_status_is_forgotten(store: &impl Store) {
     let intent = Intent::new();
     let first = granted(store.claim(&long_claim(&intent)).await).fence;
-    assert_eq!(amend(store, &intent, Expected::InFlight(first), completed("1")).await, AmendReply::Running);
-    assert_eq!(amend(store, &intent, Expected::Unknown(first), Amendment::Forget).await, AmendReply::Running);
+    assert_eq!(
+        amend(store, &intent, Expected::InFlight(first), completed("1")).await,
+        AmendReply::Running,
+        "amending a running attempt with a result must return `Running`"
+    );
+    assert_eq!(
+        amend(store, &intent, Expected::Unknown(first), Amendment::Forget).await,
+        AmendReply::Running,
+        "`Forget` must return `Running` for a running attempt if it expects another status"
+    );
     amended(store, &intent, Expected::InFlight(first), Amendment::Forget).await;
 
     let claim = long_claim(&intent);
@@ -130,11 +202,23 @@ async fn only_the_expected_status_is_forgotten(store: &impl Store) {
     );
     expect_ok(store.complete(&intent.complete(&claim, grant, "1", false)).await);
     for outdated in [Expected::InFlight(grant.fence), Expected::Unknown(grant.fence)] {
-        assert_eq!(amend(store, &intent, outdated, Amendment::Forget).await, AmendReply::Changed);
+        assert_eq!(
+            amend(store, &intent, outdated, Amendment::Forget).await,
+            AmendReply::Changed,
+            "`Forget` must return `Changed` for a completed record if it expects {outdated:?}"
+        );
     }
-    assert_eq!(known(store, &intent).await.status, Status::Completed);
+    assert_eq!(
+        known(store, &intent).await.status,
+        Status::Completed,
+        "an amendment that returns `Changed` must not change the record's status"
+    );
     amend(store, &intent, Expected::Completed(grant.fence), Amendment::Forget).await;
-    assert_eq!(expect_ok(store.read(&intent.identity).await).record, None);
+    assert_eq!(
+        expect_ok(store.read(&intent.identity).await).record,
+        None,
+        "`Forget` must delete a completed record that has the expected status and fencing token"
+    );
 }
 
 async fn a_ttl_shrinks_only_on_request(store: &impl Store) {

@@ -36,7 +36,11 @@ async fn a_new_key_is_acquired(store: &impl Store) {
     let intent = Intent::new();
     let claim = intent.claim();
     let grant = granted(store.claim(&claim).await);
-    assert_eq!((grant.attempt, grant.origin, grant.fence), (1, Origin::Fresh, claim.proposed));
+    assert_eq!(
+        (grant.attempt, grant.origin, grant.fence),
+        (1, Origin::Fresh, claim.proposed),
+        "a claim on a new key must be attempt 1 with `Fresh` and the fencing token that it proposes"
+    );
 }
 
 async fn a_retried_claim_gets_the_same_grant(store: &impl Store) {
@@ -51,7 +55,11 @@ async fn a_retried_claim_gets_the_same_grant(store: &impl Store) {
     );
     let next = intent.claim();
     let taken_over = granted(store.claim(&next).await);
-    assert_eq!(taken_over.origin, Origin::Takeover);
+    assert_eq!(
+        taken_over.origin,
+        Origin::Takeover,
+        "a claim must be taken over once its lease has expired, even if retried"
+    );
     assert_eq!(granted(store.claim(&next).await), taken_over, "a retried takeover must get the same grant");
 }
 
@@ -61,7 +69,11 @@ async fn only_one_concurrent_claim_is_acquired(store: &impl Store) {
     let replies = futures_util::future::join_all(claims.iter().map(|claim| store.claim(claim))).await;
     let acquired = replies.iter().filter(|reply| matches!(reply, Ok(ClaimReply::Acquired(_)))).count();
     let in_flight = replies.iter().filter(|reply| matches!(reply, Ok(ClaimReply::InFlight { .. }))).count();
-    assert_eq!((acquired, in_flight), (1, 15));
+    assert_eq!(
+        (acquired, in_flight),
+        (1, 15),
+        "exactly one concurrent claim on a new key must be acquired, and the others must get `InFlight`"
+    );
 }
 
 async fn a_conflict_reports_the_remaining_lease(store: &impl Store) {
@@ -106,7 +118,11 @@ async fn an_expired_lease_is_taken_over(store: &impl Store) {
     let (_, first) = intent.acquire(store).await;
     intent.wait_for_expiry().await;
     let second = granted(store.claim(&intent.claim_from(Fence::new(0))).await);
-    assert_eq!((second.attempt, second.origin), (2, Origin::Takeover));
+    assert_eq!(
+        (second.attempt, second.origin),
+        (2, Origin::Takeover),
+        "a claim with `OnCrash::Rerun` after a crashed first attempt must be attempt 2 with `Takeover`"
+    );
     assert!(
         second.fence > first.fence,
         "a takeover must increase the fencing token, but got {} after {}",
@@ -118,9 +134,17 @@ async fn an_expired_lease_is_taken_over(store: &impl Store) {
 async fn a_released_key_can_be_claimed_again(store: &impl Store) {
     let intent = Intent::new();
     let (claim, first) = intent.acquire(store).await;
-    assert_eq!(expect_ok(store.release(&intent.release(&claim, Some(first))).await), ReleaseReply::Released);
+    assert_eq!(
+        expect_ok(store.release(&intent.release(&claim, Some(first))).await),
+        ReleaseReply::Released,
+        "the owner's release must return `Released`"
+    );
     let second = granted(store.claim(&intent.claim_from(Fence::new(0))).await);
-    assert_eq!((second.attempt, second.origin), (2, Origin::Fresh));
+    assert_eq!(
+        (second.attempt, second.origin),
+        (2, Origin::Fresh),
+        "a claim after a released first attempt must be attempt 2 with `Fresh`"
+    );
     assert!(
         second.fence > first.fence,
         "a claim after a release must increase the fencing token, but got {} after {}",
@@ -147,7 +171,11 @@ async fn a_finished_identity_is_replayed(store: &impl Store) {
     expect_ok(store.complete(&complete).await);
     for token in [intent.claim(), claim] {
         let replay = replayed(store.claim(&token).await);
-        assert_eq!((replay.fence, replay.attempt, replay.kept), (grant.fence, 1, complete.kept.clone()));
+        assert_eq!(
+            (replay.fence, replay.attempt, replay.kept),
+            (grant.fence, 1, complete.kept.clone()),
+            "a replay must have the completed attempt's fencing token, number and result"
+        );
     }
 }
 
@@ -156,10 +184,18 @@ async fn fencing_tokens_stay_exact_beyond_f64_precision(store: &impl Store) {
         let intent = Intent::new();
         let claim = intent.claim_from(Fence::new(big));
         let first = granted(store.claim(&claim).await);
-        assert_eq!(first.fence, Fence::new(big));
+        assert_eq!(
+            first.fence,
+            Fence::new(big),
+            "a new key must get exactly the proposed fencing token, however large"
+        );
         expect_ok(store.release(&intent.release(&claim, Some(first))).await);
         let second = granted(store.claim(&intent.claim_from(Fence::new(1))).await);
-        assert_eq!(second.fence, Fence::new(big + 1));
+        assert_eq!(
+            second.fence,
+            Fence::new(big + 1),
+            "a claim that proposes a lower fencing token must get exactly the previous one plus 1"
+        );
     }
 }
 
@@ -175,7 +211,11 @@ async fn on_crash_refuse_records_an_unknown_outcome(store: &impl Store) {
         );
     }
     let other = intent.with_other_arguments().claim_on_crash(OnCrash::Recover);
-    assert_eq!(expect_ok(store.claim(&other).await), ClaimReply::Mismatch);
+    assert_eq!(
+        expect_ok(store.claim(&other).await),
+        ClaimReply::Mismatch,
+        "a recovering claim with a different fingerprint must get `Mismatch`"
+    );
 }
 
 async fn the_policy_of_the_claim_that_finds_a_crash_applies(store: &impl Store) {
@@ -187,7 +227,11 @@ async fn the_policy_of_the_claim_that_finds_a_crash_applies(store: &impl Store) 
         "a recovering claim must get `InFlight` while the owner's lease is valid, but got {live:?}"
     );
     intent.wait_for_expiry().await;
-    assert_eq!(granted(store.claim(&intent.claim()).await).origin, Origin::Takeover);
+    assert_eq!(
+        granted(store.claim(&intent.claim()).await).origin,
+        Origin::Takeover,
+        "a claim with `OnCrash::Rerun` must take over, even if the crashed claim had `OnCrash::Refuse`"
+    );
 }
 
 async fn a_recovering_claim_acquires_an_unknown_outcome(store: &impl Store) {
@@ -199,7 +243,11 @@ async fn a_recovering_claim_acquires_an_unknown_outcome(store: &impl Store) {
     for intent in [crashed, unknown] {
         let claim = Claim { proposed: Fence::new(0), ..intent.claim_on_crash(OnCrash::Recover) };
         let grant = granted(store.claim(&claim).await);
-        assert_eq!((grant.attempt, grant.origin), (2, Origin::Recovering));
+        assert_eq!(
+            (grant.attempt, grant.origin),
+            (2, Origin::Recovering),
+            "a recovering claim after a crash or an unknown outcome must be the next attempt, with `Recovering`"
+        );
         assert!(
             grant.fence >= first.fence,
             "a recovering claim must not decrease the fencing token, but got {} after {}",
@@ -227,7 +275,11 @@ async fn an_unknown_outcome_survives_a_crash_while_recovering(store: &impl Store
         "after a recovering claim's lease has expired, a claim with `OnCrash::Rerun` must get `Unknown`"
     );
     let next = granted(store.claim(&intent.claim_on_crash(OnCrash::Recover)).await);
-    assert_eq!((next.attempt, next.origin), (3, Origin::Recovering));
+    assert_eq!(
+        (next.attempt, next.origin),
+        (3, Origin::Recovering),
+        "a recovering claim after a crashed recovery must be the next attempt, with `Recovering`"
+    );
     intent.wait_for_expiry().await;
     let next = granted(store.claim(&intent.claim_on_crash(OnCrash::Recover)).await);
     assert_eq!(
@@ -242,9 +294,17 @@ async fn an_unknown_outcome_survives_a_withdrawn_recovering_claim(store: &impl S
     intent.release_as_unknown(store).await;
     let recovering = intent.claim_on_crash(OnCrash::Recover);
     let grant = granted(store.claim(&recovering).await);
-    assert_eq!(expect_ok(store.release(&intent.release(&recovering, None)).await), ReleaseReply::Released);
+    assert_eq!(
+        expect_ok(store.release(&intent.release(&recovering, None)).await),
+        ReleaseReply::Released,
+        "withdrawing a recovering claim that is in flight must return `Released`"
+    );
     let reply = expect_ok(store.claim(&intent.claim()).await);
-    assert_eq!(reply, ClaimReply::Unknown { fence: grant.fence });
+    assert_eq!(
+        reply,
+        ClaimReply::Unknown { fence: grant.fence },
+        "after a recovering claim is withdrawn, a claim with `OnCrash::Rerun` must get `Unknown`"
+    );
 }
 
 async fn releasing_a_recovering_claim_clears_the_unknown_outcome(store: &impl Store) {
@@ -252,9 +312,17 @@ async fn releasing_a_recovering_claim_clears_the_unknown_outcome(store: &impl St
     intent.release_as_unknown(store).await;
     let recovering = intent.claim_on_crash(OnCrash::Recover);
     let grant = granted(store.claim(&recovering).await);
-    assert_eq!(expect_ok(store.release(&intent.release(&recovering, Some(grant))).await), ReleaseReply::Released);
+    assert_eq!(
+        expect_ok(store.release(&intent.release(&recovering, Some(grant))).await),
+        ReleaseReply::Released,
+        "releasing a recovering claim must return `Released`"
+    );
     let next = granted(store.claim(&intent.claim()).await);
-    assert_eq!((next.attempt, next.origin), (3, Origin::AfterTakeover));
+    assert_eq!(
+        (next.attempt, next.origin),
+        (3, Origin::AfterTakeover),
+        "the claim after a released recovering claim must be the next attempt, with `AfterTakeover`"
+    );
 }
 
 async fn an_exhausted_key_is_claimed_with_a_higher_limit(store: &impl Store) {
@@ -269,9 +337,17 @@ async fn an_exhausted_key_is_claimed_with_a_higher_limit(store: &impl Store) {
     );
     expect_ok(store.release(&intent.release(&first, Some(grant))).await);
     for _ in 0..2 {
-        assert_eq!(expect_ok(store.claim(&with_limit(1)).await), ClaimReply::Exhausted);
+        assert_eq!(
+            expect_ok(store.claim(&with_limit(1)).await),
+            ClaimReply::Exhausted,
+            "a claim must get `Exhausted` after the last allowed attempt is released"
+        );
     }
-    assert_eq!(granted(store.claim(&with_limit(2)).await).attempt, 2);
+    assert_eq!(
+        granted(store.claim(&with_limit(2)).await).attempt,
+        2,
+        "a claim that gets `Exhausted` must not count as an attempt"
+    );
 }
 
 /// A claim that fails with `Exhausted` must write nothing, so that the last owner's late completion is still accepted.
@@ -291,7 +367,15 @@ async fn an_exhausted_claim_leaves_a_crashed_attempt_unchanged(store: &impl Stor
             "a claim with `OnCrash::{on_crash:?}` must get `Exhausted` after the last allowed attempt has crashed"
         );
     }
-    assert_eq!(expect_ok(store.claim(&with_limit(unknown.claim_on_crash(OnCrash::Recover), 1)).await), exhausted);
+    assert_eq!(
+        expect_ok(store.claim(&with_limit(unknown.claim_on_crash(OnCrash::Recover), 1)).await),
+        exhausted,
+        "a recovering claim must get `Exhausted` if the last allowed attempt has an unknown outcome"
+    );
     let complete = crashed.complete(&claim, grant, "late", false);
-    assert_eq!(expect_ok(store.complete(&complete).await), CompleteReply::Completed);
+    assert_eq!(
+        expect_ok(store.complete(&complete).await),
+        CompleteReply::Completed,
+        "the last owner's late completion must return `Completed`, even after other claims got `Exhausted`"
+    );
 }

@@ -33,8 +33,16 @@ async fn a_retried_completion_is_idempotent(store: &impl Store) {
     let intent = Intent::new();
     let (claim, grant) = intent.acquire(store).await;
     let complete = intent.complete(&claim, grant, "1", true);
-    assert_eq!(expect_ok(store.complete(&complete).await), CompleteReply::Completed);
-    assert_eq!(expect_ok(store.complete(&complete).await), CompleteReply::Already);
+    assert_eq!(
+        expect_ok(store.complete(&complete).await),
+        CompleteReply::Completed,
+        "the owner's completion must return `Completed`"
+    );
+    assert_eq!(
+        expect_ok(store.complete(&complete).await),
+        CompleteReply::Already,
+        "a retried completion must return `Already`"
+    );
 }
 
 async fn a_late_completion_is_accepted_before_a_takeover(store: &impl Store) {
@@ -42,7 +50,11 @@ async fn a_late_completion_is_accepted_before_a_takeover(store: &impl Store) {
     let (claim, grant) = intent.acquire(store).await;
     intent.wait_for_expiry().await;
     let complete = intent.complete(&claim, grant, "1", false);
-    assert_eq!(expect_ok(store.complete(&complete).await), CompleteReply::Completed);
+    assert_eq!(
+        expect_ok(store.complete(&complete).await),
+        CompleteReply::Completed,
+        "a completion after the lease has expired must return `Completed`, unless the claim was taken over"
+    );
 }
 
 async fn a_completion_after_a_takeover_is_lost(store: &impl Store) {
@@ -75,9 +87,17 @@ async fn a_finished_record_is_never_changed(store: &impl Store) {
     intent.wait_for_expiry().await;
     let (next, next_grant) = intent.acquire(store).await;
     expect_ok(store.complete(&intent.complete(&next, next_grant, "next", false)).await);
-    assert_eq!(expect_ok(store.complete(&intent.complete(&claim, grant, "late", true)).await), CompleteReply::Lost);
+    assert_eq!(
+        expect_ok(store.complete(&intent.complete(&claim, grant, "late", true)).await),
+        CompleteReply::Lost,
+        "completing a claim that was taken over must return `Lost` after the new owner's completion"
+    );
     expect_ok(store.release(&intent.release(&next, Some(next_grant))).await);
-    assert_eq!(replayed(store.claim(&intent.claim()).await).kept.payload, "next");
+    assert_eq!(
+        replayed(store.claim(&intent.claim()).await).kept.payload,
+        "next",
+        "a late completion or release must not change a stored result"
+    );
 }
 
 async fn a_completion_restores_an_absent_record_only_on_request(store: &impl Store) {
@@ -85,13 +105,21 @@ async fn a_completion_restores_an_absent_record_only_on_request(store: &impl Sto
     let lost = Intent::new();
     let (claim, grant) = known.acquire(store).await;
     let complete = |restore| lost.complete(&claim, grant, "1", restore);
-    assert_eq!(expect_ok(store.complete(&complete(false)).await), CompleteReply::Absent);
+    assert_eq!(
+        expect_ok(store.complete(&complete(false)).await),
+        CompleteReply::Absent,
+        "a completion without `restore` must return `Absent` for a missing record"
+    );
     assert_eq!(
         expect_ok(store.complete(&complete(false)).await),
         CompleteReply::Absent,
         "a completion without `restore` must not create a record"
     );
-    assert_eq!(expect_ok(store.complete(&complete(true)).await), CompleteReply::Restored);
+    assert_eq!(
+        expect_ok(store.complete(&complete(true)).await),
+        CompleteReply::Restored,
+        "a completion with `restore` must return `Restored` for a missing record"
+    );
     replayed(store.claim(&lost.claim()).await);
 }
 
@@ -99,10 +127,22 @@ async fn a_late_owner_completes_an_unknown_outcome(store: &impl Store) {
     let intent = Intent::new();
     let (claim, grant) = intent.crash_as_unknown(store).await;
     let foreign = intent.complete(&intent.claim(), grant, "foreign", true);
-    assert_eq!(expect_ok(store.complete(&foreign).await), CompleteReply::Lost);
+    assert_eq!(
+        expect_ok(store.complete(&foreign).await),
+        CompleteReply::Lost,
+        "completing an attempt with a different owner token must return `Lost`, even if its outcome is unknown"
+    );
     let late = intent.complete(&claim, grant, "late", false);
-    assert_eq!(expect_ok(store.complete(&late).await), CompleteReply::Completed);
-    assert_eq!(replayed(store.claim(&intent.claim()).await).kept.payload, "late");
+    assert_eq!(
+        expect_ok(store.complete(&late).await),
+        CompleteReply::Completed,
+        "the owner's late completion must return `Completed`, even after its outcome is recorded as unknown"
+    );
+    assert_eq!(
+        replayed(store.claim(&intent.claim()).await).kept.payload,
+        "late",
+        "the owner's late result must replace the unknown outcome"
+    );
 }
 
 async fn a_recovered_result_is_stored(store: &impl Store) {
@@ -111,18 +151,38 @@ async fn a_recovered_result_is_stored(store: &impl Store) {
     let recovering = intent.claim_on_crash(OnCrash::Recover);
     let grant = granted(store.claim(&recovering).await);
     let found = intent.complete(&recovering, grant, "found", false);
-    assert_eq!(expect_ok(store.complete(&found).await), CompleteReply::Completed);
-    assert_eq!(replayed(store.claim(&intent.claim()).await).kept.payload, "found");
+    assert_eq!(
+        expect_ok(store.complete(&found).await),
+        CompleteReply::Completed,
+        "completing a recovering claim must return `Completed`"
+    );
+    assert_eq!(
+        replayed(store.claim(&intent.claim()).await).kept.payload,
+        "found",
+        "a recovered result must be replayed"
+    );
 }
 
 async fn a_final_error_is_replayed_as_an_error(store: &impl Store) {
     let intent = Intent::new();
     let (claim, grant) = intent.acquire(store).await;
     let failed = Complete { ending: Ending::Failed, ..intent.complete(&claim, grant, "1", false) };
-    assert_eq!(expect_ok(store.complete(&failed).await), CompleteReply::Completed);
-    assert_eq!(expect_ok(store.complete(&failed).await), CompleteReply::Already);
+    assert_eq!(
+        expect_ok(store.complete(&failed).await),
+        CompleteReply::Completed,
+        "the owner's completion with a final error must return `Completed`"
+    );
+    assert_eq!(
+        expect_ok(store.complete(&failed).await),
+        CompleteReply::Already,
+        "a retried completion with a final error must return `Already`"
+    );
     let replay = replayed(store.claim(&intent.claim()).await);
-    assert_eq!((replay.ending, replay.kept), (Ending::Failed, failed.kept.clone()));
+    assert_eq!(
+        (replay.ending, replay.kept),
+        (Ending::Failed, failed.kept.clone()),
+        "a final error must be replayed unchanged, with `Ending::Failed`"
+    );
     let completed = Complete { ending: Ending::Completed, ..failed };
     assert_eq!(
         expect_ok(store.complete(&completed).await),
@@ -142,9 +202,21 @@ async fn a_record_older_than_the_claim_counts_as_absent(store: &impl Store) {
         "a completion with `restore` must not replace another owner's claim while its lease is valid"
     );
     expect_ok(store.release(&past.release(&claim, Some(grant))).await);
-    assert_eq!(expect_ok(store.complete(&complete(false)).await), CompleteReply::Absent);
-    assert_eq!(expect_ok(store.complete(&complete(true)).await), CompleteReply::Restored);
-    assert_eq!(replayed(store.claim(&past.claim()).await).attempt, 2);
+    assert_eq!(
+        expect_ok(store.complete(&complete(false)).await),
+        CompleteReply::Absent,
+        "a completion without `restore` must return `Absent` if the record holds an earlier, released attempt"
+    );
+    assert_eq!(
+        expect_ok(store.complete(&complete(true)).await),
+        CompleteReply::Restored,
+        "a completion with `restore` must return `Restored` if the record holds an earlier, released attempt"
+    );
+    assert_eq!(
+        replayed(store.claim(&past.claim()).await).attempt,
+        2,
+        "a restored result must have the number of the attempt that produced it"
+    );
 }
 
 async fn a_payload_is_replayed_byte_for_byte(store: &impl Store) {
@@ -161,7 +233,11 @@ async fn a_payload_is_replayed_byte_for_byte(store: &impl Store) {
     let mut without = intent.complete(&claim, grant, "", false);
     without.kept = Kept::nothing();
     expect_ok(store.complete(&without).await);
-    assert_eq!(replayed(store.claim(&intent.claim()).await).kept, without.kept);
+    assert_eq!(
+        replayed(store.claim(&intent.claim()).await).kept,
+        without.kept,
+        "a result stored as `Kept::nothing()` must be replayed unchanged"
+    );
 }
 
 async fn a_result_expires_after_its_retention(store: &impl Store) {
@@ -172,7 +248,11 @@ async fn a_result_expires_after_its_retention(store: &impl Store) {
     expect_ok(store.complete(&complete).await);
     tokio::time::sleep(Duration::from_millis(150)).await;
     let next = granted(store.claim(&intent.claim()).await);
-    assert_eq!((next.attempt, next.origin), (1, Origin::Fresh));
+    assert_eq!(
+        (next.attempt, next.origin),
+        (1, Origin::Fresh),
+        "a claim after the retention has expired must be attempt 1 with `Fresh`"
+    );
     assert!(
         next.fence > grant.fence,
         "a claim after the retention has expired must get the higher fencing token that it proposes"

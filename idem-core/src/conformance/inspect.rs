@@ -34,22 +34,38 @@ async fn known(store: &impl Store, intent: &Intent) -> Inspection {
 
 async fn every_status_is_reported(store: &impl Store) {
     let intent = Intent::new();
-    assert_eq!(expect_ok(store.inspect(&intent.identity).await), InspectReply::Absent);
+    assert_eq!(
+        expect_ok(store.inspect(&intent.identity).await),
+        InspectReply::Absent,
+        "`inspect` must report a missing record as `Absent`"
+    );
 
     let (claim, grant) = intent.acquire(store).await;
     let inspection = known(store, &intent).await;
-    assert_eq!((inspection.fence, inspection.attempt), (grant.fence, 1));
+    assert_eq!(
+        (inspection.fence, inspection.attempt),
+        (grant.fence, 1),
+        "`inspect` must report the claim's fencing token and attempt number"
+    );
     assert!(
-        matches!(inspection.status, Status::InFlight { left } if !left.is_zero() && left <= Intent::LEASE + MS * 2)
+        matches!(inspection.status, Status::InFlight { left } if !left.is_zero() && left <= Intent::LEASE + MS * 2),
+        "a new claim must be `InFlight` with time left, at most its lease plus 2 ms, but got {inspection:?}"
     );
     assert!(
         inspection.expires_in.is_some_and(|ttl| ttl > Intent::LEASE && ttl <= MS * 60_000),
         "a new claim's remaining TTL must be above its lease and at most the requested TTL, but got {inspection:?}"
     );
-    assert!(inspection.age() < MS * 60_000);
+    assert!(
+        inspection.age() < MS * 60_000,
+        "a new claim's age, which is derived from its fencing token, must be under a minute, but got {inspection:?}"
+    );
 
     expect_ok(store.release(&intent.release(&claim, Some(grant))).await);
-    assert_eq!(known(store, &intent).await.status, Status::Released);
+    assert_eq!(
+        known(store, &intent).await.status,
+        Status::Released,
+        "`inspect` must report a released record as `Released`"
+    );
 
     for (ending, status) in [(Ending::Completed, Status::Completed), (Ending::Failed, Status::Failed)] {
         let intent = Intent::new();
@@ -57,8 +73,12 @@ async fn every_status_is_reported(store: &impl Store) {
         let long = vec![b'x'; 1 << 16];
         expect_ok(store.complete(&Complete { ending, ..intent.complete(&claim, grant, long, false) }).await);
         let inspection = known(store, &intent).await;
-        assert_eq!((inspection.status, inspection.fence, inspection.attempt), (status, grant.fence, 1));
-        assert!(!inspection.is_unresolved());
+        assert_eq!(
+            (inspection.status, inspection.fence, inspection.attempt),
+            (status, grant.fence, 1),
+            "`inspect` must report this finished attempt as `{status:?}`, with its fencing token and number"
+        );
+        assert!(!inspection.is_unresolved(), "a finished record must not be unresolved, but got {inspection:?}");
     }
 }
 
@@ -70,8 +90,15 @@ async fn crashed_and_unknown_attempts_are_both_unresolved(store: &impl Store) {
     crashed.wait_for_expiry().await;
     let crashed = known(store, &crashed).await;
     let unknown = known(store, &unknown).await;
-    assert_eq!((crashed.status, unknown.status), (Status::Crashed, Status::Unknown));
-    assert!(crashed.is_unresolved() && unknown.is_unresolved());
+    assert_eq!(
+        (crashed.status, unknown.status),
+        (Status::Crashed, Status::Unknown),
+        "`inspect` must report an expired lease as `Crashed` and a recorded unknown outcome as `Unknown`"
+    );
+    assert!(
+        crashed.is_unresolved() && unknown.is_unresolved(),
+        "a crashed attempt and an unknown outcome must both be unresolved, but got {crashed:?} and {unknown:?}"
+    );
     assert!(
         unknown.expires_in.is_some_and(|ttl| ttl > MS * 6 * 86_400_000),
         "an unknown outcome must be stored with a TTL of at least seven days, but got {unknown:?}"
@@ -88,7 +115,11 @@ async fn inspecting_does_not_change_the_record(store: &impl Store) {
         after.expires_in < before.expires_in,
         "the TTL must keep decreasing between inspections, but got {before:?} and then {after:?}"
     );
-    assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, false)).await), RenewReply::Renewed);
+    assert_eq!(
+        expect_ok(store.renew(&intent.renew(&claim, grant, false)).await),
+        RenewReply::Renewed,
+        "the owner's renewal must still return `Renewed` after an inspection"
+    );
 }
 
 /// The operation names contain characters that some stores treat as wildcards.

@@ -27,7 +27,11 @@ pub async fn all(store: &impl Store) {
 async fn a_claim_whose_reply_was_lost_is_released_by_its_token(store: &impl Store) {
     let intent = Intent::new();
     let (claim, _) = intent.acquire(store).await;
-    assert_eq!(expect_ok(store.release(&intent.release(&claim, None)).await), ReleaseReply::Released);
+    assert_eq!(
+        expect_ok(store.release(&intent.release(&claim, None)).await),
+        ReleaseReply::Released,
+        "a release with the owner token but no fencing token must return `Released` for an in-flight claim"
+    );
     granted(store.claim(&intent.claim()).await);
 }
 
@@ -36,7 +40,11 @@ async fn another_owners_claim_is_not_released(store: &impl Store) {
     let (_, grant) = intent.acquire(store).await;
     for fence in [Some(grant), None] {
         let foreign = intent.release(&intent.claim(), fence);
-        assert_eq!(expect_ok(store.release(&foreign).await), ReleaseReply::Unchanged);
+        assert_eq!(
+            expect_ok(store.release(&foreign).await),
+            ReleaseReply::Unchanged,
+            "a release with a different owner token and grant {fence:?} must return `Unchanged`"
+        );
     }
     let reply = expect_ok(store.claim(&intent.claim()).await);
     assert!(
@@ -48,14 +56,30 @@ async fn another_owners_claim_is_not_released(store: &impl Store) {
 async fn a_released_finished_or_absent_record_is_unchanged(store: &impl Store) {
     let intent = Intent::new();
     let absent = intent.release(&intent.claim(), None);
-    assert_eq!(expect_ok(store.release(&absent).await), ReleaseReply::Unchanged);
+    assert_eq!(
+        expect_ok(store.release(&absent).await),
+        ReleaseReply::Unchanged,
+        "releasing a missing record must return `Unchanged`"
+    );
     let (claim, grant) = intent.acquire(store).await;
     let release = intent.release(&claim, Some(grant));
-    assert_eq!(expect_ok(store.release(&release).await), ReleaseReply::Released);
-    assert_eq!(expect_ok(store.release(&release).await), ReleaseReply::Unchanged);
+    assert_eq!(
+        expect_ok(store.release(&release).await),
+        ReleaseReply::Released,
+        "the owner's release must return `Released`"
+    );
+    assert_eq!(
+        expect_ok(store.release(&release).await),
+        ReleaseReply::Unchanged,
+        "releasing a record that is already released must return `Unchanged`"
+    );
     let (claim, grant) = intent.acquire(store).await;
     expect_ok(store.complete(&intent.complete(&claim, grant, "1", false)).await);
-    assert_eq!(expect_ok(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Unchanged);
+    assert_eq!(
+        expect_ok(store.release(&intent.release(&claim, Some(grant))).await),
+        ReleaseReply::Unchanged,
+        "releasing a finished record must return `Unchanged`"
+    );
     replayed(store.claim(&intent.claim()).await);
 }
 
@@ -63,7 +87,7 @@ async fn attempts_are_counted_across_releases(store: &impl Store) {
     let intent = Intent::new();
     for attempt in 1..=70 {
         let (claim, grant) = intent.acquire(store).await;
-        assert_eq!(grant.attempt, attempt);
+        assert_eq!(grant.attempt, attempt, "attempts must be numbered consecutively from 1 across releases");
         expect_ok(store.release(&intent.release(&claim, Some(grant))).await);
     }
 }
@@ -91,16 +115,31 @@ async fn a_withdrawal_never_records_an_unknown_outcome(store: &impl Store) {
     let intent = Intent::new();
     let (claim, _) = intent.acquire(store).await;
     let release = Release { given_up: GivenUp::Unknown, ..intent.release(&claim, None) };
-    assert_eq!(expect_ok(store.release(&release).await), ReleaseReply::Released);
-    assert!(!granted(store.claim(&intent.claim()).await).origin.follows_takeover());
+    assert_eq!(
+        expect_ok(store.release(&release).await),
+        ReleaseReply::Released,
+        "a release without a fencing token must ignore `GivenUp::Unknown` and return `Released`"
+    );
+    assert!(
+        !granted(store.claim(&intent.claim()).await).origin.follows_takeover(),
+        "the claim after a withdrawn first claim must not report a takeover"
+    );
 }
 
 async fn a_late_owner_releases_an_unknown_outcome(store: &impl Store) {
     let intent = Intent::new();
     let (claim, grant) = intent.crash_as_unknown(store).await;
     let foreign = intent.release(&intent.claim(), Some(grant));
-    assert_eq!(expect_ok(store.release(&foreign).await), ReleaseReply::Unchanged);
-    assert_eq!(expect_ok(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Released);
+    assert_eq!(
+        expect_ok(store.release(&foreign).await),
+        ReleaseReply::Unchanged,
+        "releasing an unknown outcome with a different owner token must return `Unchanged`"
+    );
+    assert_eq!(
+        expect_ok(store.release(&intent.release(&claim, Some(grant))).await),
+        ReleaseReply::Released,
+        "the owner's late release must return `Released`, even after its outcome is recorded as unknown"
+    );
     let next = granted(store.claim(&intent.claim()).await);
     assert_eq!(
         (next.attempt, next.origin),
@@ -113,7 +152,11 @@ async fn a_rejection_allows_different_arguments(store: &impl Store) {
     let intent = Intent::new();
     let (claim, grant) = intent.acquire(store).await;
     let release = Release { given_up: GivenUp::Rejected, ..intent.release(&claim, Some(grant)) };
-    assert_eq!(expect_ok(store.release(&release).await), ReleaseReply::Released);
+    assert_eq!(
+        expect_ok(store.release(&release).await),
+        ReleaseReply::Released,
+        "the owner's release with `GivenUp::Rejected` must return `Released`"
+    );
     assert_eq!(
         expect_ok(store.claim(&claim).await),
         ClaimReply::Stale,
@@ -121,7 +164,11 @@ async fn a_rejection_allows_different_arguments(store: &impl Store) {
     );
     let corrected = intent.with_other_arguments();
     let (claim, grant) = corrected.acquire(store).await;
-    assert_eq!((grant.attempt, grant.origin), (2, Origin::AfterRejection));
+    assert_eq!(
+        (grant.attempt, grant.origin),
+        (2, Origin::AfterRejection),
+        "a claim after a rejected first attempt must be attempt 2 with `AfterRejection`"
+    );
     assert_eq!(
         expect_ok(store.claim(&intent.claim()).await),
         ClaimReply::Mismatch,
@@ -142,10 +189,18 @@ async fn a_rejection_after_a_takeover_keeps_the_key_bound(store: &impl Store) {
     intent.wait_for_expiry().await;
     let (claim, grant) = intent.acquire(store).await;
     let release = Release { given_up: GivenUp::Rejected, ..intent.release(&claim, Some(grant)) };
-    assert_eq!(expect_ok(store.release(&release).await), ReleaseReply::Released);
+    assert_eq!(
+        expect_ok(store.release(&release).await),
+        ReleaseReply::Released,
+        "releasing a takeover with `GivenUp::Rejected` must return `Released`"
+    );
     let reply = expect_ok(store.claim(&intent.with_other_arguments().claim()).await);
-    assert_eq!(reply, ClaimReply::Mismatch);
-    assert_eq!(granted(store.claim(&intent.claim()).await).origin, Origin::AfterTakeover);
+    assert_eq!(reply, ClaimReply::Mismatch, "a rejection after a takeover must keep the key bound to its fingerprint");
+    assert_eq!(
+        granted(store.claim(&intent.claim()).await).origin,
+        Origin::AfterTakeover,
+        "the claim after a takeover that was released with `GivenUp::Rejected` must report `AfterTakeover`"
+    );
 }
 
 /// A failed attempt may have had its side effect, so no later rejection erases its fingerprint.

@@ -39,10 +39,22 @@ async fn an_unknown_outcome_is_resolved_with_a_result(store: &impl Store) {
     for ending in [Ending::Completed, Ending::Failed] {
         let intent = Intent::new();
         let (_, grant) = intent.release_as_unknown(store).await;
-        assert_eq!(resolve(store, &intent, grant.fence, &finished(ending, "found")).await, ResolveReply::Resolved);
+        assert_eq!(
+            resolve(store, &intent, grant.fence, &finished(ending, "found")).await,
+            ResolveReply::Resolved,
+            "resolving an unknown outcome with `Ending::{ending:?}` must return `Resolved`"
+        );
         let stored = replayed(store.claim(&intent.claim()).await);
-        assert_eq!((stored.ending, &stored.kept.payload[..]), (ending, &b"found"[..]));
-        assert_eq!((stored.fence, stored.attempt), (grant.fence, grant.attempt));
+        assert_eq!(
+            (stored.ending, &stored.kept.payload[..]),
+            (ending, &b"found"[..]),
+            "a result that `resolve` stores must be replayed with the same ending and payload"
+        );
+        assert_eq!(
+            (stored.fence, stored.attempt),
+            (grant.fence, grant.attempt),
+            "resolving an attempt with a result must keep its fencing token and number"
+        );
         let reply = expect_ok(store.claim(&intent.with_other_arguments().claim()).await);
         assert_eq!(reply, ClaimReply::Mismatch, "resolving an unknown outcome must keep the key's fingerprint");
     }
@@ -52,7 +64,11 @@ async fn freeing_an_unknown_outcome_lets_the_next_call_run(store: &impl Store) {
     for resolution in [Resolution::RunAgain, Resolution::Forget, Resolution::ForgetRunning] {
         let intent = Intent::new();
         let (claim, grant) = intent.release_as_unknown(store).await;
-        assert_eq!(resolve(store, &intent, grant.fence, &resolution).await, ResolveReply::Resolved);
+        assert_eq!(
+            resolve(store, &intent, grant.fence, &resolution).await,
+            ResolveReply::Resolved,
+            "resolving an unknown outcome with `{resolution:?}` must return `Resolved`"
+        );
         let late = intent.complete(&claim, grant, "late", true);
         assert_eq!(
             expect_ok(store.complete(&late).await),
@@ -72,9 +88,21 @@ async fn a_crashed_attempt_is_resolved_like_an_unknown_outcome(store: &impl Stor
     let (_, freed_grant) = freed.acquire(store).await;
     completed.wait_for_expiry().await;
     let result = finished(Ending::Completed, "found");
-    assert_eq!(resolve(store, &completed, completed_grant.fence, &result).await, ResolveReply::Resolved);
-    assert_eq!(replayed(store.claim(&completed.claim()).await).kept.payload, "found");
-    assert_eq!(resolve(store, &freed, freed_grant.fence, &Resolution::Forget).await, ResolveReply::Resolved);
+    assert_eq!(
+        resolve(store, &completed, completed_grant.fence, &result).await,
+        ResolveReply::Resolved,
+        "resolving a crashed attempt with a result must return `Resolved`"
+    );
+    assert_eq!(
+        replayed(store.claim(&completed.claim()).await).kept.payload,
+        "found",
+        "a result that `resolve` stores for a crashed attempt must be replayed"
+    );
+    assert_eq!(
+        resolve(store, &freed, freed_grant.fence, &Resolution::Forget).await,
+        ResolveReply::Resolved,
+        "resolving a crashed attempt with `Forget` must return `Resolved`"
+    );
     assert_next_claim_is_first(&freed, store, freed_grant.fence).await;
 }
 
@@ -104,13 +132,33 @@ async fn only_forget_running_frees_a_running_attempt(store: &impl Store) {
     let intent = Intent::new();
     let (claim, grant) = intent.acquire(store).await;
     for resolution in [finished(Ending::Completed, "found"), Resolution::RunAgain, Resolution::Forget] {
-        assert_eq!(resolve(store, &intent, grant.fence, &resolution).await, ResolveReply::Running);
+        assert_eq!(
+            resolve(store, &intent, grant.fence, &resolution).await,
+            ResolveReply::Running,
+            "resolving a running attempt with `{resolution:?}` must return `Running`"
+        );
     }
-    assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, false)).await), RenewReply::Renewed);
+    assert_eq!(
+        expect_ok(store.renew(&intent.renew(&claim, grant, false)).await),
+        RenewReply::Renewed,
+        "a resolution that returns `Running` must leave the owner's claim renewable"
+    );
     let reply = resolve(store, &intent, grant.fence, &Resolution::ForgetRunning).await;
-    assert_eq!(reply, ResolveReply::Resolved);
-    assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
-    assert_eq!(expect_ok(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Unchanged);
+    assert_eq!(
+        reply,
+        ResolveReply::Resolved,
+        "resolving a running attempt with `ForgetRunning` must return `Resolved`"
+    );
+    assert_eq!(
+        expect_ok(store.renew(&intent.renew(&claim, grant, true)).await),
+        RenewReply::Lost,
+        "the previous owner's renewal must return `Lost` after `ForgetRunning`"
+    );
+    assert_eq!(
+        expect_ok(store.release(&intent.release(&claim, Some(grant))).await),
+        ReleaseReply::Unchanged,
+        "the previous owner's release must return `Unchanged` after `ForgetRunning`"
+    );
     assert_next_claim_is_first(&intent, store, grant.fence).await;
 }
 
@@ -134,15 +182,27 @@ async fn a_resolution_requires_the_current_fencing_token(store: &impl Store) {
     let intent = Intent::new();
     let resolutions = [finished(Ending::Completed, "1"), Resolution::RunAgain, Resolution::ForgetRunning];
     for resolution in &resolutions {
-        assert_eq!(resolve(store, &intent, Fence::new(1), resolution).await, ResolveReply::Absent);
+        assert_eq!(
+            resolve(store, &intent, Fence::new(1), resolution).await,
+            ResolveReply::Absent,
+            "resolving a missing record with `{resolution:?}` must return `Absent`"
+        );
     }
     let (_, grant) = intent.release_as_unknown(store).await;
     for resolution in &resolutions {
         let another = Fence::new(grant.fence.get() - 1);
-        assert_eq!(resolve(store, &intent, another, resolution).await, ResolveReply::Changed);
+        assert_eq!(
+            resolve(store, &intent, another, resolution).await,
+            ResolveReply::Changed,
+            "`{resolution:?}` must return `Changed` if its fencing token differs from the record's"
+        );
     }
     let reply = expect_ok(store.claim(&intent.claim()).await);
-    assert_eq!(reply, ClaimReply::Unknown { fence: grant.fence });
+    assert_eq!(
+        reply,
+        ClaimReply::Unknown { fence: grant.fence },
+        "a resolution with a different fencing token must not change an unknown outcome"
+    );
 }
 
 async fn a_finished_record_changes_only_if_it_is_forgotten(store: &impl Store) {
@@ -158,11 +218,27 @@ async fn a_finished_record_changes_only_if_it_is_forgotten(store: &impl Store) {
     let (claim, grant) = intent.acquire(store).await;
     expect_ok(store.complete(&intent.complete(&claim, grant, "its own", false)).await);
     for resolution in [found, Resolution::RunAgain] {
-        assert_eq!(resolve(store, &intent, grant.fence, &resolution).await, ResolveReply::Changed);
+        assert_eq!(
+            resolve(store, &intent, grant.fence, &resolution).await,
+            ResolveReply::Changed,
+            "resolving a record that has its own result with `{resolution:?}` must return `Changed`"
+        );
     }
-    assert_eq!(replayed(store.claim(&intent.claim()).await).kept.payload, "its own");
-    assert_eq!(resolve(store, &intent, grant.fence, &Resolution::Forget).await, ResolveReply::Resolved);
-    assert_eq!(resolve(store, &intent, grant.fence, &Resolution::Forget).await, ResolveReply::Absent);
+    assert_eq!(
+        replayed(store.claim(&intent.claim()).await).kept.payload,
+        "its own",
+        "a resolution that returns `Changed` must not change the stored result"
+    );
+    assert_eq!(
+        resolve(store, &intent, grant.fence, &Resolution::Forget).await,
+        ResolveReply::Resolved,
+        "resolving a finished record with `Forget` must return `Resolved`"
+    );
+    assert_eq!(
+        resolve(store, &intent, grant.fence, &Resolution::Forget).await,
+        ResolveReply::Absent,
+        "a retried `Forget` must return `Absent` after it has deleted a finished record"
+    );
     let next = granted(store.claim(&intent.with_other_arguments().claim()).await);
     assert_eq!(
         (next.attempt, next.origin),
@@ -179,25 +255,45 @@ async fn freeing_an_exhausted_key_resets_its_attempt_count(store: &impl Store) {
         let claim = limited();
         let grant = granted(store.claim(&claim).await);
         expect_ok(store.release(&intent.release(&claim, Some(grant))).await);
-        assert_eq!(expect_ok(store.claim(&limited()).await), ClaimReply::Exhausted);
+        assert_eq!(
+            expect_ok(store.claim(&limited()).await),
+            ClaimReply::Exhausted,
+            "a claim must get `Exhausted` after the last allowed attempt is released"
+        );
         for _ in 0..2 {
-            assert_eq!(resolve(store, &intent, grant.fence, &resolution).await, ResolveReply::Resolved);
+            assert_eq!(
+                resolve(store, &intent, grant.fence, &resolution).await,
+                ResolveReply::Resolved,
+                "resolving an exhausted key with `{resolution:?}` must return `Resolved`, even if retried"
+            );
         }
         assert_eq!(
             expect_ok(store.claim(&claim).await),
             ClaimReply::Stale,
             "a delayed copy of a released claim must get `Stale`, even after `resolve` frees the key"
         );
-        assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
+        assert_eq!(
+            expect_ok(store.renew(&intent.renew(&claim, grant, true)).await),
+            RenewReply::Lost,
+            "the previous owner's renewal must return `Lost` after `{resolution:?}` frees the key"
+        );
         let next = granted(store.claim(&limited()).await);
-        assert_eq!((next.attempt, next.origin), (1, Origin::Fresh));
+        assert_eq!(
+            (next.attempt, next.origin),
+            (1, Origin::Fresh),
+            "after `{resolution:?}` frees a released first attempt, a claim must be attempt 1 with `Fresh`"
+        );
         assert!(
             next.fence > grant.fence,
             "a claim on a freed key must increase the fencing token, but got {} after {}",
             next.fence,
             grant.fence
         );
-        assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
+        assert_eq!(
+            expect_ok(store.renew(&intent.renew(&claim, grant, true)).await),
+            RenewReply::Lost,
+            "the previous owner's renewal must return `Lost` after `{resolution:?}` and a new claim"
+        );
     }
 }
 
@@ -207,9 +303,21 @@ async fn a_late_owner_cannot_change_a_resolution(store: &impl Store) {
         let (claim, grant) = intent.release_as_unknown(store).await;
         resolve(store, &intent, grant.fence, &resolution).await;
         let late = intent.complete(&claim, grant, "late", true);
-        assert_eq!(expect_ok(store.complete(&late).await), CompleteReply::Lost);
-        assert_eq!(expect_ok(store.renew(&intent.renew(&claim, grant, true)).await), RenewReply::Lost);
-        assert_eq!(expect_ok(store.release(&intent.release(&claim, Some(grant))).await), ReleaseReply::Unchanged);
+        assert_eq!(
+            expect_ok(store.complete(&late).await),
+            CompleteReply::Lost,
+            "a late owner's completion with its own result must return `Lost` after `{resolution:?}`"
+        );
+        assert_eq!(
+            expect_ok(store.renew(&intent.renew(&claim, grant, true)).await),
+            RenewReply::Lost,
+            "a late owner's renewal must return `Lost` after `{resolution:?}`"
+        );
+        assert_eq!(
+            expect_ok(store.release(&intent.release(&claim, Some(grant))).await),
+            ReleaseReply::Unchanged,
+            "a late owner's release must return `Unchanged` after `{resolution:?}`"
+        );
         assert_eq!(
             resolve(store, &intent, grant.fence, &resolution).await,
             ResolveReply::Resolved,

@@ -42,7 +42,11 @@ async fn withdraw(store: &impl Store, claim: &Claim) -> (Status, u32) {
 async fn a_first_claim_leaves_only_its_fencing_token(store: &impl Store) {
     let intent = Intent::new();
     let (claim, grant) = intent.acquire(store).await;
-    assert_eq!(withdraw(store, &claim).await, (Status::Released, 0));
+    assert_eq!(
+        withdraw(store, &claim).await,
+        (Status::Released, 0),
+        "withdrawing a first claim must leave the record `Released` with no attempts"
+    );
     let next = granted(store.claim(&intent.with_other_arguments().claim_from(Fence::new(1))).await);
     assert!(
         next.attempt == 1 && next.fence > grant.fence && !next.origin.follows_takeover(),
@@ -61,7 +65,11 @@ async fn earlier_attempts_keep_their_count_and_binding(store: &impl Store) {
             expect_ok(store.release(&Release { given_up, ..intent.release(&claim, Some(grant)) }).await);
             if matches!(attempt, 1 | 63 | 64) {
                 let (claim, _) = intent.acquire(store).await;
-                assert_eq!(withdraw(store, &claim).await, (Status::Released, attempt));
+                assert_eq!(
+                    withdraw(store, &claim).await,
+                    (Status::Released, attempt),
+                    "a withdrawal after `GivenUp::{given_up:?}` must restore `Released` and the attempt count"
+                );
             }
         }
         let reply = expect_ok(store.claim(&intent.with_other_arguments().claim()).await);
@@ -78,14 +86,34 @@ async fn a_crash_stays_visible(store: &impl Store) {
     intent.acquire(store).await;
     intent.wait_for_expiry().await;
     let (claim, _) = intent.acquire(store).await;
-    assert_eq!(withdraw(store, &claim).await, (Status::Crashed, 1));
-    assert_eq!(expect_ok(store.claim(&intent.with_other_arguments().claim()).await), ClaimReply::Mismatch);
+    assert_eq!(
+        withdraw(store, &claim).await,
+        (Status::Crashed, 1),
+        "withdrawing a takeover must leave the record `Crashed` with its earlier attempt count"
+    );
+    assert_eq!(
+        expect_ok(store.claim(&intent.with_other_arguments().claim()).await),
+        ClaimReply::Mismatch,
+        "withdrawing a takeover must keep the key bound to its fingerprint"
+    );
     let (claim, grant) = intent.acquire(store).await;
-    assert_eq!((grant.attempt, grant.origin), (2, Origin::Takeover));
+    assert_eq!(
+        (grant.attempt, grant.origin),
+        (2, Origin::Takeover),
+        "after a withdrawn takeover, a claim with `OnCrash::Rerun` must take over with the same attempt number"
+    );
     expect_ok(store.release(&intent.release(&claim, Some(grant))).await);
     let (claim, _) = intent.acquire(store).await;
-    assert_eq!(withdraw(store, &claim).await, (Status::Released, 2));
-    assert_eq!(intent.acquire(store).await.1.origin, Origin::AfterTakeover);
+    assert_eq!(
+        withdraw(store, &claim).await,
+        (Status::Released, 2),
+        "withdrawing the claim after a released takeover must restore `Released` and the attempt count"
+    );
+    assert_eq!(
+        intent.acquire(store).await.1.origin,
+        Origin::AfterTakeover,
+        "a withdrawal must preserve `AfterTakeover` for the next claim"
+    );
 }
 
 async fn an_unknown_outcome_stays_visible(store: &impl Store) {
@@ -93,9 +121,21 @@ async fn an_unknown_outcome_stays_visible(store: &impl Store) {
     intent.release_as_unknown(store).await;
     let claim = intent.claim_on_crash(OnCrash::Recover);
     let grant = granted(store.claim(&claim).await);
-    assert_eq!(withdraw(store, &claim).await, (Status::Crashed, 1));
-    assert_eq!(expect_ok(store.claim(&intent.claim()).await), ClaimReply::Unknown { fence: grant.fence });
-    assert_eq!(withdraw(store, &claim).await, (Status::Unknown, 1));
+    assert_eq!(
+        withdraw(store, &claim).await,
+        (Status::Crashed, 1),
+        "withdrawing a recovering claim must leave the record `Crashed` with its earlier attempt count"
+    );
+    assert_eq!(
+        expect_ok(store.claim(&intent.claim()).await),
+        ClaimReply::Unknown { fence: grant.fence },
+        "after a recovering claim is withdrawn, a claim with `OnCrash::Rerun` must get `Unknown`"
+    );
+    assert_eq!(
+        withdraw(store, &claim).await,
+        (Status::Unknown, 1),
+        "a retried withdrawal must not change an unknown outcome or its attempt count"
+    );
 }
 
 async fn a_late_withdrawal_does_not_count_as_an_attempt(store: &impl Store) {
@@ -103,9 +143,17 @@ async fn a_late_withdrawal_does_not_count_as_an_attempt(store: &impl Store) {
     let second = Intent::new();
     second.acquire(store).await;
     let (claim, _) = first.crash_as_unknown(store).await;
-    assert_eq!(withdraw(store, &claim).await, (Status::Released, 0));
+    assert_eq!(
+        withdraw(store, &claim).await,
+        (Status::Released, 0),
+        "withdrawing a first claim that is recorded as unknown must leave the record `Released` with no attempts"
+    );
     let (takeover, _) = second.crash_as_unknown(store).await;
-    assert_eq!(withdraw(store, &takeover).await, (Status::Unknown, 1));
+    assert_eq!(
+        withdraw(store, &takeover).await,
+        (Status::Unknown, 1),
+        "withdrawing a takeover that is recorded as unknown must keep `Unknown` and restore the attempt count"
+    );
 }
 
 /// Simulates a failover after which the store has a withdrawn claim, but has lost the claim that followed it. The owner
@@ -120,6 +168,14 @@ async fn a_lost_claim_is_restored_over_a_withdrawn_one(store: &impl Store) {
         withdraw(store, &claim).await;
     }
     let lost = Claim { identity: renewing.identity.clone(), ..lost };
-    assert_eq!(expect_ok(store.renew(&renewing.renew(&lost, grant, true)).await), RenewReply::Restored);
-    assert_eq!(expect_ok(store.complete(&completing.complete(&lost, grant, "1", true)).await), CompleteReply::Restored);
+    assert_eq!(
+        expect_ok(store.renew(&renewing.renew(&lost, grant, true)).await),
+        RenewReply::Restored,
+        "a renewal with `restore` must return `Restored` if the record holds an older, withdrawn first claim"
+    );
+    assert_eq!(
+        expect_ok(store.complete(&completing.complete(&lost, grant, "1", true)).await),
+        CompleteReply::Restored,
+        "a completion with `restore` must return `Restored` if the record holds an older, withdrawn first claim"
+    );
 }
