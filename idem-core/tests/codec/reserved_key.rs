@@ -39,9 +39,14 @@ fn a_nested_argument_is_compared_as_bytes() {
 #[test]
 fn an_argument_with_the_name_elsewhere_is_still_compared_as_a_value() {
     let longer = format!("{KEY}s");
-    for value in
-        [json!([KEY]), json!(text(3)), json!({ "$a": KEY }), json!({ longer: "1" }), json!({ "!": 1, KEY: "1" })]
-    {
+    for value in [
+        json!(KEY),
+        json!([KEY]),
+        json!(text(3)),
+        json!({ "$a": KEY }),
+        json!({ longer: "1" }),
+        json!({ "!": 1, KEY: "1" }),
+    ] {
         assert_eq!(Fingerprint::of(&raw(format!("{value:#}"))), Fingerprint::of(&value), "{value}");
     }
 }
