@@ -77,7 +77,7 @@ impl Operation {
 
         let compares_self = has_self && !compares_nothing && !skipped.iter().any(|name| name == "self");
         let scope = args.scope.map(|scope| scope.value);
-        let left_out: Vec<_> = scope.iter().flat_map(elements).chain(&skipped).chain(&options.tx).collect();
+        let left_out: Vec<_> = scope.iter().flat_map(elements).chain(&skipped).collect();
         missed.retain(|missed| !compares_nothing && !left_out.iter().any(|name| is_same(name, &missed.ident)));
         // An element of the key is compared by its name, so either of two `#[cfg]` arguments is.
         missed.retain(|missed| !(missed.is_repeated && elements(&key).any(|name| *name == missed.ident)));
