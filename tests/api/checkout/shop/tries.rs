@@ -197,6 +197,45 @@ async fn a_webhook_books_a_try_without_a_result_once_and_resolves_its_record() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_webhook_that_arrives_before_the_reply_succeeds_without_a_redelivery() {
+    async fn check<R: Recipe>() {
+        let tries = Tries::<R>::new().await;
+        let row = tries.insert_try("visa", None);
+        let webhook = async {
+            sleep(Duration::from_millis(500)).await;
+            let handled = survive(tries.engine(), tries.payments.on_charge_ended(&row, Charged::Paid)).await;
+            assert!(matches!(handled, Some(Ok(()))), "{handled:?}");
+        };
+        tokio::join!(tries.settle_open_try(), webhook);
+        tries.assert_settled().await;
+    }
+    check::<WithLookup>().await;
+    check::<WithoutLookup>().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_webhook_charges_nothing_after_the_record_and_the_provider_key_are_gone() {
+    let mut tries = replay::<Tries<WithoutLookup>>(&[Event::Pay("visa", None), Event::LoseStore]).await;
+    tries.payments.provider.lock().expire_keys();
+    tries.apply(Event::Webhook).await;
+    assert_eq!(tries.paid(), [4200]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pending_charge_keeps_its_try_open_until_its_final_status_is_booked() {
+    let [debit, visa] = ["debit", "visa"].map(|card| Event::Pay(card, None));
+    for end in [Event::Approve, Event::Cancel] {
+        let by_job = replay::<Tries<WithLookup>>(&[debit, visa, end, Event::Job]).await;
+        by_job.assert_settled().await;
+        assert_eq!(by_job.rows().len(), 1);
+
+        let by_webhook = replay::<Tries<WithoutLookup>>(&[debit, visa, end, Event::Webhook]).await;
+        by_webhook.assert_settled().await;
+        assert_eq!(by_webhook.rows().len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cart_can_change_after_a_lost_request_was_resent_and_declined() {
     let events =
         [Event::Pay("declined", Some(Fault::Timeout)), Event::Job, Event::ChangeCart, Event::Pay("visa", None)];

@@ -56,6 +56,7 @@ impl Recipe for WithLookup {
         name = "payments.charge",
         key = (order, number),
         retention = "30d",
+        wait = "5s", // the webhook can arrive before the reply
         at_most_once,
         reject = |error| matches!(error, ShopError::Unreachable),
         recover = self.find_charge(order, number),
@@ -89,6 +90,7 @@ impl Recipe for WithoutLookup {
         name = "payments.charge",
         key = (order, number),
         retention = "30d",
+        wait = "5s", // the webhook can arrive before the reply
         at_most_once,
         reject = |error| matches!(error, ShopError::Unreachable),
         detach,

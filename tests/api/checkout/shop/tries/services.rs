@@ -19,6 +19,8 @@ pub(crate) enum Charged {
     Unpaid,
     /// The customer must approve the charge at this URL.
     Challenged(String),
+    /// The provider has accepted the charge, and reports its final status later.
+    Pending,
 }
 
 /// A row of the database, or a charge at the provider.
@@ -33,7 +35,7 @@ pub(crate) struct Try {
 
 impl Try {
     pub(super) fn is_open(&self) -> bool {
-        matches!(self.state, None | Some(Charged::Challenged(_)))
+        !matches!(self.state, Some(Charged::Paid | Charged::Unpaid))
     }
 }
 
@@ -136,13 +138,18 @@ impl Account {
         let state = match request.card.as_str() {
             "declined" => Charged::Unpaid,
             "challenge" => Charged::Challenged("/approve".to_owned()),
+            "debit" => Charged::Pending,
             _ => Charged::Paid,
         };
         self.charges.push(Try { state: Some(state.clone()), ..request });
         Saved::Reply(state)
     }
 
-    /// Completes the pending requests, and then ends the challenges with `end`.
+    pub(super) fn expire_keys(&mut self) {
+        self.saved.clear();
+    }
+
+    /// Completes the pending requests, and then ends the open charges with `end`.
     pub(super) fn settle(&mut self, end: &Charged) {
         for (key, saved) in self.saved.clone() {
             if let Saved::InUse(request) = saved {
