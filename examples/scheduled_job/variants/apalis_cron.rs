@@ -1,4 +1,5 @@
 // To use apalis-cron, add this to `job.rs`, and call it instead of `follow`.
+// It needs `apalis = "1"`, `apalis-cron = "1"` and `chrono-tz = "0.10"`.
 
 async fn start_scheduler(expression: &str, zone: chrono_tz::Tz) -> Result<()> {
     let schedule: cron::Schedule = expression.parse()?;

@@ -1,4 +1,5 @@
 // To use tokio-cron-scheduler, add this to `job.rs`, and call it instead of `follow`.
+// It needs `tokio-cron-scheduler = "0.15"`, `croner = "3"` and `chrono-tz = "0.10"`.
 
 async fn start_scheduler(expression: &str, zone: chrono_tz::Tz) -> Result<()> {
     use chrono::SubsecRound as _;
