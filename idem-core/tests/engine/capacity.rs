@@ -85,7 +85,7 @@ async fn a_full_store_refuses_new_keys_under_any_outage_policy_and_records_the_r
     for on_outage in [OnOutage::Refuse, OnOutage::RunUnprotected] {
         let engine = bounded(1, Policy::new().on_outage(on_outage));
         let running = engine.operation("pay").key(&0).run(async |_| {
-            let error = runs(&engine, 1).await.expect_err("there is no room");
+            let error = runs(&engine, 1).await.expect_err("the store is full");
             assert!(matches!(error.kind(), ErrorKind::Store(_)) && error.is_retryable() && !error.may_have_run());
             let cause = error.source().and_then(|error| error.source()).expect("a cause").to_string();
             assert!(cause.starts_with("the in-memory store is full"), "{cause}");
@@ -101,7 +101,7 @@ async fn a_crash_can_be_taken_over_in_a_full_store_and_frees_its_room_when_it_ex
     let engine = bounded(1, Policy::new());
     crash(&engine, 0).await;
     sleep(Duration::from_secs(60)).await;
-    runs(&engine, 1).await.expect_err("there is no room");
+    runs(&engine, 1).await.expect_err("the store is full");
     assert_eq!(runs(&engine, 0).await, Ok(true));
     crash(&engine, 1).await;
     sleep(2 * DAY).await;
@@ -122,6 +122,6 @@ async fn a_full_store_restores_a_lost_result() {
     let claim = lost.claim();
     let complete = lost.complete(&claim, Grant::of(&claim.first_record()).expect("in flight"), "1", true);
     assert_eq!(store.complete(&complete).await.expect("a reply"), CompleteReply::Restored);
-    store.claim(&conformance::Intent::new().claim()).await.expect_err("there is no room");
+    store.claim(&conformance::Intent::new().claim()).await.expect_err("the store is full");
     assert_eq!(store.list(&List::first(None)).await.expect("a page").found.len(), 1);
 }

@@ -228,7 +228,7 @@ async fn a_failover_to_a_stale_replica_is_not_counted_as_a_lost_lease() {
         sleep(LEASE).await;
         Ok::<Outcome<u32>, Error>(1.into())
     });
-    assert!(!run.await.expect("nobody took over").is_recorded());
+    assert!(!run.await.expect("no other call has taken over").is_recorded());
     let measured = Measured::take(&snapshotter);
     assert_eq!((measured.count(LEASES_LOST, &[]), measured.count(UNRECORDED, &[])), (0, 1));
 }

@@ -26,7 +26,7 @@ fn call(engine: &Engine) -> Call {
     engine.operation("pay").policy(policy).key("k")
 }
 
-/// Returns the warnings about a repeat that are logged when `slow` is superseded after four seconds.
+/// Returns the warnings about a second run that are logged when `slow` is superseded after four seconds.
 async fn warnings(engine: &Engine, slow: impl Future<Output = Result<u32, PayError>>) -> Vec<String> {
     let (traced, _tracing) = Traced::begin();
     let successor = async {

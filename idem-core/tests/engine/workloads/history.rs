@@ -123,7 +123,7 @@ pub(super) enum Ending {
     },
     /// The call returned an error of its own body or lookup.
     Failed,
-    /// The call returned an error of idem.
+    /// The call returned an idem error.
     Refused(Error),
     Panicked,
     Dropped,

@@ -187,7 +187,7 @@ impl<'a> Run<'a> {
         (timing::unsent(self.timeout) * 2).min(self.operation(call).lease() / 2)
     }
 
-    /// Returns whether a fault is the only one that the call meets, and no earlier one still affects the engine.
+    /// Returns whether a fault is the only one during the call, and no earlier one still affects the engine.
     pub(super) fn is_isolated(&self, fault: &Fault, call: &Call) -> bool {
         // The engine forgets a failure after one idle timeout, and requests are sent a little before the fault.
         let memory = self.timeout + self.timeout / 4;

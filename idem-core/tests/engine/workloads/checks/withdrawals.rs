@@ -65,7 +65,7 @@ fn early_withdrawals<'a>(grant: &Grant<'a>) -> impl Iterator<Item = &'a Exchange
 pub(super) fn is_overtaken_for_good(run: &Run<'_>, grant: &Grant<'_>) -> bool {
     let call = grant.call;
     let Some(withdrawn_at) = early_withdrawals(grant).next().map(|exchange| exchange.sent_at) else {
-        // A copy of the claim can also arrive after a retry was answered, which leaves nothing to withdraw.
+        // A copy of the claim can also arrive after the reply to a retry, which leaves nothing to withdraw.
         let is_answered_retry = |it: &Exchange| {
             let is_retry = matches!(it.request, Request::Claim(_)) && it.sent_at > grant.sent_at;
             is_retry && it.received_at.is_some_and(|at| at <= grant.at)

@@ -1,6 +1,6 @@
 //! Draws the pauses of processes and the faults of servers.
 //!
-//! A fault at a random time rarely meets anything delicate, so most of them begin near a *moment*: the start or end of
+//! A fault at a random time rarely exposes a race, so most of them begin near a *moment*: the start or end of
 //! a process, a wave of calls, or the end of a pause.
 
 use std::ops::Range;
@@ -47,7 +47,7 @@ impl Draw {
         service.faults.sort_by_key(|fault| fault.period.start);
     }
 
-    /// Returns the faults of one server that are tied to a thaw or a wave.
+    /// Returns the faults of one server that are tied to the end of a pause or to a wave.
     fn timed_faults(&mut self, service: &Service) -> Vec<(FaultKind, Range<Duration>)> {
         let mut faults = Vec::new();
         if self.has(Ingredient::RoughThaw) {

@@ -57,7 +57,7 @@ pub(super) enum Ingredient {
     Full,
     Refusals,
     LongOutage,
-    /// Each of the first waves of calls meets a short fault.
+    /// Each of the first waves of calls runs into a short fault.
     Flapping,
     // Processes and time.
     SecondProcess,

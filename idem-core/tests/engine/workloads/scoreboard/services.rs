@@ -126,7 +126,7 @@ fn slow_loop_outage() -> Service {
     Service { faults: vec![fault(FaultKind::Stall, 1000..60_000)], ..service }
 }
 
-/// A hundred duplicates at a time meet a cache in front of a slow link.
+/// A hundred duplicates at a time reach a cache in front of a slow link.
 fn cached_herd() -> Service {
     let hot = Operation { name: "hot", load: Load::HotKey(ms(3)), period: ms(2000)..ms(3000), ..notify() };
     service(Backend { round_trip: ms(300), handshake: 0, is_cached: true, ..REDIS }, vec![hot])
@@ -195,7 +195,7 @@ fn revoked(millis: Range<u64>) -> Service {
     Service { faults: vec![fault(FaultKind::Misconfigured, millis)], ..service(backend, vec![import]) }
 }
 
-/// One wave of calls meets an outage, and the next one is blocked while it connects.
+/// One wave of calls arrives during an outage, and the next one is blocked while it connects.
 fn blocked_after_outage() -> Service {
     Service { faults: vec![fault(FaultKind::Down, 0..500)], ..blocked(REDIS, ms(1000), ms(3001)..ms(3700)) }
 }
