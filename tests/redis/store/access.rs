@@ -9,7 +9,7 @@ use idem_core::{Engine, Error, ErrorKind, Fallback, Identity, OnConflict, Policy
 use idem_redis::{RedisStore, RedisStoreBuilder};
 use test_support::{RedisServer, Reply};
 
-use crate::callers::AMPLE;
+use crate::callers::MAX_WAIT;
 
 const DOCUMENT: &str = include_str!("../../../docs/operating-redis.md");
 
@@ -111,7 +111,7 @@ async fn a_rejection_changes_nothing_if_any_store_denies_its_finding() {
     let unlimited = RedisStoreBuilder::from_url(&server.url()).expect("a URL").prefix("new").build().expect("a store");
     let moving = Engine::builder(unlimited).fallback(Fallback::new().store(limited()));
     for (key, builder) in [("alone", Engine::builder(limited())), ("moving", moving)] {
-        let engine = builder.store_timeout(AMPLE).build().expect("an engine");
+        let engine = builder.store_timeout(MAX_WAIT).build().expect("an engine");
         let call = || engine.operation("pay").key(key);
         assert_eq!(call().run(async |_| Err::<u32, _>(None::<Error>)).await, Err(None));
         let identity = Identity::new("pay", None, &Key::of(key).expect("a key"));

@@ -8,7 +8,7 @@ use idem_core::{Engine, Error, Outcome};
 use idem_redis::RedisStore;
 
 /// A generous timeout for conditions that are expected to hold eventually.
-pub(crate) const AMPLE: Duration = Duration::from_secs(30);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(30);
 
 pub(crate) fn engine_at(url: &str) -> Engine {
     Engine::new(RedisStore::from_url(url).expect("a URL"))
@@ -30,7 +30,7 @@ pub(crate) fn record_of(key: &str) -> String {
 pub(crate) async fn until_it_succeeds(engine: &Engine, key: &str) {
     let began = Instant::now();
     while call(engine, key).await.is_err() {
-        assert!(began.elapsed() < AMPLE, "the call for {key} never succeeded");
+        assert!(began.elapsed() < MAX_WAIT, "the call for {key} never succeeded");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::callers::{AMPLE, Callers, call, engine_at, record_of, until_it_succeeds};
+use crate::callers::{Callers, MAX_WAIT, call, engine_at, record_of, until_it_succeeds};
 use crate::servers::{patient, without_timeouts};
 
 const DOCUMENT: &str = include_str!("../../../docs/operating-redis.md");
@@ -64,7 +64,7 @@ async fn a_first_call_is_two_commands_once_the_slot_map_is_known() {
     assert!(errors(&cluster, "MOVED") > 0, "no call was redirected");
     // The slot map is fetched in the background, so the calls can finish first.
     let mut fetches = 0;
-    expect_within(AMPLE, || {
+    expect_within(MAX_WAIT, || {
         fetches += seen().iter().filter(|name| *name == "CLUSTER").count();
         fetches > 0
     });
@@ -92,11 +92,11 @@ async fn a_slot_migration_fails_no_call_and_runs_no_body_twice() {
     let slots = 0..1500;
     cluster.begin_move(slots.clone(), 0, 1).expect("the migration starts");
     // New keys are now redirected to the target primary.
-    expect_within(AMPLE, || errors(&cluster, "ASK") > 20);
+    expect_within(MAX_WAIT, || errors(&cluster, "ASK") > 20);
     // Count before any slot moves, because the store may have a new slot map by the time the last one has.
     let moved = errors(&cluster, "MOVED");
     cluster.end_move(slots, 0, 1).expect("the migration finishes");
-    expect_within(AMPLE, || errors(&cluster, "MOVED") > moved);
+    expect_within(MAX_WAIT, || errors(&cluster, "MOVED") > moved);
     for called in callers.stop().await.into_iter().flatten() {
         assert!(called.result.expect("executed"));
         assert!(!call(&engine, &called.key).await.expect("replayed"), "{} ran twice", called.key);
@@ -127,7 +127,7 @@ async fn a_frozen_primary_blocks_no_other_shard_and_its_replica_takes_over() {
     cluster.end_move(slot, 1, 2).expect("the migration finishes");
     loop {
         for key in &others {
-            let called = timeout(AMPLE, call(&untimed, key)).await;
+            let called = timeout(MAX_WAIT, call(&untimed, key)).await;
             called.expect("the call does not wait for the frozen primary").expect("a healthy primary");
         }
         if waits.is_finished() {
@@ -146,7 +146,7 @@ async fn a_planned_failover_loses_no_result() {
     let callers = Callers::start(&engine, 8);
     let new = &cluster.replicas[0];
     new.accepts(&["CLUSTER", "FAILOVER"]).expect("accepted");
-    expect_within(AMPLE, || new.info("replication").contains("role:master"));
+    expect_within(MAX_WAIT, || new.info("replication").contains("role:master"));
     until_it_succeeds(&engine, &key_on(&cluster, 0, "after")).await;
     for called in callers.stop().await.into_iter().flatten().filter(|called| called.result.is_ok()) {
         assert!(!call(&engine, &called.key).await.expect("replayed"), "{} was lost", called.key);
@@ -186,7 +186,7 @@ async fn killed_connections_are_replaced_under_64_callers() {
                 calls[caller] += 1;
             }
         };
-        timeout(AMPLE, most_continue).await.expect("most callers continue without a timeout");
+        timeout(MAX_WAIT, most_continue).await.expect("most callers continue without a timeout");
     }
 }
 
@@ -206,7 +206,7 @@ async fn a_redirect_to_the_same_address_opens_a_new_connection() {
         let reply = old.command(&["GET", &record_of(&key)]).expect("a reply");
         matches!(reply, Reply::Error(text) if text.ends_with(&port))
     };
-    expect_within(AMPLE, redirects_to_proxy);
+    expect_within(MAX_WAIT, redirects_to_proxy);
     // A connection that was just made would not be replaced.
     tokio::time::sleep(Duration::from_secs(1)).await;
     proxy.retarget(new.port());

@@ -8,7 +8,7 @@ use idem_core::{Error, ErrorKind, OnOutage, Outcome, Policy};
 use idem_redis::RedisStore;
 use test_support::{Cluster, RedisServer, expect_within};
 
-use crate::callers::{AMPLE, call};
+use crate::callers::{MAX_WAIT, call};
 use crate::cluster::key_on;
 use crate::servers::{is_redis_6, patient, reply, run, server};
 
@@ -70,7 +70,7 @@ async fn a_cluster_node_that_reports_standalone_mode_is_used() {
     let other = &cluster.masters[1];
     let port = relay(other, &[("_mode:cluster\r\nos:", "_mode:standalone\r\n")]);
     run(other, &format!("CONFIG SET cluster-announce-port {port}"));
-    expect_within(AMPLE, || reply(seed, "CLUSTER NODES").contains(&format!(":{port}@")));
+    expect_within(MAX_WAIT, || reply(seed, "CLUSTER NODES").contains(&format!(":{port}@")));
     let engine = patient(RedisStore::from_url(&seed.url()).unwrap());
     let key = key_on(&cluster, 1, "k");
     assert!(call(&engine, &key).await.unwrap());

@@ -8,7 +8,7 @@ use idem_core::store::StoreError;
 use idem_redis::{RedisStore, RedisStoreBuilder};
 use test_support::{Command, Monitor, Proxy, RedisServer, find_program};
 
-use crate::callers::AMPLE;
+use crate::callers::MAX_WAIT;
 use crate::servers::{is_redis_6, run, server};
 
 /// A default store and one that only uses scripts.
@@ -16,7 +16,7 @@ fn stores(url: &str) -> [RedisStore; 2] {
     let builder = || RedisStoreBuilder::from_url(url).unwrap();
     [builder(), builder().scripts_only()].map(|builder| {
         let mut store = builder.build().unwrap();
-        store.set_timeout(AMPLE);
+        store.set_timeout(MAX_WAIT);
         store
     })
 }

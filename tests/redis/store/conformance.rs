@@ -4,7 +4,7 @@ use idem_core::{Durability, conformance};
 use idem_redis::{RedisStore, RedisStoreBuilder};
 use test_support::{Cluster, RedisServer};
 
-use crate::callers::AMPLE;
+use crate::callers::MAX_WAIT;
 use crate::servers::{run, server};
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn a_replicated_store_confirms_only_what_it_holds() {
     let primary = server();
     let replica = server();
     run(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    test_support::expect_within(AMPLE, || primary.info("replication").contains("state=online"));
+    test_support::expect_within(MAX_WAIT, || primary.info("replication").contains("state=online"));
     let store = RedisStore::from_url(&primary.url()).expect("a URL");
-    conformance::confirm::reaches(&store, Durability::Replicated { replicas: 1, timeout: AMPLE / 2 }).await;
+    conformance::confirm::reaches(&store, Durability::Replicated { replicas: 1, timeout: MAX_WAIT / 2 }).await;
 }

@@ -12,7 +12,7 @@ use idem_redis::{BasicAuth, BuildError, RedisResult, RedisStore, RedisStoreBuild
 use test_support::{Cluster, RedisServer, expect_within};
 use tokio::sync::watch;
 
-use crate::callers::{AMPLE, Callers, call, until_it_succeeds};
+use crate::callers::{Callers, MAX_WAIT, call, until_it_succeeds};
 use crate::servers::{Monitors, PRIMARY, patient, reply, run, server};
 
 struct Provider(watch::Receiver<BasicAuth>);
@@ -36,7 +36,7 @@ async fn rotate(builder: RedisStoreBuilder, nodes: &[RedisServer]) {
         let is_calling = |client: &str| {
             client.contains(&format!("user={user}")) && (client.contains("cmd=set") || client.contains("cmd=eval"))
         };
-        expect_within(AMPLE, || nodes.iter().all(|node| reply(node, "CLIENT LIST").lines().any(is_calling)));
+        expect_within(MAX_WAIT, || nodes.iter().all(|node| reply(node, "CLIENT LIST").lines().any(is_calling)));
     };
     on_all("ACL SETUSER app on >password0 ~* +@all");
     let (credentials, updates) = watch::channel(BasicAuth::new("app".into(), "password0".into()));
@@ -99,7 +99,7 @@ fn publish_early(server: &RedisServer, credentials: &watch::Sender<BasicAuth>, u
     run(server, "ACL LOG RESET");
     let empty = reply(server, "ACL LOG");
     credentials.send_replace(login(user));
-    expect_within(AMPLE, || reply(server, "ACL LOG") != empty);
+    expect_within(MAX_WAIT, || reply(server, "ACL LOG") != empty);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,16 +119,16 @@ async fn rotation_continues_after_a_rejected_auth() {
     publish_early(&server, &credentials, "second");
     assert!(call(&engine, "during").await.unwrap());
     add_user(&server, "second");
-    expect_within(AMPLE, || is_connected("second") && !is_connected("first"));
+    expect_within(MAX_WAIT, || is_connected("second") && !is_connected("first"));
 
     publish_early(&server, &credentials, "never");
     add_user(&server, "third");
     credentials.send_replace(login("third"));
-    expect_within(AMPLE, || is_connected("third") && !is_connected("second"));
+    expect_within(MAX_WAIT, || is_connected("third") && !is_connected("second"));
     assert!(call(&engine, "after").await.unwrap());
 
     drop(engine);
-    expect_within(AMPLE, || !is_connected("third") && credentials.receiver_count() == 0);
+    expect_within(MAX_WAIT, || !is_connected("third") && credentials.receiver_count() == 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,7 +145,7 @@ async fn a_pool_recovers_from_a_timed_out_auth() {
     server.freeze().unwrap();
     credentials.send_replace(login("second"));
     // redis-rs ends its subscription when `AUTH` times out.
-    expect_within(AMPLE, || credentials.receiver_count() == 1);
+    expect_within(MAX_WAIT, || credentials.receiver_count() == 1);
     server.thaw().unwrap();
     credentials.send_replace(login("third"));
     run(&server, "ACL SETUSER first -@all");
@@ -158,7 +158,7 @@ async fn replicated_calls_on_a_pool_recover_when_the_old_user_loses_its_permissi
     let primary = server();
     let replica = server();
     run(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    expect_within(AMPLE, || replica.is_in_sync());
+    expect_within(MAX_WAIT, || replica.is_in_sync());
     for user in ["first", "second", "third"] {
         add_user(&primary, user);
     }
@@ -166,8 +166,9 @@ async fn replicated_calls_on_a_pool_recover_when_the_old_user_loses_its_permissi
     let config = redis::AsyncConnectionConfig::new().set_credentials_provider(Provider(updates));
     let manager = deadpool_redis::Manager::new_with_config(primary.url(), config).unwrap();
     let store = RedisStore::new(deadpool_redis::Pool::builder(manager).build().unwrap());
-    let policy = Policy::new().lease(4 * AMPLE).durability(Durability::Replicated { replicas: 1, timeout: AMPLE / 2 });
-    let engine = Engine::builder(store).store_timeout(AMPLE).policy(policy).build().unwrap();
+    let policy =
+        Policy::new().lease(4 * MAX_WAIT).durability(Durability::Replicated { replicas: 1, timeout: MAX_WAIT / 2 });
+    let engine = Engine::builder(store).store_timeout(MAX_WAIT).policy(policy).build().unwrap();
     until_it_succeeds(&engine, "before").await;
 
     // `AUTH` times out behind a blocked `WAIT`, so redis-rs stops updating that connection only.
@@ -176,15 +177,15 @@ async fn replicated_calls_on_a_pool_recover_when_the_old_user_loses_its_permissi
         let engine = engine.clone();
         async move { call(&engine, "during").await }
     });
-    expect_within(AMPLE, || primary.info("clients").contains("blocked_clients:1"));
+    expect_within(MAX_WAIT, || primary.info("clients").contains("blocked_clients:1"));
     let subscribers = credentials.receiver_count();
     credentials.send_replace(login("second"));
-    expect_within(AMPLE, || credentials.receiver_count() < subscribers);
+    expect_within(MAX_WAIT, || credentials.receiver_count() < subscribers);
     replica.thaw().unwrap();
     assert!(blocked.await.unwrap().unwrap());
 
     credentials.send_replace(login("third"));
-    expect_within(AMPLE, || reply(&primary, "CLIENT LIST").contains("user=third"));
+    expect_within(MAX_WAIT, || reply(&primary, "CLIENT LIST").contains("user=third"));
     run(&primary, "ACL SETUSER first -@all");
     run(&primary, "ACL SETUSER second -@all");
     until_it_succeeds(&engine, "after").await;

@@ -9,7 +9,7 @@ use idem_redis::RedisStore;
 use test_support::{Cluster, Direction, Proxy, RedisServer, expect_within};
 use tokio::time::{sleep, timeout};
 
-use crate::callers::{AMPLE, call, engine_at, until_it_succeeds};
+use crate::callers::{MAX_WAIT, call, engine_at, until_it_succeeds};
 use crate::cluster::key_on;
 use crate::servers::{Monitors, PRIMARY, has_record, patient, promote, reply, run, sentinel, server};
 
@@ -152,7 +152,7 @@ async fn a_writable_replica_is_never_used() {
     let replica = server();
     run(&replica, "CONFIG SET replica-read-only no");
     run(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    expect_within(AMPLE, || replica.is_in_sync());
+    expect_within(MAX_WAIT, || replica.is_in_sync());
     let sentinels = Monitors::of(&replica);
     for permission in ["+info", "-info"] {
         run(&replica, &format!("ACL SETUSER default {permission}"));
@@ -167,7 +167,7 @@ async fn a_writable_replica_is_never_used() {
 fn assign_all_slots(node: &RedisServer) {
     let slots: Vec<_> = (0..16_384).map(|slot| slot.to_string()).collect();
     run(node, &format!("CLUSTER ADDSLOTS {}", slots.join(" ")));
-    expect_within(AMPLE, || reply(node, "CLUSTER INFO").contains("cluster_state:ok"));
+    expect_within(MAX_WAIT, || reply(node, "CLUSTER INFO").contains("cluster_state:ok"));
 }
 
 #[tokio::test]
@@ -220,7 +220,7 @@ async fn a_primary_that_was_removed_while_idle_fails_no_call() {
     let engine = patient(RedisStore::from_url(&new.url()).unwrap());
     engine.ready().await.unwrap();
     promote(new);
-    expect_within(AMPLE, || old.is_in_sync());
+    expect_within(MAX_WAIT, || old.is_in_sync());
     run(old, "CLUSTER RESET HARD");
     assert!(call(&engine, "k").await.unwrap());
 }
@@ -250,8 +250,8 @@ async fn a_primary_that_lost_the_cluster_bus_is_not_trusted_for_the_slot_map() {
     }
     fs::write(path, view).unwrap();
     isolated.restart().unwrap();
-    expect_within(AMPLE, || reply(isolated, "CLUSTER NODES").matches(",fail").count() == 3);
-    expect_within(AMPLE, || reply(isolated, "CLUSTER INFO").contains("cluster_state:fail"));
+    expect_within(MAX_WAIT, || reply(isolated, "CLUSTER NODES").matches(",fail").count() == 3);
+    expect_within(MAX_WAIT, || reply(isolated, "CLUSTER INFO").contains("cluster_state:fail"));
 
     for engine in [engine, engine_at(&isolated.url())] {
         until_it_succeeds(&engine, &key).await;

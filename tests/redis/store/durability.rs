@@ -13,7 +13,7 @@ use idem_core::{Call, Durability, Engine, Error, ErrorKind, OnOutage, Outcome, P
 use idem_redis::RedisStore;
 use test_support::{RedisServer, expect_within};
 
-use crate::callers::AMPLE;
+use crate::callers::MAX_WAIT;
 
 /// The timeout of a wait that is expected to time out.
 const SHORT: Duration = Duration::from_millis(200);
@@ -60,7 +60,7 @@ fn primary() -> RedisServer {
 fn replica_of(port: u16) -> RedisServer {
     let replica = RedisServer::start().expect("a server");
     replica.accepts(&["REPLICAOF", "127.0.0.1", &port.to_string()]).expect("REPLICAOF");
-    expect_within(AMPLE, || replica.is_in_sync());
+    expect_within(MAX_WAIT, || replica.is_in_sync());
     replica
 }
 
@@ -91,5 +91,5 @@ async fn until(mut condition: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(2 * AMPLE, polling).await.expect("the condition holds eventually");
+    tokio::time::timeout(2 * MAX_WAIT, polling).await.expect("the condition holds eventually");
 }

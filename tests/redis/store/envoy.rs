@@ -12,7 +12,7 @@ use test_support::RedisServer;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::callers::{AMPLE, call};
+use crate::callers::{MAX_WAIT, call};
 use crate::servers::{patient, server};
 
 const KEY: &str = "proxied-order";
@@ -98,7 +98,7 @@ async fn a_claim_that_may_have_been_forwarded_is_withdrawn() {
         envoy.faults.store(0, SeqCst);
         let began = Instant::now();
         while pay(&engine, &runs).await.is_err() {
-            assert!(began.elapsed() < AMPLE, "the key stays blocked after {error}");
+            assert!(began.elapsed() < MAX_WAIT, "the key stays blocked after {error}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         assert_eq!(runs.get(), 1);

@@ -9,13 +9,13 @@ use test_support::{Cluster, Direction, Proxy};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use crate::callers::{AMPLE, call, record_of};
+use crate::callers::{MAX_WAIT, call, record_of};
 use crate::servers::{server, without_timeouts};
 
 #[tokio::test]
 async fn calls_that_wait_for_a_frozen_primary_hold_up_no_other_shard() {
     let cluster = Cluster::start(3, 0).unwrap();
-    let store = CachedStore::new(RedisStore::from_url(&cluster.masters[0].url()).unwrap(), 1 << 20, AMPLE);
+    let store = CachedStore::new(RedisStore::from_url(&cluster.masters[0].url()).unwrap(), 1 << 20, MAX_WAIT);
     let engine = Engine::builder(store).store_timeout(Duration::from_secs(3600)).build().unwrap();
     engine.ready().await.unwrap();
     let (frozen, healthy): (Vec<_>, Vec<_>) =
@@ -24,7 +24,7 @@ async fn calls_that_wait_for_a_frozen_primary_hold_up_no_other_shard() {
     tokio::select! {
         biased;
         _ = join_all(frozen.iter().map(|key| call(&engine, key))) => panic!("a frozen server replied"),
-        served = timeout(AMPLE, join_all(healthy.iter().map(|key| call(&engine, key)))) => {
+        served = timeout(MAX_WAIT, join_all(healthy.iter().map(|key| call(&engine, key)))) => {
             assert!(served.expect("the frozen shard holds every slot").into_iter().all(Result::unwrap));
         }
     }

@@ -13,7 +13,7 @@ use idem_core::record::Ending;
 use idem_redis::RedisStore;
 use test_support::{Cluster, Proxy, RedisServer, expect_within};
 
-use crate::callers::AMPLE;
+use crate::callers::MAX_WAIT;
 use crate::servers::{Monitors, patient, promote, reply, run, server};
 
 /// Enough for several pages on one server.
@@ -130,11 +130,11 @@ async fn a_cluster_failover_fails_the_listing() {
     let old = &cluster.masters[0];
     let new = &cluster.replicas[0];
     fill(old, MANY).await;
-    expect_within(AMPLE, || new.info("keyspace").contains(&format!("keys={MANY},")));
+    expect_within(MAX_WAIT, || new.info("keyspace").contains(&format!("keys={MANY},")));
     let store = store_at(old);
     let fail_over = || {
         promote(new);
-        expect_within(AMPLE, || old.is_in_sync());
+        expect_within(MAX_WAIT, || old.is_in_sync());
     };
     assert_fails(count(&store, fail_over).await, "TopologyChanged");
     assert_eq!(count(&store, || ()).await, Ok(MANY));
@@ -181,7 +181,7 @@ async fn a_user_without_cluster_nodes_can_list_after_a_migration_but_not_during_
                 let info = reply(&cluster.masters[at], "CLUSTER INFO");
                 info.lines().find(|line| line.starts_with("cluster_current_epoch")).map(str::to_owned)
             };
-            expect_within(AMPLE, || epoch(0) == epoch(1));
+            expect_within(MAX_WAIT, || epoch(0) == epoch(1));
         }
     };
     let listed = count(&RedisStore::from_url(&url).unwrap(), away_and_back).await;

@@ -12,7 +12,7 @@ use idem_redis::RedisStore;
 use redis::{Client, ConnectionInfo, TlsCertificates};
 use test_support::{Proxy, RedisServer};
 
-use crate::callers::{AMPLE, call};
+use crate::callers::{MAX_WAIT, call};
 use crate::servers::{patient, run, server};
 use crate::tls::{Certificates, NAME};
 
@@ -65,7 +65,7 @@ async fn attempts_on_runtime(info: ConnectionInfo) -> [bool; 2] {
 async fn call_until(engine: &Engine, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
     while !condition() {
-        assert!(began.elapsed() < AMPLE, "the store has stopped reconnecting");
+        assert!(began.elapsed() < MAX_WAIT, "the store has stopped reconnecting");
         let _ = call(engine, &rand::random::<u64>().to_string()).await;
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

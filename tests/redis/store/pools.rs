@@ -5,7 +5,7 @@ use idem_core::{Durability, Engine, Fallback, Store};
 use idem_redis::RedisStore;
 use test_support::RedisServer;
 
-use crate::callers::{AMPLE, call};
+use crate::callers::{MAX_WAIT, call};
 use crate::denied::assert_denied;
 use crate::servers::{has_record, patient, server};
 
@@ -63,7 +63,7 @@ async fn migrating_to_the_selected_database_repeats_nothing() {
     let pool = selecting(&server, 1);
     let old = || Fallback::new().store(RedisStore::new(pool.clone()));
     let [overlap, switch] = [old().overlap(), old()]
-        .map(|old| Engine::builder(with_hooks(&pool)).store_timeout(AMPLE).fallback(old).build().unwrap());
+        .map(|old| Engine::builder(with_hooks(&pool)).store_timeout(MAX_WAIT).fallback(old).build().unwrap());
     let steps = [patient(RedisStore::new(pool.clone())), overlap, switch, patient(with_hooks(&pool))];
     // Each step's results must be visible to the listed steps.
     for (step, readers) in [0..3, 0..3, 1..4, 1..4].into_iter().enumerate() {

@@ -7,7 +7,7 @@ use idem_core::Store;
 use idem_redis::{RedisStore, RedisStoreBuilder};
 use test_support::{Cluster, Direction, MASTER_NAME, Proxy, RedisServer, Sentinels, expect_within, find_program};
 
-use crate::callers::{AMPLE, call};
+use crate::callers::{MAX_WAIT, call};
 use crate::servers::{Monitors, PRIMARY, free_port, patient, run, server};
 
 async fn assert_reports(store: RedisStore, expected: &str) {
@@ -150,7 +150,7 @@ async fn twemproxy_is_named_as_unsupported() {
     command.args(["-a", "127.0.0.1", "-s", &free_port().to_string(), "-c"]).arg(path);
     command.arg("-o").arg(server.dir().join("twemproxy.log"));
     let _proxy = Twemproxy(command.spawn().unwrap());
-    expect_within(AMPLE, || TcpStream::connect(("127.0.0.1", port)).is_ok());
+    expect_within(MAX_WAIT, || TcpStream::connect(("127.0.0.1", port)).is_ok());
     assert_reports(at(&format!("redis://127.0.0.1:{port}")), "twemproxy and similar proxies are not supported").await;
 }
 

@@ -9,7 +9,7 @@ use idem_core::{Durability, Store, conformance};
 use idem_redis::RedisStore;
 use test_support::{Cluster, Proxy, RedisServer};
 
-use crate::callers::{AMPLE, call};
+use crate::callers::{MAX_WAIT, call};
 use crate::servers::{PRIMARY, patient, run, sentinel, server};
 
 /// The minimum age of a connection that a denial retires.
@@ -29,7 +29,7 @@ async fn assert_reconnects(proxy: &Proxy, is_denied: impl AsyncFn() -> bool) {
     assert!(is_denied().await);
     let before = proxy.connections().accepted;
     while proxy.connections().accepted == before {
-        assert!(started.elapsed() < AMPLE, "the connection was never replaced");
+        assert!(started.elapsed() < MAX_WAIT, "the connection was never replaced");
         assert!(is_denied().await);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -124,7 +124,7 @@ async fn confirmations_back_off_after_a_rejected_login() {
     assert!(u128::from(attempts) <= allowed, "{attempts} connections, but the backoff allows {allowed}");
     run(&server, "ACL SETUSER app >password");
     while confirm(&store).await.is_err() {
-        assert!(started.elapsed() < AMPLE, "confirmations never recovered");
+        assert!(started.elapsed() < MAX_WAIT, "confirmations never recovered");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

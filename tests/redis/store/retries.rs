@@ -8,7 +8,7 @@ use test_support::{Direction, Proxy, RedisServer};
 use tokio::sync::Barrier;
 use tokio::time::{sleep, timeout};
 
-use crate::callers::{AMPLE, Callers, call, engine_at, record_of};
+use crate::callers::{Callers, MAX_WAIT, call, engine_at, record_of};
 use crate::servers::{reply, run, server};
 
 async fn behind_a_proxy() -> (RedisServer, Proxy, Engine) {
@@ -24,7 +24,7 @@ async fn burst(engine: &Engine, count: usize, bytes: usize) -> usize {
     let claimed = Barrier::new(count);
     let one = async |number: usize| {
         let body = async |_| {
-            timeout(AMPLE, claimed.wait()).await.unwrap();
+            timeout(MAX_WAIT, claimed.wait()).await.unwrap();
             Ok::<_, Error>(Outcome::from("x".repeat(bytes)))
         };
         engine.operation("burst").key(&number.to_string()).fingerprint(&()).run(body).await.unwrap().is_recorded()

@@ -7,7 +7,7 @@ use idem_redis::RedisStore;
 use test_support::{MASTER_NAME, RedisServer, Sentinels, expect_within, wait_until};
 use tokio::time::timeout;
 
-use crate::callers::{AMPLE, Callers, call, until_it_succeeds};
+use crate::callers::{Callers, MAX_WAIT, call, until_it_succeeds};
 use crate::servers::{patient, reply, run, server, without_timeouts};
 
 fn store(sentinels: &Sentinels) -> RedisStore {
@@ -27,10 +27,10 @@ async fn a_planned_failover_loses_no_result_stored_over_two_seconds_after_the_pr
     let callers = Callers::start(&engine, 8);
     sentinels.sentinels[0].accepts(&["SENTINEL", "FAILOVER", MASTER_NAME]).expect("accepted");
     let is_promoted = || sentinels.replicas.iter().any(|replica| replica.info("replication").contains("role:master"));
-    expect_within(AMPLE, is_promoted);
+    expect_within(MAX_WAIT, is_promoted);
     let promoted = Instant::now();
-    expect_within(AMPLE, || sentinels.primary.info("replication").contains("role:slave"));
-    expect_within(AMPLE, || sentinels.primary.is_in_sync());
+    expect_within(MAX_WAIT, || sentinels.primary.info("replication").contains("role:slave"));
+    expect_within(MAX_WAIT, || sentinels.primary.is_in_sync());
 
     let mut later = 0;
     for called in callers.stop().await.into_iter().flatten() {
@@ -52,7 +52,7 @@ async fn calls_follow_a_failover_while_one_sentinel_is_frozen() {
     for number in 0..3 {
         // After this pause, the next call has to query the sentinels again.
         tokio::time::sleep(Duration::from_millis(1100)).await;
-        let called = timeout(AMPLE, call(&engine, &format!("{number}"))).await;
+        let called = timeout(MAX_WAIT, call(&engine, &format!("{number}"))).await;
         called.expect("the call does not wait for the frozen sentinel").expect("executed");
     }
     sentinels.primary.kill().expect("a kill");
@@ -68,7 +68,7 @@ async fn assert_lossless(procedure: impl Fn(&Sentinels)) {
         run(sentinel, "SENTINEL SET mymaster down-after-milliseconds 10000");
     }
     let callers = Callers::start(&engine, 4);
-    expect_within(AMPLE, || sentinels.replicas.iter().all(|replica| replica.info("keyspace").contains("keys=")));
+    expect_within(MAX_WAIT, || sentinels.replicas.iter().all(|replica| replica.info("keyspace").contains("keys=")));
     let old = format!(":{},", sentinels.primary.port());
     let has_switched = |sentinel| !reply(sentinel, "INFO sentinel").contains(&old);
     // A sentinel rejects or abandons a failover if it or its peers have stalled, so an operator has to retry.
@@ -76,7 +76,7 @@ async fn assert_lossless(procedure: impl Fn(&Sentinels)) {
         if !sentinels.sentinels.iter().any(has_switched) {
             procedure(&sentinels);
         }
-        wait_until(AMPLE, || sentinels.sentinels.iter().all(has_switched))
+        wait_until(MAX_WAIT, || sentinels.sentinels.iter().all(has_switched))
     });
     assert!(has_failed_over, "{}", sentinels.sentinels[0].log().expect("a log"));
     until_it_succeeds(&engine, "after").await;
@@ -95,7 +95,7 @@ async fn a_failover_after_pausing_writes_loses_no_result() {
         let offset = |server: &RedisServer| {
             server.info("replication").lines().find(|line| line.starts_with("master_repl_offset")).map(str::to_owned)
         };
-        expect_within(AMPLE, || all.replicas.iter().all(|replica| offset(replica) == offset(&all.primary)));
+        expect_within(MAX_WAIT, || all.replicas.iter().all(|replica| offset(replica) == offset(&all.primary)));
         reply(&all.sentinels[0], "SENTINEL FAILOVER mymaster");
     })
     .await;

@@ -7,7 +7,7 @@ use idem_core::Engine;
 use idem_redis::RedisStore;
 use test_support::{RedisServer, expect_within};
 
-use crate::callers::{AMPLE, record_of};
+use crate::callers::{MAX_WAIT, record_of};
 
 /// The URL of the primary that [`Monitors`] report.
 pub(crate) const PRIMARY: &str = "redis://main";
@@ -54,7 +54,7 @@ pub(crate) fn without_timeouts(store: RedisStore) -> Engine {
 /// Promotes a cluster replica without an election.
 pub(crate) fn promote(replica: &RedisServer) {
     run(replica, "CLUSTER FAILOVER TAKEOVER");
-    expect_within(AMPLE, || reply(replica, "CLUSTER INFO").contains("cluster_state:ok"));
+    expect_within(MAX_WAIT, || reply(replica, "CLUSTER INFO").contains("cluster_state:ok"));
 }
 
 /// Three sentinels with an unreachable quorum, so that only the test changes the primary.

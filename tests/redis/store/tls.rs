@@ -7,7 +7,7 @@ use std::process::Command;
 use idem_redis::{BuildError, RedisStoreBuilder};
 use test_support::{Cluster, RedisServer, expect_within};
 
-use crate::callers::{AMPLE, call};
+use crate::callers::{MAX_WAIT, call};
 use crate::servers::{free_port, is_redis_6, patient, reply, run, server};
 
 /// The only name in the certificate. It includes no IP address.
@@ -111,7 +111,7 @@ async fn client_certificates_work_on_a_cluster() {
     }
     let certificates = Certificates::create(cluster.masters[0].dir());
     let all_announce = |text: &str, times| {
-        expect_within(AMPLE, || {
+        expect_within(MAX_WAIT, || {
             cluster.nodes().all(|node| reply(node, "CLUSTER NODES").matches(text).count() == times)
         });
     };

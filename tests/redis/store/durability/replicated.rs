@@ -42,7 +42,7 @@ async fn no_result_or_replay_is_durable_until_the_replica_has_it() {
     for loses_reply in [false, true] {
         let (primary, replica) = pair();
         let proxy = Proxy::start(primary.port()).unwrap();
-        let cached = engine_on(CachedStore::new(RedisStore::from_url(&proxy.url()).unwrap(), 1 << 20, AMPLE));
+        let cached = engine_on(CachedStore::new(RedisStore::from_url(&proxy.url()).unwrap(), 1 << 20, MAX_WAIT));
         // Loads the scripts, so that the lost reply is that of the completion itself.
         run(&cached, POLICY, "warm-up").await.unwrap();
         let policy = replicated(1, SHORT).claim_durability(Durability::Replicated { replicas: 1, timeout: LONG });

@@ -63,7 +63,7 @@ async fn assert_outcomes_arrive<'a>(engine: &Engine, replicas: u8, failover: imp
                 tokio::time::sleep(SHORT).await;
             }
         };
-        tokio::time::timeout(AMPLE, arrival).await.expect(key);
+        tokio::time::timeout(MAX_WAIT, arrival).await.expect(key);
     }
 }
 
