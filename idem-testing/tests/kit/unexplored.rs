@@ -11,7 +11,7 @@ use idem::testing::{Simulation, crash_point};
 use idem::{Engine, Error, idempotent};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::sleep;
+use tokio::time::{self, sleep};
 
 use crate::bank::{Bank, assert_fails, simulation};
 
@@ -111,13 +111,24 @@ fn a_job_that_only_replays_is_not_reported() {
     simulation.explore(async |((), bank)| fixed(bank, 1).await, check).unwrap();
 }
 
+async fn pay(bank: web::Data<Bank>) -> &'static str {
+    if wrong(&bank, 1).await.is_ok() {
+        return "paid";
+    }
+    // A crash can stop the previous worker while it holds the key. The simulation advances only its own thread's clock,
+    // so let that lease expire on this one too.
+    time::pause();
+    time::advance(Duration::from_secs(60)).await;
+    time::resume();
+    "retry"
+}
+
 /// Starts a server whose worker has a thread of its own, as the manual's does.
 fn serve(engine: Engine, bank: Bank) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let app = move || {
         let engine = engine.clone();
-        let pay = async |bank: web::Data<Bank>| if wrong(&bank, 1).await.is_ok() { "paid" } else { "retry" };
         App::new()
             .app_data(web::Data::new(bank.clone()))
             .default_service(web::to(pay))
