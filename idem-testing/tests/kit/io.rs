@@ -5,6 +5,8 @@ use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
+use idem::store::protocol::{self, Claim, ClaimReply, Complete, CompleteReply};
+use idem::store::{StoreError, Transaction};
 use idem::testing::Simulation;
 use idem::{Attempt, Error, ErrorKind, idempotent};
 use sqlx::{PgConnection, PgPool};
@@ -135,6 +137,32 @@ fn finds_a_write_that_bypasses_tx() {
         async |_, ()| assert_eq!(mails.get(), 1),
     );
     assert_fails(sends_mail, "after the body of a `tx` call");
+}
+
+/// On a busy machine, a database can reply before each read, so that the call never suspends.
+#[test]
+fn accepts_a_tx_call_that_never_waits_for_io() {
+    struct ReadyTx;
+    impl Transaction<Self> for ReadyTx {
+        async fn claim(&mut self, request: &Claim) -> Result<ClaimReply, StoreError> {
+            Ok(protocol::claim(None, request).reply)
+        }
+
+        async fn complete(&mut self, _: &Complete) -> Result<CompleteReply, StoreError> {
+            Ok(CompleteReply::Completed)
+        }
+    }
+    #[idempotent(key = order, tx = tx)]
+    async fn capture(tx: &mut ReadyTx, order: u32) -> Result<u32, Error> {
+        let _ = tx;
+        Ok(order)
+    }
+    let explore = |simulation: Simulation<'_, ()>| {
+        simulation.explore(async |()| capture(&mut ReadyTx, 1).await, async |(), order| assert_eq!(order, 1))
+    };
+    explore(Simulation::with_io(async |_| ())).unwrap();
+    // Without I/O, the handler uses fakes, which need their own crash points.
+    assert_fails(explore(Simulation::new(|_| ())), "reached no crash point");
 }
 
 #[test]
