@@ -23,9 +23,11 @@ async fn the_key_of_a_killed_client_is_free_at_once() {
 /// The server's time-out is what a lease is elsewhere.
 #[tokio::test]
 async fn the_key_of_a_frozen_client_is_free_after_the_servers_idle_timeout() {
-    let Some(db) = Db::start(&["idle_in_transaction_session_timeout=300ms"]).await else { return };
+    let Some(db) = Db::start(&[]).await else { return };
     let mut tx = db.pool.begin().await.unwrap();
     capture(&mut tx, "order", 1).await.unwrap();
+    // The timeout starts only now, because it would also end a call that runs slowly on a busy machine.
+    sqlx::raw_sql("SET LOCAL idle_in_transaction_session_timeout = '300ms'").execute(&mut *tx).await.unwrap();
     assert!(!db.pay("order").await.is_replayed());
     tx.commit().await.expect_err("its session has ended");
     assert_eq!(db.count("*").await, 1);
