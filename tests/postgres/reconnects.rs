@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use idem::Engine;
 use idem::postgres::{PostgresError, PostgresStore};
+use idem::store::conformance::Intent;
 use sqlx::postgres::PgPoolOptions;
 use test_support::Proxy;
 use tokio::time::{sleep, timeout};
@@ -111,6 +112,7 @@ async fn a_rejected_login_backs_off_only_once_it_has_lasted() {
         db.server.psql("ALTER ROLE app NOLOGIN").unwrap();
         broken_at = Instant::now();
         address.cut();
-        ship(&engine, "order").await.unwrap_err();
+        // A call would release its claim in the background, and those logins would be counted too.
+        engine.inspect(&Intent::new().identity).await.unwrap_err();
     }
 }
