@@ -185,10 +185,16 @@ async fn a_connection_that_times_out_is_tried_again_on_every_topology() {
     );
 }
 
-#[tokio::test]
+/// The first handshake times out on a paused clock, because a stall during a real wait would make the store repeat it.
+/// The retry needs the real clock, on which the backoff ends.
+#[tokio::test(start_paused = true)]
 async fn the_error_for_an_unresponsive_server_names_its_address() {
     let server = server();
     server.freeze().unwrap();
+    tokio::spawn(async {
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        tokio::time::resume();
+    });
     let error = idem_core::Engine::new(at(&server.url())).ready().await.unwrap_err();
     assert_eq!(error.to_string(), format!("cannot connect to Redis at 127.0.0.1:{}: timed out", server.port()));
 }
