@@ -13,6 +13,7 @@ mod world;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use idem::postgres::{PostgresStore, SCHEMA};
 use idem::redis::RedisStoreBuilder;
@@ -87,7 +88,8 @@ fn builder(server: &RedisServer) -> RedisStoreBuilder {
 
 /// `server_of` gives the server that has a key.
 fn redis_in_lockstep<'a>(store: RedisStoreBuilder, server_of: impl Fn(&str) -> &'a RedisServer) {
-    let store = store.build().expect("a prefix");
+    let mut store = store.build().expect("a prefix");
+    store.set_timeout(Duration::from_secs(10));
     let key_of = |identity: &str| {
         let key = format!("idem:{{{identity}}}");
         RedisKey { server: server_of(&key).client().expect("a client"), key }

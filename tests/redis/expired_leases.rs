@@ -13,6 +13,9 @@ use crate::lease_support::{
 };
 use crate::support::{LEASE, Runs, engine, engine_with, keys, kind, pttl, server, value};
 
+/// Outlasts the four store timeouts for which a partitioned call checks its lease after its process has stalled.
+const LONG_RETENTION: Duration = Duration::from_secs(600);
+
 #[tokio::test]
 async fn a_late_completion_is_stored_if_there_was_no_takeover() {
     let recorder = DebuggingRecorder::new();
@@ -248,7 +251,7 @@ async fn under_never_cancel_a_body_sees_its_lost_lease_and_its_result_is_not_sto
 #[tokio::test]
 async fn an_attempt_reports_an_expired_lease_until_it_is_renewed() {
     let server = server();
-    let a = Proxied::new(&server, short());
+    let a = Proxied::new(&server, short().retention(LONG_RETENTION));
     let owner = job(&a.engine).run(async |attempt| {
         a.partition();
         assert_eq!(attempt.lost().await, Loss::Expired);
@@ -267,7 +270,7 @@ async fn an_attempt_reports_an_expired_lease_until_it_is_renewed() {
 #[tokio::test]
 async fn a_body_is_cancelled_at_the_end_of_its_lease_if_the_policy_says_so() {
     let server = server();
-    let a = Proxied::new(&server, short().cancel_on(Loss::Expired));
+    let a = Proxied::new(&server, short().retention(LONG_RETENTION).cancel_on(Loss::Expired));
     let owner = job(&a.engine).run(async |_| {
         a.partition();
         std::future::pending::<Result<u32, Error>>().await

@@ -237,7 +237,7 @@ async fn a_loading_server_is_unavailable_and_replays_once_it_has_loaded() {
         return;
     }
     let server = started.expect("a private redis-server");
-    let engine = impatient_at(&server.url(), LONG_LEASE);
+    let engine = engine_at(&server.url(), LONG_LEASE);
     let runs = Runs::default();
     call(&engine, "kept", &runs).await.expect("executed");
     let mut client = server.client().expect("a connection");

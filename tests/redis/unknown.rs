@@ -331,7 +331,8 @@ async fn a_late_claim_holds_its_key_for_one_lease() {
     use idem::store::protocol::{ClaimReply, ReleaseReply};
 
     let server = server();
-    let store = RedisStore::from_url(&server.url()).unwrap();
+    let mut store = RedisStore::from_url(&server.url()).unwrap();
+    store.set_timeout(crate::support::STORE_TIMEOUT);
     let intent = Intent::new();
     let lease = Intent::LEASE;
     let late = intent.claim();

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::callers::{Callers, MAX_WAIT, call, engine_at, record_of, until_it_succeeds};
-use crate::servers::{patient, without_timeouts};
+use crate::servers::{patient, patient_store, without_timeouts};
 
 const DOCUMENT: &str = include_str!("../../../docs/operating-redis.md");
 
@@ -233,7 +233,7 @@ async fn a_cluster_works_with_and_without_the_cluster_acl_permissions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_returns_the_records_of_every_primary_once() {
     let cluster = cluster(3, 0);
-    let store = RedisStore::from_url(&cluster.masters[0].url()).expect("a URL");
+    let store = patient_store(&cluster.masters[0].url());
     let mut claimed = BTreeSet::new();
     for number in 0..1500 {
         let intent = Intent::of(&format!("listed {number}"));

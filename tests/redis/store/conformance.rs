@@ -1,35 +1,37 @@
 //! The store conformance suite of `idem-core`, on real servers.
 
-use idem_core::{Durability, conformance};
-use idem_redis::{RedisStore, RedisStoreBuilder};
+use idem_core::{Durability, Store, conformance};
+use idem_redis::RedisStoreBuilder;
 use test_support::{Cluster, RedisServer};
 
 use crate::callers::MAX_WAIT;
-use crate::servers::{run, server};
+use crate::servers::{PATIENT_TIMEOUT, patient_store, run, server};
 
 #[tokio::test]
 async fn a_store_on_one_server_conforms() {
     let server = RedisServer::start().expect("a private redis-server");
-    conformance::all(&RedisStore::from_url(&server.url()).expect("a URL")).await;
+    conformance::all(&patient_store(&server.url())).await;
 }
 
 #[tokio::test]
 async fn a_store_on_a_cluster_conforms() {
     let cluster = Cluster::start(3, 0).expect("a private cluster");
-    conformance::all(&RedisStore::from_url(&cluster.masters[0].url()).expect("a URL")).await;
+    conformance::all(&patient_store(&cluster.masters[0].url())).await;
 }
 
 #[tokio::test]
 async fn a_store_that_only_uses_scripts_conforms() {
     let server = RedisServer::start().expect("a private redis-server");
     let builder = RedisStoreBuilder::from_url(&server.url()).expect("a URL");
-    conformance::all(&builder.scripts_only().build().expect("a store")).await;
+    let mut store = builder.scripts_only().build().expect("a store");
+    store.set_timeout(PATIENT_TIMEOUT);
+    conformance::all(&store).await;
 }
 
 #[tokio::test]
 async fn a_withdrawn_claim_leaves_only_its_tokens() {
     let server = RedisServer::start().expect("a private redis-server");
-    conformance::withdraw::all(&RedisStore::from_url(&server.url()).expect("a URL")).await;
+    conformance::withdraw::all(&patient_store(&server.url())).await;
 }
 
 #[tokio::test]
@@ -37,7 +39,7 @@ async fn amendments_conform_on_one_server_and_on_a_cluster() {
     let server = server();
     let cluster = Cluster::start(3, 0).expect("a private cluster");
     for url in [server.url(), cluster.masters[0].url()] {
-        conformance::amend::all(&RedisStore::from_url(&url).expect("a URL")).await;
+        conformance::amend::all(&patient_store(&url)).await;
     }
 }
 
@@ -47,6 +49,6 @@ async fn a_replicated_store_confirms_only_what_it_holds() {
     let replica = server();
     run(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     test_support::expect_within(MAX_WAIT, || primary.info("replication").contains("state=online"));
-    let store = RedisStore::from_url(&primary.url()).expect("a URL");
+    let store = patient_store(&primary.url());
     conformance::confirm::reaches(&store, Durability::Replicated { replicas: 1, timeout: MAX_WAIT / 2 }).await;
 }

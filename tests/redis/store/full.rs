@@ -11,6 +11,8 @@ use idem_core::store::StoreError;
 use idem_redis::RedisStore;
 use test_support::RedisServer;
 
+use crate::servers::patient_store;
+
 struct Fixture {
     server: RedisServer,
     store: RedisStore,
@@ -20,7 +22,7 @@ struct Fixture {
 impl Fixture {
     fn start() -> Self {
         let server = RedisServer::start().expect("a private redis-server");
-        let store = RedisStore::from_url(&server.url()).expect("a URL");
+        let store = patient_store(&server.url());
         Self { server, store, intent: Intent::new() }
     }
 

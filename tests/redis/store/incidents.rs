@@ -14,7 +14,7 @@ use idem_redis::RedisStore;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 use test_support::{Cluster, Command, Monitor, RedisServer, expect_within};
 
-use crate::servers::{Monitors, promote, reply};
+use crate::servers::{Monitors, PATIENT_TIMEOUT, promote, reply};
 
 /// A store and its metrics. The recorder is thread-local, which suffices because a test's tasks run on its thread.
 struct Watcher {
@@ -35,7 +35,8 @@ impl Watcher {
         watcher
     }
 
-    fn unconnected(store: RedisStore) -> Self {
+    fn unconnected(mut store: RedisStore) -> Self {
+        store.set_timeout(PATIENT_TIMEOUT);
         let recorder: &'static DebuggingRecorder = Box::leak(Box::default());
         Self { store, counted: recorder.snapshotter(), _recorder: metrics::set_default_local_recorder(recorder) }
     }

@@ -14,13 +14,13 @@ use idem_redis::RedisStore;
 use test_support::{Cluster, Proxy, RedisServer, expect_within};
 
 use crate::callers::MAX_WAIT;
-use crate::servers::{Monitors, patient, promote, reply, run, server};
+use crate::servers::{Monitors, patient, patient_store, promote, reply, run, server};
 
 /// Enough for several pages on one server.
 const MANY: usize = 1200;
 
 fn store_at(server: &RedisServer) -> RedisStore {
-    RedisStore::from_url(&server.url()).unwrap()
+    patient_store(&server.url())
 }
 
 async fn fill(server: &RedisServer, count: usize) {
@@ -69,7 +69,7 @@ fn scripts(server: &RedisServer) -> usize {
 async fn only_the_records_that_are_not_finished_take_a_script_and_a_round_trip() {
     let server = server();
     let proxy = Proxy::start(server.port()).unwrap();
-    let store = RedisStore::from_url(&proxy.url()).unwrap();
+    let store = patient_store(&proxy.url());
     let key = |name: &str| format!("idem:{{conformance::{name}}}");
     for (number, ending) in (0..40).zip([Ending::Completed, Ending::Failed].into_iter().cycle()) {
         let intent = Intent::of(&format!("finished-{number}"));

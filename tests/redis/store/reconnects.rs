@@ -10,7 +10,7 @@ use idem_redis::RedisStore;
 use test_support::{Cluster, Proxy, RedisServer};
 
 use crate::callers::{MAX_WAIT, call};
-use crate::servers::{PRIMARY, patient, run, sentinel, server};
+use crate::servers::{PRIMARY, patient, patient_store, run, sentinel, server};
 
 /// The minimum age of a connection that a denial retires.
 const MIN_AGE: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ async fn a_denied_call_reconnects() {
 async fn a_denied_confirmation_reconnects() {
     let server = server();
     let (proxy, url) = app(&server, "-evalsha");
-    let store = RedisStore::from_url(&url).unwrap();
+    let store = patient_store(&url);
     assert_reconnects(&proxy, async || matches!(confirm(&store).await, Err(StoreError::Denied(_)))).await;
 }
 

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use idem_core::Engine;
+use idem_core::{Engine, Store};
 use idem_redis::RedisStore;
 use test_support::{RedisServer, expect_within};
 
@@ -11,6 +11,8 @@ use crate::callers::{MAX_WAIT, record_of};
 
 /// The URL of the primary that [`Monitors`] report.
 pub(crate) const PRIMARY: &str = "redis://main";
+/// A store timeout that does not expire on a busy machine.
+pub(crate) const PATIENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn server() -> RedisServer {
     RedisServer::builder().option("repl-diskless-sync-delay", "0").start().expect("a private redis-server")
@@ -43,7 +45,14 @@ pub(crate) fn free_port() -> u16 {
 
 /// An engine whose timeouts don't expire on a busy machine.
 pub(crate) fn patient(store: RedisStore) -> Engine {
-    Engine::builder(store).store_timeout(Duration::from_secs(10)).build().expect("a valid timeout")
+    Engine::builder(store).store_timeout(PATIENT_TIMEOUT).build().expect("a valid timeout")
+}
+
+/// Like [`patient`], for a store that is used without an engine. By default, it would have only 400 ms to connect.
+pub(crate) fn patient_store(url: &str) -> RedisStore {
+    let mut store = RedisStore::from_url(url).expect("a URL");
+    store.set_timeout(PATIENT_TIMEOUT);
+    store
 }
 
 /// An engine whose timeouts outlast the test, so that a call hangs if it waits for an unresponsive server.

@@ -9,7 +9,7 @@ use idem_redis::RedisStore;
 use test_support::{Cluster, RedisServer, Reply, expect_within};
 
 use super::{Watcher, once, server};
-use crate::servers::run;
+use crate::servers::{patient_store, run};
 
 const DAY: u64 = 86_400_000;
 
@@ -181,7 +181,7 @@ async fn a_pool_with_the_manuals_acl_sees_a_flush_soon_after_its_first_call() {
 #[tokio::test]
 async fn a_process_that_has_only_listed_a_record_sees_a_flush() {
     let server = server();
-    complete(&RedisStore::from_url(&server.url()).unwrap(), "order", DAY).await;
+    complete(&patient_store(&server.url()), "order", DAY).await;
     let watcher = Watcher::of(&server).await;
     flush(&server, 0);
     watcher.poll().await;
@@ -195,7 +195,7 @@ async fn a_witness_that_a_duplicate_has_written_again_reveals_the_flush() {
     complete(&watcher.store, "order", DAY).await;
     flush(&server, 0);
     // The longer retention stands for the five seconds after which the duplicate arrives.
-    complete(&RedisStore::from_url(&server.url()).unwrap(), "order", DAY + 5000).await;
+    complete(&patient_store(&server.url()), "order", DAY + 5000).await;
     watcher.poll().await;
     assert_eq!(watcher.counts(), once("flush"));
 }
