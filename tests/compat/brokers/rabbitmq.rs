@@ -208,6 +208,50 @@ async fn first_failures_of_99ffc32_are_read_and_written() {
     }
 }
 
+#[tokio::test]
+async fn properties_with_a_nul_of_17561ef_are_read_and_written() {
+    const WITH_NUL: &str = "order-7\0";
+    const ID: &str = "idem-amqp-message-id";
+    const PROPERTIES: [&str; 6] = [
+        "idem-amqp-content-type",
+        "idem-amqp-content-encoding",
+        "idem-amqp-correlation-id",
+        "idem-amqp-reply-to",
+        "idem-amqp-type",
+        "idem-amqp-app-id",
+    ];
+    let broker = crate::rabbitmq::Rabbit::connect(&SERVER.url(), "released-17561ef").await;
+    let channel = broker.connection.create_channel().await.unwrap();
+    let mut source = broker.open("").await;
+    source.start(1).await.unwrap();
+    for name in PROPERTIES.into_iter().chain([ID]) {
+        let message = |value| match name {
+            ID => Message::new("5").with_id(value),
+            _ => Message::new("5").with_header(name, value),
+        };
+        broker.publish_with(WITH_NUL.as_bytes(), 1, message).await;
+        let delivery = next(&source).await;
+        source.dead_letter(&delivery, &Reason::unparsable("detail")).await.unwrap();
+        source.ack(&delivery).await.unwrap();
+        let dead = channel.basic_get("released-17561ef.dead".into(), BasicGetOptions { no_ack: true }).await.unwrap();
+        let headers = dead.unwrap().delivery.properties.headers().clone().unwrap();
+        assert_eq!(headers.inner()[name], text(WITH_NUL), "{name}");
+    }
+
+    let mut headers = FieldTable::default();
+    for name in PROPERTIES.into_iter().chain([ID, "idem-cluster-id"]) {
+        headers.insert(name.into(), text(WITH_NUL));
+    }
+    let sent = BasicProperties::default().with_headers(headers);
+    let options = BasicPublishOptions::default();
+    channel.basic_publish("".into(), "released-17561ef".into(), options, b"5", sent).await.unwrap();
+    let message = next(&source).await.message;
+    assert_eq!(message.id.as_deref(), Some(WITH_NUL));
+    for name in PROPERTIES.into_iter().chain(["idem-cluster-id"]) {
+        assert_eq!(message.header(name), Some(WITH_NUL.as_bytes()), "{name}");
+    }
+}
+
 /// The option that ce13f3a added.
 const _: fn(RabbitMq, bool) -> RabbitMq = RabbitMq::unsubscribe_on_shutdown;
 

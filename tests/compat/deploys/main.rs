@@ -125,6 +125,12 @@ tests! {
 
 // Each older release takes a build of its own, so only `cargo xtask release-check` runs the tests below.
 
+mod release_b87e304 {
+    use super::*;
+
+    beside!("b87e304", #[ignore = "builds an older release"]);
+}
+
 mod release_b619454 {
     use super::*;
 

@@ -4,6 +4,7 @@
 
 mod features;
 mod program_0060c40;
+mod program_17561ef;
 mod program_2922253;
 mod program_3193f33;
 mod program_37d4830;

@@ -15,7 +15,7 @@ impl Rabbit {
     }
 
     /// Publishes `count` messages with a placeholder, which is replaced with `id` in transit.
-    async fn publish_with(&self, id: &[u8], count: usize, message: impl Fn(String) -> Message) {
+    pub(crate) async fn publish_with(&self, id: &[u8], count: usize, message: impl Fn(String) -> Message) {
         let placeholder = "@".repeat(id.len());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("amqp://{}/%2f", listener.local_addr().unwrap());
