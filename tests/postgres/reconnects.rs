@@ -9,10 +9,11 @@ use idem::postgres::{PostgresError, PostgresStore};
 use idem::store::conformance::Intent;
 use sqlx::postgres::PgPoolOptions;
 use test_support::Proxy;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::connections::burst;
-use crate::support::{Db, LIMIT, engine, pool, ship, url};
+use crate::support::{Db, LIMIT, engine, eventually, pool, ship, url};
 
 /// How long the store keeps read-only connections.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -63,6 +64,35 @@ async fn calls_resume_half_a_second_after_the_address_is_corrected() {
         let _ = tokio::join!(timeout(PAUSE, traffic), sleep(PAUSE));
         assert!(burst(&engine).await);
     }
+}
+
+/// Such a pool never has an idle connection, so the store cannot tell an old one from a new one.
+#[tokio::test]
+async fn a_pool_that_other_tasks_keep_busy_is_replaced_at_a_bounded_rate() {
+    const SIZE: u32 = 10;
+    let Some(db) = Db::start(&[]).await else { return };
+    let standby = db.server.replica().unwrap();
+    let address = Proxy::start(standby.port()).unwrap();
+    let pool = PgPoolOptions::new().max_connections(SIZE).connect_lazy(&url(address.port())).unwrap();
+    let mut readers = JoinSet::new();
+    for _ in 0..14 {
+        let pool = pool.clone();
+        readers.spawn(async move { while sqlx::query("SELECT pg_sleep(0.02)").execute(&pool).await.is_ok() {} });
+    }
+    eventually("the readers have filled the pool", async || address.connections().accepted == u64::from(SIZE)).await;
+    let engine = Engine::builder(PostgresStore::with_pool(pool).unwrap()).store_timeout(LIMIT).build().unwrap();
+
+    let began = Instant::now();
+    for _ in 0..8 {
+        join_all((0..8).map(|_| assert_read_only(&engine))).await;
+    }
+    let opened = address.connections().accepted - u64::from(SIZE);
+    let pauses = began.elapsed().as_millis() / PAUSE.as_millis();
+    assert!(u128::from(opened) <= u128::from(SIZE) * (pauses + 1), "{opened} connections in {pauses} pauses");
+
+    address.retarget(db.server.port());
+    eventually("calls resume", async || burst(&engine).await).await;
+    assert!(readers.try_join_next().is_none(), "a reader has failed");
 }
 
 #[tokio::test]
