@@ -14,6 +14,7 @@ mod keyless;
 mod migration;
 mod overload;
 mod pgbouncer;
+mod polling;
 mod poolers;
 mod preflight;
 mod races;

@@ -51,6 +51,8 @@ pub(super) struct FailedRequest {
     pub(super) symptom: Symptom,
     /// Whether the client's own runtime may have caused the failure.
     pub(super) may_be_local: bool,
+    /// Whether the store reports that another request got a reply meanwhile, which its caller has not read yet.
+    pub(super) has_unread_reply: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,7 +119,8 @@ impl Health {
         }
         let failing_since = if failure.may_be_local { now } else { *self.failing_since.get_or_insert(now) };
         let serving_until = if failure.symptom == Symptom::Busy { self.last_reply } else { self.slow_until };
-        if !self.is_disconnected && serving_until > Some(failure.sent) {
+        let is_serving = failure.has_unread_reply || serving_until > Some(failure.sent);
+        if !self.is_disconnected && is_serving {
             return Diagnosis::Overload;
         }
         // A blocked runtime makes all requests in flight time out together, so only a later request proves a stall.
@@ -158,8 +161,12 @@ mod tests {
             self.health.on_reply(latency, load, self.at(now));
         }
 
+        fn request(&self, sent: u64, symptom: Symptom) -> FailedRequest {
+            FailedRequest { sent: self.at(sent), symptom, may_be_local: false, has_unread_reply: false }
+        }
+
         fn fail(&mut self, sent: u64, now: u64, symptom: Symptom) -> Diagnosis {
-            self.health.on_failure(FailedRequest { sent: self.at(sent), symptom, may_be_local: false }, self.at(now))
+            self.health.on_failure(self.request(sent, symptom), self.at(now))
         }
     }
 
@@ -175,7 +182,7 @@ mod tests {
     fn timeouts_that_the_runtime_may_have_caused_are_no_stall() {
         let mut shard = Timeline::new();
         for sent in [0, 500, 1000] {
-            let failure = FailedRequest { sent: shard.at(sent), symptom: Symptom::Timeout, may_be_local: true };
+            let failure = FailedRequest { may_be_local: true, ..shard.request(sent, Symptom::Timeout) };
             assert_eq!(shard.health.on_failure(failure, shard.at(sent + 500)), Diagnosis::Outage);
         }
     }
@@ -192,6 +199,15 @@ mod tests {
             assert_eq!(shard.fail(0, 500, symptom), expected);
             assert_eq!(shard.fail(450, 950, symptom), Diagnosis::Outage);
         }
+    }
+
+    #[test]
+    fn an_unread_reply_shows_overload_unless_a_connection_was_lost() {
+        let mut shard = Timeline::new();
+        let shed = FailedRequest { has_unread_reply: true, ..shard.request(0, Symptom::Busy) };
+        assert_eq!(shard.health.on_failure(shed, shard.at(340)), Diagnosis::Overload);
+        shard.fail(340, 350, Symptom::Disconnect);
+        assert_eq!(shard.health.on_failure(shed, shard.at(360)), Diagnosis::Outage);
     }
 
     #[test]

@@ -1,0 +1,177 @@
+//! Calls that are rarely polled, as in a slow loop over a buffered stream.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{join_all, try_join_all};
+use idem::postgres::PostgresStore;
+use idem::store::conformance::Intent;
+use idem::store::{Store, StoreErrorKind};
+use idem::{Engine, Error, ErrorKind, Fallback, Outcome, ProviderReply};
+use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
+use test_support::{Direction, Proxy};
+use tokio::sync::{Notify, Semaphore};
+use tokio::task::unconstrained;
+use tokio::time::sleep;
+
+use crate::connections::burst;
+use crate::support::{Db, eventually, ship, url};
+
+/// The default store timeout.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns a pool whose `size` connections are open and idle.
+async fn open_pool(link: &Proxy, size: u32) -> PgPool {
+    let options = PgPoolOptions::new().max_connections(size).test_before_acquire(false);
+    let pool = options.connect_lazy(&url(link.port())).expect("a valid URL");
+    try_join_all((0..size).map(|_| pool.acquire())).await.expect("the connections open");
+    until_idle(&pool).await;
+    pool
+}
+
+async fn until_idle(pool: &PgPool) {
+    eventually("every connection is idle", async || pool.num_idle() == pool.size() as usize).await;
+}
+
+async fn poll_every<F: Future>(interval: Duration, future: F) -> F::Output {
+    let mut future = pin!(unconstrained(future));
+    loop {
+        if let Some(output) = future.as_mut().now_or_never() {
+            return output;
+        }
+        sleep(interval).await;
+    }
+}
+
+/// Loses the first requests of enough calls to fill the pool, and does not poll them again until others have succeeded.
+async fn assert_others_recover(engine: impl FnOnce(PostgresStore) -> Engine) {
+    let Some(db) = Db::start(&[]).await else { return };
+    let link = Proxy::start(db.server.port()).expect("a proxy");
+    let pool = open_pool(&link, 8).await;
+    let engine = engine(PostgresStore::with_pool(pool.clone()).expect("enough connections"));
+    eventually("the order has shipped", async || ship(&engine, "shipped").await.is_ok()).await;
+    until_idle(&pool).await;
+
+    link.black_hole(Direction::ToServer, true);
+    let mut late = pin!(join_all((0..8).map(async |order| ship(&engine, &order.to_string()).await)));
+    assert!(late.as_mut().now_or_never().is_none());
+    sleep(Duration::from_millis(300)).await;
+    link.black_hole(Direction::ToServer, false);
+
+    let replays = async || ship(&engine, "shipped").await.is_ok_and(|outcome| outcome.is_replayed());
+    eventually("a duplicate is replayed", replays).await;
+    eventually("new calls succeed", async || burst(&engine).await).await;
+}
+
+#[tokio::test]
+async fn calls_that_are_not_polled_give_up_their_silent_connections() {
+    assert_others_recover(Engine::new).await;
+}
+
+#[tokio::test]
+async fn silent_connections_are_given_up_with_group_commit() {
+    assert_others_recover(|store| Engine::new(store.group_commit())).await;
+}
+
+#[cfg(feature = "cache")]
+#[tokio::test]
+async fn silent_connections_are_given_up_behind_a_cache() {
+    assert_others_recover(|store| Engine::new(idem::CachedStore::new(store, 1 << 20, TIMEOUT))).await;
+}
+
+#[tokio::test]
+async fn silent_connections_of_a_fallback_are_given_up() {
+    let builder = Engine::builder(idem::MemoryStore::new());
+    assert_others_recover(|store| builder.fallback(Fallback::new().store(store)).build().unwrap()).await;
+}
+
+/// Any other error would change how the engine retries, and whether it infers an outage.
+#[tokio::test]
+async fn a_late_caller_sees_the_same_timeout_as_a_prompt_one() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let link = Proxy::start(db.server.port()).unwrap();
+    let pool = open_pool(&link, 16).await;
+    let engine = Engine::new(PostgresStore::with_pool(pool).unwrap());
+    link.black_hole(Direction::ToServer, true);
+    // After four abandoned writes, the next one first waits for the store's own query about them.
+    for orders in [0..4, 4..5] {
+        let mut late = pin!(join_all(orders.map(async |order| ship(&engine, &order.to_string()).await)));
+        assert!(late.as_mut().now_or_never().is_none());
+        sleep(TIMEOUT * 3 / 2).await;
+        for result in late.await {
+            let error = result.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Store(StoreErrorKind::Ambiguous), "{error:?}");
+            assert!(anyhow::Error::new(error).root_cause().is::<tokio::time::error::Elapsed>());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_large_result_keeps_crossing_a_slow_link_while_its_call_is_not_polled() {
+    const BYTES: usize = 200_000;
+    let Some(db) = Db::start(&[]).await else { return };
+    let link = Proxy::start(db.server.port()).unwrap();
+    let pool = open_pool(&link, 3).await;
+    let store = PostgresStore::with_pool(pool.clone()).unwrap();
+    let engine = Engine::builder(store).store_timeout(TIMEOUT * 2).build().unwrap();
+    eventually("calls succeed", async || burst(&engine).await).await;
+
+    let finished = Notify::new();
+    let mut call = pin!(engine.operation("reports.build").key("large").run(async |_| {
+        until_idle(&pool).await;
+        link.hold(Direction::ToServer, true);
+        finished.notify_one();
+        Ok::<Outcome<String>, Error>("x".repeat(BYTES).into())
+    }));
+    tokio::select! {
+        biased;
+        result = &mut call => panic!("the call has ended early: {:?}", result.err()),
+        () = finished.notified() => {}
+    }
+    sleep(TIMEOUT * 3).await;
+    link.hold(Direction::ToServer, false);
+    until_idle(&pool).await;
+    let outcome = call.now_or_never().expect("the reply is waiting").unwrap();
+    assert!(outcome.is_recorded());
+}
+
+#[tokio::test]
+async fn a_request_without_an_engine_has_no_deadline() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let link = Proxy::start(db.server.port()).unwrap();
+    let pool = open_pool(&link, 3).await;
+    let mut store = PostgresStore::with_pool(pool).unwrap();
+    store.set_timeout(TIMEOUT / 10);
+    link.delay(Direction::ToClient, TIMEOUT / 2);
+    store.claim(&Intent::new().claim()).await.unwrap();
+}
+
+#[tokio::test]
+async fn unread_replies_do_not_make_provider_keys_give_up_on_a_busy_pool() {
+    const CALLS: u32 = 50;
+    let Some(db) = Db::start(&["fsync=off"]).await else { return };
+    let link = Proxy::start(db.server.port()).unwrap();
+    let engine = Engine::new(PostgresStore::with_pool(open_pool(&link, 3).await).unwrap());
+    eventually("calls succeed", async || burst(&engine).await).await;
+
+    let started = Semaphore::new(0);
+    let gate = Notify::new();
+    let pay = async |order: u32| {
+        let call = engine.operation("payments.charge").key(&order).run(async |attempt| {
+            started.add_permits(1);
+            gate.notified().await;
+            attempt.with_stable_provider_key("charge", async |_| Ok::<(), Error>(()), |_| ProviderReply::Unknown).await
+        });
+        call.await
+    };
+    let mut payments = pin!(try_join_all((0..CALLS).map(pay)));
+    tokio::select! {
+        result = &mut payments => panic!("a claim has failed: {result:?}"),
+        _ = started.acquire_many(CALLS) => {}
+    }
+    link.delay(Direction::ToClient, Duration::from_millis(15));
+    gate.notify_waiters();
+    poll_every(Duration::from_millis(3100), payments).await.unwrap();
+}
