@@ -70,9 +70,13 @@ pub use builder::RedisStoreBuilder;
 /// seed that leads to a different node on each connection counts as a failover or a restart.
 ///
 /// With `tls-native-tls`, each attempt to connect loads the system's certificates, which can block the runtime for tens
-/// of milliseconds. Once an attempt has failed, or a connection has lasted less than ten seconds, the store therefore
-/// connects on a temporary thread until that server is stable again. A pool's hooks and a credentials provider then run
-/// on that thread too. This needs idem's own feature, even if a pool gets its TLS support from redis-rs directly.
+/// of milliseconds. For ten seconds after a fault, the store therefore connects on a temporary thread. A fault is a
+/// failed attempt, an error such as `READONLY` on a new connection, or two lost connections within a second. A pool's
+/// hooks and a credentials provider then run on that thread too. This needs idem's own feature, even if a pool gets its
+/// TLS support from redis-rs directly.
+///
+/// If loading the certificates takes about as long as `store_timeout`, as under a low CPU limit, the first call after
+/// such a fault can time out although the server has recovered. Use rustls or a longer timeout there.
 ///
 /// If Envoy replies `upstream failure`, it may have forwarded the claim, so the engine withdraws it. For the next five
 /// seconds, each claim first reads its key's TTL, and is not sent if that fails too.

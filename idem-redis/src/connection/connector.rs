@@ -27,7 +27,7 @@ const BLOCKED_TICK: Duration = Duration::from_millis(400);
 /// A backstop for requests without a timeout. The engine applies its own timeout to calls.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A connection that is replaced sooner than this indicates a fault, and a fault is remembered for this long.
+/// A connection that an error reply retires sooner than this indicates a fault, and a fault is remembered for this long.
 pub(super) const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// The state that a group of servers shares: a store's data nodes, or its sentinels.
@@ -58,7 +58,7 @@ pub(super) struct Connector {
     pub(super) endpoint: Endpoint,
     pub(super) deployment: Arc<Deployment>,
     pub(super) flushes: Arc<Flushes>,
-    /// When an attempt last failed, or a connection was last replaced early.
+    /// When an attempt last failed, or a retired connection last indicated a fault.
     pub(super) last_fault: Arc<Mutex<Option<Instant>>>,
 }
 

@@ -36,6 +36,7 @@ pub(super) struct Health {
     counted_until: AtomicU64,
     bytes_in_flight: AtomicUsize,
     is_silent: AtomicBool,
+    was_refused: AtomicBool,
     /// The end of [`UPSTREAM_FAULT`], in microseconds since `created`, or 0 if no proxy has reported a failure.
     upstream_fault_until: AtomicU64,
 }
@@ -51,6 +52,7 @@ impl Health {
             counted_until: AtomicU64::new(0),
             bytes_in_flight: AtomicUsize::new(0),
             is_silent: AtomicBool::new(false),
+            was_refused: AtomicBool::new(false),
             upstream_fault_until: AtomicU64::new(0),
         }
     }
@@ -61,6 +63,11 @@ impl Health {
 
     pub(super) fn is_usable(&self) -> bool {
         self.generation.0.load(Relaxed) == self.initial_generation && !self.is_silent.load(Relaxed)
+    }
+
+    /// Returns whether the connection was retired because of an error reply, which its replacement may get too.
+    pub(super) fn was_refused(&self) -> bool {
+        self.was_refused.load(Relaxed)
     }
 
     /// Returns how long this connection's replacement may stay silent before it is retired.
@@ -101,6 +108,8 @@ impl Health {
             self.upstream_fault_until.store(micros(self.age() + UPSTREAM_FAULT), Relaxed);
         }
         if error.min_age_to_retire().is_some_and(|age| self.created.elapsed() >= age) {
+            let is_lost = matches!(error, RequestError::Unconnected(_) | RequestError::Ambiguous(_));
+            self.was_refused.fetch_or(!is_lost, Relaxed);
             // Advance the generation, which retires all of its connections. If it has advanced since this connection
             // was opened, leave it alone, so that a late error does not retire the replacements.
             let _ = self.generation.0.compare_exchange(

@@ -100,6 +100,8 @@ mod faults {
 
     /// Far fewer bytes than any system's certificates have.
     const LIMIT: u64 = 20_000;
+    /// A little more than the shortest `timeout` after which Redis closes an idle connection.
+    const IDLE: Duration = Duration::from_millis(1100);
 
     /// Returns how many bytes this thread has read from files.
     fn bytes_read() -> u64 {
@@ -153,6 +155,59 @@ mod faults {
             run(&server, "REPLICAOF NO ONE");
             until_it_succeeds(&engine, "after").await;
         }
+    }
+
+    /// Each connection then lasts for more than a second.
+    #[tokio::test]
+    async fn a_demoted_server_with_few_calls_does_not_stall_the_runtime() {
+        let [primary, server] = [server(), server()];
+        let address = listen(&server);
+        let [store, _] = stores(&server, &address);
+        let engine = patient(store);
+        call(&engine, "before").await.unwrap();
+        run(&server, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+        let before = bytes_read();
+        while address.connections().accepted < 3 {
+            tokio::time::sleep(IDLE).await;
+            call(&engine, "during").await.unwrap_err();
+        }
+        assert!(bytes_read() - before < LIMIT);
+    }
+
+    /// On another thread, a slow attempt would time out the call, and `RunUnprotected` would repeat its body.
+    #[tokio::test]
+    async fn young_connections_that_a_healthy_server_closes_are_replaced_on_the_runtime() {
+        let server = server();
+        let address = listen(&server);
+        for store in stores(&server, &address) {
+            let engine = patient(store);
+            call(&engine, "order").await.unwrap();
+            for idle in [Duration::ZERO, IDLE, IDLE] {
+                tokio::time::sleep(idle).await;
+                run(&server, "CLIENT KILL TYPE normal");
+                let before = bytes_read();
+                assert!(!call(&engine, "order").await.unwrap(), "the duplicate has run");
+                assert!(bytes_read() - before > LIMIT, "after {idle:?}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_server_that_keeps_closing_connections_does_not_stall_the_runtime() {
+        let server = server();
+        let address = listen(&server);
+        let [store, _] = stores(&server, &address);
+        let engine = patient(store);
+        let read_during_cuts = async || {
+            let before = bytes_read();
+            for _ in 0..5 {
+                address.cut();
+                until_it_succeeds(&engine, "order").await;
+            }
+            bytes_read() - before
+        };
+        assert!(read_during_cuts().await > LIMIT);
+        assert!(read_during_cuts().await < LIMIT);
     }
 
     #[tokio::test]
