@@ -108,7 +108,7 @@ impl Rotation {
 }
 
 async fn fetch_from(node: &Node, source: Source, current: &Slots) -> Result<Slots, RequestError> {
-    let slots = fetch_slots(node).await.map_err(|error| error.with_command("CLUSTER SLOTS"))?;
+    let slots = fetch_slots(node).await?;
     if slots.0.is_empty() {
         return Err(RequestError::setup("the cluster has no slots assigned"));
     }
@@ -123,8 +123,20 @@ async fn fetch_from(node: &Node, source: Source, current: &Slots) -> Result<Slot
 /// Returns the map as `node` sees it. This uses `CLUSTER SLOTS`, because the newer `CLUSTER SHARDS` is missing from
 /// Redis 6.2 and some managed services.
 pub(super) async fn fetch_slots(node: &Node) -> Result<Slots, RequestError> {
-    let [reply] = node.query([redis::cmd("CLUSTER").arg("SLOTS").take()], QUERY_TIMEOUT).await?;
-    Ok(Slots::parse(&reply?, node.address().as_ref()))
+    let command = redis::cmd("CLUSTER").arg("SLOTS").take();
+    let [reply] = node.query([command], QUERY_TIMEOUT).await.map_err(explain)?;
+    Ok(Slots::parse(&reply.map_err(explain)?, node.address().as_ref()))
+}
+
+/// Describes a denied `CLUSTER SLOTS`. Envoy reports cluster mode for any server, but does not have that command.
+fn explain(error: RequestError) -> RequestError {
+    match error {
+        RequestError::Code("ERR") => RequestError::setup(
+            "CLUSTER SLOTS failed: the command is disabled or not supported; if the server is a proxy such as Envoy, \
+             see docs/operating-redis.md",
+        ),
+        _ => error.with_command("CLUSTER SLOTS"),
+    }
 }
 
 #[cfg(test)]

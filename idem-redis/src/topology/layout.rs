@@ -43,7 +43,7 @@ pub(crate) async fn layout(topology: &Topology, keyspace: &Keyspace) -> Result<(
     }
     let addresses = &addresses;
     let views = primaries.iter().zip(addresses).map(|(node, address)| async move {
-        let mut slots = fetch_slots(node).await.map_err(|error| error.with_command("CLUSTER SLOTS"))?;
+        let mut slots = fetch_slots(node).await?;
         if !slots.primaries().into_iter().eq(addresses) {
             return Err(RequestError::topology_changed());
         }
@@ -71,7 +71,7 @@ async fn verify_sole_primary(node: &Node, keyspace: &Keyspace) -> Result<(), Req
     if connection.info().mode() != Some("cluster") {
         return Ok(());
     }
-    let slots = fetch_slots(node).await.map_err(|error| error.with_command("CLUSTER SLOTS"))?;
+    let slots = fetch_slots(node).await?;
     if connection.info().is_replica() || slots.primaries().len() != 1 {
         return Err(RequestError::Code("MOVED"));
     }

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use idem_core::{Durability, Engine, Error, ErrorKind, Store as _, StoreErrorKind};
@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::callers::{MAX_WAIT, call};
-use crate::servers::{patient, server};
+use crate::servers::{patient, run, server};
 
 const KEY: &str = "proxied-order";
 
@@ -23,14 +23,21 @@ struct Envoy {
     error: &'static str,
     faults: AtomicU32,
     connections: AtomicU32,
+    /// Whether `INFO` reports cluster mode for a standalone server, as Envoy 1.40 does.
+    reports_cluster: AtomicBool,
 }
 
 impl Envoy {
     fn new(word: &'static str, error: &'static str, faults: u32) -> Arc<Self> {
-        Arc::new(Self { word, error, faults: faults.into(), connections: 0.into() })
+        Arc::new(Self { word, error, faults: faults.into(), connections: 0.into(), reports_cluster: false.into() })
     }
 
     async fn store(self: &Arc<Self>, server: &RedisServer) -> RedisStore {
+        RedisStore::from_url(&self.listen(server).await).unwrap()
+    }
+
+    /// Returns the proxy's URL.
+    async fn listen(self: &Arc<Self>, server: &RedisServer) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("redis://{}", listener.local_addr().unwrap());
         let target = server.port();
@@ -41,7 +48,7 @@ impl Envoy {
                 tokio::spawn(Arc::clone(&envoy).relay(client, target));
             }
         });
-        RedisStore::from_url(&url).unwrap()
+        url
     }
 
     async fn relay(self: Arc<Self>, client: TcpStream, target: u16) -> io::Result<()> {
@@ -54,6 +61,9 @@ impl Envoy {
             if String::from_utf8_lossy(&request).contains(self.word) && self.faults.load(SeqCst) > 0 {
                 self.faults.fetch_sub(1, SeqCst);
                 reply = format!("-{}\r\n", self.error).into_bytes();
+            }
+            if self.reports_cluster.load(SeqCst) && String::from_utf8_lossy(&reply).contains("redis_mode:") {
+                reply = b"$20\r\nredis_mode:cluster\r\n\r\n".to_vec();
             }
             client.write_all(&reply).await?;
         }
@@ -146,4 +156,25 @@ async fn a_failed_shard_does_not_fail_calls_to_other_shards() {
     let store = Envoy::new("INFO", "upstream failure", u32::MAX).store(&server).await;
     store.preflight(Durability::Acknowledged).await.unwrap();
     assert!(call(&patient(store), KEY).await.unwrap());
+}
+
+#[tokio::test]
+async fn ready_names_a_proxy_that_reports_cluster_mode() {
+    let server = server();
+    let envoy = Envoy::new("CLUSTER", "ERR unknown command", u32::MAX);
+    envoy.reports_cluster.store(true, SeqCst);
+    let url = envoy.listen(&server).await;
+    let engines = || {
+        let pool = deadpool_redis::Config::from_url(&url).create_pool(None).unwrap();
+        [RedisStore::from_url(&url).unwrap(), RedisStore::new(pool)].map(patient)
+    };
+    for engine in engines() {
+        let error = engine.ready().await.unwrap_err().to_string();
+        assert!(error.contains("a proxy such as Envoy"), "{error}");
+        call(&engine, KEY).await.unwrap();
+    }
+    run(&server, "ACL SETUSER default -info");
+    for engine in engines() {
+        engine.ready().await.unwrap();
+    }
 }
