@@ -6,7 +6,7 @@ use crate::clock::Clock;
 use crate::failure::Failure;
 use crate::point::{CrashSite, MAX_POINTS, Plan, Target, track};
 use crate::simulation::{Run, Simulation};
-use crate::trace::{Delay, Point, Position, Trace};
+use crate::trace::{Delay, Position, Trace};
 use crate::world::Retry;
 
 impl<S> Simulation<'_, S> {
@@ -87,6 +87,7 @@ impl<S> Simulation<'_, S> {
         if trace.delay == Delay::Pending && result.is_some() {
             run.pending_delay = self.delay.unwrap_or_default();
         }
+        run.has_cut_connection = trace.has_cut_connection();
         if trace.visits.len() > MAX_POINTS {
             let advice = "use a smaller input, or look for a loop that polls";
             return Err(Failure(format!("the call has more than {MAX_POINTS} await points: {advice}")));
@@ -151,7 +152,7 @@ impl<S> Simulation<'_, S> {
                 finish(run, result).map_err(|failure| failure.context(&trace))?;
                 Ok(trace)
             };
-            if matches!(point, Point::Named { can_fail: true, .. }) {
+            if occurrence.kind.can_fail() {
                 errors += Target::inject(index, occurrence, fail)?.len();
             }
         }

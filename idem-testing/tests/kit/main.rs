@@ -8,6 +8,7 @@ mod io;
 mod layer;
 mod limits;
 mod payments;
+mod proxy;
 mod recover_after;
 mod simulation;
 mod store;

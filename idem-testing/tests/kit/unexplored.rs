@@ -168,3 +168,15 @@ fn a_fake_server_with_its_own_engine_is_not_reported() {
     let is_paid = async |(_, bank): &(_, Bank), ()| assert!(bank.entries().contains(&"charge"));
     simulation.explore(async |(address, _)| request(*address).await, is_paid).unwrap();
 }
+
+#[test]
+fn retries_that_keep_failing_are_blamed_on_unexplored_work() {
+    let simulation = Simulation::with_io(async |engine| serve(engine.clone(), Bank::default()));
+    let call = async |address: &SocketAddr| {
+        request(*address).await?;
+        Err::<(), _>(io::Error::other("the order is still open"))
+    };
+    let failure = simulation.explore(call, async |_, ()| {}).unwrap_err().to_string();
+    assert!(failure.contains("still fails after 10 retries") && failure.contains(UNEXPLORED), "{failure}");
+    assert!(!failure.contains("return `Ok`"), "{failure}");
+}
