@@ -227,6 +227,7 @@ fn reports_a_call_that_never_succeeds_unless_the_error_is_final() {
     let refusing = simulation().engine(|builder| builder.policy(Policy::new().on_crash(OnCrash::Refuse)));
     let check = async |bank: &Bank, ()| assert!(bank.entries().len() <= 1);
     assert_fails(refusing.explore(async |bank| pay_out(bank, 1).await, check), "still fails after 10 retries");
+    assert_fails(refusing.explore(async |bank| pay_out(bank, 1).await, check), "return `Ok`");
     let gives_up = async |bank: &Bank| match pay_out(bank, 1).await {
         Err(error) if error.kind() == ErrorKind::UnknownOutcome => Ok(()),
         result => result,
