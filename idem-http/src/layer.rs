@@ -285,7 +285,7 @@ impl IdempotencyLayer {
     ///
     /// let layer = IdempotencyLayer::shared(&Engine::in_memory()).name("api");
     /// let layer = layer.admit(|request, default| match request.headers.get("x-legacy-key") {
-    ///     _ if !request.headers.contains_key("authorization") => Admission::pass(),
+    ///     _ if request.uri.path() == "/search" => Admission::pass(),
     ///     Some(key) if request.method == "POST" => Admission::key(key),
     ///     _ => default,
     /// });
@@ -503,9 +503,9 @@ impl IdempotencyLayer {
     /// ```
     /// use idem::{Engine, http::IdempotencyLayer};
     ///
-    /// tokio::task_local!(static TENANT: String);
+    /// tokio::task_local!(static REQUEST_ID: String);
     ///
-    /// let layer = IdempotencyLayer::shared(&Engine::in_memory()).name("api").task_local(&TENANT);
+    /// let layer = IdempotencyLayer::shared(&Engine::in_memory()).name("api").task_local(&REQUEST_ID);
     /// ```
     #[must_use]
     pub fn task_local<T: Clone + Send + 'static>(self, local: &'static LocalKey<T>) -> Self {
