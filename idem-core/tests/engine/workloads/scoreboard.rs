@@ -113,7 +113,7 @@ fn the_figures_are_as_recorded() {
         rows.filter(|(old, new)| !agree(old, new)).map(|(old, new)| format!("{old} was\n{new} now")).collect();
     assert!(
         moved.is_empty(),
-        "figures have moved. A worse one needs a line in the changelog.\n{HEADER}{}",
+        "figures have moved. A worse one needs a line in the changelog if ordinary use is affected.\n{HEADER}{}",
         moved.join("\n")
     );
     assert_eq!(recorded.lines().count(), measured.lines().count(), "a service was added or removed");
