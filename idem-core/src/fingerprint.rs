@@ -284,6 +284,7 @@ impl fmt::Debug for FieldsWriter<'_> {
     message = "`{Self}` cannot be part of the fingerprint",
     label = "this type needs `serde::Serialize`",
     note = "derive `serde::Serialize`, or exclude values that are not part of the request (clients, pools, contexts) with `skip(…)` on the function or `#[idem(skip)]` on the field",
+    note = "a skipped user or session is not checked on a replay, so authorize before the call",
     note = "do not skip a transaction that the caller commits, because the commit can fail after the result is stored; use `tx`, or begin and commit it inside the body",
     note = "types from other crates may need a feature: serde's `rc` for `Arc`, or the crate's `serde` feature for dates and UUIDs"
 )]

@@ -168,6 +168,9 @@ impl<T> Outcome<T> {
     }
 
     /// Returns `true` if the value came from the store and this call did not run the body.
+    ///
+    /// This suits a status code or a log line, and must not decide on a side effect. If the first caller disconnects or
+    /// crashes before it acts, every later caller sees a replay. Put the side effect in the body instead.
     pub fn is_replayed(&self) -> bool {
         self.answered.replayed
     }

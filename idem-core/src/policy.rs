@@ -198,6 +198,9 @@ impl Policy {
     /// An idem error from a nested call is an unclassified error of the enclosing body, because idem cannot see whether
     /// that body had a side effect of its own first. If it had none, `reject` the idem errors for which
     /// [`may_have_run`](crate::Error::may_have_run) is `false`.
+    ///
+    /// The enclosing function does not inherit the nested one's `skip` and `reject`, so repeat them there. Its `reject` is
+    /// right only if no earlier step had an unprotected side effect.
     #[must_use]
     pub const fn at_most_once(mut self) -> Self {
         self.is_at_most_once = true;

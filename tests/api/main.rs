@@ -5,6 +5,7 @@ mod derived_keys;
 mod documents;
 mod event_keys;
 mod examples;
+mod existing;
 mod expressions;
 mod futures;
 mod joins;
