@@ -36,10 +36,10 @@ struct Side {
     payments: u64,
     deliveries: u32,
     kills: u32,
-    /// Repeats that got the receipt of the first booking.
+    /// The number of duplicates that received the receipt of the first booking.
     suppressed: u32,
     bookings: i64,
-    /// Bookings of a payment that had one already.
+    /// The number of bookings for payments that were already booked.
     repeated: i64,
 }
 

@@ -1,4 +1,4 @@
-//! Delivering at least once: a broker that got no answer, or one that says "not now", delivers again.
+//! At-least-once delivery. The broker redelivers an order after a missing response or a retryable error.
 
 use std::thread;
 use std::time::Duration;
@@ -12,23 +12,24 @@ use crate::gateway::{Faults, Point};
 use crate::process::Worker;
 use crate::wire::{Answer, Delivery, Report};
 
-/// Enough for many leases to run out; then something is wrong, and a real broker would put the message aside.
+/// The maximum number of deliveries, which is enough for many leases to expire. Reaching it indicates a fault, and a
+/// real broker would dead-letter the message.
 const MAX_TRIES: u32 = 50;
-/// Between two deliveries of what failed for no reason that tells a better time.
+/// The delay before a redelivery, if the error does not suggest one.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What came of the deliveries, as the broker sees it. How often something was charged is not for it to say.
+/// The outcomes of the deliveries, as the broker sees them. Only the ledger shows how often an order was charged.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(crate) struct Tally {
     pub(crate) deliveries: u32,
     pub(crate) replays: u32,
     pub(crate) conflicts: u32,
     pub(crate) mismatches: u32,
-    /// Deliveries whose worker died inside the charge: whether there was an effect, no answer tells.
+    /// Deliveries whose worker was killed during the charge, so no response says whether the side effect happened.
     pub(crate) unknown: u32,
 }
 
-/// Delivers, and counts what comes back.
+/// Delivers orders to workers, and counts their responses.
 #[derive(Debug)]
 pub(crate) struct Broker {
     pub(crate) tally: Tally,
@@ -42,18 +43,18 @@ impl Broker {
         Self { tally: Tally::default(), at_most_once: false, out }
     }
 
-    /// Tells the reader what happens beside the deliveries.
+    /// Prints a line of commentary between the deliveries.
     pub(crate) fn say(&self, what: &str) {
         self.out.line(format_args!("   {what}"));
     }
 
-    /// Delivers and does not wait.
+    /// Delivers an order without waiting for the response.
     pub(crate) fn send(&mut self, worker: &mut Worker, order: &Order, faults: Faults) -> Result<(), Error> {
         self.tally.deliveries += 1;
         worker.deliver(Delivery { order: order.clone(), faults, at_most_once: self.at_most_once })
     }
 
-    /// Delivers once.
+    /// Delivers an order once, and returns the response.
     pub(crate) fn deliver(&mut self, worker: &mut Worker, order: &Order, faults: Faults) -> Result<Answer, Error> {
         self.send(worker, order, faults)?;
         let answer = worker.answer()?;
@@ -61,7 +62,7 @@ impl Broker {
         Ok(answer)
     }
 
-    /// Delivers until there is an answer that another delivery would not change.
+    /// Delivers an order until the response is final, meaning that a redelivery would not change it.
     pub(crate) fn deliver_until_settled(
         &mut self,
         worker: &mut Worker,
@@ -78,7 +79,7 @@ impl Broker {
         Err(Error::Undelivered { order: order.id.clone(), tries: MAX_TRIES })
     }
 
-    /// Delivers, waits until the charge has come to `point`, and kills the worker there.
+    /// Delivers an order, waits until the charge reaches `point`, and kills the worker there.
     pub(crate) fn deliver_and_kill(&mut self, mut worker: Worker, order: &Order, point: Point) -> Result<(), Error> {
         self.send(&mut worker, order, Faults { pause: Some(point), ..Faults::default() })?;
         loop {
@@ -95,7 +96,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Counts an answer and shows it.
+    /// Counts a response and prints it.
     pub(crate) fn note(&mut self, worker: &Worker, answer: &Answer) {
         match answer {
             Answer::Replayed { .. } => self.tally.replays += 1,
@@ -108,7 +109,7 @@ impl Broker {
 }
 
 impl Answer {
-    /// The receipt of a charge that `worker` made just now; anything else is not what the scenario is about.
+    /// Returns the receipt if `worker` has just run the charge. Any other response fails the scenario.
     pub(crate) fn executed_by(self, worker: &Worker) -> Result<Receipt, Error> {
         match self {
             Self::Executed { receipt, .. } if receipt.charged_by == worker.pid() => Ok(receipt),
@@ -116,7 +117,7 @@ impl Answer {
         }
     }
 
-    /// Must be an answer from the kept result, and the very receipt that the first delivery got.
+    /// Checks that the response is a replay of exactly the receipt that the first delivery received.
     pub(crate) fn replays(self, first: &Receipt) -> Result<(), Error> {
         match self {
             Self::Replayed { receipt, .. } if receipt == *first => Ok(()),
@@ -124,7 +125,7 @@ impl Answer {
         }
     }
 
-    /// Must be just this answer.
+    /// Checks that the response equals `expected`.
     pub(crate) fn is(self, expected: &Self) -> Result<(), Error> {
         if self == *expected { Ok(()) } else { Err(self.instead_of(expected.to_string())) }
     }

@@ -18,17 +18,17 @@ pub(crate) struct Order {
 pub(crate) struct Receipt {
     pub(crate) order: String,
     pub(crate) amount_cents: u64,
-    /// The process that charged; a replayed receipt still names the one that did.
+    /// The ID of the process that made the charge. A replayed receipt still names the original process.
     pub(crate) charged_by: u32,
 }
 
-/// Why there is no receipt.
+/// The error of a charge.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChargeError {
     /// The charge failed. The error is not stored, so the next delivery runs.
     #[error(transparent)]
     Gateway(#[from] GatewayError),
-    /// The charge did not run, or its result cannot be given.
+    /// The charge did not run, or its result cannot be returned.
     #[error("{0}")]
     Idem(#[from] idem::Error),
 }

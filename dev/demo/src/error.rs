@@ -1,4 +1,4 @@
-//! What can keep the demo from showing anything, and what a scenario did not expect.
+//! Errors that prevent the demo from running, and unexpected results of a scenario.
 
 use std::io;
 use std::time::Duration;

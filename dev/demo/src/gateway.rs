@@ -1,8 +1,7 @@
-//! The payment gateway as one delivery finds it: willing or not, quick or slow, and interrupted where a scenario wants
-//! it.
+//! A simulated payment gateway. For each delivery, a scenario can make it decline the card, add latency or pause.
 //!
-//! A real one would be an HTTP client. That the broker can stop it at two points is what makes the crashes of this demo
-//! happen at the right moment instead of perhaps.
+//! A real gateway would be an HTTP client. The broker can pause this one at two points, which makes the timing of the
+//! demo's crashes deterministic.
 
 use std::io;
 use std::sync::Arc;
@@ -13,23 +12,24 @@ use tokio::sync::Notify;
 
 use crate::ledger::{Entry, Ledger};
 
-/// What befalls the gateway during one delivery. No part of the order: a repeat of the same intent meets another world.
+/// The faults that are injected into the gateway during one delivery. They are not part of the order, because a
+/// duplicate of the same logical request can encounter different conditions.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Faults {
-    /// Where the charge stands still until it is told to go on, if it ever is.
+    /// The point at which the charge pauses until it is resumed, which may never happen.
     pub(crate) pause: Option<Point>,
     /// Whether the card is declined.
     pub(crate) decline: bool,
-    /// How long the gateway takes before, and again after, the effect.
+    /// The gateway's latency, which is added both before and after the side effect.
     pub(crate) latency_ms: u64,
 }
 
-/// A point around the effect.
+/// A point just before or after the side effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Point {
     BeforeEffect,
-    /// The effect is on disk; nothing of that is recorded in Redis yet.
+    /// The side effect is on disk, but its result is not yet stored in Redis.
     AfterEffect,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Charges: writes the entry into the ledger.
+    /// Makes the charge by appending `entry` to the ledger.
     pub(crate) async fn charge(&self, entry: Entry) -> Result<(), GatewayError> {
         self.reach(Point::BeforeEffect).await;
         if self.faults.decline {

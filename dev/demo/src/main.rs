@@ -1,29 +1,30 @@
-//! A small payment service that cannot charge an order twice without saying so, shown with real processes and a real
-//! Redis.
+//! A small payment service that never charges an order twice without flagging it, demonstrated with real processes and
+//! a real Redis.
 //!
-//! Worker processes charge orders against a ledger outside Redis; this process plays the broker, which delivers *at
-//! least once*, kills workers, restarts Redis, and in the end reads the ledger. Only the ledger decides the exit
+//! Worker processes charge orders against a ledger outside Redis. This process acts as the broker: it delivers orders
+//! *at least once*, kills workers, restarts Redis, and finally reads the ledger. Only the ledger decides the exit
 //! status.
 //!
 //! ```text
-//! cargo run -p demo                      # seven scenarios on Redis, then payments in Postgres
+//! cargo run -p demo                      # eight scenarios on Redis, then payments in Postgres
 //! cargo run -p demo -- storm --kills 50  # workers killed at random moments
-//! cargo run -p demo -- serve             # a load that goes on, with metrics to be scraped
+//! cargo run -p demo -- serve             # a continuous load, with Prometheus metrics
 //! ```
 //!
-//! Begin with `charge.rs`: it is the service, and all that a user of the library writes. The rest:
+//! Start with `charge.rs`, which is the service and the only code that a user of the library would write. The other
+//! files support it:
 //!
-//! | file | holds |
+//! | File | Contents |
 //! |---|---|
 //! | `worker.rs` | a worker process: engine, metrics, deliveries from standard input |
-//! | `gateway.rs`, `ledger.rs` | the outside world: where a charge has its effect, and where it can be interrupted |
-//! | `wire.rs` | what broker and worker tell each other |
-//! | `process.rs`, `broker.rs` | a worker as the broker sees it; delivering at least once |
-//! | `stage.rs`, `scenarios/` | where the demo plays, and what is played |
+//! | `gateway.rs`, `ledger.rs` | the external system in which a charge has its side effect and can be interrupted |
+//! | `wire.rs` | the messages between the broker and a worker |
+//! | `process.rs`, `broker.rs` | the broker's handle to a worker, and at-least-once delivery |
+//! | `stage.rs`, `scenarios/` | the demo's environment and its scenarios |
 //! | `booker.rs`, `bookings.rs` | payments in Postgres, which are booked exactly once |
-//! | `storm.rs` | the same under many kills |
-//! | `serve/` | a service under a steady load, and what can go wrong with it |
-//! | `report.rs`, `totals.rs` | what is shown |
+//! | `storm.rs` | charges while many workers are killed |
+//! | `serve/` | a service under a steady load, and the faults that can be injected into it |
+//! | `report.rs`, `totals.rs` | the report and the summed metrics |
 
 mod booker;
 mod bookings;
@@ -102,7 +103,8 @@ fn play(out: Out) -> Result<Results, Error> {
     Ok(Results { bookings: bookings::run(out)?, ..results })
 }
 
-/// Nothing was shown, neither good nor bad: not the status of a ledger that disagrees.
+/// Reports an error that prevented the demo from reaching a verdict. Its exit status differs from that of a ledger that
+/// violates the guarantees.
 fn failed(error: &Error, json: bool) -> ExitCode {
     Out::Stderr.line(format_args!("demo: {error}"));
     if json {

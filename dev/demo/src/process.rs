@@ -12,8 +12,7 @@ use crate::error::Error;
 use crate::wire::{Answer, Delivery, Report, Request};
 use crate::worker::URL_VARIABLE;
 
-/// How long a worker may say nothing where it must say something. Far more than it needs, so that only a bug gets
-/// there.
+/// The timeout for a worker's next message. It is far longer than a worker needs, so only a bug can exceed it.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// How to start workers.
@@ -25,8 +24,8 @@ pub(crate) struct Setup {
     pub(crate) lease: Duration,
 }
 
-/// A running worker. Dropping it kills it, so that none outlives this process; should this process be killed itself,
-/// the end of its standard input ends the worker.
+/// A running worker. It is killed on drop, so that it does not outlive this process. If this process is itself killed,
+/// the worker exits when its standard input closes.
 #[derive(Debug)]
 pub(crate) struct Worker {
     child: Child,
@@ -74,12 +73,12 @@ impl Worker {
         self.send(&Request::Deliver(delivery))
     }
 
-    /// Lets the charge go on that stands still.
+    /// Resumes the paused charge.
     pub(crate) fn resume(&mut self) -> Result<(), Error> {
         self.send(&Request::Resume)
     }
 
-    /// The next that the worker has to say.
+    /// Waits for the worker's next message.
     pub(crate) fn report(&self) -> Result<Report, Error> {
         let pid = self.pid();
         self.reports.recv_timeout(LIMIT).map_err(|error| match error {
@@ -88,7 +87,7 @@ impl Worker {
         })?
     }
 
-    /// The answer to the delivery under way.
+    /// Waits for the response to the delivery that is in flight.
     pub(crate) fn answer(&self) -> Result<Answer, Error> {
         loop {
             match self.report()? {
@@ -99,12 +98,12 @@ impl Worker {
         }
     }
 
-    /// Ends the worker as a crash does (`SIGKILL`), and waits until it is gone.
+    /// Kills the worker with `SIGKILL` to simulate a crash, and waits until it has exited.
     pub(crate) fn kill(self) {
         drop(self);
     }
 
-    /// Ends the worker in an orderly way; gives what it has counted.
+    /// Shuts the worker down gracefully, and returns its metrics.
     pub(crate) fn finish(mut self) -> Result<String, Error> {
         self.stdin = None;
         let metrics = match self.report()? {
@@ -130,13 +129,14 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // A failure means that it is gone already, which is what is wanted.
+        // An error means that the process has already exited, so it can be ignored.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Reads on a thread of its own: a wait with a limit needs a channel, and a worker must never wait for its reader.
+/// Reads a worker's messages on a dedicated thread, because waiting with a timeout requires a channel, and a worker
+/// must never block on its reader.
 fn listen(stdout: Option<ChildStdout>) -> Receiver<Result<Report, Error>> {
     let (reports, inbox) = mpsc::channel();
     thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! What the scenarios came to: a table and metrics for people, one object for programs.
+//! Reports the results of the scenarios, as a human-readable table with metrics and as a single JSON object.
 
 use std::fmt::Display;
 
@@ -10,17 +10,17 @@ use crate::broker::Tally;
 use crate::ledger::Entry;
 use crate::totals::Totals;
 
-/// What all scenarios came to.
+/// The results of all scenarios.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
     pub(crate) rows: Vec<Row>,
-    /// What the workers counted that lived to tell.
+    /// The summed metrics of the workers that were not killed.
     pub(crate) totals: Totals,
-    /// `None` where there is no Postgres.
+    /// `None` if Postgres or Redis is not installed.
     pub(crate) bookings: Option<Bookings>,
 }
 
-/// What one scenario came to.
+/// The result of one scenario.
 #[derive(Debug, Serialize)]
 pub(crate) struct Row {
     name: &'static str,
@@ -28,7 +28,7 @@ pub(crate) struct Row {
     tally: Tally,
     /// Charges in the ledger.
     effects: usize,
-    /// Those of them that are marked as takeovers.
+    /// The charges that are marked as takeovers.
     takeovers: usize,
     ok: bool,
     #[serde(skip_serializing_if = "is_false")]
@@ -48,7 +48,7 @@ impl Row {
         Self { name, tally, effects: effects.len(), takeovers, ok, skipped: false }
     }
 
-    /// A scenario that could not be played here, which is no failure.
+    /// Returns the row of a scenario that cannot run in this environment, which does not count as a failure.
     pub(crate) fn skipped(name: &'static str) -> Self {
         Self { skipped: true, ..Self::new(name, Tally::default(), &[], true) }
     }
@@ -67,7 +67,7 @@ impl Results {
         self.rows.iter().all(|row| row.ok) && self.bookings.as_ref().is_none_or(Bookings::is_ok)
     }
 
-    /// Shows everything; tells whether the ledger agrees with the guarantees.
+    /// Prints the report, and returns whether the ledger agrees with the guarantees.
     pub(crate) fn conclude(&self, out: Out, json: bool, all_metrics: bool) -> bool {
         self.show_metrics(out, all_metrics);
         self.show_table(out);

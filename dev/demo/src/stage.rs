@@ -1,4 +1,4 @@
-//! Where the demo plays: a Redis, a directory with the ledger, and what all workers have counted.
+//! The demo's environment, which consists of a Redis server and a directory that contains the ledger.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,10 +12,10 @@ use crate::ledger::{self, Entry, Ledger};
 use crate::process::Setup;
 use crate::worker::URL_VARIABLE;
 
-/// How long to wait for a server that may be gone.
+/// The timeout for a server that may be unreachable.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// The place. It is cleared when dropped.
+/// The environment of one run. It is cleaned up on drop.
 #[derive(Debug)]
 pub(crate) struct Stage {
     redis: Redis,
@@ -25,18 +25,19 @@ pub(crate) struct Stage {
 
 #[derive(Debug)]
 enum Redis {
-    /// Ends with this process, however that ends.
+    /// A private server, which stops when this process exits for any reason.
     Private(RedisServer),
-    /// Somebody's, who has other things on it.
+    /// An external server, which may hold other data.
     Shared { url: String },
 }
 
 impl Stage {
-    /// The server named by `REDIS_URL`, or a private one; and an empty ledger.
+    /// Creates an empty ledger, and either uses the server at `REDIS_URL` or starts a private one.
     pub(crate) fn new() -> Result<Self, Error> {
         let redis = match env::var(URL_VARIABLE) {
             Ok(url) if !url.is_empty() => {
-                // Now and not by a failing worker: it is the reader's mistake, not the library's.
+                // Check the URL before a worker fails on it, so that a configuration error does not look like a bug in
+                // the library.
                 redis::cmd("PING").exec(&mut connect(&url)?)?;
                 Redis::Shared { url }
             }
@@ -52,12 +53,12 @@ impl Stage {
         Ok(stage)
     }
 
-    /// Whether the server is somebody else's, so that it cannot be restarted.
+    /// Returns whether the server is external, in which case the demo cannot restart it.
     pub(crate) fn is_shared(&self) -> bool {
         matches!(self.redis, Redis::Shared { .. })
     }
 
-    /// How workers are started here.
+    /// Returns the settings for starting workers in this environment.
     pub(crate) fn setup(&self, lease: Duration) -> Setup {
         Setup { redis_url: self.url(), prefix: self.prefix.clone(), ledger: self.ledger_path(), lease }
     }
@@ -67,7 +68,7 @@ impl Stage {
         Ok(ledger::read(&self.ledger_path())?)
     }
 
-    /// Tells where everything is.
+    /// Prints the locations of the server and the ledger.
     pub(crate) fn introduce(&self, out: Out) {
         match &self.redis {
             Redis::Private(server) => out.line(format_args!("redis:  private server on port {}", server.port())),
@@ -81,7 +82,7 @@ impl Stage {
         out.line(format_args!("ledger: {}, outside Redis", self.ledger_path().display()));
     }
 
-    /// Leaves the ledger where it is, for somebody to look into.
+    /// Disables the cleanup of the ledger, so that it can be inspected after the run.
     pub(crate) fn keep_ledger(&mut self, out: Out) {
         self.dir.disable_cleanup(true);
         out.line(format_args!("The ledger stays at {}.", self.ledger_path().display()));
@@ -104,7 +105,7 @@ impl Drop for Stage {
         if let Redis::Shared { url } = &self.redis
             && let Err(error) = remove_keys(url, &self.prefix)
         {
-            // They have a retention of some minutes; whoever watches the server may still want to know.
+            // The keys expire after a few minutes, but the server's operator may still want to know about them.
             Out::Stderr.line(format_args!("demo: the keys {}:* could not be removed: {error}", self.prefix));
         }
     }

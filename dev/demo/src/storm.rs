@@ -1,4 +1,4 @@
-//! Many workers killed at random moments of a charge. The question: does an effect ever repeat in silence?
+//! Kills many workers at random points during a charge, and checks that no side effect is silently repeated.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -19,16 +19,16 @@ use crate::process::{Setup, Worker};
 use crate::stage::Stage;
 use crate::wire::{Answer, Report};
 
-/// Short: most of the time goes into waiting until a crash is believed.
+/// The lease is short, because most of the run is spent waiting for the leases of killed workers to expire.
 const LEASE: Duration = Duration::from_millis(300);
-/// What the gateway takes before, and again after, the effect: wide enough for a random moment to fall into.
+/// The gateway's latency both before and after the side effect. It is long enough for a random kill to land in it.
 const LATENCY_MS: u64 = 20;
 const SLOW: Faults = Faults { pause: None, decline: false, latency_ms: LATENCY_MS };
-/// Orders at a time. Waiting for leases needs no processor, so more than there are.
+/// The number of concurrent orders. It can exceed the number of CPUs, because waiting for a lease uses no CPU time.
 const LANES: u64 = 8;
-/// One order in so many that was killed is killed once more.
+/// After a kill, the order's next worker is also killed in one of this many cases.
 const KILL_AGAIN: u32 = 3;
-/// One order in so many is declined before it is charged at last.
+/// One order in this many is declined before it is finally charged.
 const DECLINE: u32 = 2;
 
 #[derive(Debug, clap::Args)]
@@ -41,7 +41,7 @@ pub(crate) struct Args {
     seed: Option<u64>,
 }
 
-/// What a storm came to, all of it counted in the ledger.
+/// The results of a storm, as counted in the ledger.
 #[derive(Debug, Serialize)]
 pub(crate) struct Storm {
     ok: bool,
@@ -49,17 +49,17 @@ pub(crate) struct Storm {
     kills: u32,
     orders: usize,
     effects: usize,
-    /// Effects of an order that had one already.
+    /// The number of repeated side effects, which are charges for an order that was already charged.
     second_effects: usize,
-    /// Those of them that are marked as takeovers.
+    /// The repeated side effects that are marked as takeovers.
     flagged: usize,
-    /// Those that are not: there must be none.
+    /// The repeated side effects that are not marked as takeovers. This must be zero.
     silent: usize,
-    /// Orders that were answered and are not in the ledger: there must be none.
+    /// The orders that received a receipt but are not in the ledger. This must be zero.
     lost: usize,
 }
 
-/// Raises a storm and looks at the ledger afterwards.
+/// Runs a storm, and then checks the ledger.
 pub(crate) fn run(args: &Args, out: Out) -> Result<Storm, Error> {
     let mut stage = Stage::new()?;
     let seed = args.seed.unwrap_or_else(rand::random);
@@ -83,7 +83,7 @@ pub(crate) fn run(args: &Args, out: Out) -> Result<Storm, Error> {
     Ok(storm)
 }
 
-/// The kills that are left, for all lanes.
+/// The number of remaining kills, which all lanes share.
 #[derive(Debug)]
 struct Budget(Mutex<u32>);
 
@@ -92,7 +92,7 @@ impl Budget {
         Self(Mutex::new(kills))
     }
 
-    /// Takes one kill, if there is one.
+    /// Takes one kill from the budget, or returns `false` if none is left.
     fn take(&self) -> bool {
         let mut left = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let any = *left > 0;
@@ -101,7 +101,7 @@ impl Budget {
     }
 }
 
-/// One order after another.
+/// Processes orders sequentially.
 struct Lane<'a> {
     name: u64,
     rng: StdRng,
@@ -110,8 +110,8 @@ struct Lane<'a> {
     broker: Broker,
 }
 
-/// From when on a random delay runs until the kill. Aiming makes sure that every part of a charge is hit, on any
-/// machine.
+/// The event that starts the random delay before a kill. Varying it ensures that kills hit every phase of a charge on
+/// any machine.
 #[derive(Debug, Clone, Copy)]
 enum Aim {
     Delivered,
@@ -125,7 +125,7 @@ impl<'a> Lane<'a> {
         Self { name, rng, setup, budget, broker: Broker::new(Out::Nowhere) }
     }
 
-    /// Charges orders until no kill is left; gives their ids.
+    /// Charges orders until no kills remain, and returns their IDs.
     fn run(&mut self) -> Result<Vec<String>, Error> {
         let mut orders = Vec::new();
         while self.budget.take() {
@@ -133,8 +133,8 @@ impl<'a> Lane<'a> {
             let aim = [Aim::Delivered, Aim::Charging, Aim::Charged][self.rng.random_range(0..3)];
             self.deliver_and_kill(&order, aim)?;
             while self.rng.random_range(0..KILL_AGAIN) == 0 && self.budget.take() {
-                // Not from the delivery on: the lease of the dead would still refuse it, and the kill would hit
-                // nothing.
+                // `Aim::Delivered` is excluded, because the delivery would conflict with the killed worker's lease, and
+                // the kill would interrupt nothing.
                 let aim = [Aim::Charging, Aim::Charged][self.rng.random_range(0..2)];
                 self.deliver_and_kill(&order, aim)?;
             }
@@ -144,12 +144,13 @@ impl<'a> Lane<'a> {
         Ok(orders)
     }
 
-    /// Kills a worker somewhere around the charge. Should it have answered by then, the answer counts as lost.
+    /// Kills a worker at a random point around the charge. If it has already responded, the response is treated as
+    /// lost.
     fn deliver_and_kill(&mut self, order: &Order, aim: Aim) -> Result<(), Error> {
         let mut worker = Worker::start(self.setup)?;
         self.broker.send(&mut worker, order, SLOW)?;
         let window = match aim {
-            // The claim, and the charge.
+            // This window covers both the claim and the charge.
             Aim::Delivered => LATENCY_MS * 3,
             Aim::Charging | Aim::Charged => {
                 self.wait_for(aim, &mut worker, order)?;
@@ -161,7 +162,8 @@ impl<'a> Lane<'a> {
         Ok(())
     }
 
-    /// Waits until the charge has come so far, or there is an answer: an earlier attempt was the one that succeeded.
+    /// Waits until the charge reaches `aim`. It also returns on a final response, which means that an earlier attempt
+    /// succeeded.
     fn wait_for(&mut self, aim: Aim, worker: &mut Worker, order: &Order) -> Result<(), Error> {
         loop {
             match (worker.report()?, aim) {
@@ -177,7 +179,7 @@ impl<'a> Lane<'a> {
 
     fn settle(&mut self, order: &Order) -> Result<(), Error> {
         let mut worker = Worker::start(self.setup)?;
-        // An attempt that fails in between must not make the next one forget that an earlier one died.
+        // An attempt that fails in between must not hide the earlier crash from the next attempt.
         if self.rng.random_range(0..DECLINE) == 0 {
             self.broker.deliver_until_settled(&mut worker, order, Faults { decline: true, ..Faults::default() })?;
         }
@@ -211,7 +213,7 @@ impl Storm {
         }
     }
 
-    /// Shows everything; tells whether nothing repeated in silence.
+    /// Prints the report, and returns `true` if no side effect was silently repeated and no order was lost.
     pub(crate) fn conclude(&self, out: Out, json: bool) -> bool {
         out.line("");
         out.line(format_args!("{:>6} workers killed at random moments", self.kills));

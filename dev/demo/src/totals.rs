@@ -1,4 +1,4 @@
-//! The counters of many workers as one: what a Prometheus server would show as `sum without (instance)`.
+//! Sums the counters of many workers, as `sum without (instance)` would in Prometheus.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ struct Family {
 }
 
 impl Totals {
-    /// Adds what one worker counted.
+    /// Adds the metrics of one worker.
     pub(crate) fn add(&mut self, rendered: &str) {
         for line in rendered.lines() {
             if let Some(comment) = line.strip_prefix("# ") {
@@ -35,7 +35,7 @@ impl Totals {
         }
     }
 
-    /// The counters that are not zero, a line each.
+    /// Returns the nonzero counters, one per line.
     pub(crate) fn counted(&self) -> String {
         let counters = self.families.iter().filter(|(name, _)| name.ends_with("_total"));
         let series = counters.flat_map(|(_, family)| &family.series).filter(|(_, value)| **value > 0.0);

@@ -1,4 +1,4 @@
-//! What broker and worker tell each other: JSON lines over the worker's standard input and output.
+//! The messages between the broker and a worker, which are JSON lines on the worker's standard input and output.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -14,7 +14,7 @@ use crate::gateway::{Faults, Point};
 pub(crate) enum Request {
     /// Charge this order.
     Deliver(Delivery),
-    /// Go on, where a fault made a charge stand still.
+    /// Resume a charge that an injected fault has paused.
     Resume,
 }
 
@@ -32,13 +32,14 @@ pub(crate) struct Delivery {
 pub(crate) enum Report {
     /// Ready for deliveries.
     Ready,
-    /// The body runs; there is no effect yet.
+    /// The body is running, but the side effect has not happened yet.
     Charging,
-    /// The effect is in the ledger, on disk.
+    /// The side effect is in the ledger, and has been synced to disk.
     Charged,
     /// How the delivery ended.
     Answer(Answer),
-    /// The last word: all that was counted, in Prometheus' text form. Who is killed has no last word.
+    /// The worker's final message, which contains all its metrics in Prometheus's text format. A killed worker does not
+    /// send it.
     Metrics(String),
 }
 
@@ -63,26 +64,26 @@ pub(crate) enum Answer {
         receipt: Receipt,
         attempt: u32,
     },
-    /// Another call has this order in hand (HTTP 409).
+    /// Another call for this order is in flight (HTTP 409).
     Conflict {
         retry_after_ms: u64,
     },
-    /// The order was charged under this id with other contents (HTTP 422).
+    /// This order ID was already used with different arguments (HTTP 422).
     Mismatch,
     /// An earlier attempt may have charged, and the order is blocked (HTTP 409).
     Blocked,
     Declined,
-    /// Anything else. Worth another delivery if `retryable`.
+    /// Any other error. The order should be redelivered if `retryable` is true.
     Failed {
         error: String,
         retryable: bool,
     },
 }
 
-/// Writes a line to the broker, at once and whole.
+/// Writes a message to the broker immediately, as one complete line.
 pub(crate) fn send_report(report: &Report) {
     let Ok(line) = serde_json::to_string(report) else { return };
-    // Without a broker there is nobody to tell; the end of standard input then ends this process.
+    // The write fails if the broker has exited. Standard input is then closed too, which stops this process.
     let _ = writeln!(io::stdout().lock(), "{line}");
 }
 

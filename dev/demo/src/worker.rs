@@ -1,4 +1,4 @@
-//! A worker process: set up as any service that uses idem, fed by standard input instead of a queue.
+//! A worker process. It is set up like any service that uses idem, but reads from standard input instead of a queue.
 
 use std::env;
 use std::path::PathBuf;
@@ -17,21 +17,22 @@ use crate::gateway::{Gateway, GatewayError};
 use crate::ledger::Ledger;
 use crate::wire::{Answer, Delivery, Report, Request, send_report};
 
-/// Names the server. In the environment and not among the arguments, which everybody on the machine can read: a URL may
-/// hold a password.
+/// The environment variable that holds the Redis URL. The URL may contain a password, so it is not passed as an
+/// argument, which every user of the machine could read.
 pub(crate) const URL_VARIABLE: &str = "REDIS_URL";
-/// Long enough for a demo, short enough for what it leaves behind on a shared server when it is killed.
+/// The retention is long enough for a demo, and short enough that the records of a killed demo soon expire from a
+/// shared server.
 const RETENTION: Duration = Duration::from_secs(600);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// What all keys begin with
+    /// The prefix of all Redis keys
     #[arg(long)]
     prefix: String,
     /// The file that charges are written to
     #[arg(long)]
     ledger: PathBuf,
-    /// After how long without a sign of life a worker counts as crashed
+    /// The lease, after which a worker that has not renewed it counts as crashed
     #[arg(long)]
     lease_ms: u64,
 }
@@ -50,7 +51,7 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
             Request::Deliver(Delivery { order, faults, at_most_once }) => {
                 let on_reach = |point| send_report(&Report::from(point));
                 let gateway = Gateway { ledger: ledger.clone(), faults, resume: Arc::clone(&resume), on_reach };
-                // In a task, so that this loop goes on to hear that a charge may resume.
+                // Spawn the charge, so that this loop can still receive the request to resume it.
                 tokio::spawn(async move {
                     let answer =
                         if at_most_once { charge_once(&gateway, &order).await } else { charge(&gateway, &order).await };
@@ -60,8 +61,8 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
             Request::Resume => resume.notify_one(),
         }
     }
-    // The broker is done with this worker, or dead. A charge that still runs ends here as in a crash: that is always
-    // safe.
+    // The broker has finished with this worker, or has exited. A charge that is still running is aborted as if by a
+    // crash, which is always safe.
     send_report(&Report::Metrics(metrics.render()));
     Ok(())
 }
@@ -89,7 +90,7 @@ fn refused(error: &ChargeError) -> Answer {
     }
 }
 
-/// An HTTP service would answer with `error.status()`.
+/// Converts an idem error to a response. An HTTP service would respond with `error.status()`.
 pub(crate) fn refused_by_idem(error: &idem::Error) -> Answer {
     match (error.kind(), error.retry_after()) {
         (ErrorKind::InFlight, Some(retry_after)) => {

@@ -1,4 +1,4 @@
-//! The demo keeps what it promises: run as a person would, checked by what it prints.
+//! Runs the demo as a user would, and checks its guarantees against its output.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Output};
@@ -52,11 +52,11 @@ struct Storm {
 }
 
 fn demo(args: &[&str]) -> Output {
-    // A server of the developer's own would be spared the restart, and the scenario skipped.
+    // The demo does not restart an external server, so `REDIS_URL` would make it skip a scenario.
     Command::new(env!("CARGO_BIN_EXE_demo")).args(args).env_remove("REDIS_URL").output().expect("the demo starts")
 }
 
-/// What it printed, once it is known to have succeeded.
+/// Asserts that the demo succeeded, and returns its standard output.
 #[track_caller]
 fn printed(output: &Output) -> String {
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -65,7 +65,7 @@ fn printed(output: &Output) -> String {
     stdout
 }
 
-/// Parsing the whole output also shows that there is nothing but this object.
+/// Runs the demo and parses its entire output, which also checks that it prints nothing but one JSON object.
 #[track_caller]
 fn parsed<T: for<'de> Deserialize<'de>>(args: &[&str]) -> T {
     let stdout = printed(&demo(args));
@@ -78,7 +78,7 @@ fn every_scenario_ends_as_guaranteed() {
     assert!(demo.ok, "{demo:#?}");
     let by_name: BTreeMap<&str, &Scenario> =
         demo.scenarios.iter().map(|played| (played.name.as_str(), played)).collect();
-    // Effects, replays, mismatches, takeovers, unknown outcomes.
+    // The columns are side effects, replays, mismatches, takeovers and unknown outcomes.
     let expected = BTreeMap::from([
         ("sequential-duplicates", [1, 4, 0, 0, 0]),
         ("concurrent-duplicates", [1, 3, 0, 0, 0]),
@@ -105,7 +105,7 @@ fn every_scenario_ends_as_guaranteed() {
     assert_eq!(by_name["sequential-duplicates"].deliveries, 5);
     let concurrent = by_name["concurrent-duplicates"];
     assert_eq!((concurrent.deliveries, concurrent.conflicts), (7, 3));
-    // How often a delivery meets the lease of the dead depends on the time; each such delivery is one more.
+    // The number of conflicts with the killed worker's lease depends on timing, and each one adds a delivery.
     for name in ["killed-before-effect", "killed-after-effect"] {
         assert_eq!(by_name[name].deliveries, 3 + by_name[name].conflicts, "{name}");
     }
@@ -131,7 +131,7 @@ fn the_text_output_ends_with_a_table_and_its_verdict() {
     }
     let metrics = text.lines().filter(|line| line.starts_with("idem_"));
     assert!(metrics.clone().count() < 20 && metrics.clone().all(|line| !line.ends_with(" 0")), "{text}");
-    let end = text.split_once("\nscenario").expect("the table stands behind the metrics").1;
+    let end = text.split_once("\nscenario").expect("the table follows the metrics").1;
     let (end, last) = end.trim_end().rsplit_once('\n').expect("several lines");
     assert!(!end.contains("idem_") && end.ends_with("The ledger agrees with the guarantees."), "{text}");
     assert!(last.contains("`cargo xtask demo --serve`"), "{text}");
@@ -144,6 +144,6 @@ fn fifty_kills_never_silently_repeat_a_side_effect() {
     assert_eq!((storm.kills, storm.silent), (50, 0), "{storm:?}");
     assert_eq!(storm.second_effects, storm.flagged, "{storm:?}");
     assert_eq!(storm.effects, storm.orders + storm.second_effects, "{storm:?}");
-    // Or the storm hit no charge between its effect and the record, and would have shown nothing.
+    // The test proves nothing unless a kill landed between a side effect and the storing of its result.
     assert!(storm.second_effects > 0, "{storm:?}");
 }

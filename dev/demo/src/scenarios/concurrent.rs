@@ -1,4 +1,4 @@
-//! Duplicates at the same time.
+//! Concurrent duplicates.
 
 use std::thread;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const WORKERS: usize = 4;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "concurrent-duplicates",
     description: "one order is delivered to four workers at once, and redelivered after each conflict",
-    // Long enough for four claims to arrive while the winner is held up, however busy the machine is.
+    // The lease is long enough for four claims to arrive while the winner is paused, even on a busy machine.
     lease: Duration::from_secs(2),
     restarts_redis: false,
     play,
@@ -25,7 +25,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 fn play(play: &mut Play<'_>) -> Result<(), Error> {
     let mut workers = (0..WORKERS).map(|_| play.worker()).collect::<Result<Vec<_>, _>>()?;
-    // The winner is held up before its effect until the others have been answered: they meet it in flight for certain.
+    // The winner pauses before its side effect until the others have responded, so they are certain to find it in
+    // flight.
     let faults = Faults { pause: Some(Point::BeforeEffect), ..Faults::default() };
     for worker in &mut workers {
         play.broker.send(worker, &play.order, faults)?;

@@ -1,4 +1,5 @@
-//! A worker that dies inside a charge: before the effect, and after it. From outside the two look the same.
+//! A worker is killed during a charge, either before or after the side effect. Other processes cannot distinguish the
+//! two cases.
 
 use super::{LEASE, Play, Scenario};
 use crate::error::Error;

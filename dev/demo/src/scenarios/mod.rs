@@ -1,4 +1,4 @@
-//! What is played: each scenario a file, each with what the ledger must hold afterwards.
+//! The demo's scenarios, which are defined in separate files. Each states what the ledger must contain afterwards.
 
 mod concurrent;
 mod declined;
@@ -31,26 +31,27 @@ const ALL: [Scenario; 8] = [
     restarted::SCENARIO,
 ];
 
-/// Long against the few milliseconds of a charge, so that a slow machine is not taken for a crash; short for who has to
-/// wait until a crash is believed.
+/// The lease is much longer than the few milliseconds of a charge, so that a slow machine is not mistaken for a crash.
+/// It is still short enough that a crash is detected without a long wait.
 const LEASE: Duration = Duration::from_millis(500);
 const AMOUNT_CENTS: u64 = 4200;
 
-/// One story about one order.
+/// A scenario that follows one order.
 pub(crate) struct Scenario {
     name: &'static str,
     /// What happens.
     description: &'static str,
     lease: Duration,
-    /// Whether it restarts Redis, which only a private one may be.
+    /// Whether the scenario restarts Redis, which is only allowed with a private server.
     restarts_redis: bool,
     play: fn(&mut Play<'_>) -> Result<(), Error>,
-    /// The charges that the ledger must hold in the end: for each, whether it must be marked as a takeover.
+    /// One element for each charge that the ledger must contain at the end, which says whether that charge must be
+    /// marked as a takeover.
     effects: &'static [bool],
     guarantee: &'static str,
 }
 
-/// A scenario under way.
+/// The state of a running scenario.
 pub(crate) struct Play<'a> {
     broker: Broker,
     order: Order,
@@ -63,14 +64,14 @@ impl Play<'_> {
         Worker::start(&self.setup)
     }
 
-    /// Ends a worker that lived to tell what it counted.
+    /// Shuts a surviving worker down, and adds its metrics to the totals.
     fn finish(&mut self, worker: Worker) -> Result<(), Error> {
         self.totals.add(&worker.finish()?);
         Ok(())
     }
 }
 
-/// Plays all scenarios, also after one has failed, so that one run shows all that is wrong.
+/// Runs all scenarios. It continues after one has failed, so that a single run shows every failure.
 pub(crate) fn run(out: Out) -> Result<Results, Error> {
     let mut stage = Stage::new()?;
     stage.introduce(out);
@@ -113,7 +114,7 @@ fn play(scenario: &Scenario, order: Order, stage: &Stage, totals: &mut Totals, o
     Ok(Row::new(scenario.name, play.broker.tally, &effects, complaint.is_none()))
 }
 
-/// In what the ledger differs from what it must hold.
+/// Describes how the ledger differs from the expected charges, or returns `None` if it matches.
 fn disagreement(effects: &[&Entry], expected: &[bool]) -> Option<String> {
     let flags: Vec<bool> = effects.iter().map(|entry| entry.takeover).collect();
     if flags != expected {

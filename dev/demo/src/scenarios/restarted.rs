@@ -1,4 +1,4 @@
-//! A Redis that dies between a delivery and its duplicate.
+//! Redis crashes and restarts between a delivery and its duplicate.
 
 use test_support::RedisServer;
 

@@ -1,4 +1,4 @@
-//! The same order with another amount.
+//! An order ID is reused with a different amount.
 
 use super::{LEASE, Play, Scenario};
 use crate::charge::Order;

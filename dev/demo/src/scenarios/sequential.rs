@@ -1,4 +1,4 @@
-//! Duplicates, one after another.
+//! Sequential duplicates.
 
 use super::{LEASE, Play, Scenario};
 use crate::error::Error;

@@ -1,4 +1,4 @@
-//! What each alert of `dashboards/prometheus/alerts.yml` is there for, under the alert's own name.
+//! The faults that trigger the alerts in `dashboards/prometheus/alerts.yml`. Each is named after its alert.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -78,7 +78,8 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    /// Makes it happen again and again, with its own pause and `more` between two times, and `more` before the first.
+    /// Spawns a task that injects this fault repeatedly. The task waits for `more` at the start, and for the fault's
+    /// own pause plus `more` between repetitions.
     pub(super) fn start(self, shop: &Arc<Shop>, more: Duration) {
         let shop = Arc::clone(shop);
         tokio::spawn(async move {
@@ -95,7 +96,7 @@ impl Cause {
     fn pause(self) -> Duration {
         Duration::from_millis(match self {
             Self::Retries | Self::Conflicts | Self::DuplicateAge | Self::DuplicatesZero => 100,
-            // Its next one must be there before the renewer has looked in vain.
+            // The next claim must exist before the renewer wakes up and finds nothing to renew.
             Self::RenewerLag => 1,
             _ => 500,
         })
@@ -104,7 +105,7 @@ impl Cause {
     async fn happen(self, shop: &Arc<Shop>) -> Result<(), Error> {
         let order = shop.order();
         match self {
-            // The load itself is without repeats; this makes it enough of a load.
+            // The base load is what omits the duplicates. These calls only add enough traffic for the alert.
             Self::DuplicatesZero | Self::DuplicatesDropped => quick_charge(shop, &order).await,
             Self::DuplicateAge => {
                 quick_charge(shop, &order).await;
@@ -132,7 +133,7 @@ impl Cause {
             Self::Takeovers => crash::kill_and_redeliver(shop, order).await?,
             Self::UnknownOutcomes => {
                 let bank = Bank { answers: false, ..Bank::QUICK };
-                // The repeat is told that the outcome is unknown.
+                // The retry fails with `UnknownOutcome`.
                 let _ = (pay_out(bank, &order).await, pay_out(Bank::QUICK, &order).await);
             }
             Self::RecoveryStuck => {
@@ -201,8 +202,8 @@ async fn fail_to_recover(shop: Arc<Shop>, operation: &'static str, lookup_time: 
     let _ = call.run(async |_| Err::<(), _>(timeout())).await;
 }
 
-/// Computes where it should wait: nothing else runs on this thread meanwhile, and the claim of who waits is not
-/// renewed.
+/// Runs a body that blocks instead of awaiting. Nothing else can run on the thread in the meantime, so the lease of a
+/// concurrent call is not renewed.
 async fn block(shop: &Shop, order: &Order) -> Result<(), Error> {
     let blocked = super::shop::LEASE + Duration::from_secs(3);
     let report = |name| shop.engine.operation(name).key(order.id.as_str());

@@ -6,7 +6,7 @@ use crate::gateway::Faults;
 
 const LATENCY_MS: u64 = 5;
 
-/// A charge that takes long enough for others to meet it.
+/// Makes a charge that is slow enough for duplicates to find it in flight.
 pub(super) async fn slow_charge(shop: &Shop, order: &Order, latency_ms: u64) {
     let _ = shop.charge(order, Faults { latency_ms, ..Faults::default() }).await;
 }

@@ -1,4 +1,4 @@
-//! Workers that die.
+//! Worker crashes.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::gateway::{Faults, Point};
 use crate::process::Worker;
 
-/// A worker is killed after the money moved; the order is delivered again, to this process, until it is charged.
+/// Kills a worker after it has charged the card, and then redelivers the order to this process until it is charged.
 pub(super) async fn kill_and_redeliver(shop: &Arc<Shop>, order: Order) -> Result<(), Error> {
     let setup = shop.setup();
     let interrupted_order = order.clone();

@@ -1,5 +1,5 @@
-//! `/metrics`. A real service would let the exporter listen (`PrometheusBuilder::with_http_listener`); this one wants
-//! the port that the system picks.
+//! Serves `/metrics`. A real service would use the exporter's listener (`PrometheusBuilder::with_http_listener`), but
+//! the demo needs to know which port the operating system has assigned.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusHandle;
 
-/// A reader that stands still must not keep the next one waiting for long.
+/// The read and write timeout, which prevents a stalled client from delaying the next one for long.
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// Serves on a thread of its own for as long as the process lives; tells where.
+/// Serves the metrics on a dedicated thread until the process exits, and returns the listener's address.
 pub(crate) fn serve(port: u16, metrics: PrometheusHandle) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
     let address = listener.local_addr()?;
     thread::Builder::new().name("metrics".to_owned()).spawn(move || {
         for stream in listener.incoming().flatten() {
-            // Whoever asked and went away will ask again.
+            // Errors are ignored, because a client that has disconnected will scrape again.
             let _ = answer(&stream, &metrics);
         }
     })?;

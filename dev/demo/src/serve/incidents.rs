@@ -11,7 +11,7 @@ use super::service::quote;
 use super::shop::Shop;
 use crate::error::Error;
 
-/// Causes each trouble of a bad day now and then, and resolves unknown outcomes as a person would.
+/// Injects each fault of the mix periodically, and resolves unknown outcomes as an operator would.
 pub(super) fn start(shop: &Arc<Shop>) {
     for (cause, pause) in [
         (Cause::Retries, 500),
@@ -46,14 +46,14 @@ pub(super) fn start(shop: &Arc<Shop>) {
     let clerk = Arc::clone(shop);
     tokio::spawn(async move {
         loop {
-            // A store that is down for a moment is asked again.
+            // If the store is briefly unavailable, the next iteration retries.
             let _ = settle(&clerk).await;
             sleep(Duration::from_secs(10)).await;
         }
     });
 }
 
-/// Asks the bank about payouts whose outcome is unknown; it says that the money arrived.
+/// Resolves payouts with an unknown outcome as completed, as if the bank had confirmed that the money arrived.
 async fn settle(shop: &Shop) -> Result<(), Error> {
     let old = Duration::from_secs(5);
     for (payout, known) in shop.engine.unresolved("payments.payout", old).await.map_err(Error::setup)? {

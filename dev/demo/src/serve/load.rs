@@ -1,4 +1,4 @@
-//! What customers do.
+//! Simulated customer traffic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::service::{Bank, mail_receipt, pay_out, quote};
 use super::shop::Shop;
 use crate::charge::Order;
 
-/// A steady load in which nothing goes wrong that an alert is for.
+/// A steady, healthy load that triggers no alert.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Load {
     /// Orders per second.
@@ -24,7 +24,7 @@ impl Load {
         let shop = Arc::clone(shop);
         tokio::spawn(async move {
             let mut orders = interval(Duration::from_secs(1) / self.rate);
-            // After an outage the orders of that time do not come all at once.
+            // Skip the orders that were missed during an outage, so that they do not arrive in a burst.
             orders.set_missed_tick_behavior(MissedTickBehavior::Skip);
             loop {
                 orders.tick().await;
@@ -39,17 +39,18 @@ impl Load {
         self.duplicates_until.is_none_or(|until| Instant::now() < until)
     }
 
-    /// One order, of one kind in a hundred. Errors are in the metrics, which is what this is about.
+    /// Handles one order, whose type is selected by `kind` in `0..100`. Errors are ignored, because the metrics record
+    /// them, and the load exists only to produce metrics.
     async fn serve(self, shop: &Shop, kind: u32) {
         let order = shop.order();
         match kind {
             0..55 => self.send(shop, &order, Sent::Charge).await,
-            // Of charges one in twenty is declined at first.
+            // One charge in twenty is declined on its first attempt.
             55..58 => {
                 declined_charge(shop, &order).await;
                 self.send(shop, &order, Sent::Charge).await;
             }
-            // Two at a time: one of them is refused, and comes back.
+            // Two calls run concurrently, so one of them fails with `InFlight` and is retried.
             58..61 if self.sends_duplicates() => {
                 tokio::join!(slow_charge(shop, &order, 30), slow_charge(shop, &order, 30));
                 quick_charge(shop, &order).await;
@@ -58,14 +59,14 @@ impl Load {
             75..88 => self.send(shop, &order, Sent::Quote).await,
             _ if self.sends_duplicates() => {
                 let took = Duration::from_millis(100);
-                // The second one waits for the first one's answer.
+                // The second call waits for the result of the first.
                 let _ = tokio::join!(mail_receipt(took, &order), mail_receipt(took, &order));
             }
             _ => drop(mail_receipt(Duration::ZERO, &order).await),
         }
     }
 
-    /// Once, and then up to twice more.
+    /// Sends a request, followed by up to two duplicates.
     async fn send(self, shop: &Shop, order: &Order, sent: Sent) {
         let duplicates = if self.sends_duplicates() { rand::random_range(0..=2) } else { 0 };
         for delivery in 0..=duplicates {
@@ -81,7 +82,7 @@ impl Load {
     }
 }
 
-/// What a customer sends.
+/// The type of a customer's request.
 #[derive(Debug, Clone, Copy)]
 enum Sent {
     Charge,

@@ -1,13 +1,13 @@
-//! The service under a steady load, with its metrics to be scraped, until it is stopped.
+//! Runs the service under a steady load, and serves its metrics until it is stopped.
 //!
-//! | file | holds |
+//! | File | Contents |
 //! |---|---|
-//! | `service.rs` | the annotated functions, each with another policy |
-//! | `shop.rs` | what they run on: a private Redis behind a proxy, an engine, a way to meddle with records |
-//! | `load.rs` | what customers do |
+//! | `service.rs` | the annotated functions, each with a different policy |
+//! | `shop.rs` | their infrastructure: a private Redis behind a proxy, an engine, and methods that alter records |
+//! | `load.rs` | simulated customer traffic |
 //! | `charges.rs` | quick, slow and declined charges |
 //! | `incidents.rs` | the default mix of occasional faults |
-//! | `cause.rs`, `crash.rs`, `outage.rs`, `queue.rs` | what each alert of `dashboards/` is there for, made to happen |
+//! | `cause.rs`, `crash.rs`, `outage.rs`, `queue.rs` | the faults that trigger each alert in `dashboards/` |
 //! | `http.rs` | `/metrics` |
 //! | `dashboard.rs` | a Prometheus with the shipped rules, and the live page |
 
@@ -63,16 +63,16 @@ pub(crate) struct Args {
     /// Seconds of normal traffic before `duplicates_dropped` begins
     #[arg(long, default_value_t = 900, value_name = "SECONDS", requires = "provoke")]
     warm_up: u32,
-    /// End with standard input, as whoever starts this from a program wants it
+    /// Exit when standard input is closed, for use as a child process
     #[arg(long, hide = true)]
     while_stdin: bool,
 }
 
-/// Serves until it is told to stop.
+/// Runs the service until it is stopped.
 pub(crate) fn run(args: &Args, out: Out) -> Result<(), Error> {
     let metrics = record()?;
-    // On a thread of its own, as the exporter's is: a runtime that is blocked must not keep its metrics from being
-    // seen.
+    // Like the exporter's listener, this has its own thread, so that metrics can be scraped while the runtime is
+    // blocked.
     let address = http::serve(args.port, metrics)?;
     out.line(format_args!("metrics: http://{address}/metrics"));
     runtime(&args.provoke)?.block_on(async {
@@ -103,8 +103,8 @@ fn record() -> Result<PrometheusHandle, Error> {
     exporter.install_recorder().map_err(Error::setup)
 }
 
-/// A service has its claims renewed by a thread of their own on a multi-thread runtime, and so never late for its own
-/// bodies' sake.
+/// Builds the runtime, which is single-threaded only for `RenewerLag`. On a multi-thread runtime, a dedicated thread
+/// renews the leases, so the service's own bodies cannot delay a renewal.
 fn runtime(causes: &[Cause]) -> Result<Runtime, Error> {
     let runtime = if causes.contains(&Cause::RenewerLag) {
         runtime::Builder::new_current_thread().enable_all().build()

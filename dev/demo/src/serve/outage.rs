@@ -1,4 +1,4 @@
-//! Stores that are not there, or not the same any more.
+//! Store outages and restarts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +13,15 @@ use crate::error::Error;
 
 const BRIEF: Duration = Duration::from_millis(500);
 
-/// Long enough for a Prometheus to have seen the service before.
+/// The delay before a restart, which gives Prometheus time to scrape the service first.
 const BEFORE_RESTART: Duration = Duration::from_secs(20);
 
-/// A restart in good order: nothing is lost, which from outside nobody can tell.
+/// Restarts Redis gracefully. No data is lost, but a client cannot know that.
 pub(super) async fn restart(shop: &Arc<Shop>) -> Result<(), Error> {
     sleep(BEFORE_RESTART).await;
     let server = Arc::clone(&shop.server);
     tokio::task::spawn_blocking(move || server.restart()).await.map_err(Error::setup)??;
-    // Whoever asks first after it sees that it is another run.
+    // The first call after the restart detects that the server is a new process.
     quick_charge(shop, &shop.order()).await;
     Ok(())
 }
@@ -41,7 +41,7 @@ pub(super) async fn with_quotes(shop: &Shop) {
     }
 }
 
-/// The claim goes through; then nothing does until the lease is over.
+/// Lets a charge claim its key, and then makes the store unreachable until the lease has expired.
 pub(super) async fn inside_a_charge(shop: &Shop, order: &Order) {
     let outage = async {
         sleep(Duration::from_millis(200)).await;

@@ -1,4 +1,4 @@
-//! The service's operations beside the charge: each with the policy that suits it.
+//! The service's operations other than the charge. Each has a policy that suits it.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use idem::{OnConflict, OnCrash, OnOutage, Policy, idempotent};
 
 use crate::charge::Order;
 
-/// Why an operation has no result.
+/// The error of an operation.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServiceError {
     #[error("the bank did not answer in time")]
@@ -21,7 +21,7 @@ impl ServiceError {
     }
 }
 
-/// The other side, as one call finds it.
+/// The behavior of the simulated bank during one call.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bank {
     pub(crate) latency: Duration,
@@ -37,8 +37,8 @@ impl Bank {
     }
 }
 
-/// Money that left and did not arrive is worse than money that leaves late: nothing runs again until a person has
-/// looked.
+/// Blocks the key after an unknown outcome until an operator resolves it, because losing money is worse than paying it
+/// out late.
 const CAREFUL: Policy =
     Policy::new().lease(Duration::from_secs(2)).retention(super::shop::RETENTION).on_crash(OnCrash::Refuse).valid();
 
@@ -48,7 +48,7 @@ pub(crate) async fn pay_out(bank: Bank, order: &Order) -> Result<u64, ServiceErr
     Ok(order.amount_cents)
 }
 
-/// A customer who presses the button twice waits for the first answer.
+/// Waits on a conflict, so that a customer who clicks twice receives the result of the first call.
 const PATIENT: Policy =
     Policy::new().retention(super::shop::RETENTION).on_conflict(OnConflict::Wait(Duration::from_secs(5))).valid();
 
@@ -58,7 +58,7 @@ pub(crate) async fn mail_receipt(took: Duration, order: &Order) -> Result<String
     Ok(format!("receipt for {}", order.id))
 }
 
-/// A second quote harms nobody; none at all loses a customer.
+/// Runs unprotected during an outage, because a repeated quote is harmless, whereas a missing one loses a customer.
 const ALWAYS: Policy = Policy::new().retention(super::shop::RETENTION).on_outage(OnOutage::RunUnprotected).valid();
 
 #[idempotent(name = "shop.quote", key = order.id, policy = ALWAYS)]
@@ -66,7 +66,7 @@ pub(crate) async fn quote(order: &Order) -> Result<u64, ServiceError> {
     Ok(order.amount_cents)
 }
 
-/// An export that takes longer than this hangs, and is followed by another one.
+/// Treats an export that exceeds `max_run` as hung, so that another attempt can take over.
 const IMPATIENT: Policy = Policy::new()
     .lease(Duration::from_millis(500))
     .retention(super::shop::RETENTION)

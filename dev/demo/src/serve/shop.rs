@@ -1,4 +1,4 @@
-//! What the service runs on, and where it is hurt.
+//! The service's infrastructure, with methods for injecting faults.
 
 use std::process;
 use std::sync::Arc;
@@ -18,23 +18,25 @@ use crate::gateway::{Faults, Gateway};
 use crate::ledger::Ledger;
 use crate::process::Setup;
 
-/// Long enough for every repeat of this load, short enough for a server's memory when it runs for days.
+/// The retention is long enough to cover every duplicate of this load, and short enough to limit the server's memory
+/// use when the demo runs for days.
 pub(super) const RETENTION: Duration = Duration::from_secs(3600);
-/// Long against the pauses of a busy machine, short for who waits until a crash is believed.
+/// The lease is long enough to outlast the pauses of a busy machine, and short enough that a crash is detected without
+/// a long wait.
 pub(super) const LEASE: Duration = Duration::from_secs(5);
 const PREFIX: &str = "idem-demo";
 
 pub(super) struct Shop {
     pub(super) engine: Engine,
     pub(super) server: Arc<RedisServer>,
-    /// Between engine and server: outages are made here.
+    /// The proxy between the engine and the server, which simulates outages.
     pub(super) proxy: Proxy,
     orders: AtomicU64,
     dir: TempDir,
 }
 
 impl Shop {
-    /// Opens it on a Redis of its own, and installs its engine.
+    /// Starts a private Redis server, and installs an engine that uses it.
     pub(super) fn open() -> Result<Self, Error> {
         let server = RedisServer::start()?;
         let proxy = Proxy::start(server.port())?;
@@ -47,7 +49,7 @@ impl Shop {
         Ok(Self { engine, server: Arc::new(server), proxy, orders: AtomicU64::new(0), dir })
     }
 
-    /// An order that nobody has placed before.
+    /// Returns an order with a new ID.
     pub(super) fn order(&self) -> Order {
         let number = self.orders.fetch_add(1, Ordering::Relaxed);
         Order { id: format!("order-{}-{number}", process::id()), amount_cents: 4200 + number % 1000 }
@@ -65,19 +67,19 @@ impl Shop {
         Setup { redis_url: self.server.url(), prefix: PREFIX.to_owned(), ledger, lease: LEASE }
     }
 
-    /// Nothing comes through until the guard is dropped.
+    /// Makes the store unreachable until the returned guard is dropped.
     pub(super) fn outage(&self) -> Outage<'_> {
         self.proxy.refuse(true);
         self.proxy.cut();
         Outage(&self.proxy)
     }
 
-    /// Loses the record of `order`, as an eviction would.
+    /// Deletes the record of `order`, as an eviction would.
     pub(super) async fn lose(&self, operation: &str, order: &Order) -> Result<(), Error> {
         Ok(redis::cmd("DEL").arg(key(operation, order)).exec_async(&mut self.redis().await?).await?)
     }
 
-    /// Makes the attempt at `order` older than it is: its fence is the moment at which it was claimed.
+    /// Makes the attempt for `order` look older by rewriting its fencing token, which is the time of its claim.
     pub(super) async fn backdate(&self, operation: &str, order: &Order, by: Duration) -> Result<(), Error> {
         let then = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(by);
         let fence = Fence::new(u64::try_from(then.as_micros()).unwrap_or_default()).to_text();
@@ -86,18 +88,19 @@ impl Shop {
         Ok(set.exec_async(&mut self.redis().await?).await?)
     }
 
-    /// Makes the kept result of `order` one that nothing can read, as another release's type would be.
+    /// Corrupts the stored result of `order` so that it cannot be decoded, as if another release had stored a different
+    /// type.
     pub(super) async fn spoil(&self, operation: &str, order: &Order) -> Result<(), Error> {
         Ok(redis::cmd("APPEND").arg(key(operation, order)).arg("]").exec_async(&mut self.redis().await?).await?)
     }
 
-    /// Not through the proxy.
+    /// Connects directly to the server, bypassing the proxy.
     async fn redis(&self) -> Result<MultiplexedConnection, Error> {
         Ok(redis::Client::open(self.server.url())?.get_multiplexed_async_connection().await?)
     }
 }
 
-/// Where the fence stands in a record: docs/decisions/record-layout.md.
+/// The offset of the fencing token in a record. See `docs/decisions/record-layout.md`.
 const FENCE_AT: usize = 4;
 
 fn key(operation: &str, order: &Order) -> String {

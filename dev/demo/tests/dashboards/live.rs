@@ -1,8 +1,8 @@
-//! Dashboard, rules and alerts on a real Prometheus, which scrapes the demo under load.
+//! Tests the dashboard, the rules and the alerts on a real Prometheus, which scrapes the demo under load.
 //!
-//! Hours are not waited for: [`hastened`] makes a copy of the rules in which all durations are a sixtieth, so that an
-//! hour is a minute; Prometheus scrapes each second, as if it were each minute. That each alert of the rules as they are
-//! shipped waits for its time is checked on made-up series, in `tests/monitoring/suite/rules`.
+//! To avoid waiting for hours, [`hastened`] copies the rules and divides all durations by sixty, so that an hour takes
+//! a minute. Prometheus accordingly scrapes every second instead of every minute. The delay of each shipped alert is
+//! checked on synthetic series in `tests/monitoring/suite/rules`.
 //!
 //! Every cause must keep its alert's condition true until the test ends, because a Prometheus on a busy machine skips
 //! evaluations for tens of seconds.
@@ -18,17 +18,18 @@ use crate::served::{self, Served};
 use crate::support::files;
 use crate::support::promtool::{self, assert_passed};
 
-/// Of all alerts together. The slowest waits for an hour that takes a minute here, after some seconds of load.
+/// The timeout for all alerts to fire. The slowest needs a few seconds of load, and then has a delay of an hour, which
+/// takes a minute here.
 const LIMIT: Duration = Duration::from_secs(170);
-/// Payments a second. Light: there are many jobs at a time, on a machine that has other things to do.
+/// Payments per second. The rate is low, because many jobs run concurrently on a machine that may be busy.
 const RATE: &str = "3";
-/// For the causes whose alerts need many calls.
+/// The causes whose alerts need many calls, and their higher rate.
 const HASTY: ([&str; 2], &str) = (["duplicates_zero", "duplicates_dropped"], "30");
 const HEALTHY: &str = "healthy";
 /// How long the traffic has its usual duplicates before they drop.
 const WARM_UP: Duration = Duration::from_secs(50);
 
-/// The demo as a service, under the name that Prometheus knows it by.
+/// A running demo service, with its Prometheus job name.
 struct Job {
     name: String,
     port: u16,
@@ -36,12 +37,12 @@ struct Job {
 }
 
 impl Job {
-    /// Waits until the service says where it is.
+    /// Waits until the service has printed its address.
     fn ready((name, mut served): (String, Served)) -> Self {
         Self { port: served.port(), name, served }
     }
 
-    /// Ends the service, whose metrics must be as Prometheus likes them.
+    /// Checks the service's metrics with promtool, and then stops it.
     fn end(self) {
         let metrics = http::get(self.port, "/metrics").unwrap_or_else(|error| panic!("{}: {error}", self.name));
         assert_passed(promtool::run(&["check", "metrics"], &metrics));
@@ -55,9 +56,10 @@ fn start(name: String, args: &[&str]) -> (String, Served) {
     (name, served)
 }
 
-/// The word by which `demo serve --provoke` causes this alert: the alert's name in snake case, without `Idem`.
+/// Returns the value of `demo serve --provoke` that triggers `alert`, which is the alert's name in snake case without
+/// `Idem`.
 fn cause(alert: &files::Alert) -> String {
-    let words = alert.name.strip_prefix("Idem").expect("alerts of idem");
+    let words = alert.name.strip_prefix("Idem").expect("alert names start with `Idem`");
     let snake = words.chars().flat_map(|c| c.is_uppercase().then_some('_').into_iter().chain(c.to_lowercase()));
     snake.collect::<String>().trim_matches('_').to_owned()
 }
@@ -100,14 +102,14 @@ fn each_alert_fires_on_its_cause_and_none_in_a_healthy_run() {
         expected.is_subset(&fired) && empty.is_empty()
     });
     let missing: Vec<_> = expected.difference(&fired).collect();
-    assert!(missing.is_empty(), "silent in spite of their cause after {:?}: {missing:?}", started.elapsed());
-    // It was watched for as long as the slowest alert took.
+    assert!(missing.is_empty(), "provoked alerts did not fire within {:?}: {missing:?}", started.elapsed());
+    // The healthy job was monitored for as long as the slowest alert took to fire.
     assert!(has_data(&watching_healthy, &format!("idem:calls:count5m{{job='{HEALTHY}'}}")));
     let false_alarms = have_fired(&watching_healthy);
-    assert!(false_alarms.is_empty(), "without a cause: {false_alarms:?}");
+    assert!(false_alarms.is_empty(), "alerts fired for the healthy job: {false_alarms:?}");
     let leaked: Vec<_> = fired.iter().filter(|(alert, job)| job == HEALTHY && alert != "IdemSamplerStale").collect();
     assert!(leaked.is_empty(), "caused by another job: {leaked:?}");
-    assert!(empty.is_empty(), "these show nothing: {empty:?}");
+    assert!(empty.is_empty(), "these queries returned no data: {empty:?}");
     jobs.into_iter().for_each(Job::end);
 }
 
@@ -116,7 +118,7 @@ fn has_data(watching: &Prometheus, expr: &str) -> bool {
     query(watching, &with_short_hangs(&expr)).iter().any(|series| series["value"][1] != "NaN")
 }
 
-/// A Prometheus that scrapes each of the jobs under its name.
+/// Starts a Prometheus that scrapes each job under its name.
 fn watch(jobs: &[Job], warm_up_ends: SystemTime) -> Prometheus {
     let scraped = jobs.iter().map(|Job { name, port, .. }| {
         format!("  - {{job_name: {name}, static_configs: [{{targets: ['127.0.0.1:{port}']}}]}}\n")
@@ -133,7 +135,7 @@ fn watch(jobs: &[Job], warm_up_ends: SystemTime) -> Prometheus {
 /// hours, but the warm-up would do so for only about 25 seconds.
 fn with_baseline_until(alerts: &str, end: SystemTime) -> String {
     const MOVING_END: &str = "offset 10m";
-    assert!(alerts.contains(MOVING_END), "the alert has another baseline");
+    assert!(alerts.contains(MOVING_END), "the alert's baseline has changed");
     let seconds = end.duration_since(UNIX_EPOCH).expect("the clock is set").as_secs();
     alerts.replace(MOVING_END, &format!("@ {seconds}"))
 }
@@ -154,7 +156,7 @@ fn with_lasting_sampler(rules: &str) -> String {
     rules.replace(HASTENED, "idem:sampler:watching[3m]")
 }
 
-/// Each alert that fired at some time, with the job it fired for.
+/// Returns each alert that has fired at any time, with the job that it fired for.
 fn have_fired(watching: &Prometheus) -> BTreeSet<(String, String)> {
     let ever = r#"count by (alertname, job) (last_over_time(ALERTS{alertstate="firing"}[1h]))"#;
     let label = |series: &Value, name: &str| series["metric"][name].as_str().unwrap_or_default().to_owned();
@@ -165,21 +167,21 @@ fn have_fired(watching: &Prometheus) -> BTreeSet<(String, String)> {
 fn query(watching: &Prometheus, expr: &str) -> Vec<Value> {
     let answer = watching.get(&format!("/api/v1/query?query={}", http::escaped(expr)));
     let answer = answer.unwrap_or_else(|error| panic!("{expr}: {error}"));
-    let mut answer: Value = serde_json::from_str(&answer).expect("Prometheus answers in JSON");
+    let mut answer: Value = serde_json::from_str(&answer).expect("Prometheus responds with JSON");
     match answer["data"]["result"].take() {
         Value::Array(series) => series,
         other => panic!("{expr}: {other}"),
     }
 }
 
-/// The same rules, sixty times as fast: every duration in brackets, after `for:`, and before now (seconds after
-/// `time() - `) is a sixtieth. They are evaluated as often as Prometheus scrapes, except for the slow groups.
+/// Returns the rules, sped up sixty times. This divides every duration in brackets, every duration after `for:`, and
+/// the seconds after `time() - `. Except for the slow groups, the rules are evaluated as often as Prometheus scrapes.
 fn hastened(rules: &str) -> String {
     let hastened = rules.lines().map(|line| {
         let (key, value) = line.split_once(": ").unwrap_or((line, ""));
         match key.trim() {
             "for" => return format!("{key}: {}\n", sixtieth(value)),
-            // More often would show nothing new.
+            // An interval shorter than the scrape interval would find no new samples.
             "interval" if files::seconds(value) < 60 => return format!("{key}: 1s\n"),
             "interval" => return format!("{key}: 5s\n"),
             _ => {}

@@ -9,14 +9,15 @@ pub(crate) fn serve(args: &[&str]) -> Command {
     command
 }
 
-/// What `demo serve` says to arguments that it does not take.
+/// Returns the error that `demo serve` prints for invalid arguments.
 pub(crate) fn refusal(args: &[&str]) -> String {
     let output = serve(args).output().expect("the demo starts");
     assert!(!output.status.success());
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// `demo serve`. It ends when this is dropped, and also when this process is killed: its standard input ends then.
+/// A running `demo serve`. It stops on drop, and also if this process is killed, because that closes its standard
+/// input.
 pub(crate) struct Served {
     pub(crate) child: Child,
     output: BufReader<ChildStdout>,
@@ -30,14 +31,14 @@ impl Served {
     pub(crate) fn spawn(serve: &mut Command) -> Self {
         let serve = serve.arg("--while-stdin").stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = serve.spawn().expect("the demo starts");
-        let output = BufReader::new(child.stdout.take().expect("it has an output"));
+        let output = BufReader::new(child.stdout.take().expect("standard output is piped"));
         Self { child, output }
     }
 
-    /// Where it serves its metrics, once it does.
+    /// Waits until the demo serves its metrics, and returns the port.
     pub(crate) fn port(&mut self) -> u16 {
         let mut line = String::new();
-        self.output.read_line(&mut line).expect("it says where");
+        self.output.read_line(&mut line).expect("the demo prints its address");
         let port = line.trim().strip_suffix("/metrics").and_then(|url| url.rsplit(':').next()?.parse().ok());
         port.unwrap_or_else(|| panic!("no address in {line:?}"))
     }
@@ -55,7 +56,7 @@ impl Served {
 
 impl Drop for Served {
     fn drop(&mut self) {
-        // So that it ends in good order, and takes its Redis and its directory with it.
+        // Closing standard input shuts the demo down gracefully, so that it stops its Redis and removes its directory.
         self.child.stdin = None;
         let _ = self.child.wait();
     }
