@@ -58,13 +58,13 @@ impl Model {
                 changed.replica = Replica::At(state.record);
                 past.known = past.granted;
                 past.known_questioned = past.questioned;
-                self.found(Label::Happens("the replica stops following"), changed);
+                self.found(Label::Happens("the replica stops replicating"), changed);
             }
             Replica::At(record) => {
                 changed.record = record;
                 changed.replica = Replica::TookOver;
                 past.fail_over(record);
-                self.found(Label::Happens("the replica takes over"), changed);
+                self.found(Label::Happens("the replica is promoted"), changed);
             }
             Replica::TookOver => {}
         }
@@ -77,7 +77,7 @@ impl Model {
         let looks = record.lease_left() == 0 || self.is(Mutation::ResolveRunning);
         if unfinished && looks && state.past.resolutions < self.world.resolutions {
             for (choice, what) in
-                [(FINISHED, "a person gives a result"), (RUN_AGAIN, "a person lets an attempt run again")]
+                [(FINISHED, "an operator sets a result"), (RUN_AGAIN, "an operator allows another attempt")]
             {
                 let mut sent = *state;
                 sent.past.resolutions += 1;
@@ -93,7 +93,7 @@ impl Model {
             let mut sent = *state;
             sent.past.forgettings += 1;
             self.write(&mut sent, if self.world.forces { FORGET_RUNNING } else { FORGET });
-            self.found(Label::Happens("a person forgets a record"), sent);
+            self.found(Label::Happens("an operator sends `forget` for a record"), sent);
         }
     }
 
@@ -103,7 +103,7 @@ impl Model {
             for (choice, what) in [
                 (CORRECT, "an operator stores a result"),
                 (BLOCK, "an operator blocks the key"),
-                (DISCARD, "an operator forgets what was seen"),
+                (DISCARD, "an operator sends `forget` for the inspected record"),
             ] {
                 if choice == DISCARD && state.record.lease_left() > 0 && !self.world.forces {
                     continue;

@@ -71,7 +71,7 @@ fn trace(model: &mut Model, origins: &[Origin]) -> String {
     let mut state = State::start();
     for step in path.into_iter().rev() {
         let next = model.steps(&state).swap_remove(step);
-        writeln!(text, "  {}", next.label).expect("a string takes all");
+        writeln!(text, "  {}", next.label).expect("writing to a string cannot fail");
         state = next.state;
     }
     text

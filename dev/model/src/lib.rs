@@ -36,7 +36,7 @@ use world::*;
 fn holds(world: World, least: usize) -> String {
     match explore(world, None) {
         Ok(Report { states, edges, took }) => {
-            assert!(states >= least, "only {states} states: does this world still say anything?");
+            assert!(states >= least, "only {states} states were reached, so the check may be vacuous");
             format!("{states} states, {edges} steps, {took:?}")
         }
         Err(Violation { what, trace, states }) => panic!("{what}, after {states} states:\n{trace}"),
@@ -280,5 +280,5 @@ fn removing_any_guard_violates_an_invariant() {
             Err(violation) => println!("{name}: {} ({} states)", violation.what, violation.states),
         }
     }
-    assert!(unnoticed.is_empty(), "nothing noticed that {unnoticed:#?}");
+    assert!(unnoticed.is_empty(), "these mutations violated no invariant: {unnoticed:#?}");
 }

@@ -17,21 +17,21 @@ pub(super) fn resolved(before: Rec, request: Request, reply: Reply, state: &mut 
             FINISHED => state.past.result == OPERATOR + 1,
             _ => is_free(before),
         };
-        return need(reply != Reply::Resolved || done, "told to be resolved, and is not");
+        return need(reply != Reply::Resolved || done, "a confirmed resolution is not stored");
     }
     need(reply == Reply::Resolved, "a refused resolution changes the record")?;
     seen(before, request, state)?;
     if before.lease_left() > 0 {
-        need(request.choice == FORGET_RUNNING, "an attempt that runs is resolved")?;
+        need(request.choice == FORGET_RUNNING, "a running attempt is resolved")?;
         state.past.note(Loss::Forced);
     }
     if request.choice == FINISHED {
-        need(after.kind == Kind::Completed && after.owner == OPERATOR, "told to be resolved, and is not")?;
+        need(after.kind == Kind::Completed && after.owner == OPERATOR, "a confirmed resolution is not stored")?;
         state.past.result = OPERATOR + 1;
         return Ok(());
     }
     if before.kind.is_finished() {
-        need(after.kind == Kind::None, "a result is half forgotten")?;
+        need(after.kind == Kind::None, "`forget` does not delete a finished record")?;
         // From now on, only the clock increases the fencing token. A delayed copy of the completion can restore the
         // result, if it was sent while its owner's lease was certainly valid.
         state.past.lose(Loss::Deleted);
@@ -48,21 +48,21 @@ pub(super) fn amended(before: Rec, request: Request, reply: Reply, state: &mut S
         BLOCK => after.kind == Kind::Unknown,
         _ => is_free(after) || after.kind == Kind::None,
     };
-    need(reply != Reply::Resolved || is_done, "told to be amended, and is not")?;
+    need(reply != Reply::Resolved || is_done, "a confirmed amendment is not stored")?;
     if after == before {
         return Ok(());
     }
     need(reply == Reply::Resolved, "a refused amendment changes the record")?;
-    need((before.status(), before.fence) == (request.expects, request.number), "amends what was not expected")?;
+    need((before.status(), before.fence) == (request.expects, request.number), "the wrong record is amended")?;
     if after.kind == Kind::None {
-        need(before.kind.is_finished(), "an unfinished record is forgotten altogether")?;
+        need(before.kind.is_finished(), "an unfinished record is deleted instead of released")?;
         state.past.lose(Loss::Deleted);
         return Ok(());
     }
-    need(after.fence > before.fence, "an amendment keeps the fence")?;
+    need(after.fence > before.fence, "an amendment does not increase the fencing token")?;
     need(after.left >= before.left, "an amendment shortens the TTL")?;
     if before.lease_left() > 0 {
-        need(request.choice == DISCARD, "an attempt that runs is amended")?;
+        need(request.choice == DISCARD, "a running attempt is amended")?;
         state.past.note(Loss::Forced);
     }
     let past = &mut state.past;
@@ -80,7 +80,7 @@ pub(super) fn amended(before: Rec, request: Request, reply: Reply, state: &mut S
 /// fencing tokens.
 fn seen(before: Rec, request: Request, state: &State) -> Verdict {
     let same = before.owner == request.from || before.owner == OPERATOR;
-    need(same || !state.past.lost_nothing(), "another attempt than the one that was looked at")
+    need(same || !state.past.lost_nothing(), "the resolved attempt is not the one that the operator saw")
 }
 
 /// Returns whether the next call runs, regardless of its attempt limit.
@@ -90,8 +90,8 @@ fn is_free(record: Rec) -> bool {
 
 /// Checks and records that an operator has freed the key.
 fn free(before: Rec, state: &mut State) -> Verdict {
-    need(state.record.kind == Kind::Released, "an unfinished record is forgotten altogether")?;
-    need(is_free(state.record), "freed, and its earlier attempts still count")?;
+    need(state.record.kind == Kind::Released, "an unfinished record is deleted instead of released")?;
+    need(is_free(state.record), "a freed record still counts its earlier attempts")?;
     state.past.note(Loss::Recounted);
     state.past.attempt = 0;
     state.past.let_go = before.owner + 1;

@@ -44,7 +44,7 @@ impl Server {
                 let freed = self.visit(record, (Command::Resolve, choice), Rerun, 0).1;
                 // Also for a caller that refuses crashes and allows one attempt.
                 let reply = self.visit(freed, (Command::Claim, 0), Refuse, 1).0;
-                need(matches!(reply, Reply::Acquired { .. }), "a key is stuck, whatever a person does")?;
+                need(matches!(reply, Reply::Acquired { .. }), "a key is stuck after an operator has freed it")?;
             }
         }
         Ok(())
@@ -65,6 +65,6 @@ impl Server {
             limit,
             is_cramped: false,
         };
-        self.query(query).expect("no want of memory")
+        self.query(query).expect("the server is never out of memory during a probe")
     }
 }

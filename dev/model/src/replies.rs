@@ -52,7 +52,7 @@ pub(crate) fn origin(origin: Origin) -> u8 {
 }
 
 pub(crate) fn small(number: u64) -> u8 {
-    u8::try_from(number).expect("a small number in a small world")
+    u8::try_from(number).expect("the model's numbers fit in a `u8`")
 }
 
 impl From<Grant> for Reply {

@@ -219,7 +219,7 @@ impl Server {
             RecordState::Unknown(claimed) => unfinished(Kind::Unknown, claimed),
             RecordState::Completed(result) => Rec { kind: Kind::Completed, owner: result.payload[0], ..base },
             RecordState::Failed(result) => Rec { kind: Kind::Failed, owner: result.payload[0], ..base },
-            other => unreachable!("a state that no world has: {other:?}"),
+            other => unreachable!("the model does not support this record state: {other:?}"),
         }
     }
 }
@@ -232,7 +232,7 @@ fn ticks(ttl: u64) -> u8 {
     if ttl >= UNKNOWN_TTL {
         return FOREVER;
     }
-    assert_eq!(ttl % TICK, 0, "a life of whole ticks");
+    assert_eq!(ttl % TICK, 0, "a TTL must be a whole number of ticks");
     small(ttl / TICK)
 }
 

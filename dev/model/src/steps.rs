@@ -26,8 +26,8 @@ impl fmt::Display for Label {
         match self {
             Self::Happens(what) => f.write_str(what),
             Self::Does(worker, what) => write!(f, "{worker} {what}"),
-            Self::Serves(worker, command, reply) => write!(f, "the server does {command:?} of {worker}: {reply:?}"),
-            Self::Hears(worker, command) => write!(f, "{worker} hears of its {command:?}"),
+            Self::Serves(worker, command, reply) => write!(f, "the server runs {command:?} for {worker}: {reply:?}"),
+            Self::Hears(worker, command) => write!(f, "{worker} receives the reply to its {command:?}"),
         }
     }
 }
@@ -141,7 +141,7 @@ impl Model {
         }
         let mut ended = *state;
         ended.end(worker);
-        self.found(Label::Does(worker, "ends without a word"), ended);
+        self.found(Label::Does(worker, "crashes"), ended);
     }
 
     fn claiming(&mut self, state: &State, worker: u8) {
@@ -155,7 +155,7 @@ impl Model {
             self.send(&mut sent, worker, Command::Claim, 0);
             self.found(Label::Does(worker, "repeats its claim"), sent);
         }
-        self.give_up(state, worker, (Command::Retract, 0), Label::Does(worker, "is dropped unanswered"));
+        self.give_up(state, worker, (Command::Retract, 0), Label::Does(worker, "is dropped before the reply"));
         self.crash(state, worker);
     }
 
@@ -179,13 +179,13 @@ impl Model {
     fn query_outcome(&mut self, state: &State, worker: u8) {
         let mut heard = *state;
         heard.worker_mut(worker).queried = true;
-        self.found(Label::Does(worker, "asks, and nothing happened"), heard);
+        self.found(Label::Does(worker, "runs its lookup, which finds nothing"), heard);
         if state.past.began & !(1 << worker) != 0 {
             let mut heard = *state;
             heard.past.found |= 1 << worker;
-            self.complete(&heard, worker, "asks, and completes with the result", COMPLETED);
+            self.complete(&heard, worker, "completes with the result of its lookup", COMPLETED);
         }
-        self.give_up(state, worker, (Command::Release, UNKNOWN), Label::Does(worker, "asks in vain"));
+        self.give_up(state, worker, (Command::Release, UNKNOWN), Label::Does(worker, "runs its lookup, which fails"));
     }
 
     fn renew(&mut self, state: &State, worker: u8) {
@@ -205,20 +205,20 @@ impl Model {
         self.renew(state, worker);
         self.complete(state, worker, "completes", COMPLETED);
         if self.world.concludes {
-            self.complete(state, worker, "fails for good", FAILED);
+            self.complete(state, worker, "fails with a final error", FAILED);
         }
         let World { fails, unknown, rejects, .. } = self.world;
         if fails {
             self.give_up(state, worker, (Command::Release, RELEASED), Label::Does(worker, "fails and releases"));
         }
         if unknown {
-            self.give_up(state, worker, (Command::Release, UNKNOWN), Label::Does(worker, "fails, and knows not how"));
+            self.give_up(state, worker, (Command::Release, UNKNOWN), Label::Does(worker, "has an unknown outcome"));
         }
         if rejects {
             self.give_up(state, worker, (Command::Release, REJECTED), Label::Does(worker, "rejects its arguments"));
         }
         if self.is(Mutation::RetractAfterBody) {
-            self.give_up(state, worker, (Command::Retract, 0), Label::Does(worker, "fails and releases by its token"));
+            self.give_up(state, worker, (Command::Retract, 0), Label::Does(worker, "fails and withdraws its claim"));
         }
         self.crash(state, worker);
     }

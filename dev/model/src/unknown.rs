@@ -19,9 +19,9 @@ pub(crate) fn follows_takeover(origin: u8) -> bool {
 
 /// Checks a claim that was granted, either to recover or to run the body.
 pub(crate) fn granted(policy: OnCrash, origin: u8, past: &mut Past) -> Verdict {
-    need(past.open() == 0 || follows_takeover(origin), "an attempt without an answer is forgotten")?;
+    need(past.open() == 0 || follows_takeover(origin), "an attempt with an unknown outcome leaves no trace")?;
     if origin == RECOVERING {
-        need(policy == OnCrash::Recover, "who would not ask is let in to ask")?;
+        need(policy == OnCrash::Recover, "a recovery is granted to a call without `OnCrash::Recover`")?;
         query(past);
     }
     Ok(())
@@ -46,15 +46,15 @@ pub(crate) fn begins(worker: u8, policy: OnCrash, origin: u8, queried: bool, pas
     if unaware {
         return Ok(());
     }
-    need(past.open() & !mine == 0 || follows_takeover(origin), "a second execution that nothing explains")?;
+    need(past.open() & !mine == 0 || follows_takeover(origin), "a rerun is not flagged as a takeover")?;
     let undecided = past.undecided() & !mine;
     if undecided != 0 && !queried {
         match policy {
-            OnCrash::Recover => return Err("runs before it asked for an unknown outcome"),
+            OnCrash::Recover => return Err("a body runs before the lookup of an unknown outcome"),
             OnCrash::Rerun => {
-                need(undecided & past.questioned == 0, "runs after an outcome that was recorded as unknown")?;
+                need(undecided & past.questioned == 0, "a body runs after an outcome was recorded as unknown")?;
             }
-            _ => return Err("runs over a crash that it was to refuse"),
+            _ => return Err("a body runs after a crash despite `OnCrash::Refuse`"),
         }
     }
     past.decided |= undecided;
@@ -70,8 +70,8 @@ pub(crate) fn standing(state: &State) -> Verdict {
         Kind::None | Kind::Completed | Kind::Failed => return Ok(()),
     };
     let known = past.open() & !holder == 0 || follows_takeover(record.origin);
-    need(known, "an attempt without an answer is forgotten")?;
+    need(known, "an attempt with an unknown outcome leaves no trace")?;
     let in_question = past.undecided() & past.questioned;
     let is_free = record.kind == Kind::Released || record.kind == Kind::InFlight && record.origin != RECOVERING;
-    need(!is_free || in_question == 0, "free, though an outcome was recorded as unknown")
+    need(!is_free || in_question == 0, "a key is not blocked although an outcome was recorded as unknown")
 }
