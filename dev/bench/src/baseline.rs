@@ -1,6 +1,7 @@
-//! The reference: the same two commands as somebody would write them who needs no more than this function. No
-//! fingerprint, no fence, no renewal, no takeover; but it does all the work that a caller sees, with keys and values as
-//! long as idem's, over shared connections.
+//! The hand-written baseline, which sends the same two commands as idem and does only what this one function needs.
+//!
+//! It has no fingerprint, fencing token, lease renewal or takeover. It does all the work that a caller can observe,
+//! over shared connections, and its keys and values are as long as idem's.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -14,7 +15,7 @@ use crate::effect::effect;
 use crate::failure::Failure;
 use crate::outcome::Outcome;
 
-/// More of them are no faster.
+/// More connections do not increase the throughput.
 const CONNECTIONS: usize = 2;
 const TIMEOUT: Duration = Duration::from_millis(900);
 /// idem's default retention.
@@ -22,7 +23,7 @@ pub(crate) const TTL_MS: u64 = 86_400_000;
 /// The lengths of idem's headers.
 const CLAIM_LENGTH: usize = 76;
 const HEADER_LENGTH: usize = 40;
-/// In the place of what idem keeps there.
+/// Padding that stands in for the fields of idem's header.
 const BLANK: &str = "............................................................................";
 
 static COMPLETE: LazyLock<Script> = LazyLock::new(|| {
@@ -46,8 +47,10 @@ struct Shared {
 }
 
 impl Baseline {
-    /// Without `at_once` (`TCP_NODELAY`) the kernel sends fewer, fuller packets. On a real network that costs up to a
-    /// round trip.
+    /// Connects to the server, and sets `TCP_NODELAY` if `at_once` is true.
+    ///
+    /// Without that option, the kernel sends fewer and fuller packets, which costs up to a round trip on a real
+    /// network.
     pub(crate) async fn connect(url: &str, at_once: bool) -> Result<Self, Failure> {
         let client = client(url, at_once)?;
         let config = AsyncConnectionConfig::new().set_response_timeout(Some(TIMEOUT));
@@ -61,7 +64,7 @@ impl Baseline {
         Self { ifeq: true, ..self }
     }
 
-    /// A clone per command, as one takes it out of an application's state.
+    /// Returns a clone of the next connection, as an application would take one from its state for each command.
     pub(crate) fn connection(&self) -> MultiplexedConnection {
         let turn = self.shared.turn.fetch_add(1, Ordering::Relaxed);
         self.shared.connections[turn % CONNECTIONS].clone()

@@ -1,5 +1,5 @@
-//! A consumer that has read many fresh messages at once: one call after the other, all of them in one task, and by hand
-//! in two pipelines.
+//! Measures a consumer that has read a batch of new messages. It handles them sequentially, concurrently in one task,
+//! and with the hand-written baseline in two pipelines.
 
 use std::time::Instant;
 

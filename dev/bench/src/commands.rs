@@ -1,4 +1,4 @@
-//! How many commands a call sends, as the server hears them.
+//! Counts the commands that the server receives for each call.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(crate) struct CommandsPerCall {
 
 pub(crate) fn count(runtime: &Runtime, server: &RedisServer) -> Result<CommandsPerCall, Failure> {
     let order = |number| effect::key(0, 0, number);
-    // The scripts are sent once as text, and then known to the server.
+    // Warm up first, because each script is sent as text once, after which the server has it cached.
     let before = effect::runs();
     let running = runtime.spawn(async { call(&effect::held_key()).await });
     if !wait_until(LIMIT, || effect::runs() > before) {

@@ -1,10 +1,10 @@
-//! The work itself, the same on all sides: nearly nothing, so that what is around it shows.
+//! The side effect that all contenders run. It does almost nothing, so that the overhead around it is measurable.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
-/// Keys that begin so run until [`end_held`] is called.
+/// A call whose key has this prefix runs until [`end_held`] is called.
 const HELD: &str = "held";
 
 /// The length of a key: that of a UUID.
@@ -14,7 +14,7 @@ static RUNS: AtomicU64 = AtomicU64::new(0);
 static END: Notify = Notify::const_new();
 static RESULT_BYTES: AtomicUsize = AtomicUsize::new(KEY_BYTES);
 
-/// Gives a receipt of [`set_result_bytes`] characters.
+/// Returns a receipt whose length was set by [`set_result_bytes`].
 pub(crate) async fn effect(order: &str) -> String {
     RUNS.fetch_add(1, Ordering::Relaxed);
     if order.starts_with(HELD) {
@@ -30,32 +30,32 @@ fn result_bytes() -> usize {
     RESULT_BYTES.load(Ordering::Relaxed)
 }
 
-/// How long the results are from now on: at least as long as a key.
+/// Sets the length of subsequent results, which must be at least that of a key.
 pub(crate) fn set_result_bytes(bytes: usize) {
     RESULT_BYTES.store(bytes, Ordering::Relaxed);
 }
 
-/// Whether this is what `effect` gives for `order`.
+/// Returns whether `receipt` is the result of `effect` for `order`.
 pub(crate) fn is_receipt(receipt: &str, order: &str) -> bool {
     receipt.len() == result_bytes() && receipt.starts_with(order)
 }
 
-/// How often the effect has happened.
+/// Returns how many times the side effect has run.
 pub(crate) fn runs() -> u64 {
     RUNS.load(Ordering::Relaxed)
 }
 
-/// A key of 36 characters, as a UUID has.
+/// Returns a key of 36 characters, which is the length of a UUID.
 pub(crate) fn key(round: usize, caller: usize, number: usize) -> String {
     format!("{round:08x}-{caller:04x}-{number:022x}")
 }
 
-/// A key whose effect goes on until [`end_held`].
+/// Returns a key whose side effect runs until [`end_held`] is called.
 pub(crate) fn held_key() -> String {
     format!("{HELD}{:032}", 0)
 }
 
-/// Ends the one effect that is held now.
+/// Lets one side effect that is waiting under [`held_key`] finish.
 pub(crate) fn end_held() {
     END.notify_one();
 }

@@ -1,4 +1,4 @@
 //! The error type of all benchmarks.
 
-/// Ends the bench: a figure measured among errors is no figure.
+/// An error that aborts the benchmark, because a measurement that includes failed calls would be meaningless.
 pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;

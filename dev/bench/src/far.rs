@@ -25,7 +25,7 @@ pub(crate) struct Far {
     pub(crate) callers: usize,
     pub(crate) ping: f64,
     pub(crate) first: f64,
-    /// How many pings a first call takes.
+    /// The latency of a first call divided by that of a ping.
     pub(crate) round_trips: f64,
 }
 

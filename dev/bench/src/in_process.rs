@@ -1,5 +1,7 @@
-//! What idem costs in the process itself: on a store in memory, one call after the other, on one thread. By itself,
-//! measured by a Prometheus exporter, and traced as well; and from a cache in front of a Redis.
+//! Measures idem's in-process overhead, with sequential calls to an in-memory store on one thread.
+//!
+//! The calls run without instrumentation, with a Prometheus exporter, and with both the exporter and tracing. A fourth
+//! variant uses a cache in front of Redis.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +16,7 @@ use crate::failure::Failure;
 use crate::with_idem::charge;
 
 const ROUNDS: usize = 9;
-/// Timed at a time: so few that a busy machine leaves some of them undisturbed.
+/// The number of calls that are timed together. It is small, so that some chunks run undisturbed on a busy machine.
 const CHUNK: usize = 500;
 const CALLS: u32 = 50_000;
 const FEW_CALLS: u32 = 5_000;
@@ -25,9 +27,9 @@ pub(crate) struct InProcess {
     pub(crate) alone: PerCall,
     /// With a Prometheus exporter.
     pub(crate) measured: PerCall,
-    /// And with a subscriber that takes the spans.
+    /// With the exporter and a subscriber that records spans.
     pub(crate) traced: PerCall,
-    /// With a `CachedStore` in front of a Redis, which first calls ask.
+    /// With a `CachedStore` in front of Redis. First calls still query Redis.
     pub(crate) cached: PerCall,
 }
 
@@ -68,7 +70,7 @@ struct Rounds {
 }
 
 impl Rounds {
-    /// `engine` has an empty store.
+    /// Measures one round of first calls and their replays. The store of `engine` must be empty.
     fn add(&mut self, runtime: &Runtime, orders: &[String], engine: Engine) -> Result<(), idem::Error> {
         runtime.block_on(idem::with_engine(engine, async {
             self.first.push(call_all(orders).await?);
@@ -82,7 +84,8 @@ impl Rounds {
     }
 }
 
-/// Here is no other side that a busy machine would hurt as much, so the least disturbed time counts.
+/// Returns the shortest time, which is the least affected by noise. This benchmark has no baseline that a busy machine
+/// would slow down equally.
 fn least(times: &[f64]) -> f64 {
     times.iter().copied().fold(f64::INFINITY, f64::min)
 }

@@ -78,7 +78,7 @@ async fn take_sample(engine: &Engine, metrics: &PrometheusHandle) -> Result<(), 
     Ok(())
 }
 
-/// Runs `work` beside a few calls, whose keys start with `name`.
+/// Runs `work` concurrently with a few calls, whose keys start with `name`.
 async fn observe(
     server: &RedisServer,
     engine: &Engine,

@@ -1,4 +1,4 @@
-//! Many callers at once.
+//! Generates load from concurrent callers.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use crate::failure::Failure;
 #[derive(Clone, Copy)]
 pub(crate) enum Stop {
     After(Duration),
-    /// When all callers together have made so many calls.
+    /// Stop once the callers have made this many calls in total.
     Calls(usize),
 }
 
@@ -22,7 +22,7 @@ pub(crate) struct Round {
     pub(crate) took: Vec<f32>,
 }
 
-/// Lets `callers`, each a task of its own, make one call after the other. `call` gets the caller's number and that of
+/// Spawns `callers` tasks, each of which makes calls sequentially. `call` receives the index of the caller and that of
 /// the call.
 pub(crate) async fn drive<C, F>(callers: usize, stop: Stop, call: C) -> Result<Round, Failure>
 where

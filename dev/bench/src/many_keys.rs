@@ -72,7 +72,7 @@ impl Filled {
         Ok(Self { server, engine, bytes_per_key })
     }
 
-    /// First calls, whose records are deleted again.
+    /// Returns the rate of first calls in one round, and deletes their records afterwards.
     fn round(&self, runtime: &Runtime, round: usize) -> Result<f64, Failure> {
         let engine = self.engine.clone();
         let first = move |caller, number| {

@@ -1,4 +1,4 @@
-//! What a kept result costs in the server's memory, beside a bare `SET` of the same payload.
+//! Measures the server memory that a stored result uses, compared with a plain `SET` of the same payload.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -18,11 +18,11 @@ use crate::load::{Stop, drive};
 pub(crate) const KEYS: usize = 100_000;
 pub(crate) const FEW_KEYS: usize = 10_000;
 
-/// Between two looks at a server that still moves its tables.
+/// The interval between two memory readings, while the server may still be rehashing its tables.
 const PAUSE: Duration = Duration::from_millis(300);
 const MOST_LOOKS: usize = 40;
 const CALLERS: usize = 64;
-/// The looking itself may cost so much.
+/// The tolerance between two readings, in bytes, because taking a reading uses memory too.
 const NOISE: usize = 2048;
 
 /// Its results are 36 bytes as JSON, with their quotes.
@@ -41,15 +41,17 @@ fn text(order: &str, length: usize) -> String {
     order[order.len() - length..].to_owned()
 }
 
-/// `bare_set` and `idem` are the figures to compare: the same 36 bytes of JSON under Redis keys of the same length, in
-/// which the user's key is 36 characters and the rest is what idem puts around it.
+/// The server's memory use per key.
+///
+/// `bare_set` and `idem` are the figures to compare. Both store the same 36 bytes of JSON under Redis keys of the same
+/// length, which consist of the user's 36-character key and the text that idem adds to it.
 #[derive(Serialize)]
 pub(crate) struct BytesPerKey {
     pub(crate) bare_set: f64,
     pub(crate) idem: f64,
-    /// The same payload under the user's 36 characters alone.
+    /// The same payload, stored under only the user's 36-character key.
     pub(crate) bare_set_users_key: f64,
-    /// A text of 36 characters, so 38 bytes of JSON.
+    /// A string of 36 characters, which is 38 bytes of JSON.
     pub(crate) bare_set_uuid: f64,
     pub(crate) idem_uuid: f64,
 }
@@ -61,7 +63,7 @@ pub(crate) fn compare(
     keys: usize,
 ) -> Result<BytesPerKey, Failure> {
     let filled = Filled { runtime, server, keys };
-    // As long as idem's whole key.
+    // This key is as long as idem's full Redis key.
     let whole_key = |order: &str| format!("bare:{{bench.result::{order}}}");
     Ok(BytesPerKey {
         bare_set: filled.by(bare_set(baseline, whole_key, 34))?,
@@ -72,7 +74,7 @@ pub(crate) fn compare(
     })
 }
 
-/// Sets a text of `length` as JSON.
+/// Returns a function that stores a string of `length` characters as JSON.
 fn bare_set(
     baseline: &Baseline,
     key: fn(&str) -> String,
@@ -90,7 +92,7 @@ fn bare_set(
     }
 }
 
-/// A server that is filled again and again.
+/// A server that is flushed and refilled for each measurement.
 pub(crate) struct Filled<'a> {
     pub(crate) runtime: &'a Runtime,
     pub(crate) server: &'a RedisServer,
@@ -98,7 +100,7 @@ pub(crate) struct Filled<'a> {
 }
 
 impl Filled<'_> {
-    /// The bytes that each key takes which `write` writes.
+    /// Fills the server by calling `write` for each key, and returns the bytes used per key.
     pub(crate) fn by<C, F>(&self, write: C) -> Result<f64, Failure>
     where
         C: Fn(String) -> F + Clone + Send + 'static,
@@ -117,7 +119,8 @@ impl Filled<'_> {
         Ok(each(after.saturating_sub(before), self.keys))
     }
 
-    /// Once it stands still: tables are moved bit by bit, and connections give their buffers back after a while.
+    /// Returns the server's memory use once it is stable. That takes a while, because the server rehashes its tables
+    /// incrementally and frees connection buffers after a delay.
     fn settled_memory(&self) -> Result<usize, Failure> {
         let mut last = 0;
         for _ in 0..MOST_LOOKS {

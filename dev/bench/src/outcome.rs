@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::effect;
 use crate::failure::Failure;
 
-/// What a call came to.
+/// The outcome of a call.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// Executed or replayed.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// How much is measured.
+/// The number of rounds to measure, and the length of each.
 #[derive(Clone, Copy)]
 pub(crate) struct Plan {
     pub(crate) rounds: usize,

@@ -1,4 +1,4 @@
-//! Calls per second and how long each takes, idem beside the same commands by hand.
+//! Measures idem's throughput and latency, compared with a hand-written baseline that sends the same commands.
 
 use std::time::Duration;
 
@@ -16,15 +16,15 @@ use crate::plan::Plan;
 use crate::side::Side;
 use crate::stats::{Figures, Summary, rounded};
 
-/// What the callers meet.
+/// The state in which the calls find their keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Case {
-    /// A new key for each call: claimed, executed, completed.
+    /// Each call has a new key, so it claims the key, runs the body and stores the result.
     First,
-    /// Keys whose result is kept.
+    /// The keys have stored results.
     Replay,
-    /// One key, which another call holds.
+    /// All calls use one key, which another call has claimed.
     Conflict,
 }
 
@@ -36,14 +36,15 @@ pub(crate) struct Load {
     pub(crate) bytes: usize,
 }
 
-/// idem beside the same commands by hand, under one load. Ratios are idem's figures over the others.
+/// The results of idem and the hand-written baseline under one load. Each ratio is idem's figure divided by the
+/// baseline's.
 #[derive(Serialize)]
 pub(crate) struct Row {
     #[serde(flatten)]
     pub(crate) load: Load,
     pub(crate) idem: Summary,
     pub(crate) by_hand: Summary,
-    /// By hand, without `TCP_NODELAY`.
+    /// The hand-written baseline without `TCP_NODELAY`.
     by_hand_nagle: Summary,
     pub(crate) ratio: f64,
     pub(crate) ratio_nagle: f64,
@@ -77,12 +78,12 @@ fn loads() -> Vec<Load> {
     small.chain([Case::First, Case::Replay].into_iter().flat_map(large)).collect()
 }
 
-/// A call that goes on until it is told to end.
+/// A call that holds its claim until `effect::end_held` is called.
 type Holder = JoinHandle<Result<Outcome, Failure>>;
 
-/// Each caller's keys to be replayed.
+/// The number of keys that each caller replays.
 const REPLAY_KEYS: usize = 16;
-/// In the place of the round's number: keys made before the rounds.
+/// The round number for keys that are created before the first round.
 const PREPARED: usize = usize::MAX >> 32;
 
 /// `at_once` sends each command when it is written; `nagle` leaves that to the kernel.
@@ -113,7 +114,7 @@ impl Measured<'_> {
         effect::set_result_bytes(self.load.bytes);
         self.server.command(&["FLUSHALL"])?;
         let mut holders = Vec::new();
-        // Both sides by hand have the same keys.
+        // The two baselines share their keys, so only one of them needs preparing.
         for side in &sides[..2] {
             holders.extend(self.runtime.block_on(self.prepare(side))?);
         }
@@ -121,7 +122,8 @@ impl Measured<'_> {
         // The first round warms up and does not count.
         for number in 0..=plan.rounds {
             for turn in 0..sides.len() {
-                // Each finds the machine as another one left it.
+                // Rotate the order, because each side is affected by the state in which the previous one left the
+                // machine.
                 let at = (number + turn) % sides.len();
                 let before = server_time(self.server)?;
                 let round = self.round(&sides[at], number, plan.round)?;
@@ -130,7 +132,7 @@ impl Measured<'_> {
                     figures[at].add(round, cpu);
                 }
                 if self.load.case == Case::First {
-                    // The next round finds a server as empty as this one did.
+                    // Every round of first calls starts with an empty server.
                     self.server.command(&["FLUSHALL"])?;
                 }
             }
@@ -145,7 +147,7 @@ impl Measured<'_> {
         Ok(Row::new(self.load, figures))
     }
 
-    /// Makes what the calls are to meet.
+    /// Creates the records that the calls should find. For conflicts, returns the call that holds the claim.
     async fn prepare(&self, side: &Side) -> Result<Option<Holder>, Failure> {
         let side = side.clone();
         match self.load.case {

@@ -1,4 +1,4 @@
-//! The side of idem, as an application uses it: the attribute, and the installed engine.
+//! The contender that uses idem as an application would, through the attribute and the installed engine.
 
 use idem::{ErrorKind, idempotent};
 
