@@ -8,7 +8,7 @@ use proptest::prelude::*;
 /// The delay of a claim with `recover_after`, in milliseconds.
 pub(crate) const RECOVER_AFTER: u64 = 25_000;
 
-/// One step. Claims are numbered as they are made, the latest first; a later step names one of those.
+/// One step of a sequence. `of` refers to an earlier claim by its index, counting back from the most recent.
 #[derive(Debug, Clone)]
 pub(crate) enum Action {
     Claim(Claiming),
@@ -43,12 +43,12 @@ pub(crate) enum Action {
         resets: bool,
     },
     Inspect,
-    /// The latest request of an owner or a person, once more.
+    /// Repeats the latest request of a claim's owner or an operator.
     Again,
     Disturb(Disturbance),
 }
 
-/// What tells one claim from another.
+/// The parameters that vary between claims.
 #[derive(Debug, Clone)]
 pub(crate) struct Claiming {
     pub(crate) other_arguments: bool,
@@ -67,7 +67,7 @@ pub(crate) struct Result {
     pub(crate) payload: &'static str,
 }
 
-/// What a person says became of an attempt.
+/// An operator's resolution of an attempt.
 #[derive(Debug, Clone)]
 pub(crate) enum Resolved {
     Finished(Result),
@@ -76,14 +76,14 @@ pub(crate) enum Resolved {
     ForgetRunning,
 }
 
-/// Which fence a person has seen.
+/// The fencing token that an operator saw.
 #[derive(Debug, Clone)]
 pub(crate) enum Seen {
     Now,
     Earlier { of: usize },
 }
 
-/// What happens to a server, or is done to it by somebody else.
+/// A change to the record that bypasses the store, caused by the server itself or by another client.
 #[derive(Debug, Clone)]
 pub(crate) enum Disturbance {
     LeaseEnds,
@@ -112,7 +112,8 @@ pub(crate) enum Disturbance {
         at: usize,
         byte: u8,
     },
-    /// In another state, and perhaps bound to no arguments: so many digits of its fingerprint are blank.
+    /// Changes the record's state. `blank` also blanks that many digits of the fingerprint, which can leave the record
+    /// unbound to any arguments.
     IsRelabelled {
         state: u8,
         blank: Option<usize>,
@@ -127,7 +128,8 @@ pub(crate) fn sequence() -> impl Strategy<Value = Vec<Action>> {
     let steps = prop_oneof![
         10 => verb().prop_map(|verb| vec![verb]),
         6 => disturbance().prop_map(|disturbance| vec![disturbance]),
-        // Each verb is to meet each damage, and not only the first one after it; and the sequence goes on.
+        // Pair a corruption with a request, so that every type of request is tested on every type of corruption. The
+        // corruption is then usually undone, so that the sequence can continue.
         3 => (damage(), verb(), prop::bool::weighted(0.8)).prop_map(|(damage, verb, is_undone)| {
             let mut steps = vec![Action::Disturb(damage), verb];
             steps.extend(is_undone.then_some(Action::Disturb(Disturbance::GoesBack { by: 2 })));
@@ -163,7 +165,7 @@ fn claiming() -> impl Strategy<Value = Claiming> {
         prop_oneof![any::<u64>(), Just(0), Just(u64::MAX), 9_007_199_254_740_990..9_007_199_254_740_999_u64,];
     let on_crash = prop_oneof![Just(OnCrash::Rerun), Just(OnCrash::Refuse), Just(OnCrash::Recover)];
     let max_attempts = prop_oneof![3 => Just(None), 1 => (0_u32..5).prop_map(Some), 1 => Just(Some(u32::MAX))];
-    // On both sides of the least time that an unknown outcome is remembered.
+    // One TTL is below the minimum retention of an unknown outcome, and the other is above it.
     let ttl = prop_oneof![Just(60_000_u64), Just(8 * 86_400_000)];
     let lease = prop_oneof![Just(10_000_u64), Just(20_000)];
     let recover_after = prop_oneof![6 => Just(None), 3 => Just(Some(RECOVER_AFTER)), 1 => Just(Some(0))];

@@ -1,8 +1,9 @@
-//! Every store in lockstep with `protocol/`: after every step of a random sequence, reply and stored record agree.
+//! Runs every store in lockstep with `protocol/`. After each step of a random sequence, the store's reply and its
+//! record must match those of the protocol.
 //!
-//! Before each step the record and the rest of its life are read from the server and given to the pure function; so the
-//! two start from the same state, whatever the server's clock did. Leases end, records are lost, come back from an
-//! earlier time or are damaged, by commands of the test.
+//! Before each step, the test reads the record and its remaining TTL from the server, and passes them to the pure
+//! function. Both therefore start from the same state, regardless of the server's clock. The test also sends its own
+//! commands to expire leases, and to delete, roll back or corrupt records.
 
 mod action;
 #[path = "../postgres/crowded.rs"]
@@ -86,7 +87,7 @@ fn builder(server: &RedisServer) -> RedisStoreBuilder {
     RedisStoreBuilder::from_url(&server.url()).expect("a URL")
 }
 
-/// `server_of` gives the server that has a key.
+/// `server_of` returns the server that holds a key.
 fn redis_in_lockstep<'a>(store: RedisStoreBuilder, server_of: impl Fn(&str) -> &'a RedisServer) {
     let mut store = store.build().expect("a prefix");
     store.set_timeout(Duration::from_secs(10));
@@ -102,7 +103,7 @@ fn cases() -> u32 {
     ProptestConfig::default().cases
 }
 
-/// The replies that the sequences must have met. Without them, the test would agree on nothing.
+/// The replies that the sequences must cover. Without this check, the test could pass vacuously.
 const REPLIES: [(&str, &str); 7] = [
     ("claim", "Acquired InFlight Settling Settled Replay Mismatch Stale Unknown Exhausted Corrupt"),
     ("renew", "Renewed Restored Unknown Absent Lost Corrupt"),
@@ -113,8 +114,8 @@ const REPLIES: [(&str, &str); 7] = [
     ("inspect", "InFlight Crashed Released Unknown Completed Failed Absent Corrupt"),
 ];
 
-/// Runs `cases` sequences, and as many again until every reply was met. `place_of` gives the place where the store
-/// keeps the record of an identity.
+/// Runs batches of `cases` sequences until every reply has been covered. `place_of` returns the location of an
+/// identity's record in the store.
 fn in_lockstep<P: Place>(cases: u32, runtime: &Runtime, store: &impl Store, place_of: impl Fn(&str) -> P) {
     let case = Cell::new(0);
     let met = RefCell::new(BTreeSet::new());
@@ -141,7 +142,7 @@ fn in_lockstep<P: Place>(cases: u32, runtime: &Runtime, store: &impl Store, plac
             return;
         }
     }
-    panic!("never answered: {:?}", unmet(&met.borrow()));
+    panic!("these replies were never observed: {:?}", unmet(&met.borrow()));
 }
 
 fn unmet(met: &BTreeSet<String>) -> Vec<String> {

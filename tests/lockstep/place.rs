@@ -1,10 +1,10 @@
-//! Where a store keeps one record, read and written without the store.
+//! Reads and writes one record directly on the server, bypassing the store.
 
 use sqlx::{PgPool, Row};
 use test_support::{Client, Reply};
 use tokio::runtime::Runtime;
 
-/// The bytes of a record, and the milliseconds that they have left; `None` if they stay for ever.
+/// The bytes of a record and its remaining TTL in milliseconds, which is `None` if it never expires.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Held {
     pub(crate) raw: Vec<u8>,
@@ -40,7 +40,7 @@ impl Place for RedisKey {
                 self.server.call(&[b"SET", key, raw, b"PX", left.max(&1).to_string().as_bytes()])
             }
         };
-        written.expect("an answer");
+        written.expect("a reply");
     }
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct PostgresRow<'a> {
     pub(crate) identity: String,
 }
 
-/// No record stays for ever here.
+/// The TTL that stands in for no expiry, because every record in Postgres has one.
 const LONG: u64 = 100 * 86_400_000;
 
 const READ: &str = "
@@ -63,7 +63,7 @@ const WRITE: &str = "
 impl Place for PostgresRow<'_> {
     fn read(&mut self) -> Option<Held> {
         let query = sqlx::query(READ).bind(&self.identity).fetch_optional(self.pool);
-        let row = self.runtime.block_on(query).expect("an answer")?;
+        let row = self.runtime.block_on(query).expect("a reply")?;
         Some(Held { raw: row.get("record"), left: u64::try_from(row.get::<i64, _>("life")).ok() })
     }
 
@@ -71,10 +71,10 @@ impl Place for PostgresRow<'_> {
         let query = match held {
             None => sqlx::query("DELETE FROM idem_records WHERE identity = $1").bind(&self.identity),
             Some(Held { raw, left }) => {
-                let left = i64::try_from(left.unwrap_or(LONG)).expect("a life");
+                let left = i64::try_from(left.unwrap_or(LONG)).expect("the TTL fits in an `i64`");
                 sqlx::query(WRITE).bind(&self.identity).bind(raw).bind(left)
             }
         };
-        self.runtime.block_on(query.execute(self.pool)).expect("an answer");
+        self.runtime.block_on(query.execute(self.pool)).expect("a reply");
     }
 }

@@ -1,4 +1,4 @@
-//! Replies without the times in them: those go on between the look and the step.
+//! Separates the durations from a reply, because time passes between reading the record and running the step.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use idem::store::protocol::{
 };
 
 pub(crate) trait Untimed: Debug + PartialEq + Sized {
-    /// The reply with no time left, and the times that it told.
+    /// Returns the reply with its durations set to zero, together with their original values.
     fn untimed(self) -> (Self, Vec<Duration>) {
         (self, Vec::new())
     }
 
-    /// The reply as one word.
+    /// Returns a one-word name for the reply.
     fn word(&self) -> String {
         let text = format!("{self:?}");
         text.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default().to_owned()

@@ -25,11 +25,11 @@ pub(crate) struct World<'a, S, P> {
     claims: Vec<(Claim, Option<Grant>)>,
     past: Vec<Option<Held>>,
     latest: Option<Action>,
-    /// Every reply that was met, as `verb word`.
+    /// Every reply that has been observed, formatted as `verb word`.
     met: &'a mut BTreeSet<String>,
 }
 
-/// Of another length than any claim's, so that a life tells which it was.
+/// This differs from the TTL of every claim, so a record's TTL shows which of the two was applied.
 const RETENTION: u64 = 90_000;
 
 impl<'a, S: Store, P: Place> World<'a, S, P> {
@@ -54,7 +54,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
             self.latest = Some(action.clone());
         }
         match action {
-            Action::Again => unreachable!("it was another action before"),
+            Action::Again => unreachable!("`Again` was replaced with the latest action"),
             Action::Claim(claiming) => self.claim(self.new_claim(&claiming), before.as_ref()),
             Action::Repeat { of } => {
                 if let Some((claim, _)) = self.nth(of) {
@@ -82,12 +82,12 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         }
     }
 
-    /// The claim that was made so many claims ago.
+    /// Returns the claim at index `of`, counting back from the most recent.
     fn nth(&self, of: usize) -> Option<(Claim, Option<Grant>)> {
         self.claims.iter().rev().nth(of).cloned()
     }
 
-    /// The claim that was won so many wins ago.
+    /// Returns the granted claim at index `of`, counting back from the most recently granted.
     fn won(&self, of: usize) -> Option<(Claim, Grant)> {
         self.claims.iter().rev().filter_map(|(claim, grant)| Some((claim.clone(), (*grant)?))).nth(of)
     }
@@ -107,7 +107,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
     }
 
     fn claim(&mut self, claim: Claim, before: Option<&Held>) {
-        let reply = self.runtime.block_on(self.store.claim(&claim)).expect("an answer");
+        let reply = self.runtime.block_on(self.store.claim(&claim)).expect("a reply");
         let corrupt = ClaimReply::Corrupt;
         self.agree("claim", before, reply.clone(), corrupt(Corrupt::UnknownVersion), corrupt, |stored| {
             protocol::claim(stored, &claim)
@@ -124,7 +124,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
     fn renew(&mut self, of: usize, restore: bool, before: Option<&Held>) {
         let Some((claim, grant)) = self.won(of) else { return };
         let request = self.intent.renew(&claim, grant, restore);
-        let reply = self.runtime.block_on(self.store.renew(&request)).expect("an answer");
+        let reply = self.runtime.block_on(self.store.renew(&request)).expect("a reply");
         self.agree("renew", before, reply, RenewReply::Lost, RenewReply::Corrupt, |stored| {
             protocol::renew(stored, &request)
         });
@@ -135,7 +135,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         let mut request = self.intent.complete(&claim, grant, result.payload, restore);
         request.ending = result.ending;
         request.retention = RETENTION;
-        let reply = self.runtime.block_on(self.store.complete(&request)).expect("an answer");
+        let reply = self.runtime.block_on(self.store.complete(&request)).expect("a reply");
         self.agree("complete", before, reply, CompleteReply::Lost, CompleteReply::Corrupt, |stored| {
             protocol::complete(stored, &request)
         });
@@ -146,7 +146,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         let mut request = self.intent.release(&claim, grant.filter(|_| answered));
         request.given_up = given_up;
         request.ttl = request.ttl.max(RETENTION);
-        let reply = self.runtime.block_on(self.store.release(&request)).expect("an answer");
+        let reply = self.runtime.block_on(self.store.release(&request)).expect("a reply");
         self.agree("release", before, reply, ReleaseReply::Unchanged, ReleaseReply::Corrupt, |stored| {
             protocol::release(stored, &request)
         });
@@ -165,7 +165,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         let mut request = self.intent.resolve(self.fence(seen, before), resolution);
         request.ttl = RETENTION;
         request.is_ttl_exact = is_ttl_exact;
-        let reply = self.runtime.block_on(self.store.resolve(&request)).expect("an answer");
+        let reply = self.runtime.block_on(self.store.resolve(&request)).expect("a reply");
         let corrupt = ResolveReply::Corrupt;
         self.agree("resolve", before, reply, corrupt(Corrupt::UnknownVersion), corrupt, |stored| {
             protocol::resolve(stored, &request)
@@ -193,7 +193,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
     }
 
     fn amend(&mut self, request: &Amend, before: Option<&Held>) {
-        let reply = self.runtime.block_on(self.store.amend(request)).expect("an answer");
+        let reply = self.runtime.block_on(self.store.amend(request)).expect("a reply");
         let corrupt = AmendReply::Corrupt;
         self.agree("amend", before, reply, corrupt(Corrupt::UnknownVersion), corrupt, |stored| {
             protocol::amend(stored, request)
@@ -201,7 +201,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
     }
 
     fn inspect(&mut self, before: Option<&Held>) {
-        let reply = self.runtime.block_on(self.store.inspect(&self.intent.identity)).expect("an answer");
+        let reply = self.runtime.block_on(self.store.inspect(&self.intent.identity)).expect("a reply");
         let corrupt = InspectReply::Corrupt;
         self.agree("inspect", before, reply, corrupt(Corrupt::UnknownVersion), corrupt, |stored| Step {
             reply: protocol::inspect(stored),
@@ -209,7 +209,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         });
     }
 
-    /// The fence that a person has seen: the record's, or that of an earlier claim.
+    /// Returns the fencing token that an operator saw, which is either the record's or that of an earlier claim.
     fn fence(&self, seen: &Seen, before: Option<&Held>) -> Fence {
         let fence = match seen {
             Seen::Now => before.and_then(|now| record(now).ok()).map(|now| now.fence),
@@ -218,7 +218,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         fence.unwrap_or(Fence::new(7))
     }
 
-    /// Holds a reply and what is stored now against what the pure function says of what was stored before.
+    /// Asserts that the reply and the stored record match what the pure function returns for the previous record.
     fn agree<R: Untimed>(
         &mut self,
         verb: &str,
@@ -241,7 +241,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         let (right_reply, right) = step.reply.untimed();
         assert_eq!(reply, right_reply, "{verb} of {before:?}");
         for (told, right) in told.iter().zip(&right) {
-            assert!(told.abs_diff(*right).as_secs() < 5, "{verb} told {told:?}, not {right:?}, of {before:?}");
+            assert!(told.abs_diff(*right).as_secs() < 5, "{verb} returned {told:?}, not {right:?}, for {before:?}");
         }
         let (raw, life) = match step.write {
             Write::Nothing => (before.map(|held| held.raw.clone()), left),
@@ -255,9 +255,9 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
             (Some(left), Some(life)) => {
                 // A server's clock can step back slightly, which lengthens even a TTL that nothing has written.
                 let expected = life.saturating_sub(5_000)..=life + 10;
-                assert!(expected.contains(&left), "{left} is left of {life} after {verb}");
+                assert!(expected.contains(&left), "the TTL is {left} instead of {life} after {verb}");
             }
-            _ => assert_eq!(left, life, "left after {verb}"),
+            _ => assert_eq!(left, life, "the TTL after {verb}"),
         }
     }
 
@@ -272,7 +272,7 @@ impl<'a, S: Store, P: Place> World<'a, S, P> {
         let raw = &mut held.raw;
         match disturbance {
             Disturbance::LeaseEnds => {
-                // To just at the floor: the lease is over exactly there.
+                // Set the TTL to the floor, which is the exact point at which the lease expires.
                 let Ok(Record { state: State::InFlight(owner), .. }) = record(&held) else { return };
                 held.left = Some(owner.floor.clamp(10_000, 2 * protocol::UNKNOWN_TTL));
             }
@@ -319,7 +319,7 @@ fn record(held: &Held) -> Result<Record, Corrupt> {
     Record::from_bytes(&held.raw.clone().into())
 }
 
-/// The same record in another state, and perhaps with no scheme and so many blank digits for a fingerprint.
+/// Changes a record's state. If `blank` is set, also clears the fingerprint's scheme and that many of its digits.
 fn relabel(raw: &mut [u8], state: u8, blank: Option<usize>) {
     if let Some(letter) = raw.get_mut(1) {
         *letter = state;
