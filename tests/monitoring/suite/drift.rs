@@ -1,4 +1,4 @@
-//! Dashboard, rules and alerts speak of the metrics that there are, and of all of them.
+//! Checks that the dashboard, the rules and the alerts use only metrics that exist, and that they cover all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +7,10 @@ use idem::metrics::{ALL, Metric, MetricKind};
 use crate::support::expression::{Grouping, Mention, mentions};
 use crate::support::files;
 
-/// What Prometheus adds to each series.
+/// The labels that Prometheus adds to each series.
 pub(crate) const OF_PROMETHEUS: [&str; 2] = ["job", "instance"];
 
-/// All expressions, each with where it stands.
+/// Returns every expression, with the name of the panel, rule, alert or variable that contains it.
 pub(crate) fn expressions() -> Vec<(String, String)> {
     let alerts = files::alerts().into_iter().map(|alert| (alert.name, alert.expr));
     let variables = files::dashboard().templating.list.into_iter().filter(|variable| variable.kind == "query");
@@ -18,7 +18,7 @@ pub(crate) fn expressions() -> Vec<(String, String)> {
     files::expressions().chain(alerts).chain(variables).collect()
 }
 
-/// The metric that a mention means, and the labels that its series have.
+/// Returns the metric that `mention` refers to, and the labels of its series.
 fn metric(mention: &Mention) -> Option<(&'static Metric, BTreeSet<&'static str>)> {
     let mut labels: BTreeSet<&str> = OF_PROMETHEUS.into();
     let metric = ALL.iter().find(|metric| match metric.kind {
@@ -38,7 +38,7 @@ fn metric(mention: &Mention) -> Option<(&'static Metric, BTreeSet<&'static str>)
 fn every_expression_queries_existing_metrics_and_labels() {
     for (place, expr) in expressions() {
         let mentioned = mentions(&expr);
-        assert!(!mentioned.is_empty(), "{place} mentions nothing of idem: {expr}");
+        assert!(!mentioned.is_empty(), "{place} queries none of idem's metrics: {expr}");
         for mention in mentioned {
             let labels = labels_of(&mention);
             for label in &mention.labels {

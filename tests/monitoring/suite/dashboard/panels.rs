@@ -87,7 +87,7 @@ fn every_query_has_an_expected_number() {
     let cases = cases();
     for (name, _) in queries() {
         let expected = &cases[0]["expect"][name.as_str()];
-        assert!(!expected.is_badvalue() && !samples(expected).is_empty(), "panels.test.yml expects nothing of {name}");
+        assert!(!expected.is_badvalue() && !samples(expected).is_empty(), "panels.test.yml has no value for {name}");
     }
 }
 

@@ -1,5 +1,5 @@
 # The labels that each setup gives a process, and the `preset` or `config` that it needs. `$release` and `$hash` both
-# change with a deploy, but only `$release` stands in a release label.
+# change with a deploy, but only `$release` appears in a release label.
 name: static targets
 labels: job="$service", instance="$process"
 ---

@@ -253,8 +253,7 @@ tests:
       - expr: 'count by (job) (ALERTS{alertname="IdemRenewerLag", alertstate="firing"})'
         eval_time: 12m
         exp_samples: [{labels: '{job="a"}', value: 1}]
-  # One instance that dies of each message, and whose every life begins with taking over: its counter is 1 whenever it
-  # is seen.
+  # One instance crashes on every message, and takes over after each restart, so its counter is 1 at every scrape.
   - name: a crash loop
     interval: 15s
     input_series:
@@ -268,7 +267,7 @@ tests:
       - expr: 'count_over_time(ALERTS{alertname="IdemTakeovers", alertstate="firing"}[30m30s])'
         eval_time: 39m
         exp_samples: [{labels: '{alertname="IdemTakeovers",alertstate="firing",job="a",operation="o",severity="warning"}', value: 31}]
-  # Its process was started again at once, and has counted nothing since.
+  # The process restarted immediately after the event, and has counted nothing since.
   - name: an event before a restart
     interval: 1m
     input_series:

@@ -1,9 +1,11 @@
-//! What an expression of Prometheus mentions. It is no parser of that language: it knows names, matchers, quoted texts,
-//! `ignoring (…)`, `on (…)`, `by (…) (…)` and `without (…) (…)`, which is all that these files use.
+//! Extracts the series that a Prometheus expression refers to.
+//!
+//! This is not a full parser. It recognizes names, matchers, quoted strings, `ignoring (…)`, `on (…)`, `by (…) (…)` and
+//! `without (…) (…)`, which is all that the shipped files use.
 
 use std::collections::BTreeSet;
 
-/// A series that an expression asks for.
+/// A series that an expression queries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Mention {
     pub(crate) name: String,
@@ -39,7 +41,7 @@ fn collect(expr: &str, grouping: &Grouping, found: &mut Vec<Mention>) {
                     let (labels, behind) = enclosed(behind, '(', ')');
                     let (inner, behind) = enclosed(behind.trim_start(), '(', ')');
                     let labels = labels.split(',').map(|label| label.trim().to_owned()).collect();
-                    // Inside of another grouping the outer one sees only what the inner one leaves.
+                    // If aggregations are nested, the outer one sees only the labels that the inner one retains.
                     collect(inner, &if name == "by" { Grouping::By(labels) } else { Grouping::Without(labels) }, found);
                     behind
                 }
@@ -49,12 +51,12 @@ fn collect(expr: &str, grouping: &Grouping, found: &mut Vec<Mention>) {
                 "on" => return collect(enclosed(behind, '(', ')').1, &Grouping::Without(BTreeSet::new()), found),
                 // Alternative names; the selector's other matchers are not checked.
                 "__name__" => {
-                    let names = behind.split('"').nth(1).expect("a matcher has a quoted text");
+                    let names = behind.split('"').nth(1).expect("a matcher has a quoted value");
                     collect(names, grouping, found);
                     behind
                 }
                 "group_left" | "group_right" => {
-                    panic!("`{name}` is not understood here")
+                    panic!("this parser does not support `{name}`")
                 }
                 _ if name.starts_with("idem") => {
                     let (matchers, behind) =
@@ -74,20 +76,21 @@ fn collect(expr: &str, grouping: &Grouping, found: &mut Vec<Mention>) {
     }
 }
 
-/// The labels that matchers name: each stands before `=` or `!`.
+/// Returns the label names in `matchers`, each of which precedes a `=` or a `!`.
 fn matched(matchers: &str) -> impl Iterator<Item = String> {
     let mut labels = Vec::new();
     let mut rest = matchers;
     while let Some(at) = rest.find(['=', '!']) {
         labels.push(rest[..at].trim_matches(|c: char| c == ',' || c.is_whitespace()).to_owned());
         rest = &rest[at..];
-        rest = &rest[rest.find('"').expect("a matcher has a quoted text")..];
+        rest = &rest[rest.find('"').expect("a matcher has a quoted value")..];
         rest = &rest[quoted(rest)..];
     }
     labels.into_iter()
 }
 
-/// What stands between `text`'s first character, which opens, and the one that closes it; and what comes behind.
+/// Returns the text between the opening delimiter at the start of `text` and its matching closing delimiter, and the
+/// text that follows.
 fn enclosed(text: &str, open: char, close: char) -> (&str, &str) {
     assert!(text.starts_with(open), "{open} is missing before {text}");
     let mut depth = 0;
@@ -106,7 +109,7 @@ fn enclosed(text: &str, open: char, close: char) -> (&str, &str) {
     panic!("{close} is missing in {text}");
 }
 
-/// How long the quoted text is that `text` begins with, quotes included.
+/// Returns the length of the quoted string at the start of `text`, including its quotes.
 fn quoted(text: &str) -> usize {
     2 + text[1..].find('"').expect("quotes are closed")
 }

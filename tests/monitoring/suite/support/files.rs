@@ -1,4 +1,4 @@
-//! The files of `dashboards/`, as what is in them.
+//! Reads and parses the files in `dashboards/`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -101,7 +101,7 @@ pub(crate) struct Alert {
     pub(crate) expr: String,
     pub(crate) interval_seconds: usize,
     pub(crate) severity: String,
-    /// By name, all that are there.
+    /// All annotations, as pairs of name and text.
     pub(crate) annotations: Vec<(String, String)>,
 }
 
@@ -122,7 +122,8 @@ pub(crate) fn recorded() -> Vec<Recorded> {
         .collect()
 }
 
-/// What the dashboard's panels and the recording rules ask for, each with where it stands.
+/// Returns the queries of the dashboard's panels and of the recording rules, each with its panel's title or its rule's
+/// name.
 pub(crate) fn expressions() -> impl Iterator<Item = (String, String)> {
     let of_panel = |panel: Panel| panel.targets.into_iter().map(move |target| (panel.title.clone(), target.expr));
     let recorded = recorded().into_iter().map(|rule| (rule.name, rule.expr));
@@ -148,7 +149,7 @@ pub(crate) fn alerts() -> Vec<Alert> {
 /// Returns each rule with its group's interval in seconds.
 fn rules(file: &str) -> Vec<(Yaml, usize)> {
     let [document] = &YamlLoader::load_from_str(&read(file)).expect("it is YAML")[..] else {
-        panic!("{file} is one document");
+        panic!("{file} must contain exactly one YAML document");
     };
     let groups = document["groups"].as_vec().expect("there are groups");
     let rules = groups.iter().flat_map(|group| {
@@ -165,11 +166,11 @@ pub(crate) fn seconds(duration: &str) -> usize {
         "s" => 1,
         "m" => 60,
         "h" => 3600,
-        _ => panic!("{duration} is no duration that these rules use"),
+        _ => panic!("{duration} has an unsupported unit"),
     };
     number.parse::<usize>().expect("a number") * seconds
 }
 
 fn text(value: &Yaml) -> String {
-    value.as_str().unwrap_or_else(|| panic!("a text, not {value:?}")).to_owned()
+    value.as_str().unwrap_or_else(|| panic!("expected a string, got {value:?}")).to_owned()
 }
