@@ -1,4 +1,4 @@
-//! What else holds of functions that compile.
+//! The runtime behavior of annotated functions, beyond what `shapes` checks.
 #![allow(
     unused_results,
     unused_qualifications,

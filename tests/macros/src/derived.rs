@@ -8,7 +8,7 @@ use ::serde::Serialize;
 pub struct OrderId(u64);
 
 impl OrderId {
-    /// The order of this number.
+    /// Creates an ID from an order number.
     #[must_use]
     pub const fn new(id: u64) -> Self {
         Self(id)
@@ -21,7 +21,7 @@ impl OrderId {
     }
 }
 
-/// A message with everything.
+/// A message with every kind of field.
 #[derive(Debug, IdempotencyKey)]
 pub struct Message<'a, T, const N: usize>
 where
@@ -30,22 +30,22 @@ where
     /// The key.
     #[idem(key)]
     pub order: OrderId,
-    /// Borrowed.
+    /// A borrowed field.
     #[idem(key)]
     pub tenant: &'a str,
-    /// Generic.
+    /// A generic field.
     pub lines: [T; N],
-    /// A keyword.
+    /// A field whose name is a keyword.
     pub r#type: u8,
-    /// Still there.
+    /// A deprecated field.
     #[deprecated = "use `lines`"]
     pub line: T,
-    /// Of no interest.
+    /// A skipped field.
     #[idem(skip)]
     pub trace: ::std::time::Instant,
 }
 
-/// An enum of everything.
+/// An enum with every kind of variant.
 #[derive(Debug, IdempotencyKey)]
 pub enum Event<T> {
     /// A unit.
@@ -60,26 +60,26 @@ pub enum Event<T> {
         /// The key.
         #[idem(key)]
         order: OrderId,
-        /// What it costs.
+        /// The amount.
         cents: u64,
     },
-    /// Still there.
+    /// A deprecated variant.
     #[deprecated = "use `Opened`"]
     Reopened,
 }
 
-/// A key as a whole.
+/// An enum whose entire value is the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, IdempotencyKey)]
 pub enum Target {
-    /// One.
+    /// A single user.
     User(u64),
-    /// Some.
+    /// A group of users.
     Group {
-        /// Of whom.
+        /// The organization that owns the group.
         org: u64,
-        /// Which.
+        /// The group's ID.
         id: u64,
     },
-    /// All.
+    /// All users.
     All,
 }

@@ -1,4 +1,5 @@
-//! What a crate exports: its lints ask for documentation, which the expansion must neither lose nor need more of.
+//! Exported items, which the lints require to be documented. The expansion must preserve their documentation, and must
+//! not add items that need more.
 
 use ::std::pin::Pin;
 
@@ -21,35 +22,35 @@ impl Orders {
         Self { shop, engine }
     }
 
-    /// By reference.
+    /// Takes `self` by reference.
     ///
     /// # Errors
     ///
-    /// Of idem.
+    /// Returns any error from idem.
     #[idempotent(name = "orders.shared", key = (self.shop, id), engine = self.engine)]
     pub async fn shared(&self, id: OrderId) -> Result<u64, Error> {
         Ok(self.shop + id.number())
     }
 
-    /// Pinned.
+    /// Takes a pinned `self`.
     ///
     /// # Errors
     ///
-    /// Of idem.
+    /// Returns any error from idem.
     #[idempotent(name = "orders.pinned", key = self.shop)]
     pub async fn pinned(self: Pin<&mut Self>) -> Result<u64, Error> {
         Ok(self.shop)
     }
 }
 
-/// A trait of boxed futures.
+/// A trait whose methods return boxed futures.
 #[async_trait::async_trait]
 pub trait Pack: Send + Sync {
-    /// Packs.
+    /// Packs an order.
     ///
     /// # Errors
     ///
-    /// Of idem.
+    /// Returns any error from idem.
     #[idempotent(name = "orders.pack", key = id)]
     async fn pack(&self, id: u64, note: &str) -> Result<u64, Error> {
         if note.is_empty() {
@@ -59,11 +60,11 @@ pub trait Pack: Send + Sync {
     }
 }
 
-/// Generic.
+/// A generic function.
 ///
 /// # Errors
 ///
-/// Of idem.
+/// Returns any error from idem.
 #[idempotent(key = (N, id), skip(lines))]
 pub async fn generic<'a, T, const N: usize>(id: &'a str, value: T, lines: &'a [T; N]) -> Result<T, Error>
 where
@@ -72,22 +73,22 @@ where
     Ok(lines.first().copied().filter(|_| id.is_empty()).unwrap_or(value))
 }
 
-/// A message as its own key, and an outcome.
+/// Uses a message as its own key, and returns an `Outcome`.
 ///
 /// # Errors
 ///
-/// Of idem.
+/// Returns any error from idem.
 #[idempotent(name = "message", key = (message, event))]
 pub async fn message(message: Message<'_, u8, 2>, event: &Event<Engine>) -> Result<Outcome<u8>, Error> {
     let open = matches!(event, Event::Opened);
     Ok((message.lines[0] + u8::from(open)).into())
 }
 
-/// Still there.
+/// A deprecated function with several other attributes.
 ///
 /// # Errors
 ///
-/// Of idem.
+/// Returns any error from idem.
 #[must_use = "or nothing happens"]
 #[deprecated = "use another"]
 #[idempotent(key = id)]
@@ -102,7 +103,7 @@ pub async fn decorated(id: u64) -> Result<(), Error> {
 pub(crate) mod inner {
     use super::{Error, idempotent};
 
-    /// Only here.
+    /// A function that is visible only within the crate.
     #[expect(clippy::redundant_pub_crate, reason = "or it would be unreachable")]
     #[idempotent(key = id)]
     pub(crate) async fn inside(id: u64) -> Result<u64, Error> {
@@ -110,11 +111,11 @@ pub(crate) mod inner {
     }
 }
 
-/// Calls what is inside.
+/// Calls the crate-private function.
 ///
 /// # Errors
 ///
-/// Of idem.
+/// Returns any error from idem.
 pub async fn outside() -> Result<u64, Error> {
     inner::inside(1).await
 }

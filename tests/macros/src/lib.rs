@@ -1,12 +1,13 @@
-//! A user's crate with the strictest lints there are.
+//! A downstream crate that enables the strictest lints.
 //!
-//! What `#[idempotent]` and `#[derive(IdempotencyKey)]` expand to must set off none of them, wherever they stand; and
-//! the lints must go on seeing what the user wrote. Each `#[expect]` here is for a lint that has to fire in the body of
-//! an annotated function: where it does not, clippy says so.
+//! The expansions of `#[idempotent]` and `#[derive(IdempotencyKey)]` must not trigger any lint, wherever the macros are
+//! used, and the lints must still apply to the user's code. Each `#[expect]` here names a lint that has to fire in the
+//! body of an annotated function, and clippy reports it if it does not.
 //!
-//! Its tests call what must compile: `shapes` has one call for each shape of function, `behaviour` has what else holds.
+//! The tests call the functions that must compile. `shapes` has one call for each shape of function, and `behaviour`
+//! checks their other properties.
 //!
-//! `cargo xtask ci` runs clippy on it, with all warnings denied, and its tests.
+//! `cargo xtask ci` runs this crate's tests, and runs clippy on it with all warnings denied.
 #![deny(
     warnings,
     unused,
@@ -26,7 +27,7 @@
 #![deny(clippy::all, clippy::pedantic, clippy::nursery)]
 #![forbid(unsafe_code)]
 
-// All that an expansion might lean on, meaning something else.
+// These modules shadow every crate that an expansion might refer to.
 /// Not the standard library.
 pub mod std {}
 /// Not the core library.

@@ -1,15 +1,15 @@
-//! Functions and arguments that are called as what the expansion itself might need.
+//! Functions and arguments whose names could collide with identifiers in the expansion.
 
 use ::idem::{Error, idempotent};
 
 macro_rules! arguments {
     ($($name:ident)*) => {
         $(
-            /// Gives its argument back.
+            /// Returns its argument.
             ///
             /// # Errors
             ///
-            /// Of idem.
+            /// Returns any error from idem.
             #[idempotent(key = $name)]
             pub async fn $name($name: &str) -> Result<String, Error> {
                 Ok($name.to_owned())
@@ -18,7 +18,7 @@ macro_rules! arguments {
 
         #[cfg(test)]
         mod tests {
-            // `key` with the value "k1": the record is for "k1".
+            // If the argument named `key` has the value "k1", the record's key must be "k1".
             #[::tokio::test]
             async fn each_key_is_the_callers_argument() {
                 let each = async {
@@ -38,22 +38,22 @@ arguments! {
     args name scope engine this rest core std here
 }
 
-/// All at once.
+/// Uses several of these names at once.
 ///
 /// # Errors
 ///
-/// Of idem.
+/// Returns any error from idem.
 #[expect(non_snake_case, reason = "it is to clash with a static")]
 #[idempotent(key = (SITE, call, r#match))]
 pub async fn all(SITE: u8, call: u8, (body, ret): (u8, u8), returns: u8, r#match: u8, _: u8) -> Result<u8, Error> {
     Ok(SITE + call + body + ret + returns + r#match)
 }
 
-/// What is underscored is used by the fingerprint all the same.
+/// Arguments with a leading underscore are still part of the fingerprint.
 ///
 /// # Errors
 ///
-/// Of idem.
+/// Returns any error from idem.
 #[idempotent(key = _id)]
 pub async fn underscored(_id: u8, _unused: u8, __dunder: u8) -> Result<(), Error> {
     Ok(())

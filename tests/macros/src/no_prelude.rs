@@ -1,38 +1,38 @@
-//! Where not even `Some` and `Ok` mean anything, or mean something else.
+//! A module without the prelude, in which even names such as `Some` and `Ok` are undefined or redefined.
 #![no_implicit_prelude]
 
 use ::idem::{Error, IdempotencyKey, idempotent};
 
-/// Not the result of anything.
+/// Takes the name of the standard `Result`.
 #[derive(::core::fmt::Debug)]
 pub struct Result;
-/// Not an option.
+/// Takes the name of the standard `Option`.
 #[derive(::core::fmt::Debug)]
 pub struct Option;
-/// Not a box.
+/// Takes the name of the standard `Box`.
 #[derive(::core::fmt::Debug)]
 pub struct Box;
-/// Not what the expansion calls so.
+/// Takes a type name that the expansion might use.
 #[derive(::core::fmt::Debug)]
 pub struct Site;
-/// Nor this.
+/// Takes another type name that the expansion might use.
 #[derive(::core::fmt::Debug)]
 pub struct Here;
-/// Not text.
+/// Takes the name of the standard `String`.
 #[derive(::core::fmt::Debug)]
 pub struct String;
-/// Not a list.
+/// Takes the name of the standard `Vec`.
 #[derive(::core::fmt::Debug)]
 pub struct Vec;
-/// Not a time.
+/// Takes the name of the standard `Duration`.
 #[derive(::core::fmt::Debug)]
 pub struct Duration;
-/// Not a variant.
+/// Takes the name of a static that the expansion might define.
 pub const SITE: u8 = 0;
-/// Nor this.
+/// Takes the name of the `Some` variant.
 #[expect(non_upper_case_globals, reason = "it is to clash with a variant")]
 pub const Some: u8 = 0;
-/// Nor this.
+/// Takes the name of the `Ok` variant.
 #[expect(non_upper_case_globals, reason = "it is to clash with a variant")]
 pub const Ok: u8 = 0;
 
@@ -41,33 +41,33 @@ type Reply<T> = ::core::result::Result<T, Error>;
 /// A key.
 #[derive(::core::fmt::Debug, IdempotencyKey)]
 pub struct Order {
-    /// Its number.
+    /// The order number.
     #[idem(key)]
     pub id: u64,
-    /// What it costs.
+    /// The amount.
     pub cents: u64,
 }
 
-/// Another.
+/// A key that is an enum.
 #[derive(::core::fmt::Debug, IdempotencyKey)]
 pub enum Event {
-    /// With a key.
+    /// A variant with a key field.
     Paid {
-        /// Its number.
+        /// The order number.
         #[idem(key)]
         order: u64,
-        /// What it costs.
+        /// The amount.
         cents: u64,
     },
-    /// Without any.
+    /// A variant without fields.
     Closed,
 }
 
-/// Ships once.
+/// Ships an order once.
 ///
 /// # Errors
 ///
-/// Of idem.
+/// Returns any error from idem.
 #[idempotent(key = order, lease = "10s")]
 pub async fn ship(order: Order, note: &str) -> Reply<u64> {
     let length = ::core::convert::TryFrom::try_from(note.len());
@@ -75,11 +75,11 @@ pub async fn ship(order: Order, note: &str) -> Reply<u64> {
     ::core::result::Result::Ok(order.cents + length)
 }
 
-/// Closes once.
+/// Handles a closing event once.
 ///
 /// # Errors
 ///
-/// Of idem.
+/// Returns any error from idem.
 #[idempotent(key = event)]
 pub async fn close(event: &Event) -> Reply<bool> {
     ::core::result::Result::Ok(::core::matches!(event, Event::Closed))

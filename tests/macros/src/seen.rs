@@ -1,5 +1,4 @@
-//! What a user wrote is still seen: each of these lints has to fire, or clippy says that the expectation is
-//! unfulfilled.
+//! Lints still apply to the user's code. Each of these lints has to fire, or clippy reports an unfulfilled expectation.
 
 use ::idem::{Error, idempotent};
 
@@ -9,11 +8,11 @@ async fn never_called(id: u64) -> Result<u64, Error> {
     Ok(id)
 }
 
-/// Its body has it all.
+/// Triggers a range of lints in its arguments and its body.
 ///
 /// # Errors
 ///
-/// Of idem.
+/// Returns any error from idem.
 #[idempotent(key = id, skip(log))]
 pub async fn body(
     id: u64,

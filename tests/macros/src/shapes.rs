@@ -1,4 +1,4 @@
-//! Each shape that a function can have: it sets off no lint, is executed once, and then replayed.
+//! Every supported shape of function. Each must trigger no lint, run once, and then be replayed.
 
 mod arguments;
 mod attributes;
@@ -16,12 +16,12 @@ thread_local! {
     static RUNS: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Called by the body that is to run once.
+/// Counts a run of the body under test.
 fn ran() {
     RUNS.set(RUNS.get() + 1);
 }
 
-/// Calls twice on one engine: both calls give `expected`, and the body runs for the first only.
+/// Calls twice on one engine, and asserts that both calls return `expected` and that only the first runs the body.
 #[track_caller]
 #[expect(clippy::needless_pass_by_value, reason = "it is written at each call")]
 fn runs_once<T: PartialEq + Debug, E: Debug>(expected: T, mut call: impl AsyncFnMut() -> Result<T, E>) {
@@ -32,7 +32,7 @@ fn runs_once<T: PartialEq + Debug, E: Debug>(expected: T, mut call: impl AsyncFn
         assert_eq!(call().await.expect("replayed"), expected);
         assert_eq!(RUNS.get(), 1, "replayed");
     };
-    // On this thread, which counts.
+    // The body must run on this thread, because the run counter is thread-local.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(with_engine(Engine::in_memory(), twice));
 }

@@ -51,7 +51,7 @@ async fn forever(id: u8) -> Result<u8, OrderError> {
 async fn control_flow_in_a_body_works_as_without_the_attribute() {
     idem::with_engine(Engine::in_memory(), async {
         assert!(matches!(find(None, &[1]).await, Err(OrderError::NoKey)));
-        assert_eq!(RUNS.load(SeqCst), 0, "a key that fails runs nothing");
+        assert_eq!(RUNS.load(SeqCst), 0, "the body does not run if the key expression fails");
 
         for _ in 0..2 {
             assert_eq!(find(Some(4), &[5, 4]).await.unwrap(), 1);
@@ -61,8 +61,8 @@ async fn control_flow_in_a_body_works_as_without_the_attribute() {
         for _ in 0..2 {
             assert!(matches!(find(Some(9), &[5, 4]).await, Err(OrderError::Unknown)));
         }
-        assert_eq!(RUNS.load(SeqCst), 3, "an error is not kept");
-        assert!(matches!(find(Some(4), &[]).await, Err(OrderError::Idem(_))), "other arguments");
+        assert_eq!(RUNS.load(SeqCst), 3, "an error is not stored");
+        assert!(matches!(find(Some(4), &[]).await, Err(OrderError::Idem(_))), "different arguments must fail");
 
         for _ in 0..2 {
             assert_eq!(descend(3).await.unwrap(), 3);

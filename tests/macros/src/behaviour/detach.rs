@@ -20,7 +20,7 @@ impl Reports {
     #[idempotent(name = "reports.build", key = month, detach)]
     async fn build(self: Arc<Self>, month: String) -> Result<u32, Error> {
         drop(self.gate.lock().await);
-        // The engine and the attempt are there, in a task of its own.
+        // The engine and the attempt are available, although the body runs in its own task.
         assert_eq!(nested(7).await?, 7);
         assert_eq!(Attempt::current().number(), 1);
         Ok(self.built.fetch_add(1, Ordering::SeqCst) + 1)
@@ -37,7 +37,7 @@ async fn a_detached_body_outlives_its_caller() {
     idem::with_engine(Engine::in_memory(), async {
         let reports = Arc::new(Reports::default());
         let gate = reports.gate.lock().await;
-        // The caller goes away, the body does not.
+        // The caller is cancelled, but the body keeps running.
         let gone = tokio::time::timeout(Duration::from_millis(20), Arc::clone(&reports).build("2026-11".to_owned()));
         assert!(gone.await.is_err());
         drop(gate);

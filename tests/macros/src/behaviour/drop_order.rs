@@ -50,7 +50,7 @@ async fn arguments_are_dropped_in_the_order_of_a_plain_function() {
         annotated::run(1, noisy("a"), noisy("b"), pair(), noisy("")).await.unwrap();
         assert_eq!(log.take(), expected);
         annotated::run(1, noisy("a"), noisy("b"), pair(), noisy("")).await.unwrap();
-        assert_eq!(log.take().len(), 5, "a replay drops them too, and makes no local");
+        assert_eq!(log.take().len(), 5, "a replay drops the arguments too, but never creates the local");
     })
     .await;
 }

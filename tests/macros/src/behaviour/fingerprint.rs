@@ -1,6 +1,6 @@
 use idem::{Engine, Error, ErrorKind, Policy, idempotent};
 
-/// What is not of the user's making, and holds more than the intent.
+/// Stands in for a third-party type, which has a field that is not part of the logical request.
 #[derive(Clone)]
 struct Request {
     id: String,

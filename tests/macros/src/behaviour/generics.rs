@@ -18,7 +18,7 @@ impl Kind for f64 {
     const KIND: &'static str = "number";
 }
 
-/// One operation for all instantiations: what tells them apart is in the key.
+/// All instantiations share one operation, so the key has to distinguish them.
 #[idempotent(key = (T::KIND, id), skip(buffer))]
 async fn convert<'a, T, const N: usize>(id: &'a str, value: T, buffer: &'a [u8; N]) -> Result<T, Error>
 where
@@ -59,7 +59,7 @@ async fn all_instances_of_a_generic_function_are_one_operation() {
             assert_eq!(text, "text");
         }
         assert_eq!(RUNS.load(SeqCst), 3);
-        // `Cell` is no `Sync`, so a future that borrowed the argument would be no `Send`.
+        // `Cell` is not `Sync`, so a future that borrowed the argument would not be `Send`.
         assert_eq!(assert_send(across_await(1, Cell::new(1))).await.unwrap(), 1);
     })
     .await;

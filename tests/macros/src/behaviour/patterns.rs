@@ -40,7 +40,7 @@ async fn only_the_bindings_of_a_pattern_are_compared() {
             assert_eq!(call(2, 5).await.unwrap(), 38);
         }
         assert_eq!(RUNS.load(SeqCst), 1);
-        assert_eq!(call(2, 99).await.unwrap(), 38, "what no name is bound to is not compared");
+        assert_eq!(call(2, 99).await.unwrap(), 38, "the unbound parts of a pattern are not compared");
         assert_eq!(call(3, 5).await.unwrap_err().kind(), ErrorKind::Mismatch);
     })
     .await;

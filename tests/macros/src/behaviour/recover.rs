@@ -26,7 +26,7 @@ impl Gateway {
 
 const SHORT: Policy = Policy::new().lease(Duration::from_millis(100)).valid();
 
-// What is asked borrows the arguments, which the body then moves.
+// The `recover` lookup borrows the arguments, which the body then moves.
 #[idempotent(key = order, skip(gateway, hang), policy = SHORT, unknown = |_| false, recover = gateway.find(&order))]
 async fn charge(gateway: &Gateway, order: String, hang: bool) -> Result<u32, Error> {
     let charge = gateway.charge(hang).await;
@@ -34,7 +34,7 @@ async fn charge(gateway: &Gateway, order: String, hang: bool) -> Result<u32, Err
     Ok(charge)
 }
 
-// With a `?`, and more than one await.
+// This lookup uses `?` and awaits more than once.
 #[idempotent(key = order, skip(gateway, hang), policy = SHORT, unknown = |_| false, recover = async {
     gateway.find(&order).await?;
     gateway.find("charged").await

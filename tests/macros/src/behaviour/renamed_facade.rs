@@ -4,7 +4,7 @@ mod vendor {
 
 use vendor::once;
 
-// Whoever says `idem` here means something else.
+// Shadows the crate, so that the name `idem` does not refer to the facade here.
 mod idem {}
 
 #[once::idempotent(key = id, crate = crate::behaviour::renamed_facade::vendor::once)]

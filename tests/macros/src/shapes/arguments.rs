@@ -36,7 +36,8 @@ async fn scoped(tenant: &Tenant, id: u64) -> Result<u64, Error> {
     Ok(tenant.id + id)
 }
 
-// Neither is `Serialize`: as scope and key they name the intent, and are not compared beside that.
+// Neither type implements `Serialize`. As the scope and the key, they identify the logical request, and are not
+// compared again in the fingerprint.
 #[derive(IdempotencyKey)]
 struct Shop(u32);
 

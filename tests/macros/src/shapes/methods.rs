@@ -121,7 +121,7 @@ fn the_engine_or_the_key_can_come_from_self() {
     let order = |cents| Order { id: 1, cents };
     runs_once(5, async || {
         let first = order(5).pay().await;
-        assert_eq!(order(6).pay().await.expect_err("other cents").kind(), ErrorKind::Mismatch);
+        assert_eq!(order(6).pay().await.expect_err("the amount differs").kind(), ErrorKind::Mismatch);
         first
     });
 }

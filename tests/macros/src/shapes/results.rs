@@ -1,4 +1,4 @@
-//! What a function returns, and how it gets there.
+//! Return types and control flow.
 
 use std::error::Error as StdError;
 use std::num::ParseIntError;

@@ -1,4 +1,5 @@
-//! Methods of traits: native, as a future, and boxed by `#[async_trait]`, which always expands first.
+//! Trait methods that are native `async fn`s, are declared as returning a future, or are boxed by `#[async_trait]`,
+//! which always expands first.
 
 use std::fmt::{Debug, Display};
 use std::rc::Rc;
@@ -100,7 +101,7 @@ fn boxed_methods() {
     runs_once(14, async || {
         let first = shop.pack("order", (1, 2), 3, NotSerialize).await;
         let other = shop.pack("order", (1, 3), 3, NotSerialize).await;
-        assert_eq!(other.expect_err("another pattern").kind(), ErrorKind::Mismatch);
+        assert_eq!(other.expect_err("a binding of the pattern differs").kind(), ErrorKind::Mismatch);
         first
     });
 }

@@ -8,7 +8,7 @@ use idem::{Error, idempotent};
 
 use super::{ran, runs_once};
 
-/// A transaction that sees what it wrote itself.
+/// A mock transaction that reads its own writes.
 #[derive(Default)]
 struct Tx<'a> {
     record: Option<Record>,
