@@ -1,4 +1,4 @@
-//! A crate as its modules, and where a path leads.
+//! Parses a crate into its modules, and resolves paths to them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,12 +7,13 @@ use syn::{Expr, ExprLit, Item, ItemMod, Lit, UseTree};
 
 use crate::paths::{self, Mention};
 
-/// The way to a module from the root, which is empty.
+/// The path of a module from the crate root. The root's own path is empty.
 pub(crate) type ModulePath = Vec<String>;
 
 type Read<'a> = dyn Fn(&Path) -> Option<String> + 'a;
 
-/// How deep a name may be handed on; deeper is a circle of `use`s, which does not compile.
+/// The maximum length of a chain of re-exports. A longer chain is assumed to be a cycle of `use` declarations, which
+/// does not compile.
 const MAX_ALIASES: usize = 20;
 
 #[derive(Debug, Default)]
@@ -22,15 +23,15 @@ pub(crate) struct Crate {
 
 #[derive(Debug, Default)]
 pub(crate) struct Module {
-    /// Every path in it, but for those in tests.
+    /// Every path in the module, except those in tests.
     pub(crate) mentions: Vec<Mention>,
-    /// What its `use`s bring into it, by name; and the paths of `use …::*`.
+    /// The module's imports by name. `globs` holds the paths of its `use …::*` declarations.
     names: BTreeMap<String, Mention>,
     globs: Vec<Mention>,
 }
 
 impl Crate {
-    /// Reads `lib.rs` and what belongs to it. `read` gives the text of a file, by its path in `src`.
+    /// Reads `lib.rs` and all its modules. `read` returns the contents of a file, given its path relative to `src`.
     pub(crate) fn read(read: &Read<'_>) -> Self {
         let mut all = Self::default();
         all.add_file(read, ModulePath::new(), Path::new("lib.rs"), Path::new(""));
@@ -38,7 +39,7 @@ impl Crate {
         all
     }
 
-    /// Its own modules are in the folder `dir`. Tells whether there is such a file.
+    /// Adds the module in `file`, whose submodules are in `dir`. Returns whether the file exists.
     fn add_file(&mut self, read: &Read<'_>, place: ModulePath, file: &Path, dir: &Path) -> bool {
         let Some(text) = read(file) else { return false };
         let parsed = syn::parse_file(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
@@ -67,7 +68,7 @@ impl Crate {
                         Some(file) => self.add_file(read, inner.clone(), &file, &file.with_file_name("")),
                         None => files.iter().any(|file| self.add_file(read, inner.clone(), file, &dir)),
                     };
-                    assert!(found, "there is no file of {}", inner.join("::"));
+                    assert!(found, "no file was found for module {}", inner.join("::"));
                 }
                 _ => {}
             }
@@ -75,7 +76,8 @@ impl Crate {
         self.modules.insert(place, module);
     }
 
-    /// The module in which that lives which a path in the module `from` means; `None` of other crates.
+    /// Resolves `path` in the module `from`, and returns the module that defines the item. Returns `None` for an item
+    /// of another crate.
     pub(crate) fn lookup(&self, from: &ModulePath, path: &[String]) -> Option<ModulePath> {
         self.follow(from, path, MAX_ALIASES)
     }
@@ -94,7 +96,8 @@ impl Crate {
                         at = inner;
                     } else {
                         let reexported = self.reexported(&at, &path[index..], aliases.checked_sub(1)?);
-                        // An item of this module; or, where a path begins with its name, perhaps another crate.
+                        // Unless it is imported, the name is an item of this module. At the start of a path, it may
+                        // also be another crate.
                         return reexported.or_else(|| (!is_relative).then_some(at));
                     }
                 }
@@ -104,11 +107,11 @@ impl Crate {
         Some(at)
     }
 
-    /// Follows a `use` of the module `at` that brings the first name of `rest` into it.
+    /// Follows the `use` declaration that imports the first segment of `rest` into the module `at`.
     fn reexported(&self, at: &ModulePath, rest: &[String], aliases: usize) -> Option<ModulePath> {
         let module = self.modules.get(at)?;
         if let Some(target) = module.names.get(&rest[0]) {
-            // `use idem::…` names another crate, and not itself.
+            // `use idem::…` refers to another crate, and must not be resolved to the import itself.
             let is_itself =
                 target.first() == rest.first() && !self.modules.contains_key(&[&at[..], &target[..1]].concat());
             return if is_itself { None } else { self.follow(at, &[target, &rest[1..]].concat(), aliases) };

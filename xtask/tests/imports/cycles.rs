@@ -1,13 +1,13 @@
-//! Modules that need each other.
+//! Finds import cycles between modules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::crates::{Crate, ModulePath};
 
-/// Who needs whom, and a path that says so.
+/// Maps each pair of an importing and an imported module to a path that causes the dependency.
 type Imports = BTreeMap<(String, String), String>;
 
-/// Each circle: its modules, and beneath them who needs whom by which path.
+/// Returns a description of each cycle, which lists its modules and then each dependency with the path that causes it.
 pub(crate) fn cycles(of: &Crate) -> Vec<String> {
     let mut folders: BTreeMap<ModulePath, Imports> = BTreeMap::new();
     for (place, module) in &of.modules {
@@ -20,7 +20,8 @@ pub(crate) fn cycles(of: &Crate) -> Vec<String> {
     folders.iter().flat_map(|(folder, imports)| in_folder(folder, imports)).collect()
 }
 
-/// The folder in which the ways to both part, and the two modules there. None where one of them holds the other.
+/// Returns the closest common ancestor of two modules, and its two children that lead to them. Returns `None` if one
+/// module contains the other.
 fn siblings(one: &ModulePath, other: &ModulePath) -> Option<(ModulePath, String, String)> {
     let shared = one.iter().zip(other).take_while(|(one, other)| one == other).count();
     Some((one[..shared].to_vec(), one.get(shared)?.clone(), other.get(shared)?.clone()))
@@ -31,7 +32,7 @@ fn in_folder(folder: &ModulePath, imports: &Imports) -> Vec<String> {
         imports.keys().map(|(user, _)| (user, reached(imports, user))).collect();
     let mut cycles = BTreeSet::new();
     for (user, used) in &reached {
-        // All that it needs and that need it.
+        // Collect the modules that this one depends on, and that also depend on it.
         let cycle: Vec<&String> =
             used.iter().copied().filter(|other| reached.get(other).is_some_and(|back| back.contains(user))).collect();
         if !cycle.is_empty() {

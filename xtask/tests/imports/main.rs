@@ -1,7 +1,9 @@
-//! No circle of imports: whoever reads a crate can begin at the bottom, and never has to know what is above.
+//! Checks that there are no import cycles, so that a crate can be read from the bottom up without knowing its higher
+//! layers.
 //!
-//! Among the modules of a folder, none may need another that needs it in turn, not even by way of a third. A module and
-//! its folder are one: `call.rs` and `call/claim.rs` may use each other, and count as `call` to all others.
+//! Sibling modules must not depend on each other in a cycle, either directly or through a third module. A module and
+//! its submodules count as one node: `call.rs` and `call/claim.rs` may use each other, and all other modules see them
+//! as `call`.
 
 mod crates;
 mod cycles;
@@ -47,7 +49,7 @@ fn modules_have_no_import_cycles() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// A crate of these files.
+/// Returns the cycles in a crate that consists of `files`.
 fn cycles_in(files: &[(&str, &str)]) -> Vec<String> {
     let read = |file: &Path| files.iter().find(|(name, _)| Path::new(name) == file).map(|(_, text)| (*text).to_owned());
     cycles(&Crate::read(&read))
@@ -67,7 +69,7 @@ fn a_cycle_is_found_however_it_is_written() {
         assert_eq!(found.len(), 1, "{a} {b}");
         assert!(found[0].starts_with("a, b\n"), "{}", found[0]);
     }
-    // By way of a third, and of a name that the crate exports.
+    // This cycle passes through a third module, and through a name that the crate root re-exports.
     let found =
         cycles_in(&[("lib.rs", lib), ("a.rs", "use crate::b;"), ("b.rs", "use crate::C;"), ("c.rs", "use crate::a;")]);
     assert_eq!(found, ["a, b, c\n  a -> b: crate::b\n  b -> c: crate::C\n  c -> a: crate::a"]);

@@ -1,18 +1,18 @@
-//! The paths that are written in a module.
+//! Collects the paths that appear in a module.
 
 use proc_macro2::{TokenStream, TokenTree};
 use syn::ext::IdentExt;
 use syn::visit::{self, Visit};
 use syn::{Attribute, Ident, Item, Meta, UseTree};
 
-/// A path as it is written, a name each.
+/// The segments of a path, as written in the source.
 pub(crate) type Mention = Vec<String>;
 
 pub(crate) fn plain(ident: &Ident) -> String {
     ident.unraw().to_string()
 }
 
-/// All paths in these items, but for those in tests and in modules of their own.
+/// Returns all paths in `items`, except those in tests and in submodules.
 pub(crate) fn mentions(items: &[Item]) -> Vec<Mention> {
     let mut found = Found(Vec::new());
     for item in items.iter().filter(|item| !matches!(item, Item::Mod(_))) {
@@ -42,7 +42,7 @@ impl<'ast> Visit<'ast> for Found {
         visit::visit_path(self, path);
     }
 
-    /// What a macro is given is no syntax yet.
+    /// Scans the macro's input as tokens, because it has not been parsed into a syntax tree.
     fn visit_macro(&mut self, of: &'ast syn::Macro) {
         self.visit_path(&of.path);
         self.in_tokens(of.tokens.clone());
@@ -77,10 +77,10 @@ impl Found {
     }
 }
 
-/// Gives `then` each path of a `use`, and the name that it brings; none for `*`.
+/// Calls `then` with each path of a `use` declaration and the name that it imports, which is `None` for a glob.
 pub(crate) fn leaves(tree: &UseTree, before: &mut Mention, then: &mut dyn FnMut(Mention, Option<String>)) {
     let with = |ident: &Ident| {
-        // `use a::{self}` brings `a`.
+        // `use a::{self}` imports `a`.
         let is_self = ident == "self" && !before.is_empty();
         before.iter().cloned().chain((!is_self).then(|| plain(ident))).collect::<Mention>()
     };
@@ -101,7 +101,7 @@ pub(crate) fn leaves(tree: &UseTree, before: &mut Mention, then: &mut dyn FnMut(
     }
 }
 
-/// Whether an item is there for tests only.
+/// Returns whether an item is compiled only for tests.
 pub(crate) fn is_test(item: &Item) -> bool {
     let attrs: &[Attribute] = match item {
         Item::Const(item) => &item.attrs,
@@ -120,7 +120,7 @@ pub(crate) fn is_test(item: &Item) -> bool {
     attrs.iter().any(|attr| match &attr.meta {
         Meta::Path(path) => path.is_ident("test"),
         Meta::List(list) => {
-            // `test`, `all(test, …)`; not `not(test)`.
+            // This matches `test` and `all(test, …)`, but not `not(test)`.
             let condition = list.tokens.to_string();
             list.path.is_ident("cfg")
                 && (condition == "test" || condition.starts_with("all (test") || condition.starts_with("all(test"))
