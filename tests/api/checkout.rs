@@ -1,5 +1,5 @@
-//! Takes the manual's payments through every sequence of a provider's failures. No order is charged twice, and each is
-//! paid in the end.
+//! Runs the manual's payments through every sequence of provider failures. No order is charged twice, and each is
+//! eventually paid.
 #![cfg(all(feature = "axum", feature = "macros", feature = "redis-streams"))]
 
 mod customer;

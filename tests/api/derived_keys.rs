@@ -1,4 +1,5 @@
-//! Types with `#[derive(IdempotencyKey)]` as keys: what names the intent, what only belongs to it, what does not count.
+//! Keys with `#[derive(IdempotencyKey)]`: which fields identify the logical request, which are only part of the
+//! fingerprint, and which are ignored.
 #![cfg(feature = "macros")]
 
 use std::borrow::Cow;

@@ -1,4 +1,4 @@
-//! The small examples do what they say: run as a person would, in memory and on a Redis, checked by what they print.
+//! Runs the small examples as a user would, in memory and on Redis, and checks that their output is as documented.
 #![cfg(all(feature = "macros", feature = "redis"))]
 
 #[cfg(feature = "axum")]

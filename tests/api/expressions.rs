@@ -1,4 +1,4 @@
-//! The expressions that stand in the attribute: what they may do, and what they make of the arguments.
+//! Expressions in the attribute's options: what they are allowed to do, and how they derive keys from the arguments.
 #![cfg(feature = "macros")]
 
 use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};

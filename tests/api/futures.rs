@@ -1,5 +1,5 @@
-//! What an annotated function's future weighs: it is held for as long as the call runs, and moved with every future
-//! around.
+//! The size of an annotated function's future. It matters because the future is held for the whole call, and is moved
+//! with every future that contains it.
 #![cfg(feature = "macros")]
 
 use idem::{Error, idempotent};

@@ -1,4 +1,4 @@
-//! What a name stands for: one operation per engine, found by its function's path where none is given.
+//! A name identifies one operation per engine, and defaults to the path of its function.
 #![cfg(feature = "macros")]
 
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};

@@ -1,4 +1,4 @@
-//! A payment as README writes it, through the failures that would otherwise charge twice.
+//! Runs the README's payment through the failures that would otherwise cause a double charge.
 #![cfg(feature = "macros")]
 
 use std::num::NonZeroU32;

@@ -1,4 +1,4 @@
-//! A customer who pays one order, and what must hold for them.
+//! A simulated customer who pays for one order, and the invariants that must hold for that customer.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Takes the code of `examples/checkout` through every sequence of events.
+//! Runs the code of `examples/checkout` through every sequence of events.
 
 mod keys;
 mod orders;

@@ -1,5 +1,5 @@
 //! With the scanning job, the shop never requests a refund that the provider already has, and needs no operator. Its
-//! books equal the provider's once the webhooks have arrived, also if a refund fails or a request that met a 500
+//! books equal the provider's once the webhooks have arrived, even if a refund fails or a request that received a 500
 //! completes after all.
 
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! The example refunds each return once, without its client and without an operator, also beside the scanning job. Only
-//! a request that met a 500 and completes after the wait can make a second refund, as it can with that job.
+//! The example refunds each return once, without help from its client or an operator, even if the scanning job runs
+//! too. As with that job, a second refund is only possible if a request receives a 500 and then completes after the
+//! recovery delay.
 
 use std::marker::PhantomData;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The example's SQL and its in-memory tables follow the same rules, also for concurrent and late callers.
+//! The example's SQL and its in-memory tables follow the same rules, including for concurrent and late callers.
 
 use std::time::Duration;
 
