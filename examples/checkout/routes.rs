@@ -1,4 +1,5 @@
 //! The shop's routes. Add your own authentication, and verify the webhook's signature.
+//! Check who owns an order in the handler, because a replay skips the checkout itself.
 
 use std::time::Duration;
 

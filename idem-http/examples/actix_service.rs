@@ -126,6 +126,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let server = HttpServer::new(move || App::new().configure(|config| routes(config, &engine)))
         // A worker that stops cancels the calls whose clients have disconnected, so shut down the engine first.
         // It then admits only nested calls, so the steps of a request belong in one annotated function.
+        // That function needs their `skip`, and their `reject` unless an earlier step has an unprotected side effect.
         .shutdown_signal(async move {
             shutdown.await;
             engine_to_drain.shutdown(Duration::from_secs(20)).await;
