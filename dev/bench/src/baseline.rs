@@ -108,7 +108,7 @@ impl Baseline {
         }
         let earlier: Vec<Option<Vec<u8>>> = claims.query_async(&mut connection).await?;
         if earlier.iter().any(Option::is_some) {
-            return Err("an order that is not fresh".into());
+            return Err("an order in the batch already has a record".into());
         }
         COMPLETE.load_async(&mut connection).await?;
         let mut completions = redis::pipe();

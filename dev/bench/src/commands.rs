@@ -25,7 +25,7 @@ pub(crate) fn count(runtime: &Runtime, server: &RedisServer) -> Result<CommandsP
     let before = effect::runs();
     let running = runtime.spawn(async { call(&effect::held_key()).await });
     if !wait_until(LIMIT, || effect::runs() > before) {
-        return Err("the first call does not come to run".into());
+        return Err("timed out waiting for the first call's body to start".into());
     }
     for number in 0..2 {
         runtime.block_on(call(&order(number)))?;

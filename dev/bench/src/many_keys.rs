@@ -66,7 +66,7 @@ impl Filled {
         let before = used_memory(&server)?;
         let filled = server.command(&["EVAL", FILL, "1", &record_of("first"), &keys.to_string()])?;
         if filled != Reply::Int(i64::try_from(keys)? + 1) {
-            return Err(format!("{filled:?} keys instead of {keys}").into());
+            return Err(format!("expected {keys} keys, found {filled:?}").into());
         }
         let bytes_per_key = each(used_memory(&server)?.saturating_sub(before), keys);
         Ok(Self { server, engine, bytes_per_key })

@@ -112,7 +112,7 @@ impl Filled<'_> {
         self.runtime.block_on(drive(CALLERS, Stop::Calls(self.keys), write))?;
         let there = self.server.command(&["DBSIZE"])?.int();
         if there.and_then(|there| usize::try_from(there).ok()) != Some(self.keys) {
-            return Err(format!("{there:?} keys instead of {}", self.keys).into());
+            return Err(format!("expected {} keys, found {there:?}", self.keys).into());
         }
         let after = self.settled_memory()?;
         self.server.command(&["FLUSHALL"])?;
@@ -131,7 +131,7 @@ impl Filled<'_> {
             last = used;
             thread::sleep(PAUSE);
         }
-        Err("the server's memory does not come to rest".into())
+        Err("the server's memory use did not stabilize".into())
     }
 }
 

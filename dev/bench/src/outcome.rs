@@ -17,7 +17,7 @@ pub(crate) enum Outcome {
 pub(crate) fn expect_result(order: &str, outcome: &Outcome) -> Result<(), Failure> {
     match outcome {
         Outcome::Result(result) if effect::is_receipt(result, order) => Ok(()),
-        Outcome::Result(result) => Err(format!("a wrong result of {} bytes", result.len()).into()),
-        conflict @ Outcome::Conflict(_) => Err(format!("not the result but {conflict:?}").into()),
+        Outcome::Result(result) => Err(format!("a call returned a wrong result of {} bytes", result.len()).into()),
+        conflict @ Outcome::Conflict(_) => Err(format!("expected the result, got {conflict:?}").into()),
     }
 }

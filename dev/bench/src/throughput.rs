@@ -185,10 +185,10 @@ impl Measured<'_> {
         if case == Case::First {
             let stored = self.server.command(&["DBSIZE"])?.int().and_then(|stored| u64::try_from(stored).ok());
             if stored != Some(ran) {
-                return Err(format!("{ran} effects, but {stored:?} results").into());
+                return Err(format!("the body ran {ran} times, but {stored:?} results are stored").into());
             }
         } else if ran != 0 {
-            return Err(format!("{ran} effects where none may happen").into());
+            return Err(format!("duplicates ran the body {ran} times").into());
         }
         Ok(round)
     }
@@ -197,7 +197,7 @@ impl Measured<'_> {
 /// Returns the server's total CPU time in seconds.
 pub(crate) fn server_time(server: &RedisServer) -> Result<f64, Failure> {
     let info = server.info("cpu");
-    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)).ok_or("no processor time");
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)).ok_or("INFO reports no CPU time");
     Ok(field("used_cpu_user:")?.trim().parse::<f64>()? + field("used_cpu_sys:")?.trim().parse::<f64>()?)
 }
 
@@ -210,7 +210,7 @@ async fn call(side: &Side, case: Case, round: usize, caller: usize, done: usize)
     let outcome = side.call(&order).await?;
     match (case, outcome) {
         (Case::Conflict, Outcome::Conflict(left)) if !left.is_zero() => Ok(()),
-        (Case::Conflict, other) => Err(format!("no conflict but {other:?}").into()),
+        (Case::Conflict, other) => Err(format!("expected a conflict, got {other:?}").into()),
         (_, outcome) => expect_result(&order, &outcome),
     }
 }

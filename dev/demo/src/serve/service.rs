@@ -9,7 +9,7 @@ use crate::charge::Order;
 /// The error of an operation.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServiceError {
-    #[error("the bank did not answer in time")]
+    #[error("the bank did not respond in time")]
     Timeout,
     #[error("{0}")]
     Idem(#[from] idem::Error),
