@@ -1,6 +1,6 @@
 //! Calls that are rarely polled, as in a slow loop over a buffered stream.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -12,9 +12,9 @@ use idem::{Engine, Error, ErrorKind, Fallback, Outcome, ProviderReply};
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use test_support::{Direction, Proxy};
-use tokio::sync::{Notify, Semaphore};
-use tokio::task::unconstrained;
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::connections::burst;
 use crate::support::{Db, eventually, ship, url};
@@ -35,14 +35,17 @@ async fn until_idle(pool: &PgPool) {
     eventually("every connection is idle", async || pool.num_idle() == pool.size() as usize).await;
 }
 
-async fn poll_every<F: Future>(interval: Duration, future: F) -> F::Output {
-    let mut future = pin!(unconstrained(future));
-    loop {
-        if let Some(output) = future.as_mut().now_or_never() {
-            return output;
-        }
-        sleep(interval).await;
-    }
+/// Polls `future` once, so that it sends its first request.
+fn start<F: Future>(future: F) -> Pin<Box<F>> {
+    let mut future = Box::pin(future);
+    assert!(future.as_mut().now_or_never().is_none());
+    future
+}
+
+/// Makes requests wait for the connections of a pool of three.
+async fn contend(engine: &Engine) {
+    let identity = Intent::new().identity;
+    let _ = timeout(TIMEOUT / 5, join_all([engine.inspect(&identity), engine.inspect(&identity)])).await;
 }
 
 /// Loses the first requests of enough calls to fill the pool, and does not poll them again until others have succeeded.
@@ -55,8 +58,7 @@ async fn assert_others_recover(engine: impl FnOnce(PostgresStore) -> Engine) {
     until_idle(&pool).await;
 
     link.black_hole(Direction::ToServer, true);
-    let mut late = pin!(join_all((0..8).map(async |order| ship(&engine, &order.to_string()).await)));
-    assert!(late.as_mut().now_or_never().is_none());
+    let _late = start(join_all((0..8).map(async |order| ship(&engine, &order.to_string()).await)));
     sleep(Duration::from_millis(300)).await;
     link.black_hole(Direction::ToServer, false);
 
@@ -91,21 +93,44 @@ async fn silent_connections_of_a_fallback_are_given_up() {
 #[tokio::test]
 async fn a_late_caller_sees_the_same_timeout_as_a_prompt_one() {
     let Some(db) = Db::start(&[]).await else { return };
-    let link = Proxy::start(db.server.port()).unwrap();
-    let pool = open_pool(&link, 16).await;
-    let engine = Engine::new(PostgresStore::with_pool(pool).unwrap());
-    link.black_hole(Direction::ToServer, true);
     // After four abandoned writes, the next one first waits for the store's own query about them.
-    for orders in [0..4, 4..5] {
-        let mut late = pin!(join_all(orders.map(async |order| ship(&engine, &order.to_string()).await)));
-        assert!(late.as_mut().now_or_never().is_none());
-        sleep(TIMEOUT * 3 / 2).await;
-        for result in late.await {
-            let error = result.unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::Store(StoreErrorKind::Ambiguous), "{error:?}");
-            assert!(anyhow::Error::new(error).root_cause().is::<tokio::time::error::Elapsed>());
+    for abandoned in [0, 4] {
+        let link = Proxy::start(db.server.port()).unwrap();
+        let pool = open_pool(&link, 3).await;
+        let store = PostgresStore::with_pool(pool.clone()).unwrap();
+        for _ in 0..abandoned {
+            link.cut();
+            store.claim(&Intent::new().claim()).await.unwrap_err();
+            drop(pool.acquire().await);
+            until_idle(&pool).await;
         }
+        let engine = Engine::new(store);
+        link.black_hole(Direction::ToServer, true);
+        let late = start(ship(&engine, "late"));
+        sleep(TIMEOUT * 3 / 2).await;
+        contend(&engine).await;
+        let error = late.await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Store(StoreErrorKind::Ambiguous), "{error:?}");
+        assert!(anyhow::Error::new(error).root_cause().is::<Elapsed>());
     }
+}
+
+#[tokio::test]
+async fn a_late_caller_keeps_a_slow_reply_while_no_other_request_waits() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let link = Proxy::start(db.server.port()).unwrap();
+    let pool = open_pool(&link, 3).await;
+    let engine = Engine::new(PostgresStore::with_pool(pool.clone()).unwrap());
+    contend(&engine).await;
+    eventually("the order has shipped", async || ship(&engine, "shipped").await.is_ok()).await;
+    until_idle(&pool).await;
+
+    link.hold(Direction::ToClient, true);
+    let late = start(ship(&engine, "shipped"));
+    sleep(TIMEOUT * 2).await;
+    link.hold(Direction::ToClient, false);
+    until_idle(&pool).await;
+    assert!(late.now_or_never().expect("the reply is waiting").unwrap().is_replayed());
 }
 
 #[tokio::test]
@@ -131,6 +156,7 @@ async fn a_large_result_keeps_crossing_a_slow_link_while_its_call_is_not_polled(
         () = finished.notified() => {}
     }
     sleep(TIMEOUT * 3).await;
+    contend(&engine).await;
     link.hold(Direction::ToServer, false);
     until_idle(&pool).await;
     let outcome = call.now_or_never().expect("the reply is waiting").unwrap();
@@ -145,33 +171,36 @@ async fn a_request_without_an_engine_has_no_deadline() {
     let mut store = PostgresStore::with_pool(pool).unwrap();
     store.set_timeout(TIMEOUT / 10);
     link.delay(Direction::ToClient, TIMEOUT / 2);
-    store.claim(&Intent::new().claim()).await.unwrap();
+    // The third request waits while the others outlast the store's timeout.
+    let release = async |intent: Intent| store.release(&intent.release(&intent.claim(), None)).await;
+    try_join_all((0..3).map(|_| release(Intent::new()))).await.unwrap();
 }
 
+/// Before each poll of the payment, lookups that are never read get ahead of it, so that each of its tries is shed.
 #[tokio::test]
-async fn unread_replies_do_not_make_provider_keys_give_up_on_a_busy_pool() {
-    const CALLS: u32 = 50;
-    let Some(db) = Db::start(&["fsync=off"]).await else { return };
+async fn unread_replies_do_not_make_a_provider_key_give_up_on_a_busy_pool() {
+    let store_timeout = TIMEOUT * 3;
+    let Some(db) = Db::start(&[]).await else { return };
     let link = Proxy::start(db.server.port()).unwrap();
-    let engine = Engine::new(PostgresStore::with_pool(open_pool(&link, 3).await).unwrap());
-    eventually("calls succeed", async || burst(&engine).await).await;
+    let store = PostgresStore::with_pool(open_pool(&link, 3).await).unwrap();
+    let engine = Engine::builder(store).store_timeout(store_timeout).build().unwrap();
+    let other = Intent::new().identity;
 
-    let started = Semaphore::new(0);
-    let gate = Notify::new();
-    let pay = async |order: u32| {
-        let call = engine.operation("payments.charge").key(&order).run(async |attempt| {
-            started.add_permits(1);
-            gate.notified().await;
-            attempt.with_stable_provider_key("charge", async |_| Ok::<(), Error>(()), |_| ProviderReply::Unknown).await
-        });
-        call.await
-    };
-    let mut payments = pin!(try_join_all((0..CALLS).map(pay)));
-    tokio::select! {
-        result = &mut payments => panic!("a claim has failed: {result:?}"),
-        _ = started.acquire_many(CALLS) => {}
-    }
-    link.delay(Direction::ToClient, Duration::from_millis(15));
-    gate.notify_waiters();
-    poll_every(Duration::from_millis(3100), payments).await.unwrap();
+    let payment = engine.operation("payments.charge").key("order").run(async |attempt| {
+        link.delay(Direction::ToClient, Duration::from_millis(60));
+        let charge = async |_| Ok::<(), Error>(());
+        let mut charge = pin!(attempt.with_stable_provider_key("charge", charge, |_| ProviderReply::Unknown));
+        let mut unread = Vec::new();
+        // In an outage, the request gives up after three timeouts.
+        let until = Instant::now() + store_timeout * 5;
+        while Instant::now() < until {
+            unread.extend((0..8).map(|_| start(engine.inspect(&other))));
+            if let Some(result) = charge.as_mut().now_or_never() {
+                return result;
+            }
+            sleep(store_timeout * 2 / 5).await;
+        }
+        charge.await
+    });
+    payment.await.unwrap();
 }

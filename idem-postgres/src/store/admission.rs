@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use idem_core::timing;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 /// One connection for each queue.
@@ -42,17 +42,43 @@ impl Priority {
 /// backlog therefore waits in its own queue, and at most one of its requests per connection can be ahead of a request
 /// of higher priority.
 #[derive(Debug)]
-pub(super) struct Admission([Arc<Semaphore>; 3]);
+pub(super) struct Admission {
+    queues: [Arc<Semaphore>; 3],
+    /// The number of requests that wait for permits.
+    waiting: watch::Sender<usize>,
+}
+
+/// Counts a request as waiting until it is dropped.
+struct Waiting<'a>(&'a watch::Sender<usize>);
+
+impl<'a> Waiting<'a> {
+    fn new(count: &'a watch::Sender<usize>) -> Self {
+        count.send_modify(|count| *count += 1);
+        Self(count)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|count| *count -= 1);
+    }
+}
 
 impl Admission {
     pub(super) fn new(connections: usize) -> Self {
         let claims = connections - (connections / 4).max(2);
-        Self([claims, connections - 1, connections].map(|permits| Arc::new(Semaphore::new(permits))))
+        let queues = [claims, connections - 1, connections].map(|permits| Arc::new(Semaphore::new(permits)));
+        Self { queues, waiting: watch::Sender::new(0) }
+    }
+
+    /// Completes once any request is waiting for permits.
+    pub(super) async fn contended(&self) {
+        let _ = self.waiting.subscribe().wait_for(|count| *count > 0).await;
     }
 
     /// Returns the permits if the request does not have to wait.
     pub(super) fn try_admit(&self, priority: Priority) -> Option<Permits> {
-        self.0[priority.queue()..].iter().map(|queue| Arc::clone(queue).try_acquire_owned().ok()).collect()
+        self.queues[priority.queue()..].iter().map(|queue| Arc::clone(queue).try_acquire_owned().ok()).collect()
     }
 
     /// Waits for the permits. Returns `None` if the request is shed, which depends on the time since `queued_at`.
@@ -64,7 +90,8 @@ impl Admission {
         queued_at: Instant,
         store_timeout: Duration,
     ) -> Option<Permits> {
-        let queues = &self.0[priority.queue()..];
+        let _waiting = Waiting::new(&self.waiting);
+        let queues = &self.queues[priority.queue()..];
         // Shed a claim before the engine abandons it, which would have to release it in case it was written.
         let limit = match priority {
             Priority::Claim => timing::unsent(store_timeout),
