@@ -128,7 +128,7 @@ pub(super) async fn fetch_slots(node: &Node) -> Result<Slots, RequestError> {
     Ok(Slots::parse(&reply.map_err(explain)?, node.address().as_ref()))
 }
 
-/// Describes a denied `CLUSTER SLOTS`. Envoy reports cluster mode for any server, but does not have that command.
+/// Describes a denied `CLUSTER SLOTS`. Envoy reports cluster mode even for a standalone server, which denies it.
 fn explain(error: RequestError) -> RequestError {
     match error {
         RequestError::Code("ERR") => RequestError::setup(
