@@ -8,7 +8,7 @@ use futures_util::future::{join_all, try_join_all};
 use idem::postgres::PostgresStore;
 use idem::store::conformance::Intent;
 use idem::store::{Store, StoreErrorKind};
-use idem::{Engine, Error, ErrorKind, Fallback, Outcome, ProviderReply};
+use idem::{Engine, Error, ErrorKind, Fallback, Outcome, Policy, ProviderReply};
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use test_support::{Direction, Proxy};
@@ -161,6 +161,20 @@ async fn a_large_result_keeps_crossing_a_slow_link_while_its_call_is_not_polled(
     until_idle(&pool).await;
     let outcome = call.now_or_never().expect("the reply is waiting").unwrap();
     assert!(outcome.is_recorded());
+}
+
+#[tokio::test]
+async fn a_request_keeps_its_connection_until_its_own_deadline() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let link = Proxy::start(db.server.port()).unwrap();
+    let store = PostgresStore::with_pool(open_pool(&link, 3).await).unwrap();
+    // A claim gets ten more seconds if it may have to transfer such a result.
+    let engine = Engine::builder(store).policy(Policy::new().max_result(100 << 20)).build().unwrap();
+    link.hold(Direction::ToClient, true);
+    let _claim = start(ship(&engine, "slow"));
+    sleep(TIMEOUT * 3 / 2).await;
+    contend(&engine).await;
+    assert_eq!(link.connections().accepted, 3, "a waiting request has taken the claim's place");
 }
 
 #[tokio::test]
