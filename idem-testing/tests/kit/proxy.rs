@@ -7,9 +7,11 @@ mod redis;
 use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::time::{Duration, Instant};
 
-use idem::testing::{Simulation, proxy};
+use idem::testing::{Simulation, error_point, proxy};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
@@ -77,6 +79,61 @@ fn delays_only_replies_and_adds_no_fault_to_a_slow_one() {
     };
     with_echo().delay(Duration::from_secs(5)).explore(call, async |_, _| {}).unwrap();
     assert_eq!(timeouts.get(), 1);
+}
+
+/// Only a sample of other points is delayed, so a talkative database could otherwise hide the one reply that matters.
+#[test]
+fn delays_every_reply_of_a_long_call() {
+    const DELAY: Duration = Duration::from_millis(100);
+    let call = async |(address, _): &(SocketAddr, _)| {
+        let mut latencies = Vec::new();
+        for _ in 0..40 {
+            let sent = Instant::now();
+            echo(*address, b"a").await?;
+            latencies.push(sent.elapsed());
+        }
+        io::Result::Ok(latencies)
+    };
+    let result = with_echo().explore(call, async |_, latencies| assert!(latencies[1] < DELAY, "the second was slow"));
+    assert_fails(result, "the second was slow");
+}
+
+#[test]
+fn a_slow_server_finishes_its_request_before_the_retry_looks_for_it() {
+    let simulation = Simulation::with_io(async |_| {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let bank = (listener.local_addr().unwrap(), Arc::new(AtomicU32::new(0)));
+        let charges = Arc::clone(&bank.1);
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                let Ok(request) = client.read_u8().await else { continue };
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                charges.fetch_add(1, SeqCst);
+                let _ = client.write_u8(request).await;
+            }
+        });
+        bank
+    });
+    let result = simulation.app(async |_, (bank, _)| proxy("bank", bank).await).explore(
+        async |(address, (_, charges))| {
+            if charges.load(SeqCst) == 0 {
+                echo(*address, b"a").await?;
+            }
+            io::Result::Ok(())
+        },
+        async |(_, (_, charges)), ()| assert_eq!(charges.load(SeqCst), 1),
+    );
+    result.unwrap();
+}
+
+#[test]
+fn a_server_that_never_closes_its_connections_does_not_hang_a_run() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let simulation = Simulation::with_io(async |_| ()).app(async |_, ()| {
+        let address = proxy("silent", silent.local_addr().unwrap()).await;
+        TcpStream::connect(address).await.unwrap()
+    });
+    simulation.explore(async |_| error_point("working").await, async |_, ()| {}).unwrap();
 }
 
 #[test]
