@@ -68,14 +68,12 @@ fn loses_each_request_and_each_reply_once() {
 fn delays_only_replies_and_adds_no_fault_to_a_slow_one() {
     let timeouts = Cell::new(0);
     let call = async |(address, _): &(SocketAddr, _)| {
-        match tokio::time::timeout(Duration::from_secs(3), echo(*address, b"a")).await {
-            Ok(reply) => reply,
-            // This request overtakes the slow reply.
-            Err(_) => {
-                timeouts.set(timeouts.get() + 1);
-                echo(*address, b"a").await
-            }
+        if let Ok(reply) = tokio::time::timeout(Duration::from_secs(3), echo(*address, b"a")).await {
+            return reply;
         }
+        timeouts.set(timeouts.get() + 1);
+        // This request overtakes the slow reply.
+        echo(*address, b"a").await
     };
     with_echo().delay(Duration::from_secs(5)).explore(call, async |_, _| {}).unwrap();
     assert_eq!(timeouts.get(), 1);
