@@ -9,6 +9,7 @@ mod program_2922253;
 mod program_3193f33;
 mod program_37d4830;
 mod program_70c77ef;
+mod program_839cdec;
 mod program_8e63eae;
 mod program_99ffc32;
 mod program_a8a4023;
