@@ -11,6 +11,7 @@ mod errors;
 mod fallback;
 mod group;
 mod keyless;
+mod late_replies;
 mod migration;
 mod overload;
 mod pgbouncer;

@@ -23,7 +23,7 @@ use crate::support::{Db, eventually, ship, url};
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns a pool whose `size` connections are open and idle.
-async fn open_pool(link: &Proxy, size: u32) -> PgPool {
+pub(crate) async fn open_pool(link: &Proxy, size: u32) -> PgPool {
     let options = PgPoolOptions::new().max_connections(size).test_before_acquire(false);
     let pool = options.connect_lazy(&url(link.port())).expect("a valid URL");
     try_join_all((0..size).map(|_| pool.acquire())).await.expect("the connections open");
@@ -31,12 +31,12 @@ async fn open_pool(link: &Proxy, size: u32) -> PgPool {
     pool
 }
 
-async fn until_idle(pool: &PgPool) {
+pub(crate) async fn until_idle(pool: &PgPool) {
     eventually("every connection is idle", async || pool.num_idle() == pool.size() as usize).await;
 }
 
 /// Polls `future` once, so that it sends its first request.
-fn start<F: Future>(future: F) -> Pin<Box<F>> {
+pub(crate) fn start<F: Future>(future: F) -> Pin<Box<F>> {
     let mut future = Box::pin(future);
     assert!(future.as_mut().now_or_never().is_none());
     future
