@@ -7,6 +7,7 @@ mod handlers;
 mod io;
 mod layer;
 mod limits;
+mod mocks;
 mod payments;
 mod proxy;
 mod recover_after;

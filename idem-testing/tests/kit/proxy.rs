@@ -2,7 +2,9 @@
 
 mod http;
 mod postgres;
+mod races;
 mod redis;
+mod unused;
 
 use std::cell::Cell;
 use std::io;
