@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::request::Parts;
-use idem_core::{Error, ErrorKind, Operation};
+use idem_core::{ErrorKind, Operation};
 use tokio::task;
 
 use crate::admission::Refusal;
@@ -40,10 +40,7 @@ pub(crate) async fn prepare(
         Err(refusal) => refusal,
     };
     if matches!(&refusal, Refusal::Problem(problem) if problem.code() == ErrorKind::InvalidKey.as_str()) {
-        // Make a call with a blank key, only so that the engine counts the request as `invalid_key`. It fails under
-        // every policy.
-        let call = operation(&request.config, &request.parts).key("");
-        let _ = Box::pin(call.run(async |_| Ok::<_, Error>(()))).await;
+        operation(&request.config, &request.parts).count_invalid_header();
     }
     Err((refusal, request))
 }

@@ -184,9 +184,21 @@ impl CallSpan {
             ErrorKind::ShutDown if self.has_identity() && self.instruments.shutdown_warning.is_due() => {
                 tracing::warn!(parent: &self.span, operation, outcome, "{}", error.failure());
             }
+            // No retry cures these, so a caller that discards the error loses its work.
+            ErrorKind::Mismatch | ErrorKind::InvalidKey if self.instruments.key_warning.is_due() => {
+                tracing::warn!(parent: &self.span, operation, outcome, cause, "{}", error.failure());
+            }
             _ => tracing::debug!(parent: &self.span, operation, outcome, cause, "{}", error.failure()),
         }
         error
+    }
+
+    /// Ends a request that the HTTP layer has rejected for its header. Its client has the error, so this does not warn.
+    pub(crate) fn reject_header(&self) {
+        self.notify(None);
+        let outcome = ErrorKind::InvalidKey.as_str();
+        self.end(outcome);
+        tracing::debug!(parent: &self.span, operation = self.operation(), outcome, "invalid idempotency key");
     }
 
     fn operation(&self) -> &str {

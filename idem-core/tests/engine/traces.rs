@@ -81,10 +81,10 @@ async fn only_outcomes_that_need_attention_are_logged_as_warnings_or_errors() {
     for quiet in ["executed", "failed", "retry"] {
         assert_eq!(severest(quiet).await, None, "{quiet}");
     }
-    for quiet in ["replayed", "conflict", "mismatch", "invalid_key", "exhausted", "config"] {
+    for quiet in ["replayed", "conflict", "exhausted", "config"] {
         assert_eq!(severest(quiet).await, Some(Level::DEBUG), "{quiet}");
     }
-    for warned_of in ["takeover", "lost record", "lease_lost", "unprotected", "shut_down"] {
+    for warned_of in ["takeover", "lost record", "lease_lost", "unprotected", "shut_down", "mismatch", "invalid_key"] {
         assert_eq!(severest(warned_of).await, Some(Level::WARN), "{warned_of}");
     }
     for wrong in
@@ -138,6 +138,27 @@ async fn an_outage_logs_one_warning_a_minute_with_the_stores_error() {
     assert_eq!(of(events), [Level::WARN, Level::DEBUG, Level::DEBUG]);
     sleep(Duration::from_secs(61)).await;
     assert_eq!(of(levels_of(2).await), [Level::WARN, Level::DEBUG]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn mismatches_and_invalid_keys_log_one_warning_a_minute_for_each_operation() {
+    let (traced, _tracing) = Traced::begin();
+    let engine = Engine::in_memory();
+    let level_of = async |operation: &'static str, key: &str, cents: u32| {
+        let _ = engine.operation(operation).key(key).fingerprint(&cents).run(async |_| Ok::<_, Error>(())).await;
+        let mut seen = traced.seen();
+        let level = seen.severest();
+        seen.events.clear();
+        level
+    };
+    assert_eq!(level_of("mail", "order", 1).await, None);
+    assert_eq!(level_of("mail", "order", 2).await, Some(Level::WARN));
+    assert_eq!(level_of("mail", "order", 2).await, Some(Level::DEBUG));
+    assert_eq!(level_of("mail", " ", 1).await, Some(Level::DEBUG));
+    assert_eq!(level_of("sms", " ", 1).await, Some(Level::WARN));
+    sleep(Duration::from_secs(61)).await;
+    assert_eq!(level_of("mail", "order", 1).await, Some(Level::DEBUG), "a replay");
+    assert_eq!(level_of("mail", " ", 1).await, Some(Level::WARN));
 }
 
 /// Formats an error and its sources in every `Display` and `Debug` form.

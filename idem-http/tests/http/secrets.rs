@@ -89,6 +89,22 @@ async fn an_unnamed_layer_logs_its_advice_once() {
 }
 
 #[tokio::test]
+async fn a_rejected_header_logs_no_warning_but_a_mismatch_does() {
+    let app = axum::Router::new().route("/pay", axum::routing::post(async || "done").layer(shared().name("pay")));
+    let rejected = logged(async {
+        let request = http::Request::post("/pay").header("idempotency-key", "short");
+        assert_eq!(call(&app, request, "").await.status, 400);
+    });
+    assert_eq!(rejected.await, "");
+    let mismatched = logged(async {
+        assert_eq!(call(&app, post("/pay"), "1").await.status, 200);
+        assert_eq!(call(&app, post("/pay"), "2").await.status, 422);
+    });
+    let mismatched = mismatched.await;
+    assert!(mismatched.contains("WARN") && mismatched.contains("different arguments"), "{mismatched}");
+}
+
+#[tokio::test]
 async fn the_name_in_the_advice_keeps_the_records() {
     let layer = shared();
     let handler = axum::routing::post(async || uuid::Uuid::new_v4().to_string());
