@@ -39,20 +39,20 @@ use crate::fingerprint::FingerprintBuilder;
 /// use idem::call::Key;
 /// use idem::{IdempotencyKey, KeyWriter};
 ///
-/// struct Cart {
-///     shop: u64,
+/// struct Shipment {
+///     order: u64,
 ///     items: Vec<String>,
 /// }
 ///
-/// impl IdempotencyKey for Cart {
+/// impl IdempotencyKey for Shipment {
 ///     fn write_key(&self, key: &mut KeyWriter) {
-///         key.part(self.shop);
+///         key.part(self.order);
 ///         key.nested(&self.items);
 ///     }
 /// }
 ///
-/// let cart = Cart { shop: 7, items: vec!["tea".to_owned(), "milk".to_owned()] };
-/// assert_eq!(Key::of(&cart)?.as_str(), "7:%(tea:milk%)");
+/// let shipment = Shipment { order: 7, items: vec!["tea".to_owned(), "milk".to_owned()] };
+/// assert_eq!(Key::of(&shipment)?.as_str(), "7:%(tea:milk%)");
 /// # Ok::<_, idem::call::InvalidKey>(())
 /// ```
 #[diagnostic::on_unimplemented(

@@ -132,7 +132,7 @@ impl Kept {
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Error> {
 /// # let engine = Engine::in_memory();
 /// let call = async || {
-///     let call = engine.operation("orders.number").key("cart-1").fingerprint(&());
+///     let call = engine.operation("orders.number").key("request-1").fingerprint(&());
 ///     call.run(async |_| Ok::<Outcome<u32>, Error>(7.into())).await
 /// };
 /// assert!(!call().await?.is_replayed());

@@ -370,7 +370,7 @@ impl Policy {
 
 /// # Calls without a key
 impl Policy {
-    /// Runs calls whose key is `None` without deduplication, instead of failing them with
+    /// Runs calls whose key is or contains `None` without deduplication, instead of failing them with
     /// [`InvalidKey`](crate::ErrorKind::InvalidKey).
     ///
     /// Use this while clients migrate to idempotency keys. Metrics count these calls under the `without_key` outcome.

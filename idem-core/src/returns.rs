@@ -98,7 +98,7 @@ impl<E: From<Error>> CarriesIdem for E {
 ///     .reject(|error| matches!(error, BookingError::Invalid))
 ///     .keep(|error| matches!(error, BookingError::Closed));
 ///
-/// let book = || engine.operation("pickups.book").key("order-1").at_most_once().errors(ERRORS);
+/// let book = || engine.operation("pickups.book").key("pickup-1").at_most_once().errors(ERRORS);
 /// book().run(async |_| Err::<u32, _>(BookingError::Closed)).await.unwrap_err();
 /// let again = book().run(async |_| Ok(1)).await;
 /// assert!(matches!(again, Err(BookingError::Closed)), "replayed");

@@ -22,6 +22,9 @@ impl<S> Simulation<'_, S> {
     /// Otherwise, a handler that always fails would pass. Different messages never overlap; race them with
     /// [`explore`](Self::explore).
     ///
+    /// **A key that is too broad goes unnoticed**, because the run without duplicates is deduplicated too. Include a
+    /// message that rightly repeats an action, such as a booking's second change, and assert that it has run.
+    ///
     /// Pass a fixed seed and list of messages, or generate both with a property testing crate such as proptest.
     ///
     /// ```

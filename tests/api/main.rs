@@ -11,6 +11,8 @@ mod futures;
 mod joins;
 mod messages;
 mod names;
+mod never_retried;
+mod occurrences;
 mod payments;
 mod recipes;
 mod shutdown;

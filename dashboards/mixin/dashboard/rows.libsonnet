@@ -54,7 +54,7 @@ function(q)
         ['exhausted', '#8a6d00'],
       ]),
       p.graph(19, 'Duplicate age', 's') + p.at(x=0, y=31, w=12, h=8) + p.logarithmic + {
-        description: 'Time from the original call to its duplicates. A duplicate that arrives after the retention period runs again.',
+        description: "Time from the original call to its duplicates. A duplicate that arrives after the retention period runs again. Replays that are much older than the sender's retries suggest a key that is too broad and skips real work.",
       } + histogram('idem_duplicate_age_seconds'),
       p.graph(20, 'Wait time', 's') + p.at(x=12, y=31, w=12, h=8) + p.logarithmic + {
         description: 'Time spent waiting for a concurrent call under OnConflict::Wait.',

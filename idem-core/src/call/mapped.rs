@@ -24,7 +24,7 @@ impl Call {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> std::io::Result<()> {
     /// # let engine = idem::Engine::in_memory();
-    /// let call = engine.operation("reports.build").key("2026-11").map_err(std::io::Error::other);
+    /// let call = engine.operation("months.close").key("2026-11").map_err(std::io::Error::other);
     /// assert_eq!(call.run(async |_| Ok(12)).await?, 12);
     /// # Ok(()) }
     /// ```

@@ -91,7 +91,7 @@ impl EngineBuilder {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let engine = Engine::builder(MemoryStore::new()).refuse_lossy_results().build()?;
     /// let create = async || {
-    ///     let call = engine.operation("orders.create").key("cart-1");
+    ///     let call = engine.operation("orders.create").key("request-1");
     ///     call.run(async |_| Ok::<_, Error>(Order { id: 7 })).await
     /// };
     /// assert_eq!(create().await?.id, 7);

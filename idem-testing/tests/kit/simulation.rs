@@ -157,6 +157,22 @@ fn schedules_are_seeded_and_deliver_each_message_one_to_three_times() {
 }
 
 #[test]
+fn only_the_returned_state_shows_a_key_that_is_too_broad() {
+    #[idempotent(key = key, skip_all)]
+    async fn confirm(bank: &Bank, key: (u32, u32), time: &'static str) -> Result<(), Error> {
+        bank.book(time).await;
+        Ok(())
+    }
+    let mails = |key: fn(u32) -> (u32, u32)| {
+        let handle =
+            async |bank: &Bank, &(version, time): &(u32, &'static str)| confirm(bank, key(version), time).await;
+        simulation().duplicates(1, &[(1, "10:00"), (2, "11:00")], handle, async |bank| bank.entries()).unwrap()
+    };
+    assert_eq!(mails(|version| (7, version)), ["10:00", "11:00"]);
+    assert_eq!(mails(|_| (7, 0)), ["10:00"]);
+}
+
+#[test]
 fn does_not_blame_duplicates_for_nondeterministic_state() {
     let runs = AtomicUsize::new(0);
     let result = simulation().duplicates(1, &[()], async |_, ()| {}, async |_| runs.fetch_add(1, SeqCst));
