@@ -256,6 +256,8 @@ impl Policy {
     /// Sets the maximum size of an encoded result, in bytes. A larger result is returned to the original caller, but
     /// duplicates fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept). Default: 1 MiB.
     ///
+    /// A custom store may have a [lower limit](crate::Store::max_payload), which then applies too.
+    ///
     /// Raising the limit also extends the [`store_timeout`](crate::EngineBuilder::store_timeout).
     #[must_use]
     pub const fn max_result(mut self, bytes: usize) -> Self {

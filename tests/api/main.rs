@@ -16,5 +16,6 @@ mod occurrences;
 mod payments;
 mod recipes;
 mod shutdown;
+mod small_store;
 mod switching;
 mod tutorial;

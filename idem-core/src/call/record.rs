@@ -162,6 +162,12 @@ impl Run {
     pub(super) fn kept(&self, encoded: Encoded) -> Kept {
         #[cfg(feature = "compression")]
         let encoded = encoded.map(|kept| kept.compressed_above(self.claim.policy.compress_above));
+        // A transaction's record is not in the engine's store.
+        let encoded = if self.claim.in_tx {
+            encoded
+        } else {
+            encoded.and_then(|kept| self.claim.engine.store().check_size(kept))
+        };
         let mut kept = encoded.unwrap_or_else(|error| {
             if !self.claim.policy.discards_result() {
                 tracing::warn!(

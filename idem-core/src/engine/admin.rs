@@ -43,7 +43,9 @@ impl Engine {
         }
         #[cfg(feature = "compression")]
         let kept = kept.compressed_above(settings.policy.compress_above);
-        Ok(kept)
+        // During a migration, the record may be in any of these stores.
+        let holders = self.holders(&identity.shared_name());
+        holders.iter().try_fold(kept, |kept, (holder, _)| holder.store().check_size(kept)).map_err(|_| not_kept())
     }
 
     /// Waits until an operator's write to this store has reached `level`.

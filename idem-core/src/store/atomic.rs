@@ -102,6 +102,12 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Returns the size in bytes of the largest result that fits in a record. Implements [`Store::max_payload`], and is
+    /// unlimited by default.
+    fn result_limit(&self) -> usize {
+        usize::MAX
+    }
+
     /// Returns whether the store reads from a replica. Implements [`Store::is_replica`], and is `false` by default.
     fn check_replica(&self) -> impl Future<Output = Result<bool, StoreError>> + Send {
         async { Ok(false) }
@@ -202,6 +208,10 @@ impl<S: RecordStore> Store for S {
 
     fn location(&self) -> Option<String> {
         self.describe_location()
+    }
+
+    fn max_payload(&self) -> usize {
+        self.result_limit()
     }
 
     async fn is_replica(&self) -> Result<bool, StoreError> {

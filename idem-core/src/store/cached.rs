@@ -290,6 +290,10 @@ impl<S: Store> Store for CachedStore<S> {
         self.store.shard(identity)
     }
 
+    fn max_payload(&self) -> usize {
+        self.store.max_payload()
+    }
+
     fn location(&self) -> Option<String> {
         self.store.location()
     }

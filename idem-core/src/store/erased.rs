@@ -27,6 +27,7 @@ macro_rules! any_store {
             fn set_timeout(&mut self, timeout: Duration);
             fn ready(&self) -> BoxFuture<'_, Result<(), Cause>>;
             fn location(&self) -> Option<String>;
+            fn max_payload(&self) -> usize;
             fn shard(&self, identity: &Identity) -> u64;
             fn supports(&self, level: Durability) -> bool;
             fn has_cached_result(&self, request: &Claim) -> bool;
@@ -53,6 +54,10 @@ macro_rules! any_store {
 
             fn location(&self) -> Option<String> {
                 Store::location(self)
+            }
+
+            fn max_payload(&self) -> usize {
+                Store::max_payload(self)
             }
 
             fn shard(&self, identity: &Identity) -> u64 {
