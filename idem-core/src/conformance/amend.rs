@@ -9,6 +9,7 @@ use crate::record::{Ending, Fence, Kept, State};
 use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted, replayed};
+use super::races::{PAIR_ROUNDS, race};
 
 /// Runs all scenarios in this module. They are optional, because a store need not implement these steps.
 ///
@@ -21,6 +22,7 @@ pub async fn all(store: &impl Store) {
     a_delayed_request_does_not_unblock_a_key(store).await;
     only_the_expected_status_is_forgotten(store).await;
     a_ttl_shrinks_only_on_request(store).await;
+    a_deletion_and_a_correction_exclude_each_other(store).await;
 }
 
 fn kept(payload: &'static str) -> Kept {
@@ -240,5 +242,21 @@ async fn a_ttl_shrinks_only_on_request(store: &impl Store) {
         assert_eq!(days(&intent).await, Some(2), "an amendment must keep a longer remaining TTL");
         expect_ok(store.amend(&Amend { ttl: DAY, is_ttl_exact: true, ..request }).await);
         assert_eq!(days(&intent).await, Some(1), "retrying an amendment with `is_ttl_exact` must set the TTL");
+    }
+}
+
+async fn a_deletion_and_a_correction_exclude_each_other(store: &impl Store) {
+    for round in 0..PAIR_ROUNDS {
+        let intent = Intent::new();
+        let (claim, grant) = intent.acquire(store).await;
+        expect_ok(store.complete(&intent.complete(&claim, grant, "1", false)).await);
+        let forget = intent.amend(Expected::Completed(grant.fence), Amendment::Forget);
+        let correct = intent.amend(Expected::Completed(grant.fence), completed("2"));
+        let replies = race(round, store.amend(&forget), store.amend(&correct)).await;
+        assert!(
+            !matches!(replies, (Ok(AmendReply::Amended(_)), Ok(AmendReply::Amended(_)))),
+            "a deletion and a concurrent correction both succeeded: `Write::Delete` needs the same condition or lock as \
+             other writes"
+        );
     }
 }

@@ -5,6 +5,8 @@ use crate::record::{Ending, Fence, Origin};
 use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted, replayed};
+use super::lease::within_lease;
+use super::{identities, races};
 
 /// Runs all scenarios in this module.
 ///
@@ -14,20 +16,21 @@ use super::intent::{Intent, expect_ok, granted, replayed};
 pub async fn all(store: &impl Store) {
     a_new_key_is_acquired(store).await;
     a_retried_claim_gets_the_same_grant(store).await;
-    only_one_concurrent_claim_is_acquired(store).await;
-    a_conflict_reports_the_remaining_lease(store).await;
+    identities::similar_identities_have_their_own_records(store).await;
+    races::all(store).await;
+    within_lease(a_conflict_reports_the_remaining_lease(store)).await;
     different_arguments_mismatch_in_every_state(store).await;
     an_expired_lease_is_taken_over(store).await;
     a_released_key_can_be_claimed_again(store).await;
     a_released_token_is_stale(store).await;
     a_finished_identity_is_replayed(store).await;
     on_crash_refuse_records_an_unknown_outcome(store).await;
-    the_policy_of_the_claim_that_finds_a_crash_applies(store).await;
-    a_recovering_claim_acquires_an_unknown_outcome(store).await;
+    within_lease(the_policy_of_the_claim_that_finds_a_crash_applies(store)).await;
+    within_lease(a_recovering_claim_acquires_an_unknown_outcome(store)).await;
     an_unknown_outcome_survives_a_crash_while_recovering(store).await;
     an_unknown_outcome_survives_a_withdrawn_recovering_claim(store).await;
     releasing_a_recovering_claim_clears_the_unknown_outcome(store).await;
-    an_exhausted_key_is_claimed_with_a_higher_limit(store).await;
+    within_lease(an_exhausted_key_is_claimed_with_a_higher_limit(store)).await;
     an_exhausted_claim_leaves_a_crashed_attempt_unchanged(store).await;
     fencing_tokens_stay_exact_beyond_f64_precision(store).await;
 }
@@ -61,19 +64,6 @@ async fn a_retried_claim_gets_the_same_grant(store: &impl Store) {
         "a claim must be taken over once its lease has expired, even if retried"
     );
     assert_eq!(granted(store.claim(&next).await), taken_over, "a retried takeover must get the same grant");
-}
-
-async fn only_one_concurrent_claim_is_acquired(store: &impl Store) {
-    let intent = Intent::new();
-    let claims: Vec<_> = (0..16).map(|_| intent.claim()).collect();
-    let replies = futures_util::future::join_all(claims.iter().map(|claim| store.claim(claim))).await;
-    let acquired = replies.iter().filter(|reply| matches!(reply, Ok(ClaimReply::Acquired(_)))).count();
-    let in_flight = replies.iter().filter(|reply| matches!(reply, Ok(ClaimReply::InFlight { .. }))).count();
-    assert_eq!(
-        (acquired, in_flight),
-        (1, 15),
-        "exactly one concurrent claim on a new key must be acquired, and the others must get `InFlight`"
-    );
 }
 
 async fn a_conflict_reports_the_remaining_lease(store: &impl Store) {

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::protocol::{Complete, CompleteReply, OnCrash};
+use crate::protocol::{ClaimReply, Complete, CompleteReply, OnCrash};
 use crate::record::{Ending, Kept, Origin};
 use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted, replayed, second_attempt};
+use super::lease::{pause, within_lease};
 
 /// Runs all scenarios in this module.
 ///
@@ -24,7 +25,7 @@ pub async fn all(store: &impl Store) {
     a_late_owner_completes_an_unknown_outcome(store).await;
     a_recovered_result_is_stored(store).await;
     a_final_error_is_replayed_as_an_error(store).await;
-    a_record_older_than_the_claim_counts_as_absent(store).await;
+    within_lease(a_record_older_than_the_claim_counts_as_absent(store)).await;
     a_payload_is_replayed_byte_for_byte(store).await;
     a_result_expires_after_its_retention(store).await;
 }
@@ -220,11 +221,17 @@ async fn a_record_older_than_the_claim_counts_as_absent(store: &impl Store) {
 }
 
 async fn a_payload_is_replayed_byte_for_byte(store: &impl Store) {
-    let every_byte: Vec<u8> = (0..=255).cycle().take(1 << 20).collect();
+    let every_byte: Vec<u8> = (0..=255).cycle().take(store.max_payload().min(1 << 20)).collect();
     for payload in [Bytes::new(), Bytes::from_static(b"\0"), every_byte.into()] {
-        let intent = Intent::new();
+        let intent = Intent::longest(rand::random(), 'x');
         let (claim, grant) = intent.acquire(store).await;
-        expect_ok(store.complete(&intent.complete(&claim, grant, payload.clone(), false)).await);
+        if let Err(error) = store.complete(&intent.complete(&claim, grant, payload.clone(), false)).await {
+            panic!(
+                "a payload of {} bytes must be stored, unless the store declares a lower `result_limit` or \
+                 `max_payload`, but failed with {error:?}",
+                payload.len()
+            );
+        }
         let replay = replayed(store.claim(&intent.claim()).await);
         assert!(replay.kept.payload == payload, "a payload of {} bytes must be replayed unchanged", payload.len());
     }
@@ -246,8 +253,14 @@ async fn a_result_expires_after_its_retention(store: &impl Store) {
     let mut complete = intent.complete(&claim, grant, "1", false);
     complete.retention = 100;
     expect_ok(store.complete(&complete).await);
-    tokio::time::sleep(Duration::from_millis(150)).await;
-    let next = granted(store.claim(&intent.claim()).await);
+    pause(Duration::from_millis(150)).await;
+    let reply = store.claim(&intent.claim()).await;
+    assert!(
+        !matches!(reply, Ok(ClaimReply::Replay(_))),
+        "a result must not be replayed after its retention: a write must be able to shorten the TTL, and an expired record \
+         counts as absent"
+    );
+    let next = granted(reply);
     assert_eq!(
         (next.attempt, next.origin),
         (1, Origin::Fresh),

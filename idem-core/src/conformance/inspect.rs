@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use crate::identity::Identity;
 use crate::key::Key;
-use crate::protocol::{Complete, InspectReply, Inspection, List, RenewReply, Status};
+use crate::protocol::{Claim, Complete, InspectReply, Inspection, List, RenewReply, Status};
 use crate::record::Ending;
 use crate::store::Store;
 
-use super::intent::{Intent, expect_ok};
+use super::intent::{Intent, expect_ok, granted};
+use super::lease::{pause, within_lease};
 
 /// Runs all scenarios in this module.
 ///
@@ -18,11 +19,12 @@ use super::intent::{Intent, expect_ok};
 ///
 /// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
-    every_status_is_reported(store).await;
+    within_lease(every_status_is_reported(store)).await;
     crashed_and_unknown_attempts_are_both_unresolved(store).await;
     inspecting_does_not_change_the_record(store).await;
-    a_list_has_every_record_of_an_operation_and_no_other(store).await;
-    an_unfiltered_list_includes_every_operation(store).await;
+    a_long_ttl_does_not_overflow(store).await;
+    let earlier = a_list_has_every_record_of_an_operation_and_no_other(store).await;
+    an_unfiltered_list_includes_every_operation(store, earlier).await;
 }
 
 async fn known(store: &impl Store, intent: &Intent) -> Inspection {
@@ -70,7 +72,7 @@ async fn every_status_is_reported(store: &impl Store) {
     for (ending, status) in [(Ending::Completed, Status::Completed), (Ending::Failed, Status::Failed)] {
         let intent = Intent::new();
         let (claim, grant) = intent.acquire(store).await;
-        let long = vec![b'x'; 1 << 16];
+        let long = vec![b'x'; store.max_payload().min(1 << 16)];
         expect_ok(store.complete(&Complete { ending, ..intent.complete(&claim, grant, long, false) }).await);
         let inspection = known(store, &intent).await;
         assert_eq!(
@@ -109,7 +111,7 @@ async fn inspecting_does_not_change_the_record(store: &impl Store) {
     let intent = Intent::new();
     let (claim, grant) = intent.acquire(store).await;
     let before = known(store, &intent).await;
-    tokio::time::sleep(MS * 20).await;
+    pause(MS * 20).await;
     let after = known(store, &intent).await;
     assert!(
         after.expires_in < before.expires_in,
@@ -122,10 +124,25 @@ async fn inspecting_does_not_change_the_record(store: &impl Store) {
     );
 }
 
-/// The operation names contain characters that some stores treat as wildcards.
-async fn a_list_has_every_record_of_an_operation_and_no_other(store: &impl Store) {
+async fn a_long_ttl_does_not_overflow(store: &impl Store) {
+    const DAY: u64 = 86_400_000;
+    let intent = Intent::new();
+    let claim = Claim { ttl: 60 * DAY, ..intent.claim() };
+    let grant = granted(store.claim(&claim).await);
+    let reply = expect_ok(store.inspect(&intent.identity).await);
+    assert!(
+        matches!(reply, InspectReply::Known(known) if known.expires_in > Some(Duration::from_millis(59 * DAY))),
+        "a TTL of 60 days must be preserved, which needs more than 32 bits of milliseconds, but got {reply:?}"
+    );
+    // The release shortens the TTL, so that the record does not stay on a shared server.
+    expect_ok(store.release(&intent.release(&claim, Some(grant))).await);
+}
+
+/// The operation names contain characters that some stores treat as wildcards. Returns the records.
+async fn a_list_has_every_record_of_an_operation_and_no_other(store: &impl Store) -> Vec<Intent> {
     let run_id = rand::random::<u64>();
-    let names = ["", "*", "?", "[a-z]", "\\", "\\*", ".*", "%"].map(|awkward| format!("conformance.{run_id}{awkward}"));
+    let names =
+        ["", "*", "?", "[a-z]", "\\", "\\*", ".*", "%", "_"].map(|awkward| format!("conformance.{run_id}{awkward}"));
     let keys = [String::from("1"), "[*]".into(), "{2}".into(), "é".into(), "long".repeat(100)];
     for name in &names {
         for key in &keys {
@@ -140,19 +157,21 @@ async fn a_list_has_every_record_of_an_operation_and_no_other(store: &impl Store
             "`list` must return every record of the operation `{name}` and no others"
         );
     }
+    names.iter().flat_map(|name| keys.iter().map(|key| intent_for(name, key))).collect()
 }
 
-async fn an_unfiltered_list_includes_every_operation(store: &impl Store) {
+/// The `earlier` records make it unlikely that a listing which ends after its first page has all of them.
+async fn an_unfiltered_list_includes_every_operation(store: &impl Store, earlier: Vec<Intent>) {
     let run_id = rand::random::<u64>();
     let intents = ["a", "b"].map(|name| intent_for(&format!("conformance.{run_id}.{name}"), "1"));
     for intent in &intents {
         intent.release_as_unknown(store).await;
     }
     let all = listed(store, None).await;
-    for intent in &intents {
+    for intent in intents.iter().chain(&earlier) {
         assert!(
             all.contains(intent.identity.text()),
-            "an unfiltered `list` must include the record `{}`",
+            "an unfiltered `list` must include the record `{}`, if necessary on a later page",
             intent.identity.text()
         );
     }

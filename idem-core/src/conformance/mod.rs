@@ -2,7 +2,9 @@
 //!
 //! Each scenario uses unique identities, so the store can be shared and need not be empty. The suite waits for short
 //! leases to expire, which takes a few seconds unless the store follows a paused tokio clock. A failing scenario panics
-//! with the expected behavior.
+//! with the expected behavior, and says if the store may have been too slow for those leases.
+//!
+//! The manual's page on custom stores lists the mistakes that it cannot find.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)] async fn main() {
@@ -14,8 +16,11 @@ pub mod amend;
 pub mod claim;
 pub mod complete;
 pub mod confirm;
+mod identities;
 pub mod inspect;
 mod intent;
+mod lease;
+mod races;
 pub mod release;
 pub mod renew;
 pub mod resolve;

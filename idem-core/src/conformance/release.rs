@@ -5,6 +5,7 @@ use crate::record::Origin;
 use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted, replayed};
+use super::lease::within_lease;
 
 /// Runs all scenarios in this module.
 ///
@@ -13,7 +14,7 @@ use super::intent::{Intent, expect_ok, granted, replayed};
 /// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
     a_claim_whose_reply_was_lost_is_released_by_its_token(store).await;
-    another_owners_claim_is_not_released(store).await;
+    within_lease(another_owners_claim_is_not_released(store)).await;
     a_released_finished_or_absent_record_is_unchanged(store).await;
     attempts_are_counted_across_releases(store).await;
     an_unknown_outcome_is_recorded(store).await;

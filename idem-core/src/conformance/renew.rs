@@ -5,6 +5,7 @@ use crate::record::Origin;
 use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted, second_attempt};
+use super::lease::{pause, within_lease};
 
 /// Runs all scenarios in this module.
 ///
@@ -12,22 +13,22 @@ use super::intent::{Intent, expect_ok, granted, second_attempt};
 ///
 /// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
-    a_renewed_claim_outlives_its_first_lease(store).await;
-    an_expired_lease_is_renewed_before_a_takeover(store).await;
+    within_lease(a_renewed_claim_outlives_its_first_lease(store)).await;
+    within_lease(an_expired_lease_is_renewed_before_a_takeover(store)).await;
     a_renewal_after_a_takeover_is_lost(store).await;
     only_the_latest_grant_of_an_owner_token_is_valid(store).await;
     a_released_or_finished_claim_is_lost(store).await;
-    a_renewal_restores_an_absent_record_only_on_request(store).await;
+    within_lease(a_renewal_restores_an_absent_record_only_on_request(store)).await;
     an_unknown_outcome_is_not_renewed(store).await;
-    a_record_older_than_the_claim_counts_as_absent(store).await;
-    only_a_recovering_claim_is_restored_over_an_unknown_outcome(store).await;
+    within_lease(a_record_older_than_the_claim_counts_as_absent(store)).await;
+    within_lease(only_a_recovering_claim_is_restored_over_an_unknown_outcome(store)).await;
 }
 
 async fn a_renewed_claim_outlives_its_first_lease(store: &impl Store) {
     let intent = Intent::new();
     let (claim, grant) = intent.acquire(store).await;
     for _ in 0..4 {
-        tokio::time::sleep(Intent::LEASE / 2).await;
+        pause(Intent::LEASE / 2).await;
         assert_eq!(
             expect_ok(store.renew(&intent.renew(&claim, grant, true)).await),
             RenewReply::Renewed,

@@ -8,6 +8,7 @@ use crate::record::{Ending, Fence, Kept, Origin};
 use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted, replayed};
+use super::lease::within_lease;
 
 /// Runs all scenarios in this module.
 ///
@@ -19,7 +20,7 @@ pub async fn all(store: &impl Store) {
     freeing_an_unknown_outcome_lets_the_next_call_run(store).await;
     a_crashed_attempt_is_resolved_like_an_unknown_outcome(store).await;
     only_an_identical_resolution_can_be_repeated(store).await;
-    only_forget_running_frees_a_running_attempt(store).await;
+    within_lease(only_forget_running_frees_a_running_attempt(store)).await;
     a_resolution_requires_the_current_fencing_token(store).await;
     a_finished_record_changes_only_if_it_is_forgotten(store).await;
     freeing_an_exhausted_key_resets_its_attempt_count(store).await;

@@ -8,5 +8,6 @@ pub(crate) mod measured;
 pub(crate) mod outcomes;
 pub(crate) mod scripted;
 pub(crate) mod server;
+pub(crate) mod table;
 pub(crate) mod traced;
 pub(crate) mod watched;

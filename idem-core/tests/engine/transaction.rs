@@ -9,6 +9,8 @@ use idem_core::record::{Fence, Record};
 use idem_core::store::{StoreError, Transaction};
 use idem_core::{Attempt, Call, Engine, Error, ErrorKind, OnConflict, Outcome, Policy};
 
+use crate::support::table::Table;
+
 #[derive(Debug, Default)]
 struct Db(Mutex<HashMap<String, Record>>);
 
@@ -211,4 +213,16 @@ async fn a_refused_lossy_result_commits_without_its_value() {
     assert_eq!((first.id, first.is_recorded()), (7, false));
     tx.commit();
     assert_eq!(insert(&mut db.begin()).await.expect_err("it ran before").kind(), ErrorKind::ResultNotKept);
+}
+
+#[tokio::test]
+async fn the_limit_of_the_engines_store_does_not_apply() {
+    let engine = Engine::new(Table { capacity: Some(10), ..Table::default() });
+    let db = Db::default();
+    for is_replay in [false, true] {
+        let mut tx = db.begin();
+        let call = pay(&engine, 5).run_in(&mut tx, async |_, _| Ok::<Outcome<String>, Error>("x".repeat(100).into()));
+        assert_eq!(call.await.expect("the result is stored").is_replayed(), is_replay);
+        tx.commit();
+    }
 }
