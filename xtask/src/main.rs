@@ -14,6 +14,7 @@ mod checks;
 mod conda;
 mod count;
 mod demo;
+mod dynamodb;
 mod error;
 mod features;
 mod jobs;

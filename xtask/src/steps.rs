@@ -6,7 +6,9 @@ use crate::cargo::{Outcome, UNOPTIMIZED_LIBRDKAFKA, cargo, check, check_some, cl
 use crate::error::Error;
 use crate::features::Features;
 use crate::suite::tests;
-use crate::{bench, brokers, chaos, count, jobs, lua, mixin, published, release, seeds, servers, setup, suite};
+use crate::{
+    bench, brokers, chaos, count, dynamodb, jobs, lua, mixin, published, release, seeds, servers, setup, suite,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Step {
@@ -74,6 +76,8 @@ pub(crate) enum Step {
     AllDocs,
     /// The SQS example, against moto
     Sqs,
+    /// The DynamoDB example, against dynalite
+    Dynamodb,
     /// The manual's scheduled job through a simulated year, and on three replicas, also under two schedulers
     Jobs,
     /// The recipes through the drills with long work and long outages, in an optimized build
@@ -110,6 +114,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Exits,
     Step::Lasting,
     Step::Sqs,
+    Step::Dynamodb,
     Step::Jobs,
     Step::Recipes,
     Step::Releases,
@@ -200,6 +205,7 @@ impl Step {
             Self::Simulation => simulation(),
             Self::Fmt => check(&mut cargo(&["fmt", "--all", "--check"]))?
                 .and(cargo(&["fmt", "--check"]).args(brokers::SQS))?
+                .and(cargo(&["fmt", "--check"]).args(dynamodb::MANIFEST))?
                 .and(cargo(&["fmt", "--check"]).args(jobs::MANIFEST)),
             Self::Lua => check(&mut lua::lint()?),
             Self::Mixin => mixin::check(),
@@ -232,6 +238,7 @@ impl Step {
             Self::Brokers => brokers::rabbitmq_and_kafka(),
             Self::PlainCli => brokers::plain_cli(),
             Self::Sqs => brokers::sqs(),
+            Self::Dynamodb => dynamodb::check(),
             Self::Jobs => jobs::check(),
             Self::Drills => check_some(&mut cargo(&["test", "--release", "--package", "drills", "--", "--ignored"])),
             Self::Recipes => recipes(),
