@@ -1,48 +1,63 @@
 //! Notices a proxy that the handler bypasses. A simulation and its proxies share a thread.
+//!
+//! An app can send requests by itself, as a pool does when it pings a connection after a migration. A proxy therefore
+//! counts as used only if a call has sent more requests than an app that gets no call.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::panic::Location;
 use std::thread;
 
+use crate::failure::Failure;
+
 /// A proxy's name, and where it is created. Each start of the app creates it again.
 pub(super) type ProxyId = (&'static str, &'static Location<'static>);
 
+type Counts = BTreeMap<ProxyId, usize>;
+
 thread_local! {
-    /// Whether each proxy has forwarded a request during a call or a retry.
-    static IS_USED: RefCell<BTreeMap<ProxyId, bool>> = const { RefCell::new(BTreeMap::new()) };
-    static IS_CALLING: Cell<bool> = const { Cell::new(false) };
+    /// The requests since the latest call or retry began.
+    static CURRENT: RefCell<Counts> = const { RefCell::new(Counts::new()) };
+    /// The most requests that each proxy has forwarded during one call or retry.
+    static MOST: RefCell<Counts> = const { RefCell::new(Counts::new()) };
 }
 
 /// Forgets the proxies of earlier simulations.
 pub(crate) fn reset() {
-    IS_USED.take();
+    MOST.take();
 }
 
 pub(super) fn register(proxy: ProxyId) {
-    IS_USED.with_borrow_mut(|proxies| _ = proxies.entry(proxy).or_default());
-}
-
-/// Runs a call or a retry. Other requests don't count, because a pool also connects when the app starts.
-pub(crate) fn watch<T>(call: impl FnOnce() -> T) -> T {
-    IS_CALLING.set(true);
-    let result = call();
-    IS_CALLING.set(false);
-    result
+    MOST.with_borrow_mut(|most| _ = most.entry(proxy).or_default());
 }
 
 pub(super) fn record_request(proxy: ProxyId) {
-    if IS_CALLING.get() {
-        IS_USED.with_borrow_mut(|proxies| proxies.insert(proxy, true));
-    }
+    CURRENT.with_borrow_mut(|current| *current.entry(proxy).or_default() += 1);
 }
 
-pub(crate) fn warn_of_unused() {
+/// Runs a call or a retry, and counts its requests.
+pub(crate) fn watch<T>(call: impl FnOnce() -> T) -> T {
+    CURRENT.take();
+    let result = call();
+    for (proxy, requests) in CURRENT.take() {
+        MOST.with_borrow_mut(|most| _ = most.entry(proxy).and_modify(|most| *most = requests.max(*most)));
+    }
+    result
+}
+
+/// Prints a warning for each unused proxy. `idle_run` starts the app, and makes a call that only waits.
+pub(crate) fn warn_of_unused(idle_run: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+    let in_calls = MOST.take();
+    if in_calls.is_empty() {
+        return Ok(());
+    }
+    idle_run()?;
+    let when_idle = MOST.take();
     let thread = thread::current();
     let test = thread.name().unwrap_or("a simulation");
-    for ((name, location), is_used) in IS_USED.take() {
-        if !is_used {
+    for (proxy @ (name, location), requests) in in_calls {
+        if requests <= when_idle.get(&proxy).copied().unwrap_or_default() {
             let warning = format!(
                 "warning: {test}: the call never used the proxy \"{name}\" ({location}), so no fault was injected \
                  there. If the handler uses that server, connect it to the address that `proxy` returns\n"
@@ -51,4 +66,5 @@ pub(crate) fn warn_of_unused() {
             let _ = io::stderr().write_all(warning.as_bytes());
         }
     }
+    Ok(())
 }

@@ -54,7 +54,7 @@ fn a_correct_tx_handler_passes_with_an_expectation() {
     result.unwrap();
 }
 
-fn explore_unprotected_mail(check: impl AsyncFn(&MockServer)) -> Result<usize, Failure> {
+fn explore_unprotected_mail(check: &impl AsyncFn(&MockServer)) -> Result<usize, Failure> {
     Simulation::with_io(async |_| mailer().await)
         .app(async |_, mailer| format!("http://{}", proxy("mailer", mailer.address()).await))
         .explore(async |(url, _)| send(url).await, async |(_, mailer), ()| check(mailer).await)
@@ -62,7 +62,7 @@ fn explore_unprotected_mail(check: impl AsyncFn(&MockServer)) -> Result<usize, F
 
 #[test]
 fn an_unmet_expectation_fails_the_test_and_names_the_point() {
-    let failure = explore_unprotected_mail(async |_| {}).unwrap_err().to_string();
+    let failure = explore_unprotected_mail(&async |_| {}).unwrap_err().to_string();
     for text in ["failed after a crash at await point", "Verifications failed"] {
         assert!(failure.contains(text), "{failure}");
     }
@@ -72,7 +72,7 @@ fn an_unmet_expectation_fails_the_test_and_names_the_point() {
 fn an_unmet_expectation_does_not_hide_a_failed_check() {
     let check =
         async |mailer: &MockServer| assert_eq!(mailer.received_requests().await.unwrap().len(), 1, "sent twice");
-    assert_fails(explore_unprotected_mail(check), "sent twice");
+    assert_fails(explore_unprotected_mail(&check), "sent twice");
 }
 
 #[derive(Default)]

@@ -8,7 +8,10 @@ use std::time::{Duration, Instant};
 use idem::testing::{Failure, Simulation, proxy};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, Executor as _, PgConnection, PgPool};
-use test_support::{Direction, Postgres, Proxy, expect_within};
+use test_support::{Postgres, expect_within};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+use tokio::time::sleep;
 
 use super::{echo, echo_server};
 use crate::bank::assert_fails;
@@ -49,21 +52,66 @@ fn a_slow_reply_waits_for_a_branch_that_computes() {
     }
 }
 
+/// Starts a server that takes `latency` for each reply.
+async fn slow_server(latency: Duration) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let Ok(request) = client.read_u8().await else { continue };
+            sleep(latency).await;
+            let _ = client.write_u8(request).await;
+        }
+    });
+    address
+}
+
+async fn five_requests(server: SocketAddr) -> io::Result<()> {
+    for _ in 0..5 {
+        echo(server, b"a").await?;
+    }
+    Ok(())
+}
+
 #[test]
 fn a_slow_reply_waits_for_a_branch_whose_server_is_replying() {
-    let server = test_support::RedisServer::start().unwrap();
-    let link = Proxy::start(server.port()).unwrap();
-    link.delay(Direction::ToClient, WORK / 30);
-    let ping = async |address| {
-        let client = redis::Client::open(format!("redis://{address}")).unwrap();
-        let mut connection = client.get_multiplexed_async_connection().await.map_err(io::Error::other)?;
-        for _ in 0..30 {
-            redis::cmd("PING").exec_async(&mut connection).await.map_err(io::Error::other)?;
-        }
-        Ok(())
-    };
-    let result = race(async || ([127, 0, 0, 1], link.port()).into(), ping);
+    let result = race(async || slow_server(WORK / 5).await, five_requests);
     assert_fails(result, "failed without a crash or an injected error\nthe call was delayed at");
+}
+
+#[test]
+fn timeouts_do_not_see_the_time_for_which_a_reply_is_held() {
+    let result = Simulation::with_io(async |_| (echo_server().await, slow_server(WORK / 3).await))
+        .app(async |_, (first, second)| (proxy("first", first).await, proxy("second", second).await))
+        .explore(
+            async |((first, second), _)| {
+                let request = async {
+                    let real = Instant::now();
+                    let seen = tokio::time::Instant::now();
+                    echo(*first, b"a").await?;
+                    Ok(real.elapsed().saturating_sub(seen.elapsed()))
+                };
+                tokio::try_join!(request, five_requests(*second))
+            },
+            async |_, (unseen, ())| assert!(unseen < WORK / 6, "the clock was paused"),
+        );
+    assert_fails(result, "the clock was paused");
+}
+
+#[test]
+fn the_clock_resumes_if_the_call_returns_while_a_reply_is_held() {
+    let checks = Cell::new(0);
+    let result = Simulation::with_io(async |_| (echo_server().await, slow_server(WORK / 5).await))
+        .app(async |_, (first, second)| (proxy("first", first).await, proxy("second", second).await))
+        .time_limit(Duration::from_secs(10))
+        .explore(
+            async |((first, second), _)| {
+                tokio::spawn(echo(*first, b"a"));
+                five_requests(*second).await
+            },
+            async |_, ()| assert!(checks.replace(checks.get() + 1) < 1, "the delayed run has ended"),
+        );
+    assert_fails(result, "the delayed run has ended");
 }
 
 /// Runs the first two runs of a call whose second branch calls `poll` until the first has its reply. The second run delays

@@ -20,8 +20,10 @@ fn warnings_of(test: &str) -> Vec<String> {
 #[test]
 fn a_bypassed_proxy_does_not_fail_the_test() {
     let simulation = Simulation::with_io(async |_| echo_server().await).app(async |_, server| {
-        // Like a pool, this client connects when the app starts.
-        echo(proxy("bypassed", server).await, b"hello").await.unwrap();
+        // Like a pool after a migration, this client makes a request when the app starts, and one in the background.
+        let bypassed = proxy("bypassed", server).await;
+        echo(bypassed, b"migration").await.unwrap();
+        tokio::spawn(echo(bypassed, b"ping"));
         proxy("used", server).await
     });
     let call = async |(used, server): &(_, _)| echo(*used, &echo(*server, b"a").await?).await;
