@@ -2,8 +2,8 @@
 
 use crate::codec::Codec;
 use crate::protocol::{
-    Amend, AmendReply, Amendment, Claim, ClaimReply, CompleteReply, Expected, GivenUp, InspectReply, Inspection,
-    Release, ReleaseReply, RenewReply, Resolution, Resolve, ResolveReply, Status, UNKNOWN_TTL,
+    Amend, AmendReply, Amendment, ClaimReply, CompleteReply, Expected, GivenUp, InspectReply, Inspection, Release,
+    ReleaseReply, RenewReply, Resolution, Resolve, ResolveReply, Status, UNKNOWN_TTL,
 };
 use crate::record::{Ending, Fence, Kept, State};
 use crate::store::Store;
@@ -53,11 +53,6 @@ async fn known(store: &impl Store, intent: &Intent) -> Inspection {
         InspectReply::Known(known) => known,
         other => panic!("`read` must report an existing record as `Known`, but got {other:?}"),
     }
-}
-
-/// Returns a claim whose lease outlasts the scenario.
-fn long_claim(intent: &Intent) -> Claim {
-    Claim { lease: 60_000, ttl: 120_000, ..intent.claim() }
 }
 
 async fn a_result_is_corrected_and_erased(store: &impl Store) {
@@ -183,7 +178,7 @@ async fn a_delayed_request_does_not_unblock_a_key(store: &impl Store) {
 
 async fn only_the_expected_status_is_forgotten(store: &impl Store) {
     let intent = Intent::new();
-    let first = granted(store.claim(&long_claim(&intent)).await).fence;
+    let first = granted(store.claim(&intent.long_claim()).await).fence;
     assert_eq!(
         amend(store, &intent, Expected::InFlight(first), completed("1")).await,
         AmendReply::Running,
@@ -196,7 +191,7 @@ async fn only_the_expected_status_is_forgotten(store: &impl Store) {
     );
     amended(store, &intent, Expected::InFlight(first), Amendment::Forget).await;
 
-    let claim = long_claim(&intent);
+    let claim = intent.long_claim();
     let grant = granted(store.claim(&claim).await);
     assert!(
         grant.attempt == 1 && grant.origin.follows_takeover(),

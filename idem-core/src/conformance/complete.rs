@@ -9,7 +9,7 @@ use crate::record::{Ending, Kept, Origin};
 use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted, replayed, second_attempt};
-use super::lease::{pause, within_lease};
+use super::lease::within_lease;
 
 /// Runs all scenarios in this module.
 ///
@@ -253,7 +253,7 @@ async fn a_result_expires_after_its_retention(store: &impl Store) {
     let mut complete = intent.complete(&claim, grant, "1", false);
     complete.retention = 100;
     expect_ok(store.complete(&complete).await);
-    pause(Duration::from_millis(150)).await;
+    tokio::time::sleep(Duration::from_millis(150)).await;
     let reply = store.claim(&intent.claim()).await;
     assert!(
         !matches!(reply, Ok(ClaimReply::Replay(_))),

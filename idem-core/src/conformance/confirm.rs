@@ -76,14 +76,13 @@ impl<S: Store> Suite<'_, S> {
     async fn confirms_a_claim_and_then_its_result(&self, ending: Ending) {
         let store = self.store;
         let intent = Intent::new();
-        let long_claim = || Claim { lease: 60_000, ttl: 120_000, ..intent.claim() };
         let lease_left = || async {
-            match expect_ok(store.claim(&long_claim()).await) {
+            match expect_ok(store.claim(&intent.long_claim()).await) {
                 ClaimReply::InFlight { left } => left,
                 other => panic!("a duplicate must get `InFlight` while the lease is valid, but got {other:?}"),
             }
         };
-        let claim = long_claim();
+        let claim = intent.long_claim();
         let grant = granted(store.claim(&claim).await);
         tokio::time::sleep(Intent::LEASE).await;
         let before = lease_left().await;

@@ -11,7 +11,7 @@ use crate::record::Ending;
 use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted};
-use super::lease::{pause, within_lease};
+use super::lease::within_lease;
 
 /// Runs all scenarios in this module.
 ///
@@ -111,7 +111,7 @@ async fn inspecting_does_not_change_the_record(store: &impl Store) {
     let intent = Intent::new();
     let (claim, grant) = intent.acquire(store).await;
     let before = known(store, &intent).await;
-    pause(MS * 20).await;
+    tokio::time::sleep(MS * 20).await;
     let after = known(store, &intent).await;
     assert!(
         after.expires_in < before.expires_in,

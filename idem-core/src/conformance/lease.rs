@@ -9,6 +9,10 @@ use tokio::time::{Instant, sleep};
 
 /// The lease in milliseconds of the scenarios that wait for it to expire.
 pub(super) const LEASE: u64 = 300;
+/// How long to wait until such a lease has certainly expired.
+pub(super) const EXPIRY: Duration = Duration::from_millis(LEASE + 20);
+/// A lease in milliseconds that outlasts a scenario on a slow store.
+pub(super) const LONG_LEASE: u64 = 60_000;
 
 tokio::task_local! {
     /// How long the current scenario has waited on purpose.

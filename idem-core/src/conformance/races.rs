@@ -6,15 +6,14 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use tokio::time::sleep;
 
 use crate::protocol::{Claim, ClaimReply, Complete, CompleteReply, Grant, Renew, RenewReply};
 use crate::store::{Store, StoreError};
 
 use super::intent::{Intent, expect_ok};
-use super::lease::pause;
+use super::lease::{EXPIRY, LONG_LEASE};
 
-/// A lease in milliseconds that outlasts a race on a slow store.
-const LONG_LEASE: u64 = 50_000;
 /// Each race is repeated, because its requests may not overlap, as while a pool opens its connections.
 const ROUNDS: usize = 4;
 /// A race between two requests shows a mistake only if a particular one of them writes first.
@@ -28,17 +27,13 @@ pub(super) async fn all(store: &impl Store) {
     only_one_claim_of_an_expired_record_is_acquired(store).await;
     let completing = crashed(store).await;
     let renewing = crashed(store).await;
-    pause(Intent::LEASE + Duration::from_millis(20)).await;
+    sleep(EXPIRY).await;
     a_completion_and_a_takeover_exclude_each_other(store, completing).await;
     a_renewal_and_a_takeover_exclude_each_other(store, renewing).await;
 }
 
-fn long_claim(intent: &Intent) -> Claim {
-    Claim { lease: LONG_LEASE, ..intent.claim() }
-}
-
 async fn race_claims(store: &impl Store, intent: &Intent, count: usize) -> Vec<Result<ClaimReply, StoreError>> {
-    let claims: Vec<_> = (0..count).map(|_| long_claim(intent)).collect();
+    let claims: Vec<_> = (0..count).map(|_| intent.long_claim()).collect();
     join_all(claims.iter().map(|claim| store.claim(claim))).await
 }
 
@@ -86,7 +81,7 @@ async fn only_one_claim_of_an_expired_record_is_acquired(store: &impl Store) {
         let (claim, grant) = intent.acquire(store).await;
         expect_ok(store.complete(&Complete { retention: 100, ..intent.complete(&claim, grant, "1", false) }).await);
     }
-    pause(Duration::from_millis(150)).await;
+    sleep(Duration::from_millis(150)).await;
     for intent in &intents {
         let acquired = race_claims(store, intent, 4).await.into_iter().filter(is_acquired).count();
         assert!(
@@ -110,7 +105,7 @@ async fn crashed(store: &impl Store) -> Vec<(Intent, Claim, Grant)> {
 async fn a_completion_and_a_takeover_exclude_each_other(store: &impl Store, crashed: Vec<(Intent, Claim, Grant)>) {
     for (round, (intent, claim, grant)) in crashed.into_iter().enumerate() {
         let complete = intent.complete(&claim, grant, "1", false);
-        let (completed, claimed) = race(round, store.complete(&complete), store.claim(&long_claim(&intent))).await;
+        let (completed, claimed) = race(round, store.complete(&complete), store.claim(&intent.long_claim())).await;
         assert!(
             !(matches!(completed, Ok(CompleteReply::Completed)) && is_acquired(&claimed)),
             "a completion and a concurrent takeover both succeeded: {ATOMIC}. A completion does not change the fencing \
@@ -123,7 +118,7 @@ async fn a_renewal_and_a_takeover_exclude_each_other(store: &impl Store, crashed
     for (round, (intent, claim, grant)) in crashed.into_iter().enumerate() {
         // A longer TTL makes the renewed lease as much longer.
         let renew = Renew { ttl: claim.ttl + LONG_LEASE, ..intent.renew(&claim, grant, false) };
-        let (renewed, claimed) = race(round, store.renew(&renew), store.claim(&long_claim(&intent))).await;
+        let (renewed, claimed) = race(round, store.renew(&renew), store.claim(&intent.long_claim())).await;
         assert!(
             !(matches!(renewed, Ok(RenewReply::Renewed)) && is_acquired(&claimed)),
             "a renewal and a concurrent takeover both succeeded: {ATOMIC}. `Write::Extend` must check and change the \
