@@ -3,26 +3,20 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use test_support::{find_program, reuse_or_remove};
+use test_support::find_program;
 
-use crate::cargo::{prepare, workspace_root};
+use crate::cargo::prepare;
 use crate::error::Error;
-
-/// This file is written last, so that an interrupted installation is repeated.
-const INSTALLED: &str = ".installed";
+use crate::tools::install_once;
 
 /// Returns the prefix of an environment that contains `package` (`name=version`), creating it if needed.
 pub(crate) fn prefix(package: &'static str) -> Result<PathBuf, Error> {
-    let prefix = workspace_root().join("target/tools").join(package.replace('=', "-"));
-    let failed = |source| Error::Run { program: "micromamba".into(), source };
-    if !reuse_or_remove(&prefix, INSTALLED).map_err(failed)? {
+    install_once(&package.replace('=', "-"), |prefix| {
         let mut create = Command::new(find_program("micromamba").ok_or(Error::NoMicromamba { package })?);
         eprintln!("xtask: installing {package} from conda-forge into {}", prefix.display());
         create.args(["create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge", package]);
-        prepare(create.arg("--prefix").arg(&prefix).stdin(Stdio::null()))?;
-        std::fs::write(prefix.join(INSTALLED), "").map_err(failed)?;
-    }
-    Ok(prefix)
+        prepare(create.arg("--prefix").arg(prefix).stdin(Stdio::null()))
+    })
 }
 
 /// Returns the program that has the name of `package`.

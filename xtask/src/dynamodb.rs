@@ -2,21 +2,20 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::{env, fs, io};
+use std::{env, io};
 
-use test_support::{find_program, reuse_or_remove};
+use test_support::find_program;
 
-use crate::cargo::{Outcome, cargo, check_some, clippy, prepare, workspace_root};
+use crate::cargo::{Outcome, cargo, check_some, clippy, prepare};
 use crate::conda;
 use crate::error::Error;
+use crate::tools::install_once;
 
 pub(crate) const MANIFEST: [&str; 2] = ["--manifest-path", "examples/dynamodb/Cargo.toml"];
 
 const DYNALITE_VERSION: &str = "4.0.0";
 /// The oldest Node.js that dynalite supports. Debian 12 has an older one.
 const MIN_NODE: u32 = 20;
-/// This file is written last, so that an interrupted installation is repeated.
-const INSTALLED: &str = ".installed";
 
 /// Runs the example's tests, each of which starts its own dynalite, and lints it.
 pub(crate) fn check() -> Result<Outcome, Error> {
@@ -41,18 +40,16 @@ fn is_recent(node: &Path) -> bool {
 
 /// Returns the directory of dynalite's package, and installs it if needed.
 fn dynalite(node: &Path) -> Result<PathBuf, Error> {
-    let prefix = workspace_root().join(format!("target/tools/dynalite-{DYNALITE_VERSION}"));
     let failed = |source| Error::Run { program: "npm".into(), source };
-    if !reuse_or_remove(&prefix, INSTALLED).map_err(failed)? {
+    let prefix = install_once(&format!("dynalite-{DYNALITE_VERSION}"), |prefix| {
         eprintln!("xtask: installing dynalite with npm into {}", prefix.display());
         // npm looks for `node` on the `PATH`.
         let inherited = env::var_os("PATH").unwrap_or_default();
         let path = env::join_paths(node.parent().map(Path::to_owned).into_iter().chain(env::split_paths(&inherited)));
         let mut install = Command::new(node.with_file_name("npm"));
         install.env("PATH", path.map_err(io::Error::other).map_err(failed)?).stdin(Stdio::null());
-        install.args(["install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"]).arg(&prefix);
-        prepare(install.arg(format!("dynalite@{DYNALITE_VERSION}")))?;
-        fs::write(prefix.join(INSTALLED), "").map_err(failed)?;
-    }
+        install.args(["install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"]).arg(prefix);
+        prepare(install.arg(format!("dynalite@{DYNALITE_VERSION}")))
+    })?;
     Ok(prefix.join("node_modules/dynalite"))
 }

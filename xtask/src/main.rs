@@ -33,6 +33,7 @@ mod skipped;
 mod steps;
 mod suite;
 mod threads;
+mod tools;
 mod transcript;
 
 use std::process::ExitCode;

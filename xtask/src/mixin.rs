@@ -7,11 +7,10 @@ use std::process::{Command, ExitCode};
 use crate::cargo::{self, Outcome, prepare, status, workspace_root};
 use crate::error::Error;
 use crate::setup;
+use crate::tools::install_once;
 
 /// The version of go-jsonnet, whose wheel installs in seconds and needs no Go toolchain.
 const VERSION: &str = "0.22.0";
-/// This file is written last, so that an interrupted installation is repeated.
-const INSTALLED: &str = ".installed";
 const FILES: [&str; 3] = ["prometheus/rules.yml", "prometheus/alerts.yml", "grafana.json"];
 
 #[derive(Default, clap::Args)]
@@ -70,17 +69,14 @@ fn generator(args: &Args, out: &Path) -> Result<Command, Error> {
 }
 
 fn python_with_jsonnet() -> Result<PathBuf, Error> {
-    let venv = workspace_root().join(format!("target/tools/gojsonnet-{VERSION}"));
-    let python = venv.join("bin/python");
-    let failed = |source| Error::Run { program: "pip".into(), source };
-    if !test_support::reuse_or_remove(&venv, INSTALLED).map_err(failed)? {
+    const PYTHON: &str = "bin/python";
+    let venv = install_once(&format!("gojsonnet-{VERSION}"), |venv| {
         eprintln!("xtask: installing gojsonnet with pip into {}", venv.display());
-        prepare(Command::new(setup::python()?).args(["-m", "venv"]).arg(&venv))?;
+        prepare(Command::new(setup::python()?).args(["-m", "venv"]).arg(venv))?;
         let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
-        prepare(Command::new(&python).args(install).arg(format!("gojsonnet=={VERSION}")))?;
-        fs::write(venv.join(INSTALLED), "").map_err(failed)?;
-    }
-    Ok(python)
+        prepare(Command::new(venv.join(PYTHON)).args(install).arg(format!("gojsonnet=={VERSION}")))
+    })?;
+    Ok(venv.join(PYTHON))
 }
 
 #[cfg(test)]
