@@ -12,7 +12,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::{self, sleep};
 
 use super::{MAX_POINTS, with_tracker};
-use crate::clock::Clock;
 use crate::proxy::in_flight;
 
 /// How often the other branches are checked.
@@ -52,7 +51,7 @@ impl Work {
     fn measure() -> Option<Self> {
         let named_points = with_tracker(|tracker| {
             let held_points = tracker.trace.visits.len() - tracker.trace.slow?;
-            (tracker.clock == Clock::Real && held_points <= MAX_HELD_POINTS).then_some(tracker.named)
+            (held_points <= MAX_HELD_POINTS).then_some(tracker.named)
         })??;
         Some(Self { named_points, computing: Handle::current().metrics().worker_total_busy_duration(0) })
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use idem::testing::{Failure, Simulation, proxy};
+use idem::testing::{Failure, Simulation, crash_point, proxy};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, Executor as _, PgConnection, PgPool};
 use test_support::{Postgres, expect_within};
@@ -79,20 +79,40 @@ fn a_slow_reply_waits_for_a_branch_whose_server_is_replying() {
     assert_fails(result, "failed without a crash or an injected error\nthe call was delayed at");
 }
 
+/// Sends a request, and returns how much of its time tokio's clock has missed.
+async fn time_paused(server: SocketAddr) -> io::Result<Duration> {
+    let real = Instant::now();
+    let seen = tokio::time::Instant::now();
+    echo(server, b"a").await?;
+    Ok(real.elapsed().saturating_sub(seen.elapsed()))
+}
+
+#[test]
+fn a_slow_reply_waits_for_a_branch_that_has_reached_a_point() {
+    let result = super::with_echo().explore(
+        async |(address, _)| {
+            let polling = async {
+                loop {
+                    crash_point("polling").await;
+                    sleep(Duration::from_millis(20)).await;
+                }
+            };
+            tokio::select! {
+                paused = time_paused(*address) => paused,
+                never = polling => never,
+            }
+        },
+        async |_, paused| assert!(paused < Duration::from_millis(5), "the clock was paused"),
+    );
+    assert_fails(result, "the clock was paused");
+}
+
 #[test]
 fn timeouts_do_not_see_the_time_for_which_a_reply_is_held() {
     let result = Simulation::with_io(async |_| (echo_server().await, slow_server(WORK / 3).await))
         .app(async |_, (first, second)| (proxy("first", first).await, proxy("second", second).await))
         .explore(
-            async |((first, second), _)| {
-                let request = async {
-                    let real = Instant::now();
-                    let seen = tokio::time::Instant::now();
-                    echo(*first, b"a").await?;
-                    Ok(real.elapsed().saturating_sub(seen.elapsed()))
-                };
-                tokio::try_join!(request, five_requests(*second))
-            },
+            async |((first, second), _)| tokio::try_join!(time_paused(*first), five_requests(*second)),
             async |_, (unseen, ())| assert!(unseen < WORK / 6, "the clock was paused"),
         );
     assert_fails(result, "the clock was paused");
@@ -115,7 +135,7 @@ fn the_clock_resumes_if_the_call_returns_while_a_reply_is_held() {
 }
 
 /// Runs the first two runs of a call whose second branch calls `poll` until the first has its reply. The second run delays
-/// that reply.
+/// that reply, provided that `poll` has no named point.
 fn assert_polling_ends(poll: impl AsyncFn()) {
     let checks = Cell::new(0);
     let result = super::with_echo().explore(
@@ -146,10 +166,7 @@ fn a_branch_that_never_idles_does_not_hold_a_reply_forever() {
 #[test]
 fn a_branch_that_polls_often_stays_within_the_limit_of_points() {
     assert_polling_ends(async || {
-        for _ in 0..10 {
-            idem::testing::crash_point("polling").await;
-        }
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(Duration::from_micros(400));
         tokio::task::yield_now().await;
     });
 }
