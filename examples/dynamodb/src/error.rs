@@ -36,8 +36,8 @@ pub(crate) fn classify<E: Operation>(error: &SdkError<E>) -> StoreError {
             StoreError::throttled(advise("another request is writing the item"))
         }
         _ if sources(error).any(<dyn Error>::is::<CredentialsError>) => StoreError::Denied(describe(error)),
-        // A service that refuses a request is not down. AWS has several more codes for rejected credentials.
-        _ if matches!(status, Some(400 | 401 | 403)) => StoreError::Denied(describe(error)),
+        // A service that refuses a request is not down. AWS has more codes for that, and a gateway has its own statuses.
+        _ if matches!(status, Some(400..500)) => StoreError::Denied(describe(error)),
         _ if is_connection_refused(error) => StoreError::Unavailable(describe(error)),
         // Even a write that fails with status 500 may have been applied. A read is ambiguous too, so that the engine
         // retries it instead of taking one reset connection for an outage.

@@ -18,6 +18,8 @@
 //! an annotated function:
 //!
 //! ```no_run
+//! use std::time::Duration;
+//!
 //! use aws_sdk_dynamodb::Client;
 //! use idem::{Engine, idempotent};
 //! use idem_dynamodb_example::DynamoStore;
@@ -25,8 +27,10 @@
 //! type Error = Box<dyn std::error::Error + Send + Sync>;
 //!
 //! async fn install(client: &Client) -> Result<(), Error> {
-//!     let engine = Engine::new(DynamoStore::new(client, "idem"));
-//!     engine.ready().await?; // also loads the credentials and connects, which a first call has no time for
+//!     let store = DynamoStore::new(client, "idem");
+//!     // The default timeout can be too short for the SDK to refresh its credentials.
+//!     let engine = Engine::builder(store).store_timeout(Duration::from_secs(5)).build()?;
+//!     engine.ready().await?;
 //!     Ok(idem::install(engine)?)
 //! }
 //!
@@ -47,7 +51,9 @@
 //! - Use one Region. The replicas of an eventually consistent global table, which is the default, can each grant the same
 //!   claim.
 //! - An item holds 400 KB. A result above [`MAX_RESULT`] is not stored, and its duplicates fail with `ResultNotKept`.
-//! - A throttled claim fails with a retryable error, even under `RunUnprotected`.
+//! - The SDK refreshes credentials within a request. If that takes longer than `store_timeout`, the refresh is cancelled
+//!   each time, and the table appears to be down.
+//! - A throttled claim fails with a retryable error, even under `RunUnprotected`. A throttled listing or `ready` fails too.
 //! - Lambda freezes a process between invocations, so read "Snapshots and frozen processes" in `docs/production.md`.
 //! - A listing scans the whole table, and so does each round of the sampler.
 //! - The `idem` command cannot open it, so use `Engine::unresolved` and `Engine::resolve`.

@@ -8,6 +8,7 @@ use aws_credential_types::provider::{ProvideCredentials, future};
 use aws_sdk_dynamodb::Client;
 use aws_sdk_dynamodb::types::ScalarAttributeType::{N, S};
 use idem::store::conformance::Intent;
+use idem::store::protocol::List;
 use idem::store::{Store as _, StoreError, StoreErrorKind};
 use idem::{Engine, Error, ErrorKind, OnOutage, Outcome, Policy};
 use idem_dynamodb_example::{DynamoStore, MAX_RESULT};
@@ -38,6 +39,16 @@ async fn a_first_call_takes_four_requests_and_a_replay_one() {
     assert_eq!(link.operations(), ["GetItem", "PutItem", "GetItem", "PutItem"]);
     assert!(ship(&engine, "order", &runs).await.unwrap().is_replayed());
     assert_eq!(link.operations(), ["GetItem"]);
+}
+
+#[tokio::test]
+async fn every_read_is_strongly_consistent() {
+    let dynalite = Dynalite::start().await;
+    let link = Link::start(&dynalite).await;
+    link.store().inspect(&Intent::new().identity).await.unwrap();
+    link.store().list(&List::first(None)).await.unwrap();
+    assert_eq!(link.operations(), ["GetItem", "Scan"]);
+    assert_eq!(link.consistent_reads(), 2);
 }
 
 /// The writes are a claim and its release, a second claim, its renewal and its completion, and a deletion.
@@ -91,18 +102,21 @@ async fn a_throttled_or_denied_duplicate_does_not_run_unprotected() {
     let link = Link::start(&dynalite).await;
     let runs = Cell::new(0);
     ship(&engine(link.store(), FAIL_OPEN), "order", &runs).await.unwrap();
-    for code in [
-        "ProvisionedThroughputExceededException",
-        "RequestLimitExceeded",
-        "ThrottlingException",
-        "TransactionConflictException",
-        "AccessDeniedException",
-        "ExpiredTokenException",
-        "RequestExpired",
+    for (status, code, cause) in [
+        (400, "ProvisionedThroughputExceededException", "the request was throttled"),
+        (400, "RequestLimitExceeded", "the request was throttled"),
+        (400, "ThrottlingException", "the request was throttled"),
+        (400, "TransactionConflictException", "another request is writing the item"),
+        (400, "AccessDeniedException", "the credentials lack an IAM action"),
+        (400, "ExpiredTokenException", "the credentials were rejected"),
+        (400, "RequestExpired", "HTTP 400: RequestExpired"),
+        (421, "InvalidEndpointException", "HTTP 421: InvalidEndpointException"),
+        (429, "TooManyRequests", "HTTP 429: TooManyRequests"),
     ] {
-        link.inject(move |_| Some(Fault::Refuse(code)));
+        link.inject(move |_| Some(Fault::Refuse(status, code)));
         let error = ship(&engine(link.store(), FAIL_OPEN), "order", &runs).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Store(StoreErrorKind::Unavailable), "{code}");
+        assert!(format!("{error:?}").contains(cause), "{error:?}");
         assert!(!format!("{error:?}").contains(QUOTED), "{error:?}");
     }
     assert_eq!(runs.get(), 1);
@@ -127,7 +141,7 @@ async fn a_result_is_stored_once_throttling_or_an_outage_has_ended() {
     let dynalite = Dynalite::start().await;
     let link = Link::start(&dynalite).await;
     let engine = engine(link.store(), Policy::new());
-    for fault in [Fault::Refuse("ThrottlingException"), Fault::LoseRequest] {
+    for fault in [Fault::Refuse(400, "ThrottlingException"), Fault::LoseRequest] {
         let order = format!("{fault:?}");
         let first = engine.operation("orders.ship").key(&order).run(async |_| {
             let until = std::time::Instant::now() + Duration::from_secs(3);
@@ -190,7 +204,7 @@ async fn ready_names_the_cause() {
     dynalite.create_table("other-type", &[("id", N)]).await;
     dynalite.create_table("sorted", &[("id", S), ("sk", S)]).await;
     let on = |table| DynamoStore::new(&dynalite.client, table);
-    link.inject(|_| Some(Fault::Refuse("UnrecognizedClientException")));
+    link.inject(|_| Some(Fault::Refuse(400, "UnrecognizedClientException")));
     let anonymous = Client::from_conf(config(dynalite.port).credentials_provider(NoCredentials).build());
     let anonymous = DynamoStore::new(&anonymous, TABLE);
     assert!(matches!(anonymous.claim(&Intent::new().claim()).await, Err(StoreError::Denied(_))));

@@ -22,8 +22,8 @@ pub enum Fault {
     LoseReply,
     /// Responds with status 500 once the request has been applied.
     FailAfterApplying,
-    /// Responds with status 400 and this code, without forwarding the request.
-    Refuse(&'static str),
+    /// Responds with this status and code, without forwarding the request.
+    Refuse(u16, &'static str),
 }
 
 type Rule = Box<dyn FnMut(&str) -> Option<Fault> + Send>;
@@ -32,6 +32,7 @@ type Rule = Box<dyn FnMut(&str) -> Option<Fault> + Send>;
 struct State {
     rule: Option<Rule>,
     operations: Vec<String>,
+    consistent_reads: usize,
 }
 
 pub struct Link {
@@ -74,6 +75,11 @@ impl Link {
     pub fn operations(&self) -> Vec<String> {
         std::mem::take(&mut self.state.lock().unwrap().operations)
     }
+
+    /// Returns how many requests have asked for a strongly consistent read, which the emulator gives to all of them.
+    pub fn consistent_reads(&self) -> usize {
+        self.state.lock().unwrap().consistent_reads
+    }
 }
 
 async fn serve(client: TcpStream, server: u16, state: Arc<Mutex<State>>) -> io::Result<()> {
@@ -84,6 +90,7 @@ async fn serve(client: TcpStream, server: u16, state: Arc<Mutex<State>>) -> io::
         let fault = {
             let mut state = state.lock().unwrap();
             state.operations.push(operation.to_owned());
+            state.consistent_reads += String::from_utf8_lossy(&request).matches(r#""ConsistentRead":true"#).count();
             state.rule.as_mut().and_then(|rule| rule(operation))
         };
         let response = match fault {
@@ -93,7 +100,7 @@ async fn serve(client: TcpStream, server: u16, state: Arc<Mutex<State>>) -> io::
             Some(Fault::FailAfterApplying) => {
                 forward(server, &request).await.map(|_| error(500, "InternalServerError"))?
             }
-            Some(Fault::Refuse(code)) => error(400, code),
+            Some(Fault::Refuse(status, code)) => error(status, code),
         };
         client.write_all(&response).await?;
     }
