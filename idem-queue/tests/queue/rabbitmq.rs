@@ -31,12 +31,13 @@ pub(crate) static SERVER: LazyLock<RabbitMqServer> = LazyLock::new(|| RabbitMqSe
 pub(crate) struct Rabbit {
     pub(crate) connection: Arc<Connection>,
     pub(crate) queue: String,
+    url: String,
 }
 
 impl Rabbit {
     pub(crate) async fn connect(url: &str, queue: &str) -> Self {
         let connection = Connection::connect(url, ConnectionProperties::default()).await.unwrap();
-        Self { connection: connection.into(), queue: queue.to_owned() }
+        Self { connection: connection.into(), queue: queue.to_owned(), url: url.to_owned() }
     }
 
     pub(crate) async fn open(&self, suffix: &str) -> RabbitMq {
@@ -145,9 +146,11 @@ impl Broker for Rabbit {
     }
 
     async fn backlog(&self) -> usize {
+        // Each missing delay queue costs the connection a channel ID, so a long wait would use them all up.
+        let observer = Self::connect(&self.url, &self.queue).await;
         let mut total = 0;
         for suffix in [".retry.4000", ".retry.1000", ".retry.250", ""] {
-            total += self.ready(suffix).await;
+            total += observer.ready(suffix).await;
         }
         total
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use idem_queue::{History, Message, Publisher, RabbitMq, RabbitMqPublisher, Reason, Source};
 use lapin::options::BasicQosOptions;
+use lapin::types::FieldTable;
 use lapin::{Channel, Connection};
 use test_support::Proxy;
 use tokio::time::{advance, pause, resume, timeout};
@@ -111,6 +112,16 @@ async fn an_old_refusal_does_not_fail_a_later_request() {
     let source = broker.open("").await;
     for _ in 0..70 {
         assert_eq!(source.count_dead_letters().await.unwrap(), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_test_can_poll_the_backlog_for_longer_than_its_channels_last() {
+    let broker = Rabbit::connect(&format!("{}?channel_max=8", SERVER.url()), "polled").await;
+    broker.declare_classic("", FieldTable::default()).await;
+    broker.publish(&numbers(1)).await;
+    for _ in 0..20 {
+        assert_eq!(broker.backlog().await, 1);
     }
 }
 
