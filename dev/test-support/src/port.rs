@@ -23,6 +23,12 @@ pub(crate) fn free_port() -> Result<u16, Error> {
 /// A free port for a server that binds it late, or again after a restart. It is below the range that the system
 /// assigns, so neither [`free_port`] nor an outgoing connection takes it in the meantime.
 pub(crate) fn lasting_port() -> Result<u16, Error> {
+    Ok(lasting_listener()?.local_addr()?.port())
+}
+
+/// Listens on a [`lasting_port`]. A port that the system assigns may belong to another test's killed server, whose
+/// sentinels and cluster peers keep connecting to it.
+pub(crate) fn lasting_listener() -> Result<TcpListener, Error> {
     const FIRST: u16 = 12_000;
     const COUNT: u32 = 20_000;
     static TRIED: AtomicU32 = AtomicU32::new(0);
@@ -30,7 +36,7 @@ pub(crate) fn lasting_port() -> Result<u16, Error> {
     let candidates = (0..COUNT).map(|_| (process::id() % COUNT * 211 + TRIED.fetch_add(1, Relaxed)) % COUNT);
     candidates
         .filter_map(|offset| Some(FIRST + u16::try_from(offset).ok()?))
-        .find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
+        .find_map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok())
         .ok_or(Error::Missing("free port"))
 }
 
@@ -46,5 +52,13 @@ mod tests {
     #[test]
     fn a_port_leaves_room_for_its_cluster_bus() {
         assert_eq!([55_535, 55_536, u16::MAX].map(with_room_for_bus), [55_535, 45_536, 55_535]);
+    }
+
+    #[test]
+    fn a_proxy_listens_below_the_ports_of_servers() {
+        let server = free_port().unwrap();
+        let proxy = crate::Proxy::start(server).unwrap();
+        assert!(proxy.port() < 32_000, "{}", proxy.port());
+        assert!(server >= 32_000, "{server}");
     }
 }
