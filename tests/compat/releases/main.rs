@@ -18,6 +18,7 @@ mod program_b87e304;
 mod program_be8586a;
 mod program_c11a728;
 mod program_ce13f3a;
+mod program_f0df1c4;
 mod queues;
 mod records;
 mod redrives;
