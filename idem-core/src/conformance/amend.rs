@@ -10,6 +10,7 @@ use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted, replayed};
 use super::races::{PAIR_ROUNDS, race};
+use super::stack::boxed;
 
 /// Runs all scenarios in this module. They are optional, because a store need not implement these steps.
 ///
@@ -17,12 +18,12 @@ use super::races::{PAIR_ROUNDS, race};
 ///
 /// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
-    a_result_is_corrected_and_erased(store).await;
-    an_unbound_key_is_completed_for_any_arguments(store).await;
-    a_delayed_request_does_not_unblock_a_key(store).await;
-    only_the_expected_status_is_forgotten(store).await;
-    a_ttl_shrinks_only_on_request(store).await;
-    a_deletion_and_a_correction_exclude_each_other(store).await;
+    boxed(|| a_result_is_corrected_and_erased(store)).await;
+    boxed(|| an_unbound_key_is_completed_for_any_arguments(store)).await;
+    boxed(|| a_delayed_request_does_not_unblock_a_key(store)).await;
+    boxed(|| only_the_expected_status_is_forgotten(store)).await;
+    boxed(|| a_ttl_shrinks_only_on_request(store)).await;
+    boxed(|| a_deletion_and_a_correction_exclude_each_other(store)).await;
 }
 
 fn kept(payload: &'static str) -> Kept {

@@ -24,6 +24,7 @@ mod races;
 pub mod release;
 pub mod renew;
 pub mod resolve;
+mod stack;
 pub mod withdraw;
 
 pub use intent::Intent;

@@ -6,6 +6,7 @@ use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted, replayed};
 use super::lease::within_lease;
+use super::stack::boxed;
 
 /// Runs all scenarios in this module.
 ///
@@ -13,16 +14,16 @@ use super::lease::within_lease;
 ///
 /// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
-    a_claim_whose_reply_was_lost_is_released_by_its_token(store).await;
-    within_lease(another_owners_claim_is_not_released(store)).await;
-    a_released_finished_or_absent_record_is_unchanged(store).await;
-    attempts_are_counted_across_releases(store).await;
-    an_unknown_outcome_is_recorded(store).await;
-    a_withdrawal_never_records_an_unknown_outcome(store).await;
-    a_late_owner_releases_an_unknown_outcome(store).await;
-    a_rejection_allows_different_arguments(store).await;
-    a_rejection_after_a_takeover_keeps_the_key_bound(store).await;
-    only_rejections_leave_a_key_unbound(store).await;
+    boxed(|| a_claim_whose_reply_was_lost_is_released_by_its_token(store)).await;
+    within_lease(boxed(|| another_owners_claim_is_not_released(store))).await;
+    boxed(|| a_released_finished_or_absent_record_is_unchanged(store)).await;
+    boxed(|| attempts_are_counted_across_releases(store)).await;
+    boxed(|| an_unknown_outcome_is_recorded(store)).await;
+    boxed(|| a_withdrawal_never_records_an_unknown_outcome(store)).await;
+    boxed(|| a_late_owner_releases_an_unknown_outcome(store)).await;
+    boxed(|| a_rejection_allows_different_arguments(store)).await;
+    boxed(|| a_rejection_after_a_takeover_keeps_the_key_bound(store)).await;
+    boxed(|| only_rejections_leave_a_key_unbound(store)).await;
 }
 
 async fn a_claim_whose_reply_was_lost_is_released_by_its_token(store: &impl Store) {

@@ -6,6 +6,7 @@ use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted, second_attempt};
 use super::lease::{pause, within_lease};
+use super::stack::boxed;
 
 /// Runs all scenarios in this module.
 ///
@@ -13,15 +14,15 @@ use super::lease::{pause, within_lease};
 ///
 /// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
-    within_lease(a_renewed_claim_outlives_its_first_lease(store)).await;
-    within_lease(an_expired_lease_is_renewed_before_a_takeover(store)).await;
-    a_renewal_after_a_takeover_is_lost(store).await;
-    only_the_latest_grant_of_an_owner_token_is_valid(store).await;
-    a_released_or_finished_claim_is_lost(store).await;
-    within_lease(a_renewal_restores_an_absent_record_only_on_request(store)).await;
-    an_unknown_outcome_is_not_renewed(store).await;
-    within_lease(a_record_older_than_the_claim_counts_as_absent(store)).await;
-    within_lease(only_a_recovering_claim_is_restored_over_an_unknown_outcome(store)).await;
+    within_lease(boxed(|| a_renewed_claim_outlives_its_first_lease(store))).await;
+    within_lease(boxed(|| an_expired_lease_is_renewed_before_a_takeover(store))).await;
+    boxed(|| a_renewal_after_a_takeover_is_lost(store)).await;
+    boxed(|| only_the_latest_grant_of_an_owner_token_is_valid(store)).await;
+    boxed(|| a_released_or_finished_claim_is_lost(store)).await;
+    within_lease(boxed(|| a_renewal_restores_an_absent_record_only_on_request(store))).await;
+    boxed(|| an_unknown_outcome_is_not_renewed(store)).await;
+    within_lease(boxed(|| a_record_older_than_the_claim_counts_as_absent(store))).await;
+    within_lease(boxed(|| only_a_recovering_claim_is_restored_over_an_unknown_outcome(store))).await;
 }
 
 async fn a_renewed_claim_outlives_its_first_lease(store: &impl Store) {

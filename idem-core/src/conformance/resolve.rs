@@ -9,6 +9,7 @@ use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted, replayed};
 use super::lease::within_lease;
+use super::stack::boxed;
 
 /// Runs all scenarios in this module.
 ///
@@ -16,15 +17,15 @@ use super::lease::within_lease;
 ///
 /// Panics if the store violates the protocol.
 pub async fn all(store: &impl Store) {
-    an_unknown_outcome_is_resolved_with_a_result(store).await;
-    freeing_an_unknown_outcome_lets_the_next_call_run(store).await;
-    a_crashed_attempt_is_resolved_like_an_unknown_outcome(store).await;
-    only_an_identical_resolution_can_be_repeated(store).await;
-    within_lease(only_forget_running_frees_a_running_attempt(store)).await;
-    a_resolution_requires_the_current_fencing_token(store).await;
-    a_finished_record_changes_only_if_it_is_forgotten(store).await;
-    freeing_an_exhausted_key_resets_its_attempt_count(store).await;
-    a_late_owner_cannot_change_a_resolution(store).await;
+    boxed(|| an_unknown_outcome_is_resolved_with_a_result(store)).await;
+    boxed(|| freeing_an_unknown_outcome_lets_the_next_call_run(store)).await;
+    boxed(|| a_crashed_attempt_is_resolved_like_an_unknown_outcome(store)).await;
+    boxed(|| only_an_identical_resolution_can_be_repeated(store)).await;
+    within_lease(boxed(|| only_forget_running_frees_a_running_attempt(store))).await;
+    boxed(|| a_resolution_requires_the_current_fencing_token(store)).await;
+    boxed(|| a_finished_record_changes_only_if_it_is_forgotten(store)).await;
+    boxed(|| freeing_an_exhausted_key_resets_its_attempt_count(store)).await;
+    boxed(|| a_late_owner_cannot_change_a_resolution(store)).await;
 }
 
 fn finished(ending: Ending, payload: &'static str) -> Resolution {

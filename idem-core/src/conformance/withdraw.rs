@@ -8,6 +8,7 @@ use crate::record::{Fence, Origin};
 use crate::store::Store;
 
 use super::intent::{Intent, expect_ok, granted};
+use super::stack::boxed;
 
 /// Runs all scenarios in this module.
 ///
@@ -15,12 +16,12 @@ use super::intent::{Intent, expect_ok, granted};
 ///
 /// Panics if a withdrawn claim leaves any trace in the record other than its owner token and fencing token.
 pub async fn all(store: &impl Store) {
-    a_first_claim_leaves_only_its_fencing_token(store).await;
-    earlier_attempts_keep_their_count_and_binding(store).await;
-    a_crash_stays_visible(store).await;
-    an_unknown_outcome_stays_visible(store).await;
-    a_late_withdrawal_does_not_count_as_an_attempt(store).await;
-    a_lost_claim_is_restored_over_a_withdrawn_one(store).await;
+    boxed(|| a_first_claim_leaves_only_its_fencing_token(store)).await;
+    boxed(|| earlier_attempts_keep_their_count_and_binding(store)).await;
+    boxed(|| a_crash_stays_visible(store)).await;
+    boxed(|| an_unknown_outcome_stays_visible(store)).await;
+    boxed(|| a_late_withdrawal_does_not_count_as_an_attempt(store)).await;
+    boxed(|| a_lost_claim_is_restored_over_a_withdrawn_one(store)).await;
 }
 
 /// Withdraws `claim`, delivers delayed copies of both requests, and returns the record's status and attempt count.

@@ -7,6 +7,7 @@ mod amend;
 mod cancellation;
 mod capacity;
 mod conformance;
+mod conformance_stack;
 mod connecting;
 mod documented;
 mod durability;
