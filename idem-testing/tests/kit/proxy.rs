@@ -4,6 +4,7 @@ mod http;
 mod postgres;
 mod races;
 mod redis;
+mod runs;
 mod unused;
 
 use std::cell::Cell;
