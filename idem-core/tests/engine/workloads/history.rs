@@ -281,6 +281,12 @@ impl Call {
     }
 }
 
+impl Version {
+    pub(super) fn has_result(&self) -> bool {
+        matches!(self.status, Some(Status::Completed | Status::Failed))
+    }
+}
+
 impl Exchange {
     pub(super) fn reply(&self) -> Option<&Reply> {
         self.reply.as_ref()?.as_ref().ok()

@@ -282,6 +282,11 @@ impl Operation {
         self.find(|it| if let Setting::MaxAttempts(limit) = it { Some(limit as usize) } else { None })
     }
 
+    pub(super) fn durability(&self) -> Durability {
+        let timeout = self.find(|it| if let Setting::Replicated(timeout) = it { Some(timeout) } else { None });
+        timeout.map_or(Durability::Acknowledged, |timeout| Durability::Replicated { replicas: 1, timeout })
+    }
+
     pub(super) fn is_replicated(&self) -> bool {
         self.settings.iter().any(|setting| matches!(setting, Setting::Replicated(_)))
     }

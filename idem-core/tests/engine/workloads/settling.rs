@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use idem_core::protocol::{AmendReply, Expected, InspectReply, ResolveReply};
-use idem_core::{Engine, Fence, Identity};
+use idem_core::{Durability, Engine, Fence, Identity};
 use tokio::time::sleep;
 
 use super::body::Receipt;
@@ -53,7 +53,7 @@ async fn settle(process: &Process, job: Settling, operation: &Operation, identit
     };
     let mut is_confirmed = matches!(reply, Ok(ResolveReply::Resolved));
     if is_confirmed && verdict == Verdict::Undone {
-        is_confirmed = undo(engine, identity).await;
+        is_confirmed = undo(engine, identity, operation.durability()).await;
     }
 
     let history = &mut host.enter().history;
@@ -62,8 +62,9 @@ async fn settle(process: &Process, job: Settling, operation: &Operation, identit
     settlement.is_confirmed = is_confirmed;
 }
 
-/// Makes the outcome of a key unknown again, and returns whether that has succeeded.
-async fn undo(engine: &Engine, identity: &Identity) -> bool {
+/// Makes the outcome of a key unknown again, and returns whether that write has reached `level`.
+async fn undo(engine: &Engine, identity: &Identity, level: Durability) -> bool {
     let Ok(InspectReply::Known(record)) = engine.inspect(identity).await else { return false };
-    matches!(engine.amend(identity, Expected::of(&record)).unknown().await, Ok(AmendReply::Amended(_)))
+    let reply = engine.amend(identity, Expected::of(&record)).durability(level).unknown().await;
+    matches!(reply, Ok(AmendReply::Amended(_)))
 }

@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use idem_core::Identity;
-use idem_core::protocol::Status;
 use idem_core::timing::{self, CONNECT_BACKOFF};
 
 use super::super::history::{Call, Exchange, Exited, History, PoolWait, Version};
@@ -165,8 +164,7 @@ impl<'a> Run<'a> {
     fn is_replay(&self, call: &Call) -> bool {
         let servers = self.servers(call);
         let latest = self.history.keys[&call.identity].versions.iter().rfind(|it| servers.contains(&Some(it.server)));
-        let is_finished = |version: &Version| matches!(version.status, Some(Status::Completed | Status::Failed));
-        !self.is_migrating(call) && latest.is_some_and(|version| version.at < call.began && is_finished(version))
+        !self.is_migrating(call) && latest.is_some_and(|version| version.at < call.began && version.has_result())
     }
 
     /// Returns whether one retry gets a call past a fault: a lost connection, or a stall well below `store_timeout`.

@@ -3,10 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use idem_core::protocol::Status;
 use idem_core::{Error, ErrorKind};
 
-use super::super::history::{Body, BodyExit, Call, Ending, Settlement, Verdict};
+use super::super::history::{Body, BodyExit, Call, Ending, Settlement, Verdict, Version};
 use super::super::service::{FaultKind, Setting, overlaps};
 use super::Ruling::{self, Broken, Held, NotApplicable};
 use super::causes::extend;
@@ -145,7 +144,7 @@ fn agrees_with_duplicates(run: &Run<'_>, call: &Call) -> Ruling {
 /// Returns when the store first held a result for the key.
 pub(super) fn stored_at(run: &Run<'_>, call: &Call) -> Option<Duration> {
     let mut versions = run.history.keys[&call.identity].versions.iter();
-    versions.find(|version| matches!(version.status, Some(Status::Completed | Status::Failed))).map(|it| it.at)
+    versions.find(|version| version.has_result()).map(|it| it.at)
 }
 
 fn was_stored_by(run: &Run<'_>, call: &Call, at: Duration) -> bool {
@@ -230,7 +229,8 @@ fn fails_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
         ErrorKind::Config => meets(FaultKind::Misconfigured),
         ErrorKind::Corrupt => meets(FaultKind::Corrupt),
         ErrorKind::NotDurable => {
-            call.body.is_none() && (!run.is_undisturbed(call, &lifetime) || run.is_busy(&lifetime))
+            let is_hindered = !run.is_undisturbed(call, &lifetime) || run.is_busy(&lifetime);
+            call.body.is_none() && (is_hindered || is_cached_result_lost(run, call))
         }
         ErrorKind::Exhausted => run.operation(call).max_attempts().is_some(),
         // These have checks of their own.
@@ -242,6 +242,19 @@ fn fails_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
         | ErrorKind::Unrecorded => return NotApplicable,
         _ => false,
     })
+}
+
+/// Returns whether the call needs a durable result, and a cache can hold one for its key that a failover has removed from
+/// the store.
+fn is_cached_result_lost(run: &Run<'_>, call: &Call) -> bool {
+    let versions = &run.history.keys[&call.identity].versions;
+    let has_removed_result = |loss: &Version| {
+        let earlier = versions.iter().rfind(|it| it.server == loss.server && it.at < loss.at);
+        earlier.is_some_and(Version::has_result) && !loss.has_result()
+    };
+    let mut losses = run.history.losses_of(&call.identity).filter(|loss| loss.at <= call.ended);
+    let needs_durable_replay = run.operation(call).is_replicated() && run.has(call, Setting::FailUnrecorded);
+    run.service.backend.is_cached && needs_durable_replay && losses.any(has_removed_result)
 }
 
 fn ends_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
