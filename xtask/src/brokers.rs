@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
-use crate::cargo::{Outcome, cargo, check, check_some, clippy, prepare, workspace_root};
+use crate::cargo::{Outcome, cargo, check, check_some, clippy, prepare};
 use crate::error::Error;
 use crate::features::Features;
+use crate::tools::install_once;
 use crate::{conda, kafka, suite};
 
 pub(crate) const SQS: [&str; 2] = ["--manifest-path", "examples/sqs/Cargo.toml"];
@@ -65,13 +66,11 @@ pub(crate) fn plain_cli() -> Result<Outcome, Error> {
 }
 
 pub(crate) fn sqs() -> Result<Outcome, Error> {
-    let venv = workspace_root().join("target/tools/moto");
-    let server = "bin/moto_server";
-    let failed = |source| Error::Run { program: "pip".into(), source };
-    if !test_support::reuse_or_remove(&venv, server).map_err(failed)? {
+    let venv = install_once("moto", |venv| {
         eprintln!("xtask: installing moto with pip into {}", venv.display());
-        prepare(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
-        prepare(Command::new(venv.join("bin/pip")).args(["install", "-q", "moto[sqs]==5.*", "flask", "flask-cors"]))?;
-    }
-    check(cargo(&["test", "--test", "moto"]).args(SQS).env("IDEM_MOTO", venv.join(server)))?.and(&mut clippy(&SQS))
+        prepare(Command::new("python3").args(["-m", "venv"]).arg(venv))?;
+        prepare(Command::new(venv.join("bin/pip")).args(["install", "-q", "moto[sqs]==5.*", "flask", "flask-cors"]))
+    })?;
+    let server = venv.join("bin/moto_server");
+    check(cargo(&["test", "--test", "moto"]).args(SQS).env("IDEM_MOTO", server))?.and(&mut clippy(&SQS))
 }
