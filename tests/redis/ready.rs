@@ -1,10 +1,9 @@
 //! The errors that `Engine::ready` reports for a server that can't serve calls.
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use idem::{Engine, Error, Outcome, RedisStore};
-use test_support::RedisServer;
+use test_support::{RedisServer, free_port};
 
 use crate::fault_support::{assign_all_slots, cluster_without_slots};
 use crate::outages::Panics;
@@ -61,13 +60,9 @@ async fn ready_reports_each_misconfiguration_in_one_line() {
 
 /// Opens a TLS port in addition to the server's plain one.
 fn tls_port(server: &RedisServer) -> u16 {
-    loop {
-        let free = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("its address").port();
-        // This fails if another process has taken the port in the meantime.
-        if server.accepts(&["CONFIG", "SET", "tls-port", &free.to_string()]).is_ok() {
-            return free;
-        }
-    }
+    let port = free_port().expect("a port");
+    server.accepts(&["CONFIG", "SET", "tls-port", &port.to_string()]).expect("a TLS port");
+    port
 }
 
 /// A server with a port for TLS, whose certificate is at [`certificate`], and that port.

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::Error;
-use crate::port::lasting_port;
+use crate::port::free_port;
 use crate::process::Process;
 use crate::wait::wait_until;
 
@@ -201,9 +201,9 @@ impl KafkaServer {
 
 impl Node {
     fn new() -> Result<Self, Error> {
-        let port = lasting_port()?;
-        let sasl_port = lasting_port()?;
-        let controller_port = lasting_port()?;
+        let port = free_port()?;
+        let sasl_port = free_port()?;
+        let controller_port = free_port()?;
         Ok(Self { process: None, port, sasl_port, controller_port, dir: TempDir::with_prefix("idem-kafka-")? })
     }
 

@@ -53,6 +53,7 @@ pub use example::{Example, stop};
 pub use kafka::{KafkaServer, Permission, keep_openssl_at_exit};
 pub use monitor::{Command, Monitor};
 pub use out::Out;
+pub use port::free_port;
 pub use postgres::Postgres;
 pub use program::find_program;
 pub use prometheus::Prometheus;

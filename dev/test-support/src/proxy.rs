@@ -10,7 +10,7 @@ use std::thread::{self, JoinHandle, Scope};
 use std::time::Duration;
 
 use crate::Error;
-use crate::port::lasting_listener;
+use crate::port::free_port;
 use crate::wait::wait_until;
 use link::Link;
 use sockets::Sockets;
@@ -75,8 +75,8 @@ pub struct Proxy {
 impl Proxy {
     /// Starts forwarding connections to `target_port`. The server need not be running yet.
     pub fn start(target_port: u16) -> Result<Self, Error> {
-        let listener = lasting_listener()?;
-        let port = listener.local_addr()?.port();
+        let port = free_port()?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
         let shared = Arc::new(Shared::new(target_port));
         let acceptor = thread::Builder::new().name("proxy".into()).spawn({
             let shared = Arc::clone(&shared);

@@ -1,10 +1,8 @@
 //! Connection options, `doctor` and help.
 
-use std::net::TcpListener;
-
 use idem::redis::RedisStoreBuilder;
 use test_support::postgres::PgBouncer;
-use test_support::{MASTER_NAME, Postgres, RedisServer, Sentinels};
+use test_support::{MASTER_NAME, Postgres, RedisServer, Sentinels, free_port};
 
 use crate::support::{Shell, connect, engine, pay, postgres, redis};
 
@@ -119,9 +117,9 @@ fn tls_server() -> (RedisServer, String, [String; 2]) {
         ["certificate", "key"].map(|name| format!("{}/../tests/redis/tls/{name}.pem", env!("CARGO_MANIFEST_DIR")));
     let server = RedisServer::builder().option("tls-cert-file", &certificate).option("tls-key-file", &key);
     let server = server.option("tls-ca-cert-file", &certificate).start().unwrap();
-    let mut free_ports = (0..20).map(|_| TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port());
-    let port = free_ports.find(|port| server.accepts(&["CONFIG", "SET", "tls-port", &port.to_string()]).is_ok());
-    (server, format!("rediss://127.0.0.1:{}", port.unwrap()), [certificate, key])
+    let port = free_port().unwrap();
+    server.accepts(&["CONFIG", "SET", "tls-port", &port.to_string()]).unwrap();
+    (server, format!("rediss://127.0.0.1:{port}"), [certificate, key])
 }
 
 #[test]

@@ -5,10 +5,12 @@ use std::process::{Child, Command};
 
 use idem_core::Store;
 use idem_redis::{RedisStore, RedisStoreBuilder};
-use test_support::{Cluster, Direction, MASTER_NAME, Proxy, RedisServer, Sentinels, expect_within, find_program};
+use test_support::{
+    Cluster, Direction, MASTER_NAME, Proxy, RedisServer, Sentinels, expect_within, find_program, free_port,
+};
 
 use crate::callers::{MAX_WAIT, call};
-use crate::servers::{Monitors, PRIMARY, free_port, patient, run, server};
+use crate::servers::{Monitors, PRIMARY, patient, run, server};
 
 async fn assert_reports(store: RedisStore, expected: &str) {
     let error = store.ready().await.expect_err(expected).to_string();
@@ -141,13 +143,13 @@ async fn twemproxy_is_named_as_unsupported() {
         return;
     };
     let server = server();
-    let port = free_port();
+    let port = free_port().unwrap();
     let path = server.dir().join("twemproxy.yml");
     let config =
         format!("pool:\n  listen: 127.0.0.1:{port}\n  redis: true\n  servers:\n    - 127.0.0.1:{}:1\n", server.port());
     std::fs::write(&path, config).unwrap();
     let mut command = Command::new(program);
-    command.args(["-a", "127.0.0.1", "-s", &free_port().to_string(), "-c"]).arg(path);
+    command.args(["-a", "127.0.0.1", "-s", &free_port().unwrap().to_string(), "-c"]).arg(path);
     command.arg("-o").arg(server.dir().join("twemproxy.log"));
     let _proxy = Twemproxy(command.spawn().unwrap());
     expect_within(MAX_WAIT, || TcpStream::connect(("127.0.0.1", port)).is_ok());

@@ -1,6 +1,5 @@
 //! Sets up and reconfigures private servers.
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use idem_core::{Engine, Store};
@@ -36,11 +35,6 @@ pub(crate) fn has_record(server: &RedisServer, key: &str) -> bool {
 
 pub(crate) fn is_redis_6(server: &RedisServer) -> bool {
     server.info("server").contains("redis_version:6.")
-}
-
-/// Returns a port that is free at the moment.
-pub(crate) fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port()
 }
 
 /// An engine whose timeouts don't expire on a busy machine.

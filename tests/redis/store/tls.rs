@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::Command;
 
 use idem_redis::{BuildError, RedisStoreBuilder};
-use test_support::{Cluster, RedisServer, expect_within};
+use test_support::{Cluster, RedisServer, expect_within, free_port};
 
 use crate::callers::{MAX_WAIT, call};
-use crate::servers::{free_port, is_redis_6, patient, reply, run, server};
+use crate::servers::{is_redis_6, patient, reply, run, server};
 
 /// The only name in the certificate. It includes no IP address.
 pub(crate) const NAME: &str = "localhost";
@@ -41,8 +41,9 @@ impl<'a> Certificates<'a> {
         for directive in self.directives() {
             run(server, &format!("CONFIG SET {directive}"));
         }
-        let opens = |port: &u16| reply(server, &format!("CONFIG SET tls-port {port}")) == "OK";
-        (0..20).map(|_| free_port()).find(opens).expect("a TLS port")
+        let port = free_port().expect("a port");
+        run(server, &format!("CONFIG SET tls-port {port}"));
+        port
     }
 
     fn trust(&self, builder: RedisStoreBuilder) -> RedisStoreBuilder {
@@ -92,7 +93,7 @@ async fn client_certificates_work_with_sentinels() {
     let primary = server();
     let certificates = Certificates::create(primary.dir());
     let primary_port = certificates.listen(&primary);
-    let port = free_port();
+    let port = free_port().unwrap();
     let files = certificates.directives().join("\n");
     let config =
         format!("{files}\ntls-port {port}\ntls-replication yes\nsentinel monitor main 127.0.0.1 {primary_port} 9\n");

@@ -3,6 +3,7 @@
 mod cached;
 mod killed_owner;
 mod monitor;
+mod ports;
 mod proxy;
 mod redis_server;
 mod skip;
