@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use aws_sdk_dynamodb::Client;
 use aws_sdk_dynamodb::config::retry::RetryConfig;
@@ -24,6 +25,8 @@ pub enum Fault {
     FailAfterApplying,
     /// Responds with this status and code, without forwarding the request.
     Refuse(u16, &'static str),
+    /// Responds after this delay that the request was throttled.
+    ThrottleSlowly(Duration),
 }
 
 type Rule = Box<dyn FnMut(&str) -> Option<Fault> + Send>;
@@ -101,6 +104,10 @@ async fn serve(client: TcpStream, server: u16, state: Arc<Mutex<State>>) -> io::
                 forward(server, &request).await.map(|_| error(500, "InternalServerError"))?
             }
             Some(Fault::Refuse(status, code)) => error(status, code),
+            Some(Fault::ThrottleSlowly(delay)) => {
+                tokio::time::sleep(delay).await;
+                error(400, "ThrottlingException")
+            }
         };
         client.write_all(&response).await?;
     }

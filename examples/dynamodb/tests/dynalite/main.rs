@@ -4,6 +4,7 @@
 mod faults;
 mod items;
 mod link;
+mod retries;
 mod server;
 mod workers;
 

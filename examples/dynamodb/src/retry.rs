@@ -1,0 +1,49 @@
+//! Retries a request a few times, with exponential backoff and jitter.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+/// The longest pause before each retry.
+const MAX_PAUSES: [Duration; 3] = [Duration::from_millis(25), Duration::from_millis(50), Duration::from_millis(100)];
+
+/// Calls `send` again while its error `is_retryable`, and returns the last response.
+///
+/// A retry starts only within `window` of the first try, so slow responses leave time for fewer retries.
+pub(crate) async fn retry<T, E, F>(window: Duration, is_retryable: fn(&E) -> bool, send: impl Fn() -> F) -> Result<T, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let started = Instant::now();
+    let mut max_pauses = MAX_PAUSES.into_iter();
+    loop {
+        let error = match send().await {
+            Err(error) if is_retryable(&error) => error,
+            response => return response,
+        };
+        match max_pauses.next().map(|max_pause| max_pause.mul_f64(fastrand::f64())) {
+            Some(pause) if started.elapsed() + pause <= window => sleep(pause).await,
+            _ => return Err(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pauses_are_short_and_vary() {
+        fastrand::seed(1);
+        let mut totals = HashSet::new();
+        for _ in 0..20 {
+            let started = Instant::now();
+            retry(Duration::MAX, |()| true, || async { Err::<(), ()>(()) }).await.unwrap_err();
+            totals.insert(started.elapsed());
+        }
+        assert!(totals.len() > 10, "{totals:?}");
+        assert!(totals.iter().all(|total| *total < Duration::from_millis(180)), "{totals:?}");
+    }
+}
