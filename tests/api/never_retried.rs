@@ -1,6 +1,9 @@
 //! The manual's listing for a caller that never retries, beside the same function without its options.
 #![cfg(all(feature = "macros", feature = "testing"))]
 
+#[cfg(feature = "axum")]
+mod disconnects;
+
 use std::cell::RefCell;
 use std::time::Duration;
 
