@@ -1,4 +1,4 @@
-//! A proxy adds no run that a test could notice through its setup, its mocks or its check.
+//! With a proxy, every run still has its call and its check, including the one that starts with an idle app.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
