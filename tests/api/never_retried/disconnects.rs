@@ -90,7 +90,7 @@ async fn webhook(
     }
 }
 
-// Call this after the server has stopped, with a clone of the router's tracker.
+// Call this after `axum::serve` has returned.
 async fn shut_down(tasks: TaskTracker, engine: &Engine) {
     tasks.close();
     tasks.wait().await;
