@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use idem_core::protocol::{AmendReply, Expected, InspectReply, ResolveReply};
+use idem_core::protocol::{AmendReply, Expected, InspectReply, ResolveReply, Status};
 use idem_core::{Durability, Engine, Fence, Identity};
 use tokio::time::sleep;
 
@@ -65,6 +65,23 @@ async fn settle(process: &Process, job: Settling, operation: &Operation, identit
 /// Makes the outcome of a key unknown again, and returns whether that write has reached `level`.
 async fn undo(engine: &Engine, identity: &Identity, level: Durability) -> bool {
     let Ok(InspectReply::Known(record)) = engine.inspect(identity).await else { return false };
+    // A call has finished since the rejection. An operator would not discard its result.
+    if matches!(record.status, Status::Completed | Status::Failed) {
+        return false;
+    }
     let reply = engine.amend(identity, Expected::of(&record)).durability(level).unknown().await;
     matches!(reply, Ok(AmendReply::Amended(_)))
+}
+
+#[tokio::test]
+async fn an_undo_keeps_a_result_that_was_stored_after_the_rejection() {
+    let engine = Engine::in_memory();
+    let charge = async |receipt: u32| {
+        engine.operation("charge").key("order").run(async |_| Ok::<_, idem_core::Error>(receipt)).await.unwrap()
+    };
+    assert_eq!(charge(1).await, 1);
+    let identity = Identity::from_text("charge::order").unwrap();
+    assert!(matches!(engine.inspect(&identity).await, Ok(InspectReply::Known(_))));
+    assert!(!undo(&engine, &identity, Durability::Acknowledged).await);
+    assert_eq!(charge(2).await, 1);
 }
