@@ -2,30 +2,39 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The longest pause before each retry.
 const MAX_PAUSES: [Duration; 3] = [Duration::from_millis(25), Duration::from_millis(50), Duration::from_millis(100)];
 
-/// Calls `send` again while its error `is_retryable`, and returns the last response.
+/// Calls `send` again while its error `is_retryable`, and returns the last response that has arrived.
 ///
-/// A retry starts only within `window` of the first try, so slow responses leave time for fewer retries.
-pub(crate) async fn retry<T, E, F>(window: Duration, is_retryable: fn(&E) -> bool, send: impl Fn() -> F) -> Result<T, E>
+/// A retry starts only within `window` of the first try, so slow responses leave time for fewer retries. It is abandoned
+/// after `retry_timeout`.
+pub(crate) async fn retry<T, E, F>(
+    window: Duration,
+    retry_timeout: Duration,
+    is_retryable: fn(&E) -> bool,
+    send: impl Fn() -> F,
+) -> Result<T, E>
 where
     F: Future<Output = Result<T, E>>,
 {
     let started = Instant::now();
-    let mut max_pauses = MAX_PAUSES.into_iter();
-    loop {
-        let error = match send().await {
-            Err(error) if is_retryable(&error) => error,
-            response => return response,
-        };
-        match max_pauses.next().map(|max_pause| max_pause.mul_f64(fastrand::f64())) {
-            Some(pause) if started.elapsed() + pause <= window => sleep(pause).await,
-            _ => return Err(error),
+    let mut response = send().await;
+    for max_pause in MAX_PAUSES {
+        if !response.as_ref().is_err_and(is_retryable) {
+            break;
         }
+        let pause = max_pause.mul_f64(fastrand::f64());
+        if started.elapsed() + pause > window {
+            break;
+        }
+        sleep(pause).await;
+        let Ok(next) = timeout(retry_timeout, send()).await else { break };
+        response = next;
     }
+    response
 }
 
 #[cfg(test)]
@@ -40,7 +49,7 @@ mod tests {
         let mut totals = HashSet::new();
         for _ in 0..20 {
             let started = Instant::now();
-            retry(Duration::MAX, |()| true, || async { Err::<(), ()>(()) }).await.unwrap_err();
+            retry(Duration::MAX, Duration::MAX, |()| true, || async { Err::<(), ()>(()) }).await.unwrap_err();
             totals.insert(started.elapsed());
         }
         assert!(totals.len() > 10, "{totals:?}");

@@ -9,6 +9,7 @@ use idem::store::record::Fence;
 use idem::store::{Store as _, StoreError, StoreErrorKind};
 use idem::{Engine, Error, ErrorKind, OnOutage, Policy};
 use idem_dynamodb_example::DynamoStore;
+use tokio::time::timeout;
 
 use crate::link::{Fault, Link};
 use crate::server::Dynalite;
@@ -110,4 +111,25 @@ async fn slow_throttling_is_not_retried_and_does_not_run_a_call_unprotected() {
     let result = engine.operation("orders.ship").key("order").run(async |_| Ok::<_, Error>(())).await;
     assert_eq!(result.unwrap_err().kind(), ErrorKind::Store(StoreErrorKind::Unavailable));
     assert_eq!(link.operations(), ["GetItem"]);
+}
+
+#[tokio::test]
+async fn a_retry_that_hangs_is_reported_as_throttled_only_for_a_read() {
+    let dynalite = Dynalite::start().await;
+    let link = Link::start(&dynalite).await;
+    let policy = Policy::new().on_outage(OnOutage::RunUnprotected);
+    let engine = Engine::builder(link.store()).policy(policy).store_timeout(Duration::from_secs(10)).build().unwrap();
+    let hang = Fault::ThrottleSlowly(Duration::from_secs(600));
+    let mut faults = [THROTTLED[0], hang].into_iter().cycle();
+    link.inject(move |_| faults.next());
+    let result = engine.operation("orders.ship").key("order").run(async |_| Ok::<_, Error>(())).await;
+    assert_eq!(result.unwrap_err().kind(), ErrorKind::Store(StoreErrorKind::Unavailable));
+
+    let mut store = link.store();
+    store.set_timeout(Duration::from_secs(10));
+    let mut faults = [THROTTLED[0], hang].into_iter();
+    link.inject(move |operation| if operation == "PutItem" { faults.next() } else { None });
+    let claim = Intent::new().claim();
+    let reply = timeout(Duration::from_secs(3), store.claim(&claim)).await;
+    assert!(reply.is_err(), "the write may still be applied, but the store replied {reply:?}");
 }
