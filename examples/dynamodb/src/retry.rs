@@ -9,10 +9,10 @@ const MAX_PAUSES: [Duration; 3] = [Duration::from_millis(25), Duration::from_mil
 
 /// Calls `send` again while its error `is_retryable`, and returns the last response that has arrived.
 ///
-/// A retry starts only within `window` of the first try, so slow responses leave time for fewer retries. It is abandoned
-/// after `retry_timeout`.
+/// A retry starts only before `retry_until`, so slow responses leave time for fewer retries. It is abandoned after
+/// `retry_timeout`.
 pub(crate) async fn retry<T, E, F>(
-    window: Duration,
+    retry_until: Instant,
     retry_timeout: Duration,
     is_retryable: fn(&E) -> bool,
     send: impl Fn() -> F,
@@ -20,14 +20,13 @@ pub(crate) async fn retry<T, E, F>(
 where
     F: Future<Output = Result<T, E>>,
 {
-    let started = Instant::now();
     let mut response = send().await;
     for max_pause in MAX_PAUSES {
         if !response.as_ref().is_err_and(is_retryable) {
             break;
         }
         let pause = max_pause.mul_f64(fastrand::f64());
-        if started.elapsed() + pause > window {
+        if Instant::now() + pause > retry_until {
             break;
         }
         sleep(pause).await;
@@ -49,7 +48,8 @@ mod tests {
         let mut totals = HashSet::new();
         for _ in 0..20 {
             let started = Instant::now();
-            retry(Duration::MAX, Duration::MAX, |()| true, || async { Err::<(), ()>(()) }).await.unwrap_err();
+            let retry_until = started + Duration::from_secs(60);
+            retry(retry_until, Duration::MAX, |()| true, || async { Err::<(), ()>(()) }).await.unwrap_err();
             totals.insert(started.elapsed());
         }
         assert!(totals.len() > 10, "{totals:?}");

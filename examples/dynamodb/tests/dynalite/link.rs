@@ -27,6 +27,8 @@ pub enum Fault {
     Refuse(u16, &'static str),
     /// Responds after this delay that the request was throttled.
     ThrottleSlowly(Duration),
+    /// Forwards the request after this delay.
+    Delay(Duration),
 }
 
 type Rule = Box<dyn FnMut(&str) -> Option<Fault> + Send>;
@@ -104,6 +106,10 @@ async fn serve(client: TcpStream, server: u16, state: Arc<Mutex<State>>) -> io::
                 forward(server, &request).await.map(|_| error(500, "InternalServerError"))?
             }
             Some(Fault::Refuse(status, code)) => error(status, code),
+            Some(Fault::Delay(delay)) => {
+                tokio::time::sleep(delay).await;
+                forward(server, &request).await?
+            }
             Some(Fault::ThrottleSlowly(delay)) => {
                 tokio::time::sleep(delay).await;
                 error(400, "ThrottlingException")

@@ -133,3 +133,15 @@ async fn a_retry_that_hangs_is_reported_as_throttled_only_for_a_read() {
     let reply = timeout(Duration::from_secs(3), store.claim(&claim)).await;
     assert!(reply.is_err(), "the write may still be applied, but the store replied {reply:?}");
 }
+
+#[tokio::test]
+async fn a_slow_read_leaves_no_time_to_retry_its_write() {
+    let dynalite = Dynalite::start().await;
+    let link = Link::start(&dynalite).await;
+    let mut store = link.store();
+    store.set_timeout(Duration::from_secs(5));
+    let slow = Fault::Delay(Duration::from_millis(600));
+    link.inject(move |operation| Some(if operation == "GetItem" { slow } else { THROTTLED[0] }));
+    store.claim(&Intent::new().claim()).await.unwrap_err();
+    assert_eq!(link.operations(), ["GetItem", "PutItem"]);
+}
