@@ -132,8 +132,8 @@ impl Service {
         let engine = Engine::in_memory();
         let tasks = TaskTracker::new();
         let app = Router::new().route("/", handler).layer(Extension(User { id: 7 })).layer(from_fn(watch));
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let port = listener.local_addr().expect("its address").port();
         let signal = CancellationToken::new();
         let server = axum::serve(listener, app.with_state(tasks.clone()));
         let server = tokio::spawn(server.with_graceful_shutdown(signal.clone().cancelled_owned()).into_future());
@@ -145,14 +145,14 @@ impl Service {
         let body = format!(r#"{{"id":{event}}}"#);
         let headers = format!("content-type: application/json\r\ncontent-length: {}", body.len());
         let request = format!("POST / HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n\r\n{body}");
-        let mut sender = TcpStream::connect(("127.0.0.1", self.port)).await.unwrap();
-        sender.write_all(request.as_bytes()).await.unwrap();
+        let mut sender = TcpStream::connect(("127.0.0.1", self.port)).await.expect("a connection");
+        sender.write_all(request.as_bytes()).await.expect("the server is reading");
         sender
     }
 
     async fn status(&self, event: u64) -> String {
         let mut start = *b"HTTP/1.1 000";
-        self.send(event).await.read_exact(&mut start).await.unwrap();
+        self.send(event).await.read_exact(&mut start).await.expect("a response");
         String::from_utf8_lossy(&start[9..]).into_owned()
     }
 
@@ -166,7 +166,7 @@ impl Service {
     /// Shuts down while the call is still running. Returns the work that was done when the process would exit.
     async fn stop(self) -> [usize; 3] {
         self.signal.cancel();
-        self.server.await.unwrap().unwrap();
+        self.server.await.expect("no panic").expect("no I/O error");
         tokio::join!(biased; shut_down(self.tasks, &self.engine), async { record("released") });
         work()
     }

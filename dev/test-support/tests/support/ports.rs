@@ -44,7 +44,8 @@ fn reservations_leave_room_for_other_files() {
 /// Runs a test of this module in a process of its own, with a limit of open files.
 fn run_alone(test: &str, open_files: u32) -> String {
     let script = format!(r#"ulimit -Sn {open_files} && exec "$0" --exact --ignored --nocapture ports::{test}"#);
-    let output = Command::new("sh").args(["-c", &script]).arg(env::current_exe().unwrap()).output().unwrap();
+    let program = env::current_exe().expect("the test's path");
+    let output = Command::new("sh").args(["-c", &script]).arg(program).output().expect("`sh` is installed");
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 

@@ -126,11 +126,11 @@ async fn a_retry_that_hangs_is_reported_as_throttled_only_for_a_read() {
     assert_eq!(result.unwrap_err().kind(), ErrorKind::Store(StoreErrorKind::Unavailable));
 
     let mut store = link.store();
-    store.set_timeout(Duration::from_secs(10));
+    store.set_timeout(Duration::from_secs(30));
     let mut faults = [THROTTLED[0], hang].into_iter();
     link.inject(move |operation| if operation == "PutItem" { faults.next() } else { None });
     let claim = Intent::new().claim();
-    let reply = timeout(Duration::from_secs(3), store.claim(&claim)).await;
+    let reply = timeout(Duration::from_secs(7), store.claim(&claim)).await;
     assert!(reply.is_err(), "the write may still be applied, but the store replied {reply:?}");
 }
 
