@@ -125,6 +125,12 @@ tests! {
 
 // Each older release takes a build of its own, so only `cargo xtask release-check` runs the tests below.
 
+mod release_bca5801 {
+    use super::*;
+
+    beside!("bca5801", #[ignore = "builds an older release"]);
+}
+
 mod release_f0df1c4 {
     use super::*;
 

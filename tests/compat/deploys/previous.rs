@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use std::{env, fs};
 
 /// The commit of the previous release.
-pub(crate) const PREVIOUS: &str = "bca5801";
+pub(crate) const PREVIOUS: &str = "d7c253d";
 
 /// The environment variable in which xtask names the broker and driver features of the current build.
 const EXTRA_FEATURES: &str = "IDEM_EXTRA_FEATURES";
@@ -16,7 +16,7 @@ const FEATURES: &str = "cache compression messagepack opentelemetry conformance 
      redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic actix-web";
 
 /// The releases that a test can run.
-static RELEASES: [Release; 16] = [
+static RELEASES: [Release; 17] = [
     Release::new(
         "3193f33",
         "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
@@ -37,6 +37,7 @@ static RELEASES: [Release; 16] = [
     Release::new("839cdec", FEATURES),
     Release::new("f0df1c4", FEATURES),
     Release::new("bca5801", FEATURES),
+    Release::new("d7c253d", FEATURES),
 ];
 
 struct Release {
