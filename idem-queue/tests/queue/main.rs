@@ -8,7 +8,7 @@ mod consumer;
 mod kafka;
 #[cfg(all(feature = "lapin", feature = "outbox", feature = "rdkafka", feature = "redis-streams"))]
 mod lasting;
-#[cfg(any(feature = "lapin", feature = "rdkafka"))]
+#[cfg(any(feature = "lapin", feature = "rdkafka", feature = "redis-streams"))]
 mod log;
 mod manual;
 #[cfg(all(feature = "outbox", feature = "redis-streams"))]

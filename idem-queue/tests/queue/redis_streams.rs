@@ -6,6 +6,7 @@ mod connected;
 mod deliveries;
 mod groups;
 pub(crate) mod outages;
+mod stale;
 
 use idem_queue::{
     History, Message, Publisher, QueueError, RedisStreams, RedisStreamsPublisher, Redrive, RedriveReport, Source, json,

@@ -88,6 +88,40 @@ async fn client_certificates_work_on_one_server() {
     }
 }
 
+#[cfg(all(feature = "redis-streams", feature = "tls-rustls"))]
+#[tokio::test]
+async fn a_streams_publisher_replaces_a_connection_that_was_closed_for_being_idle() {
+    use idem::queue::{Message, Publisher as _, RedisStreamsPublisher};
+
+    let server = server();
+    let proxy = test_support::Proxy::start(Certificates::create(server.dir()).listen(&server)).unwrap();
+    run(&server, "CONFIG SET tls-auth-clients no");
+    run(&server, "CONFIG SET timeout 1");
+    let root_cert = fs::read(server.dir().join("ca.pem")).ok();
+    let url = format!("rediss://{NAME}:{}", proxy.port());
+    let client = redis::Client::build_with_tls(url, redis::TlsCertificates { client_tls: None, root_cert }).unwrap();
+    let connect = move || {
+        let client = client.clone();
+        let config = redis::AsyncConnectionConfig::new().set_response_timeout(None);
+        async move { client.get_multiplexed_async_connection_with_config(&config).await }
+    };
+    let publisher = RedisStreamsPublisher::connect(connect).await.unwrap();
+
+    for length in 1..=2 {
+        let closed = async {
+            loop {
+                tokio::time::sleep(std::time::Duration::from_millis(1100)).await;
+                if proxy.connections().open == 0 {
+                    break;
+                }
+            }
+        };
+        tokio::time::timeout(MAX_WAIT, closed).await.unwrap();
+        publisher.publish("q", &[Message::new("event")]).await.unwrap();
+        assert_eq!(server.command(&["XLEN", "q"]).unwrap().int(), Some(length));
+    }
+}
+
 #[tokio::test]
 async fn client_certificates_work_with_sentinels() {
     let primary = server();

@@ -1,5 +1,7 @@
 //! Sources and publishers that replace their connection.
 
+use std::time::Duration;
+
 use futures_util::future::BoxFuture;
 use idem_queue::{History, Message, Publisher, RedisStreams, RedisStreamsPublisher, Source, json};
 use redis::aio::MultiplexedConnection;
@@ -108,6 +110,15 @@ async fn settlements_during_an_outage_are_sent_afterwards() {
 
 #[tokio::test]
 async fn a_delivery_that_redis_forgot_is_not_reported_as_the_first() {
+    forget_a_delivery(ms(0)).await;
+}
+
+#[tokio::test]
+async fn a_source_notices_a_restart_that_happened_while_it_sent_nothing() {
+    forget_a_delivery(ms(1500)).await;
+}
+
+async fn forget_a_delivery(quiet: Duration) {
     let broker = Streams::start().await;
     broker.query::<()>("XADD q 1-0 payload 0").await;
     let source = open(&broker.server.url()).await;
@@ -116,6 +127,7 @@ async fn a_delivery_that_redis_forgot_is_not_reported_as_the_first() {
     for line in ["XACK q g 1-0", "XGROUP SETID q g 0", "CLIENT KILL TYPE normal"] {
         broker.query::<()>(line).await;
     }
+    sleep(quiet).await;
     let again = next(&source).await;
     assert!(!again.is_first);
     broker.publish(&numbers(1)).await;
