@@ -5,6 +5,8 @@ include!("queued_webhook/stubs.rs");
 
 use idem::queue::{Consumer, RedisStreams, json};
 use test_support::{Direction, Proxy, RedisServer, Reply};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpListener, TcpStream};
 
 fn run(server: &RedisServer, command: &str) {
     let words: Vec<_> = command.split(' ').collect();
@@ -47,21 +49,65 @@ async fn a_large_event_is_accepted_on_a_slow_link() {
 async fn a_silent_connection_is_replaced() {
     let old = RedisServer::start().unwrap();
     let new = RedisServer::start().unwrap();
-    let proxy = Proxy::start(old.port()).unwrap();
+    let old_path = Proxy::start(old.port()).unwrap();
+    let proxy = Proxy::start(old_path.port()).unwrap();
     let events = open_events(Client::open(proxy.url()).unwrap()).await.unwrap();
     deliver(&events, "a").await;
-    proxy.hold(Direction::ToClient, true);
+    old_path.hold(Direction::ToClient, true);
 
     tokio::time::pause();
     let receiving = Box::pin(receive(State(events.clone()), Bytes::new()));
-    let status = timeout(Duration::from_secs(9), receiving).await.unwrap();
+    let status = timeout(Duration::from_secs(14), receiving).await.unwrap();
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
     tokio::time::resume();
 
     proxy.retarget(new.port());
-    proxy.hold(Direction::ToClient, false);
     deliver(&events, "b").await;
     assert_ne!(stream_length(&new), 0);
+}
+
+#[tokio::test]
+async fn events_are_queued_although_the_connection_is_silent_and_each_sender_disconnects() {
+    let server = RedisServer::start().unwrap();
+    let old_path = Proxy::start(server.port()).unwrap();
+    let gateway = Proxy::start(old_path.port()).unwrap();
+    let events = open_events(Client::open(gateway.url()).unwrap()).await.unwrap();
+    let app = axum::Router::new().route("/", axum::routing::post(receive)).with_state(events);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(axum::serve(listener, app).into_future());
+    old_path.black_hole(Direction::ToServer, true);
+    gateway.retarget(server.port());
+
+    for _ in 0..4 {
+        let mut sender = TcpStream::connect(address).await.unwrap();
+        sender.write_all(b"POST / HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2\r\n\r\n{}").await.unwrap();
+        sleep(Duration::from_secs(3)).await;
+    }
+    let queued = async {
+        while stream_length(&server) < 4 {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(LIMIT, queued).await.expect("every event is queued");
+    assert_eq!(stream_length(&server), 4);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn an_idle_connection_is_kept_alive() {
+    const KEEPALIVE_TIMER: &str = "02:";
+    let server = RedisServer::start().unwrap();
+    let _events = open_events(Client::open(server.url()).unwrap()).await.unwrap();
+    let port = format!(":{:04X}", server.port());
+    let hundredths_until_probe = || {
+        let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        let rows = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let mut timers = rows.filter(|row| row[2].ends_with(&port)).map(|row| row[5]);
+        let timer = timers.find_map(|timer| timer.strip_prefix(KEEPALIVE_TIMER))?;
+        u64::from_str_radix(timer, 16).ok()
+    };
+    test_support::expect_within(Duration::from_secs(10), || hundredths_until_probe().is_some_and(|left| left <= 3000));
 }
 
 #[tokio::test]
