@@ -1,12 +1,13 @@
 //! A publisher replaces a connection that is closed or silent, and keeps a healthy one.
 
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use idem_queue::{Message, Publisher, RedisStreamsPublisher};
-use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client};
+use redis::aio::{ConnectionLike, MultiplexedConnection};
+use redis::{AsyncConnectionConfig, Client, Cmd, Pipeline, RedisFuture, RedisResult, Value};
 use test_support::{Direction, Proxy, RedisServer};
 use tokio::time::{advance, pause, sleep, timeout};
 
@@ -135,18 +136,20 @@ async fn a_message_whose_reply_is_lost_is_appended_once() {
 
 #[tokio::test]
 async fn concurrent_publishes_keep_their_order_after_a_quiet_period() {
+    // With more, the futures could use up their task's budget, and tokio would then wake them in another order.
+    let count = 40;
     for is_closed in [false, true] {
         let (broker, proxy, publisher) = start().await;
         if is_closed {
             proxy.cut();
         }
         sleep(QUIET).await;
-        let messages: Vec<_> = (0..200).map(|number| Message::new(number.to_string())).collect();
+        let messages: Vec<_> = (0..count).map(|number| Message::new(number.to_string())).collect();
         try_join_all(messages.chunks(1).map(|message| publisher.publish("q", message))).await.unwrap();
 
         let entries: Vec<(String, (String, u32))> = broker.query("XRANGE q - +").await;
         let payloads: Vec<_> = entries.into_iter().map(|(_, (_, payload))| payload).collect();
-        assert_eq!(payloads, (0..200).collect::<Vec<_>>(), "closed: {is_closed}");
+        assert_eq!(payloads, (0..count).collect::<Vec<_>>(), "closed: {is_closed}");
     }
 }
 
@@ -224,23 +227,90 @@ async fn a_connection_that_allows_one_request_at_a_time_can_publish_after_a_quie
 }
 
 #[tokio::test]
-async fn only_the_first_publish_after_a_quiet_period_sends_an_extra_command() {
+async fn a_healthy_publisher_sends_nothing_extra_whether_it_is_busy_or_quiet() {
     let (_broker, proxy, publisher) = start().await;
     let _clock = stop_clock();
-    let bytes_of_publish = async |pause| {
+    let before = proxy.received(Direction::ToServer);
+    let pauses = [ms(0), ms(900), ms(900), QUIET, ms(60_000), ms(900)];
+    for pause in pauses {
         advance(pause).await;
-        let before = proxy.received(Direction::ToServer);
         publisher.publish("q", &[Message::new("")]).await.unwrap();
-        proxy.received(Direction::ToServer) - before
-    };
-    let append = redis::cmd("XADD").arg(("q", "*", "payload", "")).get_packed_command().len() as u64;
-    // The command names the stream, so that a cluster client sends it to no other shard.
-    let check = redis::cmd("XLEN").arg("q").get_packed_command().len() as u64;
-
-    assert_eq!(bytes_of_publish(QUIET).await, check + append);
-    for _ in 0..20 {
-        assert_eq!(bytes_of_publish(ms(900)).await, append);
     }
+    let append = redis::cmd("XADD").arg(("q", "*", "payload", "")).get_packed_command();
+    assert_eq!(proxy.received(Direction::ToServer) - before, (pauses.len() * append.len()) as u64);
+}
+
+/// Counts the commands that a connection is given, including those that it never sends.
+#[derive(Clone)]
+struct Counting(MultiplexedConnection, Arc<AtomicUsize>);
+
+impl ConnectionLike for Counting {
+    fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.req_packed_command(command)
+    }
+
+    fn req_packed_commands<'a>(&'a mut self, all: &'a Pipeline, skip: usize, n: usize) -> RedisFuture<'a, Vec<Value>> {
+        self.0.req_packed_commands(all, skip, n)
+    }
+
+    fn get_db(&self) -> i64 {
+        self.0.get_db()
+    }
+}
+
+#[tokio::test]
+async fn only_the_first_publish_after_a_quiet_period_checks_the_connection() {
+    let server = RedisServer::start().unwrap();
+    let commands = Arc::new(AtomicUsize::new(0));
+    let connection = Counting(connector(&server.url())().await.unwrap(), commands.clone());
+    let connect = move || std::future::ready(RedisResult::Ok(connection.clone()));
+    let publisher = RedisStreamsPublisher::connect(connect).await.unwrap();
+    let _clock = stop_clock();
+    for (pause, checks) in [(QUIET, 1), (ms(900), 0)] {
+        advance(pause).await;
+        try_join_all(numbers(10).chunks(1).map(|message| publisher.publish("q", message))).await.unwrap();
+        assert_eq!(commands.swap(0, Ordering::Relaxed), 10 + checks);
+    }
+}
+
+/// Publishes for longer than a connection may be silent, and cancels every publish.
+async fn give_up_on(count: u32, publisher: &Connected) {
+    for message in numbers(count).chunks(1) {
+        timeout(PATIENCE, publisher.publish("q", message)).await.unwrap_err();
+    }
+}
+
+#[tokio::test]
+async fn cancelled_publishes_arrive_after_a_long_stall() {
+    let (broker, _proxy, publisher) = start().await;
+    sleep(QUIET).await;
+    broker.server.freeze().unwrap();
+    give_up_on(5, &publisher).await;
+    broker.server.thaw().unwrap();
+    until(async || length(&broker.server) == 5).await;
+}
+
+#[tokio::test]
+async fn cancelled_publishes_arrive_after_a_long_pause_of_writes() {
+    let (broker, _proxy, publisher) = start().await;
+    sleep(QUIET).await;
+    broker.query::<()>("CLIENT PAUSE 600000 WRITE").await;
+    give_up_on(5, &publisher).await;
+    broker.query::<()>("CLIENT UNPAUSE").await;
+    until(async || length(&broker.server) == 5).await;
+}
+
+#[tokio::test]
+async fn a_stalled_connection_with_its_own_timeout_is_kept() {
+    let broker = Streams::start().await;
+    let config = AsyncConnectionConfig::new().set_response_timeout(Some(ms(4000)));
+    let publisher = open_with(&broker.server.url(), config).await;
+    sleep(QUIET).await;
+    broker.query::<()>("CLIENT PAUSE 600000 WRITE").await;
+    give_up_on(6, &publisher).await;
+    broker.query::<()>("CLIENT UNPAUSE").await;
+    until(async || length(&broker.server) == 6).await;
 }
 
 #[tokio::test]
