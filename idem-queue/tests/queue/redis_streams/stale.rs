@@ -9,7 +9,7 @@ use idem_queue::{Message, Publisher, RedisStreamsPublisher};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, Client, Cmd, Pipeline, RedisFuture, RedisResult, Value};
 use test_support::{Direction, Proxy, RedisServer};
-use tokio::time::{advance, pause, sleep, timeout};
+use tokio::time::{advance, pause, resume, sleep, timeout};
 
 use super::Streams;
 use super::outages::connector;
@@ -105,6 +105,14 @@ async fn assert_silence_is_noticed(response_timeout: Option<Duration>) {
     }
     assert_eq!(length(&server), 1);
     assert!(log.text().contains("Redis did not reply in time"), "{}", log.text());
+
+    // The old connection is closed in the end, although its last request is lost. A black hole would hide the close.
+    sleep(ms(2000)).await;
+    old_path.black_hole(Direction::ToServer, false);
+    pause();
+    sleep(ms(151_000)).await;
+    resume();
+    until(async || gateway.connections().open == 1).await;
 }
 
 #[tokio::test]
@@ -115,6 +123,21 @@ async fn a_silent_connection_is_replaced_although_every_caller_gives_up() {
 #[tokio::test]
 async fn a_silent_connection_with_its_own_timeout_is_replaced_too() {
     assert_silence_is_noticed(Some(ms(5000))).await;
+}
+
+#[tokio::test]
+async fn a_silent_connection_is_replaced_once_new_connections_work_again() {
+    let server = RedisServer::start().unwrap();
+    let old_path = Proxy::start(server.port()).unwrap();
+    let gateway = Proxy::start(old_path.port()).unwrap();
+    let publisher = open(&gateway.url()).await;
+    old_path.black_hole(Direction::ToServer, true);
+    sleep(QUIET).await;
+    give_up_on(4, &publisher).await;
+
+    gateway.retarget(server.port());
+    until(async || timeout(PATIENCE, publisher.publish("q", &numbers(1))).await.is_ok()).await;
+    assert_eq!(length(&server), 1);
 }
 
 #[tokio::test]
@@ -299,6 +322,26 @@ async fn cancelled_publishes_arrive_after_a_long_pause_of_writes() {
     give_up_on(5, &publisher).await;
     broker.query::<()>("CLIENT UNPAUSE").await;
     until(async || length(&broker.server) == 5).await;
+}
+
+#[tokio::test]
+async fn a_replaced_connection_stays_open_until_it_replies() {
+    let broker = Streams::start().await;
+    let old_path = Proxy::start(broker.server.port()).unwrap();
+    let gateway = Proxy::start(old_path.port()).unwrap();
+    let publisher = open(&gateway.url()).await;
+    old_path.hold(Direction::ToClient, true);
+    gateway.retarget(broker.server.port());
+    until(async || timeout(PATIENCE, publisher.publish("q", &numbers(1))).await.is_ok()).await;
+
+    // Only the old connection's last command can be `XLEN`.
+    let is_open = async || broker.query::<String>("CLIENT LIST").await.contains("cmd=xlen");
+    until(is_open).await;
+    sleep(ms(2000)).await;
+    assert!(is_open().await);
+
+    old_path.hold(Direction::ToClient, false);
+    until(async || !is_open().await).await;
 }
 
 #[tokio::test]
