@@ -16,7 +16,7 @@ pub(crate) struct Args {
     count: u64,
 }
 
-/// Fails if a seed breaks a check of results, payments or repeats, or if too many break one of refusals or false outages.
+/// Fails if a seed breaks a critical check, or if too many break a tolerant one. The simulation's README lists them.
 pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
     let first = args.first.unwrap_or_else(fresh_seed);
     println!("To repeat this run: cargo xtask seeds --first {first} --count {}", args.count);

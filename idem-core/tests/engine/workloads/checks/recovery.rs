@@ -8,13 +8,10 @@ use super::super::history::{BodyExit, Call};
 use super::Ruling::{self, NotApplicable};
 use super::{Check, Grant, Run};
 
-pub(super) const CHECKS: &[Check] = &[Check::Call(
-    "no lookup starts within a lease and `recover_after` of an error or a renewal",
-    waits_for_its_lookup,
-)];
-
-pub(super) const REFUSALS: &[Check] =
-    &[Check::Call("a call waits no longer than a lease and `recover_after` for its lookup", waits_no_longer)];
+pub(super) const CHECKS: &[Check] = &[
+    Check::Call("no lookup starts within a lease and `recover_after` of an error or a renewal", waits_for_its_lookup),
+    Check::Call("a call waits no longer than a lease and `recover_after` for its lookup", waits_no_longer),
+];
 
 /// The store adds 2 ms to a lease, and rounds the lease, the delay and the TTL to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(5);

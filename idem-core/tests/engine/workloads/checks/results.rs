@@ -23,13 +23,21 @@ pub(super) const CHECKS: &[Check] = &[
     Check::Call("a call panics or is dropped only by its own doing", ends_with_cause),
 ];
 
+/// Neither overload nor a delay can break these, so a single violation is a fault.
 pub(super) const REFUSALS: &[Check] = &[
     Check::Call("a key is blocked only for a documented cause", is_blocked_with_cause),
-    Check::Call("a call conflicts only with a claim that holds its key", conflicts_with_cause),
+    Check::Call("no call conflicts while its key is free", conflicts_with_some_claim),
     Check::Call("a conflict says when to retry, which is within one lease", says_when_to_retry),
     Check::Call("a waiting call fails only at its limit", waits_until_its_limit),
     Check::Call("a call fails with `Exhausted` only after `max_attempts` claims", is_exhausted_with_cause),
     Check::Call("every other error has its documented cause", fails_with_cause),
+];
+
+/// These estimate whether a call was delayed, so the daily run tolerates a few seeds that break one.
+pub(super) const TOLERANT: &[Check] = &[
+    Check::Call("a call with `recover` finds its key blocked only if it was delayed", recovers_unless_delayed),
+    Check::Call("a call conflicts only with another call's claim that holds its key", conflicts_with_cause),
+    Check::Call("a call fails with `NotDurable` only if its confirmation was hindered", is_not_durable_with_cause),
 ];
 
 fn has_claim(run: &Run<'_>, call: &Call) -> Ruling {
@@ -98,8 +106,15 @@ fn is_blocked_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
     let looks_crashed = run.grants_of_key(call).flat_map(Grant::expiries).any(|at| at <= call.ended);
     let mut bodies = run.history.duplicates_of(call).filter_map(|other| Some((other, other.protected_body()?)));
     let is_unknown = bodies.any(|(other, body)| body.period.end <= call.ended && leaves_unknown(run, other, body));
-    if !(is_unknown || refuses && looks_crashed) {
-        return Broken;
+    Ruling::of(is_unknown || refuses && looks_crashed)
+}
+
+fn recovers_unless_delayed(run: &Run<'_>, call: &Call) -> Ruling {
+    if !run.has(call, Setting::Recover) {
+        return NotApplicable;
+    }
+    if call.kind() != Some(ErrorKind::UnknownOutcome) {
+        return if call.lookup.is_some() { Held } else { NotApplicable };
     }
     // A rejection blocks the key as an operator does, until it is finished or for good if it is undone.
     let blocks = |it: &Settlement| {
@@ -111,7 +126,7 @@ fn is_blocked_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
         return Held;
     }
     // A call with `recover` is refused only if its own claim or lookup took too long.
-    Ruling::of(!run.has(call, Setting::Recover))
+    Broken
         .excuse("a fault or a pause delayed `recover`", || !run.is_undisturbed(call, &(call.began..call.ended)))
         .excuse("`recover` outlasted `max_run`", || {
             run.grant(call).is_some() && run.operation(call).max_run().is_some()
@@ -169,24 +184,38 @@ fn is_compared_after_write(run: &Run<'_>, call: &Call) -> Ruling {
     call.compared_at.map_or(NotApplicable, |at| Ruling::of(was_stored_by(run, call, at)))
 }
 
+/// Returns whether `grant` held its key during `call`, or until at most `lag` before it.
+fn holds_key(grant: &Grant<'_>, call: &Call, lag: Duration) -> bool {
+    let freed_at = [grant.ended_at(), grant.superseded_at()].into_iter().flatten().min();
+    let freed_at = freed_at.filter(|_| grant.lost_at().is_none()).unwrap_or(Duration::MAX);
+    overlaps(&extend(&(grant.at..freed_at), lag), &(call.began..call.ended))
+}
+
+/// Accepts the call's own claims, and a cached claim of any age. [`conflicts_with_cause`] limits both by estimates.
+fn conflicts_with_some_claim(run: &Run<'_>, call: &Call) -> Ruling {
+    if call.kind() != Some(ErrorKind::InFlight) || call.is_settling() {
+        return NotApplicable;
+    }
+    let may_be_cached = |grant: &Grant<'_>| grant.call.process == call.process && grant.at <= call.ended;
+    Ruling::of(run.grants_of_key(call).any(|grant| holds_key(grant, call, Duration::ZERO)))
+        .excuse("the cache may have held a claim", || {
+            run.service.backend.is_cached && run.grants_of_key(call).any(may_be_cached)
+        })
+}
+
 fn conflicts_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
     if call.kind() != Some(ErrorKind::InFlight) || call.is_settling() {
         return NotApplicable;
     }
     let lifetime = call.began..call.ended;
-    let holds_key = |grant: &Grant<'_>, lag: Duration| {
-        let freed_at = [grant.ended_at(), grant.superseded_at()].into_iter().flatten().min();
-        let freed_at = freed_at.filter(|_| grant.lost_at().is_none()).unwrap_or(Duration::MAX);
-        overlaps(&extend(&(grant.at..freed_at), lag), &lifetime)
-    };
     let is_disturbed = !run.is_undisturbed(call, &lifetime);
     let is_own = |grant: &Grant<'_>| grant.call.index == call.index;
     let candidates = || run.grants_of_key(call).filter(|grant| !is_own(grant) || is_disturbed);
     // A cache keeps the process's own claim until the reply to its outcome, or else for one lease.
     let is_cached =
-        |grant: &Grant<'_>| grant.call.process == call.process && holds_key(grant, run.operation(call).lease());
-    Ruling::of(candidates().any(|grant| !is_own(grant) && holds_key(grant, Duration::ZERO)))
-        .excuse("it found its own delayed claim", || candidates().any(|grant| holds_key(grant, Duration::ZERO)))
+        |grant: &Grant<'_>| grant.call.process == call.process && holds_key(grant, call, run.operation(call).lease());
+    Ruling::of(candidates().any(|grant| !is_own(grant) && holds_key(grant, call, Duration::ZERO)))
+        .excuse("it found its own delayed claim", || candidates().any(|grant| holds_key(grant, call, Duration::ZERO)))
         .excuse("the cache still held the claim", || run.service.backend.is_cached && candidates().any(is_cached))
 }
 
@@ -230,7 +259,7 @@ fn respects_max_attempts(run: &Run<'_>, call: &Call) -> Ruling {
         .excuse("the store lost the record", || run.history.losses_of(&call.identity).any(|loss| loss.at <= start))
 }
 
-/// The checks of refusals tolerate a few seeds, which is safe only if a refused call has had no side effect.
+/// Some checks of refusals tolerate a few seeds, which is safe only if a refused call has had no side effect.
 fn is_refused_before_its_body(_: &Run<'_>, call: &Call) -> Ruling {
     match call.kind() {
         None | Some(ErrorKind::LeaseLost | ErrorKind::Unrecorded) => NotApplicable,
@@ -247,10 +276,7 @@ fn fails_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
         ErrorKind::ResultNotKept => run.has(call, Setting::DiscardResult) && was_stored_by(run, call, call.ended),
         ErrorKind::Config => meets(FaultKind::Misconfigured),
         ErrorKind::Corrupt => meets(FaultKind::Corrupt),
-        ErrorKind::NotDurable => {
-            let is_hindered = !run.is_undisturbed(call, &lifetime) || run.is_busy(&lifetime);
-            is_hindered || is_cached_result_lost(run, call)
-        }
+        ErrorKind::NotDurable => run.operation(call).is_replicated(),
         ErrorKind::Exhausted => run.operation(call).max_attempts().is_some(),
         // These have checks of their own.
         ErrorKind::InFlight
@@ -261,6 +287,15 @@ fn fails_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
         | ErrorKind::Unrecorded => return NotApplicable,
         _ => false,
     })
+}
+
+fn is_not_durable_with_cause(run: &Run<'_>, call: &Call) -> Ruling {
+    if call.kind() != Some(ErrorKind::NotDurable) {
+        return NotApplicable;
+    }
+    let lifetime = call.began..call.ended;
+    let is_hindered = !run.is_undisturbed(call, &lifetime) || run.is_busy(&lifetime);
+    Ruling::of(is_hindered || is_cached_result_lost(run, call))
 }
 
 /// Returns whether the call needs a durable result, and a cache can hold one for its key that a failover has removed from
