@@ -146,6 +146,16 @@ impl<'a> Grant<'a> {
         self.versions.iter().find(|version| version.exchange.is_none()).map(|version| version.at)
     }
 
+    /// Returns when a failover reverted the record to a state before the grant, unless the owner has restored it since.
+    pub(super) fn undone_at(&self) -> Option<Duration> {
+        let position = self.versions.iter().position(|version| version.exchange.is_none())?;
+        let (before, since) = self.versions.split_at(position);
+        let loss = since[0];
+        let is_older_state = before.iter().all(|version| version.owner != loss.owner);
+        let is_restored = since.iter().any(|version| version.owner == Some(self.token));
+        (is_older_state && !is_restored).then_some(loss.at)
+    }
+
     /// Returns whether the failover brought back another claim whose lease was still valid when this one's owner was
     /// refused. The store cannot tell it from a claim that was made after the failover.
     pub(super) fn is_lost_to_a_live_claim(&self) -> bool {
