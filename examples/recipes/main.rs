@@ -33,6 +33,7 @@ async fn main() -> anyhow::Result<()> {
 
 async fn call(recipe: &str) -> anyhow::Result<String> {
     match recipe {
+        "background_job" => background_job::call().await,
         "batch" => batch::call().await,
         "encrypted" => encrypted::call().await,
         "form" => form::call().await,
@@ -42,8 +43,32 @@ async fn call(recipe: &str) -> anyhow::Result<String> {
         "tool_call" => tool_call::call().await,
         "webhook" => webhook::call().await,
         _ => anyhow::bail!(
-            "name a recipe: batch, encrypted, form, long_job, queued_webhook, replacing, tool_call or webhook"
+            "name a recipe: background_job, batch, encrypted, form, long_job, queued_webhook, replacing, tool_call or \
+             webhook"
         ),
+    }
+}
+
+mod background_job {
+    include!("background_job.rs");
+
+    #[derive(Clone, serde::Serialize)]
+    struct Receipt {
+        order: u64,
+    }
+
+    async fn deliver(job: &Receipt) -> anyhow::Result<()> {
+        println!("  mailing the receipt of order {}", job.order);
+        Ok(())
+    }
+
+    async fn enqueue(job: Receipt) -> anyhow::Result<()> {
+        anyhow::bail!("this example has no queue for order {}", job.order)
+    }
+
+    pub(super) async fn call() -> anyhow::Result<String> {
+        perform(Receipt { order: 7 }).await?;
+        Ok("the job is done".to_owned())
     }
 }
 

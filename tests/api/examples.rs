@@ -313,7 +313,17 @@ fn the_checkout_keeps_its_orders_in_postgres() {
 fn each_short_recipe_replays_its_duplicate_without_a_side_effect() {
     let _alone = STAGE.lock().unwrap_or_else(PoisonError::into_inner);
     let server = RedisServer::start().unwrap();
-    for recipe in ["batch", "encrypted", "form", "long_job", "queued_webhook", "replacing", "tool_call", "webhook"] {
+    for recipe in [
+        "background_job",
+        "batch",
+        "encrypted",
+        "form",
+        "long_job",
+        "queued_webhook",
+        "replacing",
+        "tool_call",
+        "webhook",
+    ] {
         let text = printed_by(command("recipes").arg(recipe).env("REDIS_URL", server.url()));
         let (side_effects, outcomes) = text.split_once("first call: ").unwrap();
         let (first, duplicate) = outcomes.split_once("duplicate: ").unwrap();

@@ -5,6 +5,7 @@
 #![allow(clippy::unused_async, reason = "the stubs stand in for async code")]
 #![allow(clippy::print_stderr, reason = "the recipes print their errors")]
 
+mod background_job;
 mod batch;
 mod encrypted;
 mod form;

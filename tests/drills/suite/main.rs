@@ -103,6 +103,13 @@ recipes! {
         excuses: &[CRASH, ERROR, SHUTDOWN, OUTAGE],
         ..SERVICE
     };
+    background_job: Recipe {
+        caller: Some(Caller { request: |_| services::background_job::request().boxed(), timeout: 3600, pause: 1 }),
+        // The recipe limits a job to 15 seconds.
+        work: &[4, 12],
+        excuses: &[CRASH, ERROR, SHUTDOWN, OUTAGE],
+        ..SERVICE
+    };
     form: Recipe {
         caller: Some(Caller { request: |_| services::form::request().boxed(), timeout: 30, pause: 1 }),
         ..SERVICE

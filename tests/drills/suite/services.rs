@@ -36,6 +36,28 @@ pub(crate) mod batch {
     }
 }
 
+pub(crate) mod background_job {
+    include!("../../../examples/recipes/background_job.rs");
+
+    #[derive(Clone, serde::Serialize)]
+    struct Receipt {
+        order: u64,
+    }
+
+    async fn deliver(job: &Receipt) -> anyhow::Result<()> {
+        super::perform(job.order).await
+    }
+
+    /// The caller stands in for the runner, so its next try is the copy.
+    async fn enqueue(_job: Receipt) -> anyhow::Result<()> {
+        anyhow::bail!("the job is in the queue again")
+    }
+
+    pub(crate) async fn request() -> bool {
+        super::respond(perform(Receipt { order: 0 }).await.is_ok())
+    }
+}
+
 pub(crate) mod form {
     use super::*;
 

@@ -4,6 +4,7 @@
 #![allow(clippy::unused_async, reason = "the stubs stand in for async code")]
 #![allow(clippy::print_stderr, reason = "the recipes print their errors")]
 
+mod background_job;
 mod batch;
 mod day;
 mod encrypted;
@@ -78,6 +79,7 @@ fn services() -> Vec<Traffic> {
         Traffic::new("batches of new items", || Day::of(async |minute| batch::traffic(minute, 0).await))
             .fires_later(("IdemDuplicatesZero", "invoices.send"))
             .explained_in(batch_worker),
+        Traffic::new("background job", || Day::of(background_job::traffic)),
         Traffic::new("form", || Day::of(form::traffic)),
         Traffic::new("webhook", || Day::of(webhook::traffic)),
         Traffic::new("queued webhook", || Day::repeating(async |scrape| queued_webhook::traffic(scrape).await)),
