@@ -78,7 +78,8 @@ pub(crate) enum Step {
     Sqs,
     /// The DynamoDB example, against dynalite
     Dynamodb,
-    /// The manual's scheduled job through a simulated year, and on three replicas, also under two schedulers
+    /// The manual's scheduled job through a simulated year, and on three replicas, also under two schedulers. Its
+    /// background job on apalis
     Jobs,
     /// The recipes through the drills with long work and long outages, in an optimized build
     Drills,
