@@ -33,6 +33,7 @@ page!(errors, "errors.md");
 page!(recovery, "recovery.md");
 page!(payments, "payments.md");
 page!(recipes, "recipes.md");
+page!(webhooks, "webhooks.md");
 page!(scheduled_jobs, "scheduled-jobs.md");
 page!(http, "http.md", features: ["axum"]);
 page!(postgres, "postgres.md", features: ["postgres"]);
@@ -53,10 +54,13 @@ page!(custom_stores, "custom-stores.md", features: ["conformance"]);
 page!(upgrading, "upgrading.md");
 
 // The longer recipes
-page!(queued_webhooks, "queued-webhooks.md");
 page!(long_jobs, "long-jobs.md");
 page!(encrypted_results, "encrypted-results.md");
 
 /// See [`performance`].
 #[cfg(not(doctest))]
 pub mod benchmarks {}
+
+/// See [`webhooks`].
+#[cfg(not(doctest))]
+pub mod queued_webhooks {}

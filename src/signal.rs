@@ -6,8 +6,8 @@ use std::io;
 ///
 /// Kubernetes, Docker and systemd stop a process with SIGTERM, which `tokio::signal::ctrl_c` does not catch. A process
 /// that dies from it leaves its running calls crashed. Pass the future to your server or consumer, and then call
-/// [`Engine::shutdown`](crate::Engine::shutdown). On actix-web, await the signal and `Engine::shutdown` inside
-/// `HttpServer::shutdown_signal` instead, because a worker that stops drops its running calls.
+/// [`Engine::shutdown`](crate::Engine::shutdown). The [manual](crate::manual::production#graceful-shutdown) has the
+/// steps, including the different order that actix-web needs.
 ///
 /// The handlers are registered at once, so a signal that arrives before the future is polled is not lost. They stay
 /// registered until the process exits, so a second signal does not end it. On Windows, the future waits for Ctrl-C,

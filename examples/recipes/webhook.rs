@@ -1,4 +1,4 @@
-// A webhook that acknowledges duplicates. See docs/recipes.md.
+// A webhook that acknowledges duplicates. See docs/webhooks.md.
 // Run it with `cargo run --example recipes --features axum,redis-streams webhook`.
 
 use axum::{Router, middleware::from_fn, routing::post};

@@ -3,7 +3,7 @@
 //! [`IdempotencyLayer`] is a tower layer for axum, tonic and hyper, and `for_actix` turns it into middleware for
 //! actix-web. Applications use this crate as `idem::http`, through the `axum`, `tonic`, `actix-web` or `http` feature
 //! of `idem-rs`. This page is the reference. For an introduction with a complete program, read the HTTP page of the
-//! manual (`docs/http.md`).
+//! manual (`docs/http.md`). Webhooks have a page of their own (`docs/webhooks.md`).
 //!
 //! ```
 //! use axum::{Router, extract::Request, middleware::{Next, from_fn}, response::Response, routing::post};

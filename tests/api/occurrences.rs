@@ -11,6 +11,12 @@ fn assert_row(situation: &str, key: &str) {
     assert!(include_str!("../../docs/keys.md").contains(&row), "{row}");
 }
 
+/// Asserts that the page on webhooks has this text, wherever its lines break.
+fn assert_advice_for_senders(text: &str) {
+    let words: Vec<_> = include_str!("../../docs/webhooks.md").split_whitespace().collect();
+    assert!(words.join(" ").contains(text), "{text}");
+}
+
 #[tokio::test]
 async fn a_moved_booking_is_confirmed_again_only_with_its_version() {
     #[idempotent(key = (booking, version), skip(mails))]
@@ -96,8 +102,11 @@ async fn each_reminder_of_two_alertmanagers_pages_once_only_with_half_the_interv
     }
     assert_row(
         "A status can return, as when an alert fires again",
-        "`key = (alert, status, changed_at)`, with `skip_all` and the sender's time of the change. Alertmanager's \
-         reminders have the same key, so set `retention` to half of its `repeat_interval`, or they are skipped",
+        "`key = (alert, status, changed_at)`, with `skip_all` and the sender's time of the change. Reminders need a \
+         [short retention](webhooks.md#alertmanager)",
+    );
+    assert_advice_for_senders(
+        "Reminders have the same key, so set `retention` to half of `repeat_interval`, or they are skipped",
     );
     idem::test_engine!();
     // The second Alertmanager can be behind the first by any part of the interval.
@@ -136,9 +145,10 @@ async fn an_alert_that_returns_with_the_same_start_pages_each_receiver_only_if_i
         pages.push(format!("{receiver} {status}"));
         Ok(())
     }
-    let manual = include_str!("../../docs/keys.md");
-    assert!(manual.contains("`receiver` as the scope"));
-    assert!(manual.contains("[freeing the key](#freeing-a-key) of the alert's other status"));
+    assert_advice_for_senders("`receiver` as the scope");
+    assert_advice_for_senders(
+        "[freeing the key](keys.md#freeing-a-key) of the alert's other status, in the same scope",
+    );
     idem::test_engine!();
     let mut as_advised = Vec::new();
     let mut by_key_alone = Vec::new();
@@ -150,6 +160,10 @@ async fn an_alert_that_returns_with_the_same_start_pages_each_receiver_only_if_i
     }
     assert_eq!(as_advised, ["ops firing", "dev firing", "ops resolved", "dev resolved"].repeat(2));
     assert_eq!(by_key_alone, ["ops firing", "ops resolved"]);
+
+    let resolved = || idem::Engine::current().operation("alerts.freed").key(&("disk", "resolved", 100));
+    assert_eq!(resolved().forget().await, Ok(false));
+    assert_eq!(resolved().scope("ops").forget().await, Ok(true));
 }
 
 #[tokio::test]
@@ -224,9 +238,14 @@ async fn a_mention_that_arrives_as_two_events_is_answered_once_only_with_the_id_
         Ok(())
     }
     assert_row(
-        "One message arrives as several events with different IDs, as a Slack mention does",
-        "The message's own ID, as in `key = (channel, ts)`, with `skip_all`. Filter out the events that you \
-         ignore before the call, or the real event can be skipped as their duplicate. On Slack, ignore \
+        "One message arrives as several events with different IDs, as [on Slack](webhooks.md#keys-for-each-sender)",
+        "The message's own ID, with `skip_all`",
+    );
+    assert!(
+        include_str!("../../docs/keys.md").contains("a real event with the same key can be skipped as their duplicate")
+    );
+    assert_advice_for_senders(
+        "`key = (channel, ts)` with `skip_all`. Before the call, filter out the events that you ignore, including \
          `message_changed`, which has a new `ts`",
     );
     idem::test_engine!();

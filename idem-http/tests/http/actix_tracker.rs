@@ -206,7 +206,7 @@ fn run(test: impl Future<Output = ()>) {
 #[test]
 fn the_manual_quotes_the_listings() {
     let unindent = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
-    let manual = include_str!("../../../docs/errors.md");
+    let manual = include_str!("../../../docs/production.md");
     for start in ["async fn shut_down", "let server = server.shutdown_signal", "if tasks.is_closed()"] {
         let rest = &manual[manual.find(start).expect(start)..];
         let (listing, _) = rest.split_once("```").unwrap();

@@ -189,7 +189,7 @@ async fn a_message_is_forgotten_by_its_id_during_a_migration() {
 #[tokio::test]
 async fn only_run_unprotected_handles_events_during_an_outage_and_their_duplicates_run_again() {
     let advice = "`.policy(Policy::inherit().on_outage(OnOutage::RunUnprotected))`";
-    assert!(include_str!("../../../docs/http.md").contains(advice));
+    assert!(include_str!("../../../docs/webhooks.md").contains(advice));
     let server = redis();
     let proxy = test_support::Proxy::start(server.port()).unwrap();
     let engine = Engine::new(RedisStore::from_url(&proxy.url()).unwrap());

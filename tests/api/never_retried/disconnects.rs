@@ -90,8 +90,6 @@ async fn webhook(
     }
 }
 
-// Call this after the server has returned, even if it has returned an error.
-// On actix-web, call it earlier, as described below.
 async fn shut_down(tasks: TaskTracker, engine: &Engine) {
     tasks.close();
     tasks.wait().await;
@@ -178,10 +176,15 @@ fn work() -> [usize; 3] {
 }
 
 #[test]
-fn the_manual_quotes_the_listing() {
-    let listing = include_str!("../../../docs/errors.md").split("```rust,ignore\n").nth(2).unwrap();
-    let (listing, _) = listing.split_once("```").unwrap();
-    assert!(include_str!("disconnects.rs").contains(listing), "{listing}");
+fn the_manual_quotes_the_listings() {
+    for (page, start) in [
+        (include_str!("../../../docs/webhooks.md"), "async fn webhook("),
+        (include_str!("../../../docs/production.md"), "async fn shut_down("),
+    ] {
+        let rest = &page[page.find(start).expect(start)..];
+        let (listing, _) = rest.split_once("```").unwrap();
+        assert!(include_str!("disconnects.rs").contains(listing), "{listing}");
+    }
 }
 
 #[tokio::test]

@@ -115,11 +115,12 @@ recipes! {
         ..SERVICE
     };
     webhook: Recipe {
+        page: "docs/webhooks.md",
         caller: Some(Caller { request: |_| services::webhook::request().boxed(), timeout: 10, pause: 5 }),
         ..SERVICE
     };
     queued_webhook: Recipe {
-        page: "docs/queued-webhooks.md",
+        page: "docs/webhooks.md",
         main: || queue::consume().boxed(),
         caller: Some(Caller { request: |_| queue::request().boxed(), timeout: 10, pause: 5 }),
         ..SERVICE
