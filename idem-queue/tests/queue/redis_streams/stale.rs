@@ -141,6 +141,25 @@ async fn a_silent_connection_is_replaced_once_new_connections_work_again() {
 }
 
 #[tokio::test]
+async fn the_replacement_of_a_silent_connection_is_open_before_the_next_publish() {
+    let log = Log::capture();
+    let server = RedisServer::start().unwrap();
+    let old_path = Proxy::start(server.port()).unwrap();
+    let gateway = Proxy::start(old_path.port()).unwrap();
+    let publisher = open(&gateway.url()).await;
+    old_path.black_hole(Direction::ToServer, true);
+    gateway.retarget(server.port());
+    sleep(QUIET).await;
+    give_up_on(1, &publisher).await;
+    until(async || log.text().contains("Redis did not reply in time")).await;
+
+    // From now on, no new connection gets a reply.
+    gateway.retarget(old_path.port());
+    publisher.publish("q", &numbers(1)).await.unwrap();
+    assert_eq!(length(&server), 1);
+}
+
+#[tokio::test]
 async fn a_message_whose_reply_is_lost_is_appended_once() {
     let (broker, proxy, publisher) = start().await;
     sleep(QUIET).await;
@@ -297,7 +316,7 @@ async fn only_the_first_publish_after_a_quiet_period_checks_the_connection() {
     }
 }
 
-/// Publishes for longer than a connection may be silent, and cancels every publish.
+/// Publishes `count` messages in turn, and cancels each publish.
 async fn give_up_on(count: u32, publisher: &Connected) {
     for message in numbers(count).chunks(1) {
         timeout(PATIENCE, publisher.publish("q", message)).await.unwrap_err();
