@@ -333,14 +333,28 @@ async fn cancelled_publishes_arrive_after_a_long_stall() {
     until(async || length(&broker.server) == 5).await;
 }
 
-#[tokio::test]
-async fn cancelled_publishes_arrive_after_a_long_pause_of_writes() {
-    let (broker, _proxy, publisher) = start().await;
+async fn assert_a_pause_of_writes_keeps_the_connection(response_timeout: Option<Duration>) {
+    let log = Log::capture();
+    let broker = Streams::start().await;
+    let config = AsyncConnectionConfig::new().set_response_timeout(response_timeout);
+    let publisher = open_with(&broker.server.url(), config).await;
     sleep(QUIET).await;
     broker.query::<()>("CLIENT PAUSE 600000 WRITE").await;
-    give_up_on(5, &publisher).await;
+    give_up_on(6, &publisher).await;
+    assert!(!log.text().contains("Redis did not reply in time"), "{}", log.text());
+
     broker.query::<()>("CLIENT UNPAUSE").await;
-    until(async || length(&broker.server) == 5).await;
+    until(async || length(&broker.server) == 6).await;
+}
+
+#[tokio::test]
+async fn a_connection_is_kept_during_a_long_pause_of_writes() {
+    assert_a_pause_of_writes_keeps_the_connection(None).await;
+}
+
+#[tokio::test]
+async fn a_paused_connection_with_its_own_timeout_is_kept_too() {
+    assert_a_pause_of_writes_keeps_the_connection(Some(ms(4000))).await;
 }
 
 #[tokio::test]
@@ -361,18 +375,6 @@ async fn a_replaced_connection_stays_open_until_it_replies() {
 
     old_path.hold(Direction::ToClient, false);
     until(async || !is_open().await).await;
-}
-
-#[tokio::test]
-async fn a_stalled_connection_with_its_own_timeout_is_kept() {
-    let broker = Streams::start().await;
-    let config = AsyncConnectionConfig::new().set_response_timeout(Some(ms(4000)));
-    let publisher = open_with(&broker.server.url(), config).await;
-    sleep(QUIET).await;
-    broker.query::<()>("CLIENT PAUSE 600000 WRITE").await;
-    give_up_on(6, &publisher).await;
-    broker.query::<()>("CLIENT UNPAUSE").await;
-    until(async || length(&broker.server) == 6).await;
 }
 
 #[tokio::test]
