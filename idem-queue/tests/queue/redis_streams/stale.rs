@@ -358,23 +358,40 @@ async fn a_paused_connection_with_its_own_timeout_is_kept_too() {
 }
 
 #[tokio::test]
-async fn a_replaced_connection_stays_open_until_it_replies() {
-    let broker = Streams::start().await;
-    let old_path = Proxy::start(broker.server.port()).unwrap();
+async fn a_replaced_connection_stays_open_although_it_replies() {
+    let server = RedisServer::start().unwrap();
+    let old_path = Proxy::start(server.port()).unwrap();
     let gateway = Proxy::start(old_path.port()).unwrap();
     let publisher = open(&gateway.url()).await;
     old_path.hold(Direction::ToClient, true);
-    gateway.retarget(broker.server.port());
+    gateway.retarget(server.port());
     until(async || timeout(PATIENCE, publisher.publish("q", &numbers(1))).await.is_ok()).await;
 
-    // Only the old connection's last command can be `XLEN`.
-    let is_open = async || broker.query::<String>("CLIENT LIST").await.contains("cmd=xlen");
-    until(is_open).await;
-    sleep(ms(2000)).await;
-    assert!(is_open().await);
-
+    // In a cluster, a reply from one shard says nothing about the messages for the others.
     old_path.hold(Direction::ToClient, false);
-    until(async || !is_open().await).await;
+    sleep(ms(3000)).await;
+    assert_eq!(old_path.connections().open, 1);
+}
+
+#[tokio::test]
+async fn a_connection_that_cannot_write_does_not_replace_a_slow_one() {
+    let log = Log::capture();
+    let primary = RedisServer::start().unwrap();
+    let replica = RedisServer::start().unwrap();
+    replica.accepts(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]).unwrap();
+    let old_path = Proxy::start(primary.port()).unwrap();
+    let gateway = Proxy::start(old_path.port()).unwrap();
+    let publisher = open(&gateway.url()).await;
+    old_path.hold(Direction::ToClient, true);
+    gateway.retarget(replica.port());
+    sleep(QUIET).await;
+    give_up_on(1, &publisher).await;
+
+    let is_replaced = || log.text().contains("Redis did not reply in time");
+    until(async || is_replaced() || gateway.connections().accepted == 3).await;
+    old_path.hold(Direction::ToClient, false);
+    publisher.publish("q", &numbers(1)).await.unwrap();
+    assert_eq!(length(&primary), 2);
 }
 
 #[tokio::test]
