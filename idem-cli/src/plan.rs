@@ -3,7 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use idem::call::{Amending, Fingerprint, Keepable, Key, Resolving};
+use idem::admin::{Amending, Key, Resolving};
+use idem::call::{Fingerprint, Keepable};
 use idem::store::protocol::{AmendReply, Expected, InspectReply, Reading, ResolveReply};
 use idem::store::record::Ending;
 use idem::{Durability, Engine, ErrorKind, Fence, Identity};

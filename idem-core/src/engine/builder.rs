@@ -13,7 +13,6 @@ use crate::codec::Codec;
 use crate::policy::{ConfigError, Policy};
 use crate::store::client::Client;
 use crate::store::{AnyStore, Store};
-use crate::telemetry::shown::ShownKeys;
 
 const MIN_TIMEOUT: Duration = Duration::from_millis(10);
 const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -36,7 +35,7 @@ pub(crate) struct Settings {
     pub(crate) codec: Codec,
     pub(crate) refuses_lossy_results: bool,
     pub(crate) migrate: Option<Arc<Migrate>>,
-    pub(crate) shown_keys: ShownKeys,
+    pub(crate) has_readable_keys: bool,
 }
 
 pub(crate) type Migrate = dyn Fn(&str, Codec, &[u8]) -> Option<Vec<u8>> + Send + Sync;
@@ -49,7 +48,7 @@ impl EngineBuilder {
                 codec: Codec::default(),
                 refuses_lossy_results: false,
                 migrate: None,
-                shown_keys: ShownKeys::default(),
+                has_readable_keys: false,
             },
             requested_policy: Policy::inherit(),
             store: Box::new(store),
@@ -176,7 +175,7 @@ impl EngineBuilder {
     /// Records scopes and keys in spans as plain text instead of a per-process digest. Do not enable this if keys
     /// contain personal data or secrets, because they will reach your logs and traces.
     pub fn readable_keys(mut self) -> Self {
-        self.settings.shown_keys = ShownKeys::Readable;
+        self.settings.has_readable_keys = true;
         self
     }
 

@@ -52,6 +52,7 @@ impl Release {
     ///
     /// The claim does not count as an attempt. If this claim bound the key to its fingerprint, the key accepts any
     /// arguments again. An earlier crash or unknown outcome stays visible to the next call.
+    #[doc(hidden)]
     #[must_use]
     pub fn unused(claim: &Claim) -> Self {
         Self {
@@ -137,6 +138,7 @@ fn released(record: &Record, owner: Owner, had_no_effect: bool) -> Record {
 ///
 /// A store that can still overwrite a record with one of the same size should use [`release`] instead, as the Redis
 /// store does.
+#[doc(hidden)]
 #[must_use]
 pub fn release_without_memory(stored: Option<Stored<'_>>, request: &Release) -> Option<Step<ReleaseReply>> {
     let step = release(stored, request);
