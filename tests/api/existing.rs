@@ -179,7 +179,7 @@ async fn an_outer_function_needs_the_skip_and_reject_of_its_payment() {
     fn is_declined(error: &AppError) -> bool {
         *error == AppError::Declined
     }
-    #[idempotent(key = order, skip(ledger, card), at_most_once, reject = is_declined, detach)]
+    #[idempotent(name = "existing.charge", key = order, skip(ledger, card), at_most_once, reject = is_declined, detach)]
     async fn charge(ledger: &Ledger, order: u32, card: &str, cents: u64) -> Result<(), AppError> {
         if card == "expired" {
             return Err(AppError::Declined);

@@ -267,8 +267,10 @@ async fn at_most_once_runs_keyless_calls_only_on_request() {
 
 #[tokio::test]
 async fn a_body_that_only_makes_nested_calls_can_reject_their_idem_errors() {
-    #[idempotent(key = order, skip(inner), at_most_once,
-        reject = |error| matches!(error, PayError::Idem(error) if !error.may_have_run()))]
+    #[idempotent(
+        name = "payments.check_out", key = order, skip(inner), at_most_once,
+        reject = |error| matches!(error, PayError::Idem(error) if !error.may_have_run())
+    )]
     async fn check_out(inner: &Engine, order: &str) -> Result<u8, PayError> {
         inner.operation("charge").key(order).run(async |_| Ok(1)).await
     }

@@ -19,7 +19,10 @@ enum PayError {
 }
 
 /// Always times out, although the provider pays.
-#[idempotent(key = order, skip(engine), engine = engine, at_most_once, recover = look_up(), recover_after = "5m")]
+#[idempotent(
+    name = "recover_after.pay", key = order, skip(engine), engine = engine,
+    at_most_once, recover = look_up(), recover_after = "5m",
+)]
 async fn pay(engine: &Engine, order: u32) -> Result<String, PayError> {
     Err(PayError::Timeout)
 }

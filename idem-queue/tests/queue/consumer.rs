@@ -304,7 +304,10 @@ async fn a_requested_delay_holds_within_and_beyond_the_budget() {
 
 #[tokio::test(start_paused = true)]
 async fn payments_that_timed_out_wait_for_their_lookups_without_a_dead_letter() {
-    #[idempotent(key = n, skip(sent), at_most_once, recover = ready(Ok(None)), recover_after = "5m")]
+    #[idempotent(
+        name = "consumer.times_out_twice", key = n, skip(sent),
+        at_most_once, recover = ready(Ok(None)), recover_after = "5m",
+    )]
     async fn times_out_twice(sent: &Mutex<Vec<(u32, Instant)>>, n: u32) -> Result<(), AppError> {
         let mut sent = sent.lock().unwrap();
         sent.push((n, Instant::now()));

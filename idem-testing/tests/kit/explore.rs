@@ -29,7 +29,7 @@ fn explore<E: std::fmt::Debug>(
     })
 }
 
-#[idempotent(key = order, skip(bank), unknown = |_| false, recover = bank.find("charge"))]
+#[idempotent(name = "explore.charge", key = order, skip(bank), unknown = |_| false, recover = bank.find("charge"))]
 async fn charge(bank: &Bank, order: u32) -> Result<(), Error> {
     bank.book("charge").await;
     Ok(())
@@ -52,7 +52,7 @@ fn finds_a_charge_that_is_repeated_because_a_later_step_fails() {
     async fn find(bank: &Bank) -> Result<Option<()>, BoxError> {
         Ok(bank.find("charge").await?)
     }
-    #[idempotent(key = order, skip(bank), unknown = |_| false, recover = find(bank))]
+    #[idempotent(name = "explore.wrong", key = order, skip(bank), unknown = |_| false, recover = find(bank))]
     async fn wrong(bank: &Bank, order: u32) -> Result<(), BoxError> {
         bank.book("charge").await;
         Ok(error_point("mailing the receipt").await?)
@@ -98,7 +98,10 @@ fn a_sibling_does_not_run_after_the_crash() {
             entries.iter().all(|entry| self.0.lock().unwrap().contains(entry))
         }
     }
-    #[idempotent(key = order, skip(ledger, proof), unknown = |_| false, recover = async { Ok(ledger.has(proof).then_some(())) })]
+    #[idempotent(
+        name = "explore.transfer", key = order, skip(ledger, proof),
+        unknown = |_| false, recover = async { Ok(ledger.has(proof).then_some(())) },
+    )]
     async fn transfer(ledger: &Ledger, order: u32, proof: &[&'static str]) -> Result<(), Error> {
         join!(ledger.book("debit"), ledger.book("credit"));
         Ok(())
@@ -130,7 +133,9 @@ fn finds_a_recovery_that_checks_any_one_of_three_branches() {
         crash_point("searching").await;
         Ok(proof.iter().all(|entry| bank.entries().contains(entry)).then_some(()))
     }
-    #[idempotent(key = order, skip(bank, proof), unknown = |_| false, recover = find(bank, proof))]
+    #[idempotent(
+        name = "explore.transfer", key = order, skip(bank, proof), unknown = |_| false, recover = find(bank, proof)
+    )]
     async fn transfer(bank: &Bank, order: u32, proof: &[&'static str]) -> Result<(), Error> {
         let fee = async {
             sleep(Duration::from_millis(200)).await;

@@ -25,7 +25,7 @@ fn finds_a_charge_that_a_takeover_repeats() {
         bank.book("charge").await;
         Ok(())
     }
-    #[idempotent(key = order, skip(bank), unknown = |_| false, recover = bank.find("charge"))]
+    #[idempotent(name = "handlers.fixed", key = order, skip(bank), unknown = |_| false, recover = bank.find("charge"))]
     async fn fixed(bank: &Bank, order: u32) -> Result<(), Error> {
         bank.book("charge").await;
         Ok(())
@@ -57,11 +57,11 @@ fn finds_a_recovery_that_accepts_half_a_transfer() {
         bank.book_once("to", "credit").await;
         Ok(())
     }
-    #[idempotent(key = order, skip(bank), unknown = |_| false, recover = bank.find("debit"))]
+    #[idempotent(name = "handlers.wrong", key = order, skip(bank), unknown = |_| false, recover = bank.find("debit"))]
     async fn wrong(bank: &Bank, order: u32) -> Result<(), Error> {
         transfer(bank).await
     }
-    #[idempotent(key = order, skip(bank), unknown = |_| false, recover = bank.find("credit"))]
+    #[idempotent(name = "handlers.fixed", key = order, skip(bank), unknown = |_| false, recover = bank.find("credit"))]
     async fn fixed(bank: &Bank, order: u32) -> Result<(), Error> {
         transfer(bank).await
     }

@@ -83,7 +83,7 @@ fn delivers_duplicates_over_a_socket() {
 
 #[test]
 fn finds_a_write_that_bypasses_tx() {
-    #[idempotent(key = order, tx = tx, skip(bypass))]
+    #[idempotent(name = "io.capture", key = order, tx = tx, skip(bypass))]
     async fn capture(tx: &mut PgConnection, order: &str, bypass: Option<&PgPool>) -> Result<(), BoxError> {
         let insert = sqlx::query("INSERT INTO payments VALUES ($1)").bind(order);
         match bypass {
@@ -92,7 +92,7 @@ fn finds_a_write_that_bypasses_tx() {
         };
         Ok(())
     }
-    #[idempotent(key = order, tx = tx, skip(sent))]
+    #[idempotent(name = "io.mail", key = order, tx = tx, skip(sent))]
     async fn mail(tx: &mut PgConnection, order: &str, sent: &Cell<u32>) -> Result<(), BoxError> {
         sqlx::query("SELECT").execute(tx).await?;
         sent.set(sent.get() + 1);
@@ -152,7 +152,7 @@ fn accepts_a_tx_call_that_never_waits_for_io() {
             Ok(CompleteReply::Completed)
         }
     }
-    #[idempotent(key = order, tx = tx)]
+    #[idempotent(name = "io.capture", key = order, tx = tx)]
     async fn capture(tx: &mut ReadyTx, order: u32) -> Result<u32, Error> {
         let _ = tx;
         Ok(order)

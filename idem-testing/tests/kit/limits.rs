@@ -19,7 +19,7 @@ fn on_both_clocks() -> [Simulation<'static, Bank>; 2] {
     [simulation(), Simulation::with_io(async |_| Bank::default())].map(|simulation| simulation.time_limit(LIMIT))
 }
 
-#[idempotent(key = order, skip(bank), unknown = |_| false, recover = bank.find("charge"))]
+#[idempotent(name = "limits.charge", key = order, skip(bank), unknown = |_| false, recover = bank.find("charge"))]
 async fn charge(bank: &Bank, order: u32) -> Result<(), Error> {
     bank.book("charge").await;
     Ok(())

@@ -23,7 +23,7 @@ async fn send(url: &str) -> Result<()> {
     Ok(())
 }
 
-#[idempotent(key = order, tx = tx)]
+#[idempotent(name = "mocks.book", key = order, tx = tx)]
 async fn book(tx: &mut PgConnection, order: u32) -> Result<()> {
     tx.execute("SELECT").await?;
     Ok(())

@@ -53,14 +53,16 @@ fn the_manual_has_this_bank_and_these_durations() {
     }
 }
 
-#[idempotent(key = order, skip(bank), at_most_once, recover = bank.find_charge())]
+#[idempotent(name = "payments.pay", key = order, skip(bank), at_most_once, recover = bank.find_charge())]
 async fn pay(bank: &FakeBank, order: u32) -> Result<()> {
     timeout(TIMEOUT, bank.charge()).await?
 }
 
 #[test]
 fn finds_a_payment_that_rejects_a_lost_reply() {
-    #[idempotent(key = order, skip(bank), at_most_once, recover = bank.find_charge(), reject = |_| true)]
+    #[idempotent(
+        name = "payments.wrong", key = order, skip(bank), at_most_once, recover = bank.find_charge(), reject = |_| true
+    )]
     async fn wrong(bank: &FakeBank, order: u32) -> Result<()> {
         bank.charge().await
     }
@@ -73,7 +75,10 @@ fn finds_a_payment_that_rejects_its_timeout_if_the_delay_exceeds_it() {
     fn is_timeout(error: &anyhow::Error) -> bool {
         error.is::<Elapsed>()
     }
-    #[idempotent(key = order, skip(bank), at_most_once, recover = bank.find_charge(), reject = is_timeout)]
+    #[idempotent(
+        name = "payments.wrong", key = order, skip(bank),
+        at_most_once, recover = bank.find_charge(), reject = is_timeout,
+    )]
     async fn wrong(bank: &FakeBank, order: u32) -> Result<()> {
         timeout(TIMEOUT, bank.charge()).await?
     }
@@ -115,7 +120,7 @@ fn the_check_waits_for_a_delayed_request_that_outlives_its_call() {
     async fn find(bank: &Bank) -> Result<Option<()>> {
         Ok(bank.find("charge").await?)
     }
-    #[idempotent(key = order, skip(bank), at_most_once, recover = find(bank))]
+    #[idempotent(name = "payments.pay", key = order, skip(bank), at_most_once, recover = find(bank))]
     async fn pay(bank: &Bank, order: u32, has_key: bool) -> Result<()> {
         send(bank.clone(), has_key).await
     }
@@ -158,7 +163,9 @@ fn always_finds_a_repeated_charge_whose_latency_varies() {
         bank.book("charge").await;
         Ok(())
     }
-    #[idempotent(key = order, skip(bank, latency), at_most_once, recover = bank.find("charge"))]
+    #[idempotent(
+        name = "payments.fixed", key = order, skip(bank, latency), at_most_once, recover = bank.find("charge")
+    )]
     async fn fixed(bank: &Bank, latency: &Latency, order: u32) -> Result<(), Error> {
         latency.pass().await;
         bank.book("charge").await;

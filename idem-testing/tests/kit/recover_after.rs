@@ -8,7 +8,10 @@ use crate::bank::{Bank, simulation};
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The delay is the longest one, which no backoff of the kit would outlast.
-#[idempotent(key = number, skip(bank), at_most_once, recover = find(bank), recover_after = "1d", retention = "30d")]
+#[idempotent(
+    name = "recover_after.refund", key = number, skip(bank),
+    at_most_once, recover = find(bank), recover_after = "1d", retention = "30d",
+)]
 async fn refund(bank: &Bank, number: u32) -> Result<(), BoxError> {
     error_point("sending").await?;
     bank.book("refund").await;
@@ -45,7 +48,10 @@ fn duplicates_refund_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_test_with_a_paused_clock_can_sleep_through_the_wait() {
-    #[idempotent(key = number, skip(bank), at_most_once, recover = find(bank), recover_after = "5m", detach)]
+    #[idempotent(
+        name = "recover_after.times_out", key = number, skip(bank),
+        at_most_once, recover = find(bank), recover_after = "5m", detach,
+    )]
     async fn times_out(bank: &Bank, number: u32) -> Result<(), BoxError> {
         bank.book("refund").await;
         Err("timeout".into())

@@ -181,7 +181,9 @@ fn does_not_blame_duplicates_for_nondeterministic_state() {
 
 #[test]
 fn a_correct_handler_passes_with_a_durability_level() {
-    #[idempotent(key = order, skip(bank), unknown = |_| false, recover = bank.find("charge"))]
+    #[idempotent(
+        name = "simulation.charge", key = order, skip(bank), unknown = |_| false, recover = bank.find("charge")
+    )]
     async fn charge(bank: &Bank, order: u32) -> Result<(), Error> {
         bank.book("charge").await;
         Ok(())

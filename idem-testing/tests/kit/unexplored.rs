@@ -23,7 +23,7 @@ async fn wrong(bank: &Bank, order: u32) -> Result<(), Error> {
     Ok(())
 }
 
-#[idempotent(key = order, skip(bank), at_most_once, recover = bank.find("charge"))]
+#[idempotent(name = "unexplored.fixed", key = order, skip(bank), at_most_once, recover = bank.find("charge"))]
 async fn fixed(bank: &Bank, order: u32) -> Result<(), Error> {
     bank.book("charge").await;
     Ok(())

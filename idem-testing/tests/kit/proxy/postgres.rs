@@ -18,7 +18,7 @@ async fn proxied(server: &Postgres) -> PgConnectOptions {
     options.host("127.0.0.1").port(address.port())
 }
 
-#[idempotent(key = order, tx = tx)]
+#[idempotent(name = "postgres.capture", key = order, tx = tx)]
 async fn capture(tx: &mut PgConnection, order: u32, ships: bool) -> Result<Outcome<()>> {
     if ships {
         tx.execute(SHIP).await?;

@@ -34,7 +34,9 @@ fn is_malformed(error: &PayError) -> bool {
     matches!(error, PayError::Malformed)
 }
 
-#[idempotent(key = id, skip(answer), unknown = PayError::is_timeout, keep = errors::is_final, reject = is_malformed)]
+#[idempotent(
+    name = "pay", key = id, skip(answer), unknown = PayError::is_timeout, keep = errors::is_final, reject = is_malformed
+)]
 async fn pay(id: u8, cents: u32, answer: Result<u32, PayError>) -> Result<u32, PayError> {
     answer
 }

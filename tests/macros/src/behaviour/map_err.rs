@@ -19,7 +19,7 @@ fn is_invalid(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidInput
 }
 
-#[idempotent(key = id, map_err = io::Error::other, unknown = is_timeout, reject = is_invalid)]
+#[idempotent(name = "write", key = id, map_err = io::Error::other, unknown = is_timeout, reject = is_invalid)]
 async fn write(id: u8, bytes: u32) -> io::Result<Outcome<u32>> {
     match bytes {
         0 => Err(io::ErrorKind::InvalidInput.into()),

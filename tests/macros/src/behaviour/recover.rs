@@ -27,7 +27,10 @@ impl Gateway {
 const SHORT: Policy = Policy::new().lease(Duration::from_millis(100)).valid();
 
 // The `recover` lookup borrows the arguments, which the body then moves.
-#[idempotent(key = order, skip(gateway, hang), policy = SHORT, unknown = |_| false, recover = gateway.find(&order))]
+#[idempotent(
+    name = "charge", key = order, skip(gateway, hang), policy = SHORT,
+    unknown = |_| false, recover = gateway.find(&order),
+)]
 async fn charge(gateway: &Gateway, order: String, hang: bool) -> Result<u32, Error> {
     let charge = gateway.charge(hang).await;
     drop(order);
@@ -35,10 +38,12 @@ async fn charge(gateway: &Gateway, order: String, hang: bool) -> Result<u32, Err
 }
 
 // This lookup uses `?` and awaits more than once.
-#[idempotent(key = order, skip(gateway, hang), policy = SHORT, unknown = |_| false, recover = async {
+#[idempotent(
+    name = "asks_twice", key = order, skip(gateway, hang), policy = SHORT, unknown = |_| false, recover = async {
     gateway.find(&order).await?;
     gateway.find("charged").await
-})]
+}
+)]
 async fn asks_twice(gateway: &Gateway, order: String, hang: bool) -> Result<u32, Error> {
     Ok(gateway.charge(hang).await)
 }

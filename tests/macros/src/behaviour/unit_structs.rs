@@ -24,13 +24,13 @@ enum Step {
     First(u8, u8),
 }
 
-#[idempotent(key = (order, step), at_most_once, reject = |_| false, recover = async { Ok(None) }, detach)]
+#[idempotent(name = "pay", key = (order, step), at_most_once, reject = |_| false, recover = async { Ok(None) }, detach)]
 async fn pay(order: &Order, step: Step) -> Result<u8, Error> {
     Ok(order.cents)
 }
 
 #[allow(dead_code, clippy::future_not_send)]
-#[idempotent(key = id, tx = tx)]
+#[idempotent(name = "book", key = id, tx = tx)]
 async fn book<Via>(#[allow(unused_variables)] tx: &mut impl Transaction<Via>, id: u8) -> Result<u8, Error> {
     Ok(id)
 }

@@ -27,14 +27,14 @@ impl Transaction<Payments> for Tx<'_> {
     }
 }
 
-#[idempotent(key = order, tx = tx)]
+#[idempotent(name = "plain", key = order, tx = tx)]
 async fn plain<'a>(tx: &mut Tx<'a>, order: &'a str, cents: u64) -> Result<u64, Error> {
     ran();
     tx.rows.push(order);
     Ok(cents)
 }
 
-#[idempotent(key = order, tx = db)]
+#[idempotent(name = "lends_on", key = order, tx = db)]
 async fn lends_on(order: String, mut db: &mut Tx<'_>) -> anyhow::Result<usize> {
     fn insert(db: &mut Tx<'_>) {
         db.rows.push("row");
@@ -88,7 +88,7 @@ fn a_body_borrows_the_transaction() {
     assert_eq!(tx.rows, ["row"]);
 }
 
-#[idempotent(key = order, tx = tx, map_err = std::io::Error::other)]
+#[idempotent(name = "foreign_error", key = order, tx = tx, map_err = std::io::Error::other)]
 async fn foreign_error(tx: &mut Tx<'_>, order: u64) -> std::io::Result<u64> {
     ran();
     tx.rows.push("row");

@@ -12,7 +12,7 @@ pub async fn plain(id: u8) -> Result<u8, Error> {
     Ok(id) // counted
 }
 
-#[idempotent(key = id, tx = tx)]
+#[idempotent(name = "in_transaction", key = id, tx = tx)]
 pub async fn in_transaction<T: idem::store::Transaction<()>>(tx: &mut T, id: u8) -> Result<u8, Error> {
     let _ = tx;
     if id == 0 {
