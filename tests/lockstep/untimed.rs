@@ -35,11 +35,8 @@ impl Untimed for InspectReply {
         let Self::Known(mut known) = self else { return (self, Vec::new()) };
         let mut times = Vec::new();
         times.extend(known.expires_in.as_mut().map(std::mem::take));
-        #[expect(deprecated, reason = "the old field is compared too")]
-        for status in [&mut known.status, &mut known.standing] {
-            if let Status::InFlight { left } = status {
-                times.push(std::mem::take(left));
-            }
+        if let Status::InFlight { left } = &mut known.status {
+            times.push(std::mem::take(left));
         }
         (Self::Known(known), times)
     }

@@ -1,11 +1,11 @@
-//! Moving to `tx`, and running alongside code written for an earlier release.
+//! Moving to `tx`, and wrapping a driver's transaction.
 
 use idem::store::protocol::{Claim, ClaimReply, Complete, CompleteReply};
 use idem::store::{StoreError, Transaction};
 use idem::{Engine, Error, ErrorKind};
 use sqlx::PgConnection;
 
-use crate::support::{Db, engine, ship, ship_in};
+use crate::support::{Db, ship, ship_in};
 
 #[cfg(feature = "redis")]
 #[tokio::test]
@@ -22,27 +22,6 @@ async fn a_function_that_moves_from_redis_to_tx_keeps_its_results() {
         assert_eq!((*outcome, outcome.is_replayed()), expected);
         tx.commit().await.unwrap();
     }
-}
-
-#[tokio::test]
-async fn the_statements_of_schema_1_work_on_the_current_schema() {
-    const CLAIM: &str = "SELECT record, life, turn FROM idem_claim($1)";
-    const COMPLETE: &str =
-        "INSERT INTO idem_records VALUES ($1, $2, clock_timestamp() + $3 * interval '1 millisecond')";
-    let Some(db) = Db::start(&[]).await else { return };
-    let engine = engine(&db.pool);
-    ship(&engine, "new").await.unwrap();
-    let mut old = db.pool.begin().await.unwrap();
-    let mut new = db.pool.begin().await.unwrap();
-    let claim =
-        |identity: &'static str| sqlx::query_as::<_, (Option<Vec<u8>>, Option<i64>, bool)>(CLAIM).bind(identity);
-    let (record, ttl, _) = claim("orders.ship::new").fetch_one(&mut *old).await.unwrap();
-    assert!(ttl > Some(0));
-    assert_eq!(claim("orders.ship::old").fetch_one(&mut *old).await.unwrap(), (None, None, true));
-    assert_eq!(ship_in(&engine, &mut new, "old").await.unwrap_err().kind(), ErrorKind::InFlight);
-    sqlx::query(COMPLETE).bind("orders.ship::old").bind(record).bind(3.6e6).execute(&mut *old).await.unwrap();
-    old.commit().await.unwrap();
-    assert!(ship_in(&engine, &mut new, "old").await.unwrap().is_replayed());
 }
 
 /// An application's own type that forwards only the required methods.

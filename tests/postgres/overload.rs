@@ -87,13 +87,15 @@ async fn a_read_only_server_is_down_under_load_too() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 async fn a_provider_key_is_read_without_looking_for_locks() {
     let Some(db) = Db::start(&["log_statement=all"]).await else { return };
     let engine = engine(&db.pool);
     let refund = engine.operation("payments.refund").key(&1);
+    let request = async |_| Ok::<(), Error>(());
     refund
-        .run(async |attempt| attempt.with_provider_key("refund", async |_| Ok::<(), Error>(()), |_| false).await)
+        .run(async |attempt| {
+            attempt.with_stable_provider_key("refund", request, |_| idem::ProviderReply::Unknown).await
+        })
         .await
         .unwrap();
     let lock_queries = || db.server.log().unwrap().matches("pg_locks").count();

@@ -56,7 +56,7 @@ async fn an_unknown_outcome_can_be_resolved() {
     with_engine(engine.clone(), async {
         charge("order").await.unwrap_err();
         let refused = charge("order").await.unwrap_err();
-        let unknown = Error::find(&*refused).expect("idem's own");
+        let unknown = Error::extract(&*refused).expect("idem's own");
         assert_eq!(unknown.kind(), ErrorKind::UnknownOutcome);
         let identity = unknown.identity().unwrap();
         let fence = unknown.fence().unwrap();

@@ -34,7 +34,7 @@ async fn fence(engine: &Engine, body: impl AsyncFn() -> Result<(), Failure>) -> 
             return fence;
         }
         let error = ended.expect_err("it did not run");
-        let error = Error::find(&*error).expect("an idem error").kind();
+        let error = Error::extract(&*error).expect("an idem error").kind();
         assert!(matches!(error, ErrorKind::InFlight | ErrorKind::Store(_)), "{error:?}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

@@ -148,7 +148,7 @@ async fn an_error_that_main_returns_has_its_name_and_a_remedy() {
     let errors: [(Box<dyn std::error::Error>, _); 5] = [
         (RedisStore::from_url("secret.internal:6379").unwrap_err().into(), ["Url", "expected the form redis://"]),
         (zero_timeout.build().unwrap_err().into(), ["StoreTimeout", "between 10 ms and one hour"]),
-        (idem::AlreadyInstalled.into(), ["AlreadyInstalled", "only once"]),
+        (idem::call::AlreadyInstalled.into(), ["AlreadyInstalled", "only once"]),
         (charge(1).await.unwrap_err().into(), ["NoEngine", "call `idem::install`"]),
         (idem::with_engine(engine, charge(1)).await.unwrap_err().into(), ["Denied", "check the user and the password"]),
     ];

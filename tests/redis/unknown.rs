@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use idem::call::{Errors, Key};
 use idem::metrics::{LOST_RECORDS, TAKEOVERS};
-use idem::store::protocol::{InspectReply, ResolveReply, Status};
+use idem::store::protocol::{AmendReply, Expected, InspectReply, ResolveReply, Status};
 use idem::{Attempt, Engine, Error, ErrorKind, Fence, Identity, OnCrash, Outcome, Policy, RedisStore};
 use metrics_util::debugging::DebuggingRecorder;
 use test_support::RedisServer;
@@ -233,22 +233,22 @@ async fn exhausted_attempts_change_nothing_and_a_raised_limit_works_at_once() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "released methods keep their behavior")]
 async fn a_running_call_is_forgotten_only_by_force_and_then_fenced_out() {
     let server = server();
     let engine = engine_with(&server, short());
+    let forget = async |expected| engine.amend(&identity(), expected).forget().await.expect("a reply");
     let running = job(&engine).run(async |_| {
         let (_, fence) = status(&engine).await;
-        assert_eq!(engine.forget(&identity(), fence).await.expect("a reply"), ResolveReply::Running);
-        assert_eq!(engine.forget_running(&identity(), fence).await.expect("a reply"), ResolveReply::Resolved);
+        assert_eq!(forget(Expected::Unknown(fence)).await, AmendReply::Running);
+        assert!(matches!(forget(Expected::InFlight(fence)).await, AmendReply::Amended(_)));
         std::future::pending::<Result<u32, Error>>().await
     });
     assert_eq!(kind(running.await), ErrorKind::LeaseLost);
     let next = job(&engine).run(async |attempt| Ok::<_, Error>((attempt.number(), attempt.is_takeover()))).await;
-    assert_eq!(next.expect("it runs"), (1, true));
+    assert_eq!(next.expect("it runs"), (1, false));
     let (_, fence) = status(&engine).await;
-    assert_eq!(engine.forget(&identity(), fence).await.expect("a reply"), ResolveReply::Resolved);
-    assert_eq!(value(&server, KEY), None);
+    assert!(matches!(forget(Expected::Completed(fence)).await, AmendReply::Amended(_)));
+    assert_eq!(status(&engine).await.0, Status::Released);
 }
 
 #[tokio::test]
@@ -275,7 +275,7 @@ async fn a_rejection_allows_a_retry_with_different_arguments() {
     assert!(value(&server, KEY).unwrap().starts_with(b"1R--"));
     assert_eq!(call(5, Ok(5)).await.expect("it runs"), 5);
     let mismatch = call(6, Ok(6)).await.expect_err("a mismatch");
-    assert_eq!(Error::find(&*mismatch).map(Error::kind), Some(ErrorKind::Mismatch));
+    assert_eq!(Error::extract(&*mismatch).map(|error| error.kind()), Some(ErrorKind::Mismatch));
 }
 
 /// After a failover to a replica that has not received the claim, the record belongs to the previous attempt. No other

@@ -6,7 +6,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use idem::{CachedStore, Durability, Engine, EngineBuilder, OnConflict, Policy, Store};
+use idem::store::Store;
+use idem::{CachedStore, Durability, Engine, EngineBuilder, OnConflict, Policy};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use serde::Serialize;

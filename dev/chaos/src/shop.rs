@@ -5,13 +5,12 @@ mod settling;
 use std::sync::Arc;
 use std::time::Duration;
 
-use idem::call::Errors;
-use idem::{Attempt, Engine, ErrorKind, Policy, ProviderReply, idempotent};
+use idem::{Attempt, ErrorKind, ProviderReply, idempotent};
 use tokio::time::timeout;
 
 use crate::error::PayError;
 use crate::journal::{CallId, Reply, Step, Writer, now};
-use crate::payment::{Operation, Scenario, is_upgrading};
+use crate::payment::{Operation, Scenario};
 use crate::provider::{Client, Sender};
 
 const CENTS: u64 = 4200;
@@ -48,9 +47,6 @@ impl Handler {
     async fn pay(&self) -> Result<CallId, PayError> {
         let CallId { key, number } = self.sender.call;
         if Operation::of(key) == Some(Operation::Refund) {
-            if self.has_old_refund() {
-                return self.refund_without_recover(key, 1, CENTS).await;
-            }
             return self.refund(key, 1, CENTS).await;
         }
         let card = format!("card-{number}");
@@ -102,17 +98,6 @@ impl Handler {
         self.find_or_send_refund(payment, number, cents).await
     }
 
-    /// The refund that the scanning job settles. A second attribute could not have the same name.
-    async fn refund_without_recover(&self, payment: u32, number: i32, cents: u64) -> Result<CallId, PayError> {
-        let policy = Policy::inherit().retention(Duration::from_secs(30 * 86_400));
-        let operation = Engine::current().operation("payments.refund").policy(policy);
-        let call = operation.key(&(payment, number)).arg(&cents).at_most_once();
-        let errors = Errors::new().reject(|error| matches!(error, PayError::Refused | PayError::Unreachable));
-        let handler = self.clone();
-        let body = async move |_| handler.find_or_send_refund(payment, number, cents).await;
-        tokio::spawn(call.errors(errors).run(body)).await.expect("the refund does not panic")
-    }
-
     async fn recover_refund(&self, payment: u32, number: i32) -> Result<Option<CallId>, PayError> {
         let earlier = self.shop.provider.find_refund(payment, number).await;
         let refund = earlier.map_err(|_| PayError::Unreachable)?;
@@ -131,25 +116,15 @@ impl Handler {
         }
     }
 
-    #[expect(deprecated, reason = "`with_provider_key` must keep working")]
     async fn send_refund(&self, payment: u32, number: i32, cents: u64) -> Result<CallId, PayError> {
         let request = |key| self.shop.provider.refund(self.sender, key, payment, number, cents);
         let attempt = Attempt::current();
-        if self.has_old_refund() {
-            let is_refused = |error: &PayError| matches!(error, PayError::Refused);
-            return attempt.with_provider_key("production/refund", request, is_refused).await;
-        }
         let classify = |error: &PayError| match error {
             PayError::Refused => ProviderReply::Declined,
             PayError::Failed => ProviderReply::Failed,
             _ => ProviderReply::Unknown,
         };
         attempt.with_stable_provider_key("production/refund", request, classify).await
-    }
-
-    /// Returns whether this call stands for a process that has neither `recover` nor a stable provider key yet.
-    fn has_old_refund(&self) -> bool {
-        is_upgrading(self.sender.call.key) && self.shop.worker.is_multiple_of(2)
     }
 
     fn log_start(&self) {

@@ -1,7 +1,7 @@
 //! `--downstream` with many records, and for users with few permissions.
 
 use futures_util::future::join_all;
-use idem::{Attempt, Engine, Error, Identity};
+use idem::{Attempt, Engine, Error, Identity, ProviderReply};
 use serde_json::Value;
 use test_support::RedisServer;
 
@@ -14,10 +14,10 @@ async fn pay_many(engine: &Engine, count: u32) {
 }
 
 /// Makes a call whose request is declined, which advances its provider key.
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 async fn decline(engine: &Engine, order: &str) {
     let request = async |_| Err::<u32, Option<Error>>(None);
-    let body = async |attempt: Attempt| attempt.with_provider_key("stripe", request, |_| true).await;
+    let body =
+        async |attempt: Attempt| attempt.with_stable_provider_key("stripe", request, |_| ProviderReply::Declined).await;
     assert_eq!(engine.operation("pay").key(order).run(body).await, Err(None));
 }
 

@@ -1,6 +1,6 @@
 //! Finding a record from what a support ticket contains.
 
-use idem::Error;
+use idem::{Error, ProviderReply};
 use serde_json::json;
 use test_support::{RedisServer, expect_within};
 
@@ -114,10 +114,9 @@ async fn a_scope_finds_the_records_of_nested_layers() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 async fn an_operator_finds_the_key_in_doubt_and_rejects_its_attempt() {
     on_every_store(async |shop, shell| {
-        // Makes a request that is declined or times out, and returns its provider key.
+        // Makes a request that is declined or gets a 500, and returns its provider key.
         let send = async |cents: u32, is_declined: bool| {
             let mut sent = String::new();
             let errors = idem::call::Errors::new().unknown(Option::<Error>::is_none);
@@ -128,7 +127,8 @@ async fn an_operator_finds_the_key_in_doubt_and_rejects_its_attempt() {
                     sent = key;
                     async { Err::<u32, Option<Error>>(None) }
                 };
-                attempt.with_provider_key("stripe", request, |_| is_declined).await
+                let reply = if is_declined { ProviderReply::Declined } else { ProviderReply::Failed };
+                attempt.with_stable_provider_key("stripe", request, |_| reply).await
             };
             assert_eq!(call.run(body).await, Err(None));
             sent

@@ -3,13 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use idem_core::protocol::{
-    AmendReply, Claim, ClaimReply, Complete, CompleteReply, Expected, InspectReply, Inspection, List, Page, Release,
-    ReleaseReply, Renew, RenewReply, Step, Stored,
-};
+use idem_core::protocol::{AmendReply, Expected, InspectReply, Inspection, List, Page, Step, Stored};
 use idem_core::store::{RecordStore, StoreError};
 use idem_core::{
-    CachedStore, Engine, Error, ErrorKind, Errors, Fallback, Identity, Key, MemoryStore, Policy, Store, conformance,
+    CachedStore, Engine, Error, ErrorKind, Errors, Fallback, Identity, Key, MemoryStore, Policy, conformance,
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -71,46 +68,6 @@ async fn a_cache_replays_the_corrected_result() {
     assert_eq!(pay(&engine, 3).await, Ok(2));
     let record = engine.read(&id).await.unwrap().record.unwrap();
     assert_eq!(record.state.kept().unwrap().1.decode::<u32>(), Ok(2));
-}
-
-/// Implements only the required methods, like a store that was written for an earlier release.
-#[derive(Debug, Default)]
-struct Earlier(Inner);
-
-#[derive(Debug, Default)]
-struct Inner {
-    memory: MemoryStore,
-}
-
-impl Store for Earlier {
-    async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
-        self.0.memory.claim(request).await
-    }
-
-    async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {
-        self.0.memory.renew(request).await
-    }
-
-    async fn complete(&self, request: &Complete) -> Result<CompleteReply, StoreError> {
-        self.0.memory.complete(request).await
-    }
-
-    async fn release(&self, request: &Release) -> Result<ReleaseReply, StoreError> {
-        self.0.memory.release(request).await
-    }
-
-    delegate_admin!(memory);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_store_without_the_step_reports_that_and_writes_nothing() {
-    let engine = Engine::new(Earlier::default());
-    let id = identity();
-    let error = engine.amend(&id, Expected::Absent).completed(&1).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Config);
-    assert!(error.to_string().contains("Store::amend"), "{error}");
-    assert_eq!(engine.read(&id).await.unwrap_err().kind(), ErrorKind::Config);
-    assert_eq!(pay(&engine, 2).await, Ok(2));
 }
 
 #[derive(Debug, Clone, Default)]

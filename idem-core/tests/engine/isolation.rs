@@ -6,8 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use idem_core::protocol::{
-    Claim, ClaimReply, Complete, CompleteReply, InspectReply, List, Page, Release, ReleaseReply, Renew, RenewReply,
-    Resolve, ResolveReply,
+    Amend, AmendReply, Claim, ClaimReply, Complete, CompleteReply, InspectReply, List, Page, Reading, Release,
+    ReleaseReply, Renew, RenewReply, Resolve, ResolveReply,
 };
 use idem_core::store::StoreError;
 use idem_core::{Engine, Error, Identity, Outcome, Policy, Store};
@@ -72,6 +72,14 @@ impl Store for Cluster {
 
     async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
         self.owner(&request.identity).resolve(request).await
+    }
+
+    async fn amend(&self, request: &Amend) -> Result<AmendReply, StoreError> {
+        self.owner(&request.identity).amend(request).await
+    }
+
+    async fn read(&self, identity: &Identity) -> Result<Reading, StoreError> {
+        self.owner(identity).read(identity).await
     }
 
     async fn inspect(&self, identity: &Identity) -> Result<InspectReply, StoreError> {

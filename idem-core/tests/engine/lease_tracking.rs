@@ -9,7 +9,7 @@ use crate::support::measured::Measured;
 use crate::support::traced::Traced;
 use crate::support::watched::{BATCH_WINDOW, Fault, LEASE, PERIOD, POLICY, Watched, inject, job};
 use idem_core::metrics::{LEASES_LOST, TAKEOVERS};
-use idem_core::protocol::{InspectReply, ResolveReply};
+use idem_core::protocol::{AmendReply, Expected, InspectReply};
 use idem_core::{Engine, Error, ErrorKind, Errors, Identity, Key, MemoryStore, Outcome};
 use metrics_util::debugging::DebuggingRecorder;
 use serde::{Serialize, Serializer};
@@ -176,14 +176,14 @@ async fn a_renewal_during_a_delayed_completion_reply_is_not_a_lost_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "released methods keep their behavior")]
 async fn a_lease_lost_to_an_operator_is_not_logged_as_a_takeover() {
     let (traced, _tracing) = Traced::begin();
     let engine = Watched::new().engine(POLICY);
     let identity = Identity::new("job", None, &Key::of("k").expect("a key"));
     let run = job(&engine).run(async |_| {
         let InspectReply::Known(known) = engine.inspect(&identity).await.expect("a reply") else { panic!("no record") };
-        assert_eq!(engine.forget_running(&identity, known.fence).await.expect("a reply"), ResolveReply::Resolved);
+        let reply = engine.amend(&identity, Expected::InFlight(known.fence)).forget().await;
+        assert!(matches!(reply, Ok(AmendReply::Amended(_))), "{reply:?}");
         std::future::pending::<Result<u32, Error>>().await
     });
     assert_eq!(run.await.expect_err("cancelled").kind(), ErrorKind::LeaseLost);

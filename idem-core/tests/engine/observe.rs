@@ -14,7 +14,7 @@ use idem_core::metrics::{
     RECOVERY_RERUNS, RECOVERY_WAIT_SECONDS, RENEWER_LAG_SECONDS, RESULT_BYTES, SAMPLER_STARTING, SAMPLER_UP,
     STORE_ERRORS, STORE_SECONDS, STUCK_RECOVERIES, WAIT_SECONDS,
 };
-use idem_core::protocol::InspectReply;
+use idem_core::protocol::{Expected, InspectReply};
 use idem_core::{Engine, Error, Fallback, Identity, Key, OnConflict};
 use metrics_util::debugging::DebuggingRecorder;
 use tokio::time::{sleep, timeout};
@@ -226,7 +226,6 @@ async fn a_recorder_that_is_installed_later_receives_subsequent_metrics() {
 }
 
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "released methods keep their behavior")]
 async fn the_sampler_counts_records_by_status_and_resets_when_they_expire() {
     const INTERVAL: Duration = Duration::from_secs(60);
     let recorder = DebuggingRecorder::new();
@@ -251,7 +250,7 @@ async fn the_sampler_counts_records_by_status_and_resets_when_they_expire() {
 
     let dropped = Identity::new(OPERATION, None, &Key::of(&2_u32).expect("a key"));
     let InspectReply::Known(known) = engine.inspect(&dropped).await.expect("a reply") else { panic!("no record") };
-    engine.forget(&dropped, known.fence).await.expect("a reply");
+    engine.amend(&dropped, Expected::of(&known)).forget().await.expect("a reply");
     snapshot();
     sleep(INTERVAL).await;
     let measured = snapshot();

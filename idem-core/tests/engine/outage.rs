@@ -11,8 +11,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use idem_core::metrics::{LEASES_LOST, LOST_RECORDS, RENEWER_LAG_SECONDS, UNKNOWN_OUTCOMES, UNRECORDED};
 use idem_core::protocol::{
-    Claim, ClaimReply, Complete, CompleteReply, InspectReply, List, Page, Release, ReleaseReply, Renew, RenewReply,
-    Resolve, ResolveReply, Status,
+    Amend, AmendReply, Claim, ClaimReply, Complete, CompleteReply, InspectReply, List, Page, Reading, Release,
+    ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Status,
 };
 use idem_core::store::StoreError;
 use idem_core::{
@@ -106,6 +106,14 @@ impl Store for Unreliable {
 
     async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
         self.memory().await?.resolve(request).await
+    }
+
+    async fn amend(&self, request: &Amend) -> Result<AmendReply, StoreError> {
+        self.memory().await?.amend(request).await
+    }
+
+    async fn read(&self, identity: &Identity) -> Result<Reading, StoreError> {
+        self.memory().await?.read(identity).await
     }
 
     async fn inspect(&self, operation: &Identity) -> Result<InspectReply, StoreError> {

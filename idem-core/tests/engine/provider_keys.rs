@@ -7,7 +7,7 @@ mod stable;
 use std::time::Duration;
 
 use idem_core::protocol::{AmendReply, Expected, InspectReply, Inspection, ResolveReply};
-use idem_core::{Attempt, Call, Engine, Error, ErrorKind, Errors, Identity, Key};
+use idem_core::{Attempt, Call, Engine, Error, ErrorKind, Errors, Identity, Key, ProviderReply};
 use tokio::time::sleep;
 
 use crate::support::scripted::{Fault, Scripted};
@@ -48,9 +48,13 @@ fn payment(engine: &Engine) -> Call {
     engine.operation("pay").key("order")
 }
 
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 async fn send(attempt: &Attempt, respond: Respond) -> Result<(), PayError> {
-    attempt.with_provider_key(LABEL, async |key| Err(respond(key)), is_declined).await
+    let classify = |error: &PayError| match error {
+        PayError::Declined(_) => ProviderReply::Declined,
+        PayError::Failed(_) => ProviderReply::Failed,
+        _ => ProviderReply::Unknown,
+    };
+    attempt.with_stable_provider_key(LABEL, async |key| Err(respond(key)), classify).await
 }
 
 /// Returns the key that a failed payment has sent, or the kind of idem's error.
@@ -69,8 +73,9 @@ async fn decline(engine: &Engine) -> Result<String, ErrorKind> {
     pay(payment(engine).at_most_once(), PayError::Declined).await
 }
 
-async fn time_out(engine: &Engine) -> Result<String, ErrorKind> {
-    pay(payment(engine).at_most_once(), PayError::TimedOut).await
+/// Makes a call whose key changes once a lookup or an operator has found that it had no effect.
+async fn fail(engine: &Engine) -> Result<String, ErrorKind> {
+    pay(payment(engine).at_most_once(), PayError::Failed).await
 }
 
 /// Makes a call whose `recover` finds nothing, and returns the keys that `recover` and the body have received.
@@ -81,7 +86,7 @@ async fn recover(engine: &Engine) -> [String; 2] {
         Ok(None)
     };
     let call = payment(engine).at_most_once().recover(lookup);
-    let result = call.run(async |attempt| send(&attempt, PayError::TimedOut).await).await;
+    let result = call.run(async |attempt| send(&attempt, PayError::Failed).await).await;
     [looked_up, sent(result).expect("a key")]
 }
 
@@ -103,7 +108,7 @@ async fn reject(engine: &Engine) {
 #[tokio::test(start_paused = true)]
 async fn recover_receives_the_key_that_was_sent_after_a_rejection_is_undone() {
     let engine = Engine::in_memory();
-    assert_eq!(time_out(&engine).await, Ok(key(0)));
+    assert_eq!(fail(&engine).await, Ok(key(0)));
     for number in 0..2 {
         reject(&engine).await;
         let undone = engine.amend(&identity("pay"), Expected::of(&record(&engine).await)).unknown().await;
@@ -116,18 +121,18 @@ async fn recover_receives_the_key_that_was_sent_after_a_rejection_is_undone() {
 async fn a_key_stays_blocked_until_its_rejection_has_stored_the_finding() {
     let store = Scripted::default();
     let engine = Engine::new(store.clone());
-    assert_eq!(time_out(&engine).await, Ok(key(0)));
+    assert_eq!(fail(&engine).await, Ok(key(0)));
 
     // The finding is read, and then written.
     store.script([Fault::None, Fault::Refused]);
     try_reject(&engine).await.unwrap_err();
-    assert_eq!(time_out(&engine).await, Err(ErrorKind::UnknownOutcome));
+    assert_eq!(fail(&engine).await, Err(ErrorKind::UnknownOutcome));
 
     store.script([Fault::None, Fault::Delayed(SECOND / 2)]);
     let meanwhile = async {
         sleep(Duration::from_millis(100)).await;
-        assert_eq!(time_out(&engine).await, Err(ErrorKind::UnknownOutcome));
+        assert_eq!(fail(&engine).await, Err(ErrorKind::UnknownOutcome));
     };
     tokio::join!(reject(&engine), meanwhile);
-    assert_eq!(time_out(&engine).await, Ok(key(1)));
+    assert_eq!(fail(&engine).await, Ok(key(1)));
 }

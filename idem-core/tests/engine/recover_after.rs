@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use idem_core::metrics::{CONFLICTS, UNKNOWN_OUTCOMES};
 use idem_core::protocol::{
-    Claim, ClaimReply, Complete, CompleteReply, Expected, InspectReply, List, Page, Release, ReleaseReply, Renew,
-    RenewReply, Resolve, ResolveReply, Status, Step, Stored,
+    Amend, AmendReply, Claim, ClaimReply, Complete, CompleteReply, Expected, InspectReply, List, Page, Reading,
+    Release, ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Status, Step, Stored,
 };
 use idem_core::store::{RecordStore, StoreError};
 use idem_core::{
@@ -303,15 +303,12 @@ async fn a_store_that_ignores_the_option_stays_blocked() {
 }
 
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "a released setting conflicts with the option")]
-async fn a_delay_above_one_day_and_a_release_retention_are_rejected() {
+async fn a_delay_above_one_day_is_rejected() {
     let day = SECOND * 86_400;
     let provider = Provider::default();
-    for (policy, delay) in [(Policy::new(), day + MILLISECOND), (Policy::new().release_retention(day), DELAY)] {
-        let error = idem_error(provider.call(call(&engine(policy)), delay, async { Ok(2) }).await);
-        assert_eq!(error.kind(), ErrorKind::Config);
-        assert!(format!("{error:?}").contains("`recover_after` must be at most one day"), "{error:?}");
-    }
+    let error = idem_error(provider.call(call(&engine(Policy::new())), day + MILLISECOND, async { Ok(2) }).await);
+    assert_eq!(error.kind(), ErrorKind::Config);
+    assert!(format!("{error:?}").contains("`recover_after` must be at most one day"), "{error:?}");
     assert_eq!(provider.counts(), (0, 0));
     assert_eq!(provider.call(call(&engine(Policy::new())), day, async { Ok(2) }).await, Ok(2));
 }
@@ -359,6 +356,14 @@ impl Store for Unaware {
 
     async fn resolve(&self, request: &Resolve) -> Result<ResolveReply, StoreError> {
         self.0.resolve(request).await
+    }
+
+    async fn amend(&self, request: &Amend) -> Result<AmendReply, StoreError> {
+        self.0.amend(request).await
+    }
+
+    async fn read(&self, identity: &Identity) -> Result<Reading, StoreError> {
+        self.0.read(identity).await
     }
 
     async fn inspect(&self, identity: &Identity) -> Result<InspectReply, StoreError> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use idem_core::protocol::{InspectReply, OnCrash, ResolveReply, Status};
+use idem_core::protocol::{AmendReply, Expected, InspectReply, OnCrash, ResolveReply, Status};
 use idem_core::{Attempt, Call, Engine, Error, ErrorKind, Errors, Fence, Identity, Key, Policy};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -82,13 +82,16 @@ async fn status(engine: &Engine) -> (Status, Fence) {
 }
 
 /// Frees the key as an operator would, with either `forget` or `run_again`.
-#[expect(deprecated, reason = "released methods keep their behavior")]
 async fn free(engine: &Engine, forget: bool) {
     let identity = identity();
     let (_, fence) = status(engine).await;
-    let result =
-        if forget { engine.forget(&identity, fence).await } else { engine.resolve(&identity, fence).run_again().await };
-    assert_eq!(result.expect("a reply"), ResolveReply::Resolved);
+    if forget {
+        let InspectReply::Known(known) = engine.inspect(&identity).await.expect("a reply") else { panic!("no record") };
+        let reply = engine.amend(&identity, Expected::of(&known)).forget().await;
+        assert!(matches!(reply, Ok(AmendReply::Amended(_))), "{reply:?}");
+    } else {
+        assert_eq!(engine.resolve(&identity, fence).run_again().await, Ok(ResolveReply::Resolved));
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -288,22 +291,22 @@ async fn an_exhausted_key_runs_again_once_an_operator_frees_it() {
 }
 
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "released methods keep their behavior")]
-async fn forget_frees_a_finished_key_but_a_running_one_needs_forget_running() {
+async fn forget_frees_a_running_key_only_if_it_is_expected_to_be_running() {
     let engine = engine(POLICY);
-    assert_eq!(engine.forget_running(&identity(), Fence::new(1)).await.expect("a reply"), ResolveReply::Absent);
+    let forget = async |expected| engine.amend(&identity(), expected).forget().await.expect("a reply");
+    assert_eq!(forget(Expected::InFlight(Fence::new(1))).await, AmendReply::Absent);
     assert_eq!(attempt(pay(&engine)).await, Ok((1, false)));
     let (_, fence) = status(&engine).await;
-    assert_eq!(engine.forget_running(&identity(), Fence::new(1)).await.expect("a reply"), ResolveReply::Changed);
-    assert_eq!(engine.forget(&identity(), fence).await.expect("a reply"), ResolveReply::Resolved);
+    assert_eq!(forget(Expected::Completed(Fence::new(1))).await, AmendReply::Changed);
+    assert!(matches!(forget(Expected::Completed(fence)).await, AmendReply::Amended(_)));
     let running = pay(&engine).run(async |_| {
         let (_, fence) = status(&engine).await;
-        assert_eq!(engine.forget(&identity(), fence).await.expect("a reply"), ResolveReply::Running);
-        assert_eq!(engine.forget_running(&identity(), fence).await.expect("a reply"), ResolveReply::Resolved);
+        assert_eq!(forget(Expected::Unknown(fence)).await, AmendReply::Running);
+        assert!(matches!(forget(Expected::InFlight(fence)).await, AmendReply::Amended(_)));
         std::future::pending::<Result<u32, Error>>().await
     });
     assert_eq!(running.await.expect_err("the body is cancelled").kind(), ErrorKind::LeaseLost);
-    assert_eq!(attempt(pay(&engine)).await, Ok((1, true)));
+    assert_eq!(attempt(pay(&engine)).await, Ok((1, false)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use axum::routing::post;
 use axum::{Extension, Json, Router};
 use idem::http::{IdempotencyLayer, Problem, Verdict};
 use idem::queue::Rules;
-use idem::{Attempt, Engine, ErrorKind, OnCrash, Policy, idempotent};
+use idem::{Attempt, Engine, ErrorKind, OnCrash, Policy, ProviderReply, idempotent};
 use serde::{Deserialize, Serialize};
 
 use super::provider::{PayError, Provider};
@@ -142,19 +142,19 @@ impl Payments {
         Ok(self.provider.receipt())
     }
 
-    #[expect(deprecated, reason = "`with_provider_key` must keep working")]
     async fn send(&self, card: &str) -> Result<String, PayError> {
         let attempt = Attempt::current();
         let request = |key| self.provider.charge(Some(key), card);
         match self.protection {
             Protection::ProviderKey | Protection::LookupAndProviderKey => {
-                attempt
-                    .with_provider_key("production/charge", request, |error| matches!(error, PayError::Declined))
-                    .await
+                attempt.with_stable_provider_key("production/charge", request, classify).await
             }
             Protection::KeyPerRejection => {
-                let is_rejected = |error: &_| matches!(error, PayError::Declined | PayError::Unreachable);
-                attempt.with_provider_key("charge", request, is_rejected).await
+                let classify = |error: &_| match error {
+                    PayError::Unreachable => ProviderReply::Declined,
+                    other => classify(other),
+                };
+                attempt.with_stable_provider_key("charge", request, classify).await
             }
             Protection::ConstantKey => request(attempt.downstream_key("charge")).await,
             Protection::KeyPerAttempt => request(attempt.downstream_key(&attempt.number().to_string())).await,
@@ -178,6 +178,15 @@ impl Payments {
         };
         let handler = async |State(payments): State<Self>, Json(order): Json<Order>| payments.send(&order.card).await;
         Router::new().route("/", post(handler).route_layer(layer)).with_state(self.clone())
+    }
+}
+
+/// This provider's errors do not tell a saved failure from a timeout, so its key also changes after a lost request.
+pub(super) fn classify(error: &PayError) -> ProviderReply {
+    match error {
+        PayError::Declined => ProviderReply::Declined,
+        PayError::Provider => ProviderReply::Failed,
+        _ => ProviderReply::Unknown,
     }
 }
 

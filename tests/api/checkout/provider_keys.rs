@@ -6,7 +6,7 @@ use std::time::Duration;
 use idem::{Attempt, Engine, ErrorKind, Policy, RedisStore};
 use test_support::RedisServer;
 
-use super::payments::{Order, Payments, Protection};
+use super::payments::{Order, Payments, Protection, classify};
 use super::provider::{Event, PayError};
 
 async fn pay(engine: &Engine, payments: &Payments, card: &str, event: Event) -> Result<String, PayError> {
@@ -16,14 +16,13 @@ async fn pay(engine: &Engine, payments: &Payments, card: &str, event: Event) -> 
 }
 
 /// Returns the key that a request gets under `label`, and fails that request with `error`.
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 async fn key(attempt: &Attempt, label: &str, error: PayError) -> String {
     let mut sent = String::new();
     let request = |key| {
         sent = key;
         async { Err::<(), _>(error) }
     };
-    attempt.with_provider_key(label, request, |error| *error == PayError::Declined).await.expect_err("it fails");
+    attempt.with_stable_provider_key(label, request, classify).await.expect_err("it fails");
     sent
 }
 
@@ -64,7 +63,7 @@ async fn a_lookup_sees_the_old_key_and_changes_it_once() {
         };
         assert_eq!(call.run(body).await, Err(PayError::Provider));
     }
-    assert_eq!(keys.take(), ["charge", "charge", "fee", "charge", "charge-1", "charge-1", "fee-2"]);
+    assert_eq!(keys.take(), ["charge", "charge", "fee", "charge", "charge-1", "charge-1", "fee-1"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +100,6 @@ async fn a_store_that_loses_everything_leads_back_to_the_same_keys() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 async fn a_decline_is_not_reported_until_the_key_has_changed() {
     let server = RedisServer::start().unwrap();
     // The write is retried for three timeouts.
@@ -114,7 +112,7 @@ async fn a_decline_is_not_reported_until_the_key_has_changed() {
             limit_memory("1");
             Err::<(), _>(PayError::Declined)
         };
-        let result = attempt.with_provider_key("charge", request, |_| true).await;
+        let result = attempt.with_stable_provider_key("charge", request, classify).await;
         limit_memory("0");
         result
     };

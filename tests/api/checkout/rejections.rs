@@ -1,7 +1,7 @@
 //! Recording that a payment did not happen.
 
 use idem::admin::{InspectReply, Key, ResolveReply, Status};
-use idem::{Engine, Error, ErrorKind, Fallback, Fence, Identity, RedisStore};
+use idem::{Engine, Error, ErrorKind, Fallback, Fence, Identity, ProviderReply, RedisStore};
 use test_support::RedisServer;
 
 const LABEL: &str = "production/charge";
@@ -11,7 +11,6 @@ fn identity(order: &str) -> Identity {
 }
 
 /// Makes a call whose request fails with a 500, and returns the suffix of the key that it sent.
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 async fn fail(engine: &Engine, order: &str, cents: u64, at_most_once: bool) -> Result<String, ErrorKind> {
     let mut call = engine.operation("pay").key(order).fingerprint(&cents);
     if at_most_once {
@@ -23,7 +22,7 @@ async fn fail(engine: &Engine, order: &str, cents: u64, at_most_once: bool) -> R
             suffix = key.replace(&attempt.downstream_key(LABEL), "");
             async { Err::<(), Option<Error>>(None) }
         };
-        attempt.with_provider_key(LABEL, request, |_| false).await
+        attempt.with_stable_provider_key(LABEL, request, |_| ProviderReply::Failed).await
     };
     match call.run(body).await {
         Err(Some(error)) => Err(error.kind()),

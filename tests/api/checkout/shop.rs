@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use idem::Engine;
 
-use self::recipe::{ChangingKey, StableKey};
+use self::recipe::StableKey;
 use self::world::example::provider::Fault;
 use self::world::tries::{Tries, WithoutLookup};
 use self::world::{WAIT, World, example, identity, listings, shop, status, survive};
@@ -78,7 +78,6 @@ async fn two_events_never_break_the_examples_order_or_refund() {
     assert!(explore::<orders::Orders>(2).await > 10);
     assert!(explore::<refunds::Refunds>(2).await > 10);
     assert!(explore::<returns::Returns>(2).await > 10);
-    assert!(explore::<returns::Returns<ChangingKey>>(2).await > 10);
     assert!(explore::<keys::Keys<StableKey>>(2).await > 10);
     assert!(explore::<Tries>(2).await > 10);
     assert!(explore::<Tries<WithoutLookup>>(2).await > 10);
@@ -104,13 +103,6 @@ async fn four_events_never_repeat_a_refund_that_the_scanning_job_settles_or_leav
     let states = explore::<refunds::Refunds>(4).await;
     println!("{states} states");
     assert!(states > 50, "{states}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn four_events_never_repeat_a_refund_under_with_provider_key_or_leave_it_unpaid() {
-    let states = explore::<returns::Returns<ChangingKey>>(4).await;
-    println!("{states} states");
-    assert!(states > 200, "{states}");
 }
 
 #[tokio::test(start_paused = true)]

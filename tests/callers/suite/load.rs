@@ -11,13 +11,14 @@ use tokio::time::timeout;
 use crate::shop::{AMPLE, Shop, provider};
 use crate::stores::Backend;
 
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 pub(crate) async fn a_job_runs_a_wide_batch_beside_other_calls(backend: &Backend) {
     let shop = &Shop::open(backend, AMPLE);
     let job = shop.call(("payouts", 1), |attempt: Attempt| async move {
         join_all((0..300).map(|order| shop.charge(order))).await;
         let sellers: Vec<_> = (0..200).map(|seller| format!("seller-{seller}")).collect();
-        try_join_all(sellers.iter().map(|seller| attempt.with_provider_key(seller, |_| provider(), |_| false))).await?;
+        let classify = |_: &_| idem::ProviderReply::Unknown;
+        let payouts = sellers.iter().map(|seller| attempt.with_stable_provider_key(seller, |_| provider(), classify));
+        try_join_all(payouts).await?;
         Ok(())
     });
     let others = stream::iter(0..50).for_each_concurrent(5, |order| shop.mail(order));

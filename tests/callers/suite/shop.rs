@@ -77,10 +77,10 @@ impl Shop {
         self.call(("mail", order), |_| provider()).await;
     }
 
-    #[expect(deprecated, reason = "`with_provider_key` must keep working")]
     pub(crate) async fn refund(&self, order: u32) {
-        let body =
-            |attempt: Attempt| async move { attempt.with_provider_key("refund", |_| provider(), |_| false).await };
+        let body = |attempt: Attempt| async move {
+            attempt.with_stable_provider_key("refund", |_| provider(), |_| idem::ProviderReply::Unknown).await
+        };
         self.call(("refund", order), body).await;
     }
 

@@ -2,7 +2,7 @@
 
 use idem_core::Store;
 use idem_core::conformance::Intent;
-use idem_core::protocol::{ClaimReply, Complete, CompleteReply};
+use idem_core::protocol::{ClaimReply, Complete, CompleteReply, InspectReply};
 use idem_core::record::Corrupt;
 use idem_core::store::StoreError;
 use idem_redis::{RedisStore, RedisStoreBuilder};
@@ -42,7 +42,7 @@ async fn commands_of_a_completion(store: &RedisStore, server: &RedisServer) -> V
     let monitor = Monitor::start(server).unwrap();
     assert_eq!(store.complete(&complete).await.unwrap(), CompleteReply::Completed);
     let names = monitor.client_commands().unwrap().iter().map(Command::name).collect();
-    assert_eq!(store.record(&complete.identity).await.unwrap(), Some(complete.finished()));
+    assert_eq!(store.read(&complete.identity).await.unwrap().record, Some(complete.finished()));
     assert!((1..=60_000).contains(&server.command(&["PTTL", &key(&complete)]).unwrap().int().unwrap()));
     names
 }
@@ -95,10 +95,10 @@ async fn a_key_of_another_type_is_not_overwritten() {
     for store in stores(&server.url()) {
         let complete = claimed(&store).await;
         run(&server, &format!("DEL {}", key(&complete)));
-        assert_eq!(store.record(&complete.identity).await.unwrap(), None);
+        assert_eq!(store.read(&complete.identity).await.unwrap().record, None);
         run(&server, &format!("RPUSH {} item", key(&complete)));
         assert_eq!(store.complete(&complete).await.unwrap(), CompleteReply::Corrupt(Corrupt::ForeignType));
-        assert!(matches!(store.record(&complete.identity).await, Err(StoreError::Corrupt(Corrupt::ForeignType))));
+        assert_eq!(store.read(&complete.identity).await.unwrap().reply, InspectReply::Corrupt(Corrupt::ForeignType));
     }
 }
 

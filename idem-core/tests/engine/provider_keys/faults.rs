@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use idem_core::protocol::{self, Claim, ClaimReply, Complete, CompleteReply};
 use idem_core::store::{StoreError, Transaction};
-use idem_core::{Engine, Error, ErrorKind, Policy, StoreErrorKind};
+use idem_core::{Engine, Error, ErrorKind, Policy, ProviderReply, StoreErrorKind};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{LABEL, PayError, decline, identity, key, payment, reject, send, sent, time_out};
+use super::{LABEL, PayError, decline, fail, identity, key, payment, reject, send, sent};
 use crate::support::confirming::{Confirming, LEVEL, Wait};
 use crate::support::scripted::{Fault, Scripted};
 use crate::support::server::{SECOND, Server, call, results};
@@ -19,12 +19,11 @@ use crate::support::server::{SECOND, Server, call, results};
 const UNAVAILABLE: ErrorKind = ErrorKind::Store(StoreErrorKind::Unavailable);
 
 /// Starts `count` refunds, whose bodies all ask for their provider keys at `start`.
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 fn refunds(engine: &Engine, count: usize, start: Instant) -> Vec<JoinHandle<Result<(), Error>>> {
     let refund = |number: usize| {
         tokio::spawn(engine.operation("refund").key(&number).at_most_once().run(async move |attempt| {
             sleep_until(start).await;
-            attempt.with_provider_key(LABEL, |_| async { Ok(()) }, |_| false).await
+            attempt.with_stable_provider_key(LABEL, |_| async { Ok(()) }, |_| ProviderReply::Unknown).await
         }))
     };
     (0..count).map(refund).collect()
@@ -60,12 +59,17 @@ async fn a_shed_read_is_retried_for_thirty_timeouts_under_overload_and_three_in_
 }
 
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 async fn a_job_with_many_provider_keys_does_not_starve_other_calls() {
     for is_nested in [false, true] {
         let engine = Server::new(4, 5).engine(Policy::new());
         let pay = async |attempt: idem_core::Attempt, seller: u32| {
-            attempt.with_provider_key(&seller.to_string(), |_| async { Ok::<_, Error>(()) }, |_| false).await
+            attempt
+                .with_stable_provider_key(
+                    &seller.to_string(),
+                    |_| async { Ok::<_, Error>(()) },
+                    |_| ProviderReply::Unknown,
+                )
+                .await
         };
         let job = engine.operation("payouts").key(&1).run(async |attempt| {
             let payouts = stream::iter(0..3000).map(async |seller| {
@@ -131,15 +135,15 @@ async fn a_provider_key_does_not_wait_for_unpolled_calls_that_hold_every_slot() 
 #[tokio::test(start_paused = true)]
 async fn a_retried_request_advances_the_key_exactly_once() {
     for fault in [Fault::Refused, Fault::LostReply, Fault::Delayed(2 * SECOND)] {
-        // The payment reads the finding, and reads and writes the counter both before and after its decline.
-        for position in 0..5 {
+        // The payment reads the finding and the mark, and reads and writes the counter before and after its decline.
+        for position in 0..6 {
             let store = Scripted::default();
             let engine = Engine::new(store.clone());
-            assert_eq!(time_out(&engine).await, Ok(key(0)));
+            assert_eq!(fail(&engine).await, Ok(key(0)));
             reject(&engine).await;
             store.script(repeat_n(Fault::None, position).chain([fault; 3]));
             assert_eq!(decline(&engine).await, Ok(key(1)), "{fault:?} at {position}");
-            assert_eq!(store.requests(), 8, "{fault:?} at {position}");
+            assert_eq!(store.requests(), 9, "{fault:?} at {position}");
             assert_eq!(decline(&engine).await, Ok(key(2)), "{fault:?} at {position}");
         }
     }

@@ -1,20 +1,11 @@
 //! `with_stable_provider_key` changes a key only after the provider has responded to it.
 
 use idem_core::protocol::{Expected, InspectReply, ResolveReply};
-use idem_core::{Attempt, Engine, Errors, Fallback, Identity, Key, ProviderReply};
+use idem_core::{Engine, Errors, Fallback, Identity, Key};
 
-use super::PayError::{self, Declined, Failed, TimedOut};
-use super::{LABEL, Respond, identity, is_declined, key, payment, record, reject, sent, time_out};
+use super::PayError::{Declined, Failed, TimedOut};
+use super::{LABEL, Respond, identity, is_declined, key, payment, record, reject, send, sent};
 use crate::support::scripted::{Fault, Scripted};
-
-async fn send(attempt: &Attempt, respond: Respond) -> Result<(), PayError> {
-    let classify = |error: &PayError| match error {
-        Declined(_) => ProviderReply::Declined,
-        Failed(_) => ProviderReply::Failed,
-        _ => ProviderReply::Unknown,
-    };
-    attempt.with_stable_provider_key(LABEL, async |key| Err(respond(key)), classify).await
-}
 
 /// Makes a call whose lookup, if it has one, finds nothing. Returns the key that it has sent.
 async fn pay(engine: &Engine, respond: Respond) -> String {
@@ -27,8 +18,12 @@ async fn run_again(engine: &Engine) {
     assert_eq!(reply, Ok(ResolveReply::Resolved));
 }
 
+fn counter() -> Identity {
+    Identity::new("idem.provider_key", None, &Key::of(&key(0)).expect("a key"))
+}
+
 async fn lose_counter(engine: &Engine) {
-    let counter = Identity::new("idem.provider_key", None, &Key::of(&key(0)).expect("a key"));
+    let counter = counter();
     let Ok(InspectReply::Known(known)) = engine.inspect(&counter).await else { panic!("no counter") };
     engine.amend(&counter, Expected::of(&known)).erase().await.expect("a reply");
 }
@@ -74,17 +69,19 @@ async fn a_failed_key_stays_until_a_finding_that_follows_the_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_other_method_does_not_apply_a_finding_that_has_left_the_key_unchanged() {
+async fn a_finding_that_leaves_the_key_unchanged_is_used_up() {
+    // `with_provider_key` of release 0.1.21 advances a counter whose fencing token is lower than the finding's.
     for declines in 0..2 {
         let engine = Engine::in_memory();
         for _ in 0..declines {
             pay(&engine, Declined).await;
         }
-        assert_eq!(time_out(&engine).await, Ok(key(declines)));
+        assert_eq!(pay(&engine, TimedOut).await, key(declines));
         reject(&engine).await;
         assert_eq!(pay(&engine, TimedOut).await, key(declines));
-        run_again(&engine).await;
-        assert_eq!(time_out(&engine).await, Ok(key(declines)));
+        let counter = engine.read(&counter()).await.expect("a reply").record.expect("a counter");
+        let stored: serde_json::Value = counter.state.kept().expect("a value").1.decode().expect("JSON");
+        assert_eq!(stored["fence"], record(&engine).await.fence.get());
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use idem_core::{Attempt, Error};
+use idem_core::{Attempt, Error, ProviderReply};
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::{Instant, sleep};
 
@@ -38,6 +38,7 @@ pub(super) struct Receipt {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Failure {
     Timeout,
+    ServerError,
     Declined,
     Final {
         source: usize,
@@ -146,13 +147,13 @@ pub(super) async fn run(running: &Running, attempt: Attempt) -> Result<Receipt, 
             Ok(())
         }
         _ if running.operation().has(Setting::ProviderKey) => {
-            with_provider_key(running, &attempt, LABEL, |key| charge(running, Some(key))).await
+            send_with_key(running, &attempt, LABEL, |key| charge(running, Some(key))).await
         }
         _ => charge(running, None).await,
     };
     let exit = match result {
         Ok(()) => Some(BodyExit::Succeeded),
-        Err(Failure::Timeout) => Some(BodyExit::Failed),
+        Err(Failure::Timeout | Failure::ServerError) => Some(BodyExit::Failed),
         Err(Failure::Declined) => Some(BodyExit::Rejected),
         Err(Failure::Final { .. }) => Some(BodyExit::Kept),
         Err(Failure::InDoubt) => Some(BodyExit::InDoubt),
@@ -162,16 +163,20 @@ pub(super) async fn run(running: &Running, attempt: Attempt) -> Result<Receipt, 
     result.map(|()| Receipt::new(running.index, running.operation()))
 }
 
-/// Calls `Attempt::with_provider_key`, and records it if that fails.
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
-async fn with_provider_key<F: Future<Output = Result<(), Failure>>>(
+/// Calls `Attempt::with_stable_provider_key`, and records it if that fails.
+async fn send_with_key<F: Future<Output = Result<(), Failure>>>(
     running: &Running,
     attempt: &Attempt,
     label: &str,
     request: impl FnOnce(String) -> F,
 ) -> Result<(), Failure> {
     let since = running.now();
-    let result = attempt.with_provider_key(label, request, |error| matches!(error, Failure::Declined)).await;
+    let classify = |error: &Failure| match error {
+        Failure::Declined => ProviderReply::Declined,
+        Failure::ServerError => ProviderReply::Failed,
+        _ => ProviderReply::Unknown,
+    };
+    let result = attempt.with_stable_provider_key(label, request, classify).await;
     if let Err(Failure::Idem(_)) = result {
         running.update_body(|body| body.exit = BodyExit::LacksProviderKey(since));
     }
@@ -183,7 +188,7 @@ async fn pay_out(running: &Running, attempt: &Attempt, size: u32, width: u32) ->
         work(running.operation().body).await;
         Ok(())
     };
-    let pay = |item: u32| async move { with_provider_key(running, attempt, &format!("item {item}"), send).await };
+    let pay = |item: u32| async move { send_with_key(running, attempt, &format!("item {item}"), send).await };
     stream::iter(0..size).map(Ok).try_for_each_concurrent(width as usize, pay).await
 }
 
@@ -200,7 +205,8 @@ async fn charge(running: &Running, key: Option<String>) -> Result<(), Failure> {
     };
     work(time / 2).await;
     match (response, plan) {
-        (Response::ServerError, _) | (Response::Charged(_), Plan::LosesReply) => Err(Failure::Timeout),
+        (Response::ServerError, _) => Err(Failure::ServerError),
+        (Response::Charged(_), Plan::LosesReply) => Err(Failure::Timeout),
         (Response::Declined, Plan::FailsForGood) => Err(Failure::Final { source: running.index }),
         (Response::Declined, _) => Err(Failure::Declined),
         (Response::Charged(_), Plan::IsInDoubt) => Err(Failure::InDoubt),
@@ -214,14 +220,15 @@ async fn charge(running: &Running, key: Option<String>) -> Result<(), Failure> {
 }
 
 /// Looks the order up at the provider, by its provider key if it has one.
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 pub(super) async fn recover(running: &Running) -> Result<Option<Receipt>, Failure> {
     let now = running.now();
     running.update(|call| call.lookup = Some(Lookup { period: now..now, finding: None, has_returned: false }));
     let _end = OnDrop(|| running.update_lookup(|lookup| lookup.period.end = running.now()));
 
     let result = if running.operation().has(Setting::ProviderKey) {
-        Attempt::current().with_provider_key(LABEL, |key| look_up(running, Some(key)), |_| false).await
+        Attempt::current()
+            .with_stable_provider_key(LABEL, |key| look_up(running, Some(key)), |_| ProviderReply::Unknown)
+            .await
     } else {
         look_up(running, None).await
     };

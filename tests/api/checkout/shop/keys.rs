@@ -225,19 +225,19 @@ async fn a_500_that_is_hidden_or_whose_mark_is_lost_takes_one_more_wait() {
 
 #[tokio::test(start_paused = true)]
 #[should_panic = "two requests can move the money"]
-async fn with_provider_key_fails_the_check_if_a_request_outlasts_the_wait() {
+async fn a_changing_key_fails_the_check_if_a_request_outlasts_the_wait() {
     replay::<Keys<ChangingKey>>(&[STALL, Event::Job(None)]).await;
 }
 
 #[tokio::test(start_paused = true)]
 #[should_panic = "two requests can move the money"]
-async fn with_provider_key_fails_the_check_if_the_stores_clock_jumps() {
+async fn a_changing_key_fails_the_check_if_the_stores_clock_jumps() {
     replay::<Keys<ChangingKey>>(&[STALL, Event::JobAfterClockJump]).await;
 }
 
 #[tokio::test(start_paused = true)]
 #[should_panic = "two requests can move the money"]
-async fn with_provider_key_fails_the_check_after_a_wrong_rejection() {
+async fn a_changing_key_fails_the_check_after_a_wrong_rejection() {
     let mut shop = replay::<Keys<ChangingKey>>(&[STALL, Event::Reject]).await;
     shop.run_job(None).await;
     shop.apply(Event::PendingSucceeds).await;

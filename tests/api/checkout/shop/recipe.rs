@@ -1,49 +1,33 @@
-//! The example's refund, and its predecessor with `with_provider_key`, which users have copied.
+//! The example's refund, and a mistake that the checks must find.
 
-use idem::idempotent;
+use idem::{Attempt, ProviderReply, idempotent};
 
-use super::example::db::Return;
 use super::example::error::ShopError;
 use super::example::refunds::Requested;
 use super::example::shop::Shop;
 
 pub(super) trait Recipe {
-    async fn refund_return(shop: &Shop, row: &Return) -> Result<Requested, ShopError>;
-
     async fn refund_open_returns(shop: &Shop) -> Result<(), ShopError>;
 }
 
 /// The example as it is.
 pub(super) struct StableKey;
 
-/// Every empty lookup changes the provider key.
+/// It reports a timeout as a saved failure, so every empty lookup changes the provider key.
 pub(super) struct ChangingKey;
 
 impl Recipe for StableKey {
-    async fn refund_return(shop: &Shop, row: &Return) -> Result<Requested, ShopError> {
-        shop.refund_return(row).await
-    }
-
     async fn refund_open_returns(shop: &Shop) -> Result<(), ShopError> {
         shop.refund_open_returns().await
     }
 }
 
 impl Recipe for ChangingKey {
-    async fn refund_return(shop: &Shop, row: &Return) -> Result<Requested, ShopError> {
-        shop.db.insert_return(row).await?;
-        let result = shop.refund_with_changing_key(&row.payment, row.number, row.cents).await;
-        match &result {
-            Ok(_) => shop.db.close_return(row).await?,
-            Err(ShopError::Refused) => shop.db.flag_return(row).await?,
-            Err(_) => {}
-        }
-        result
-    }
-
     async fn refund_open_returns(shop: &Shop) -> Result<(), ShopError> {
         for row in shop.db.open_returns().await? {
-            Self::refund_return(shop, &row).await.ok();
+            if shop.refund_with_changing_key(&row.payment, row.number, row.cents).await.is_ok() {
+                shop.db.close_return(&row).await?;
+            }
         }
         Ok(())
     }
@@ -64,7 +48,9 @@ impl Shop {
         if let Some(earlier) = self.book_earlier(payment, number).await? {
             return Ok(earlier);
         }
-        let refund = self.send_request(payment, number, cents).await?;
+        let request = |key| self.provider.refund(key, payment, number, cents);
+        let attempt = Attempt::current();
+        let refund = attempt.with_stable_provider_key("production/refund", request, |_| ProviderReply::Failed).await?;
         self.db.record_refund(&refund).await?;
         Ok(refund.into())
     }

@@ -2,7 +2,6 @@
 //! too. As with that job, a second refund is only possible if a request receives a 500 and then completes after the
 //! recovery delay.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +14,6 @@ use super::example::db::Return;
 use super::example::error::ShopError;
 use super::example::provider::{Endpoint, Fault};
 use super::example::refunds::Requested;
-use super::recipe::{Recipe, StableKey};
 use super::refunds::{self, Refunds, TOTAL};
 use super::{FAULTS, WAIT, World, hang_up, replay, status, survive};
 
@@ -41,8 +39,7 @@ pub(super) enum Event {
     Other(refunds::Event),
 }
 
-pub(super) struct Returns<R = StableKey> {
-    recipe: PhantomData<R>,
+pub(super) struct Returns {
     world: Refunds,
     /// The first return, which is the only one that the shop accepts.
     stored: Option<Return>,
@@ -50,7 +47,7 @@ pub(super) struct Returns<R = StableKey> {
     slow: Option<(JoinHandle<()>, Instant)>,
 }
 
-impl<R: Recipe> World for Returns<R> {
+impl World for Returns {
     type Event = Event;
 
     fn events() -> Vec<Event> {
@@ -77,7 +74,7 @@ impl<R: Recipe> World for Returns<R> {
     }
 
     async fn new() -> Self {
-        Self { recipe: PhantomData, world: Refunds::new().await, stored: None, slow: None }
+        Self { world: Refunds::new().await, stored: None, slow: None }
     }
 
     async fn apply(&mut self, event: Event) {
@@ -95,7 +92,7 @@ impl<R: Recipe> World for Returns<R> {
             Event::Excessive(_) => drop(self.accept(TOTAL + 1).await),
             Event::Hangup => {
                 let row = self.row(self.world.cents);
-                hang_up(&self.world.engine, R::refund_return(&self.world.shop, &row)).await;
+                hang_up(&self.world.engine, self.world.shop.refund_return(&row)).await;
             }
             Event::EarlyJob => self.run_job((DELAY / 2).saturating_sub(Duration::from_secs(1))).await,
             Event::Job | Event::JobWithFault(..) => self.run_job(WAIT).await,
@@ -153,7 +150,7 @@ impl<R: Recipe> World for Returns<R> {
     }
 }
 
-impl<R: Recipe> Returns<R> {
+impl Returns {
     fn row(&mut self, cents: i64) -> Return {
         let row = Return { payment: self.world.payment.clone(), number: 1, cents };
         self.stored.get_or_insert_with(|| row.clone());
@@ -162,7 +159,7 @@ impl<R: Recipe> Returns<R> {
 
     async fn accept(&mut self, cents: i64) -> Option<Result<Requested, ShopError>> {
         let row = self.row(cents);
-        let result = survive(&self.world.engine, R::refund_return(&self.world.shop, &row)).await;
+        let result = survive(&self.world.engine, self.world.shop.refund_return(&row)).await;
         match &result {
             Some(Ok(requested)) => {
                 let books = self.world.recorded().await;
@@ -177,7 +174,7 @@ impl<R: Recipe> Returns<R> {
 
     async fn run_job(&self, pause: Duration) {
         sleep(pause).await;
-        let job = survive(&self.world.engine, R::refund_open_returns(&self.world.shop)).await;
+        let job = survive(&self.world.engine, self.world.shop.refund_open_returns()).await;
         job.transpose().expect("the returns");
     }
 

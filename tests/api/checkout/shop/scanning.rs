@@ -1,8 +1,8 @@
-//! The refund without `recover_after`, and the job that scans the store for it. Users have copied both.
+//! The refund without `recover_after`, and the job that scans the store for it.
 
 use std::time::Duration;
 
-use idem::{Attempt, Engine, Fence, Identity, idempotent};
+use idem::{Attempt, Engine, Fence, Identity, ProviderReply, idempotent};
 
 use super::example::error::ShopError;
 use super::example::payment::Refund;
@@ -42,13 +42,14 @@ impl Shop {
         Ok(refunds.into_iter().find(|refund| refund.number == Some(number)))
     }
 
-    #[expect(deprecated, reason = "`with_provider_key` must keep working")]
-    pub(super) async fn send_request(&self, payment: &str, number: i32, cents: i64) -> Result<Refund, ShopError> {
+    async fn send_request(&self, payment: &str, number: i32, cents: i64) -> Result<Refund, ShopError> {
         let request = |key| self.provider.refund(key, payment, number, cents);
-        // Only the provider's own refusal proves that a key has moved no money.
-        let is_refused = |error: &ShopError| matches!(error, ShopError::Refused);
-        let attempt = Attempt::current();
-        attempt.with_provider_key("production/refund", request, is_refused).await
+        let classify = |error: &ShopError| match error {
+            ShopError::Refused => ProviderReply::Declined,
+            ShopError::Failed => ProviderReply::Failed,
+            _ => ProviderReply::Unknown,
+        };
+        Attempt::current().with_stable_provider_key("production/refund", request, classify).await
     }
 
     /// Resolves the refunds whose outcome is unknown and that are at least `age` old.

@@ -201,14 +201,14 @@ async fn a_witness_that_a_duplicate_has_written_again_reveals_the_flush() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "`with_provider_key` must keep working")]
 async fn a_counter_that_another_process_extends_does_not_turn_the_flush_of_another_database_into_an_incident() {
     let server = server();
     let replica = idem::Engine::new(RedisStore::from_url(&server.url()).unwrap());
     let pay = async |retention: u64, reply: anyhow::Result<()>| {
         let policy = idem::Policy::new().retention(Duration::from_millis(retention));
         let call = replica.operation("pay").policy(policy).key("order");
-        call.run(async |attempt| attempt.with_provider_key("charge", async |_| reply, |_| true).await).await
+        let classify = |_: &anyhow::Error| idem::ProviderReply::Declined;
+        call.run(async |attempt| attempt.with_stable_provider_key("charge", async |_| reply, classify).await).await
     };
     pay(DAY, Err(anyhow::anyhow!("declined"))).await.unwrap_err();
     let watcher = Watcher::of(&server).await;
