@@ -86,10 +86,6 @@ impl Broker for Mock {
         }
     }
 
-    async fn redrive(&self, limit: usize) -> usize {
-        Kafka::new(&self.config, "q").unwrap().redrive(limit).await.unwrap()
-    }
-
     async fn redrive_with(&self, redrive: Redrive) -> RedriveReport {
         Kafka::new(&self.config, "q").unwrap().redrive_with(redrive).await.unwrap()
     }

@@ -1,7 +1,6 @@
 //! Tests of the rules, the consumer, the adapters and the outbox.
 
 #![cfg(test)]
-#![allow(deprecated, reason = "the deprecated `redrive` methods must keep working")]
 
 mod consumer;
 #[cfg(feature = "rdkafka")]

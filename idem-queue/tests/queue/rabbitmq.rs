@@ -137,10 +137,6 @@ impl Broker for Rabbit {
         }
     }
 
-    async fn redrive(&self, limit: usize) -> usize {
-        self.open("").await.redrive(limit).await.unwrap()
-    }
-
     async fn redrive_with(&self, redrive: Redrive) -> RedriveReport {
         self.open("").await.redrive_with(redrive).await.unwrap()
     }

@@ -72,10 +72,6 @@ impl Broker for Streams {
         self.query::<()>(if reject { "SET q:g:dead wrong-type" } else { "DEL q:g:dead" }).await;
     }
 
-    async fn redrive(&self, limit: usize) -> usize {
-        self.open("q", 3000).await.redrive(limit).await.unwrap()
-    }
-
     async fn redrive_with(&self, redrive: Redrive) -> RedriveReport {
         self.open("q", 3000).await.redrive_with(redrive).await.unwrap()
     }

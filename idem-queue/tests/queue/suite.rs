@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
 
 use futures_util::future::{TryFutureExt as _, join_all, try_join_all};
 use idem::{Engine, RedisStore};
@@ -38,10 +39,22 @@ pub(crate) trait Broker {
     async fn dead_letter_source(&self) -> impl Source;
     async fn publish(&self, messages: &[Message]);
     async fn reject_dead_letters(&self, reject: bool);
-    async fn redrive(&self, limit: usize) -> usize;
     async fn redrive_with(&self, redrive: Redrive) -> RedriveReport;
     /// Returns how many messages a new consumer would receive.
     async fn backlog(&self) -> usize;
+
+    /// Moves up to `limit` dead letters of any reason and age, and returns how many it moved.
+    async fn redrive(&self, limit: usize) -> usize {
+        self.redrive_with(everything().limit(limit)).await.total_selected()
+    }
+}
+
+/// Selects the dead letters of every reason and age.
+pub(crate) fn everything() -> Redrive {
+    let defaults = ["unparsable", "permanent", "max_failures", "crashed", "invalid_key"];
+    let recorded =
+        ["mismatch", "unknown_outcome", "exhausted", "corrupt", "undecodable", "result_not_kept", "unrecorded"];
+    Redrive::new().reasons(defaults.into_iter().chain(recorded).chain(["other"])).newer_than(Duration::MAX)
 }
 
 macro_rules! shared_tests {

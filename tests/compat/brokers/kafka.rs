@@ -9,7 +9,7 @@ use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
 
-use crate::suite::next;
+use crate::suite::{everything, next};
 use crate::{ms, until};
 
 #[tokio::test]
@@ -32,7 +32,7 @@ async fn topics_groups_and_headers_of_3193f33_are_read_and_written() {
     .await;
     source.close().await.unwrap();
     // This finds the dead letter only if `q.dead` is also the default topic.
-    assert_eq!(Kafka::new(&config, "q").unwrap().redrive(1).await.unwrap(), 1);
+    assert_eq!(Kafka::new(&config, "q").unwrap().redrive_with(Redrive::new()).await.unwrap().total_selected(), 1);
 
     let client: BaseConsumer = config.set("group.id", "g.redrive").create().unwrap();
     let mut dead = TopicPartitionList::new();
@@ -96,7 +96,7 @@ async fn redrive_headers_and_crash_counts_of_37d4830_are_read_and_written() {
     assert_eq!(next(&source).await.message.id.as_deref(), Some("last"));
     source.close().await.unwrap();
 
-    assert_eq!(source.redrive(10).await.unwrap(), 2);
+    assert_eq!(source.redrive_with(everything()).await.unwrap().total_selected(), 2);
     for (topic, offset, header) in [
         ("q.dead", 2, "idem-dead-group=g"),
         ("q.dead", 2, "idem-dead-origin=q/0/0"),

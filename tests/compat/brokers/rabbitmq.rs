@@ -9,6 +9,7 @@ use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
 
 use crate::rabbitmq::SERVER;
+use crate::suite::everything;
 use crate::until;
 
 const HISTORY: &str = "2:3:1700000000000";
@@ -87,7 +88,7 @@ async fn queues_and_headers_of_3193f33_are_read_and_written() {
     ] {
         assert_eq!(dead.inner()[name], text(value), "{name}");
     }
-    assert!(source.redrive(1).await.is_ok_and(|moved| moved == 1));
+    assert_eq!(source.redrive_with(everything().limit(1)).await.unwrap().total_selected(), 1);
 }
 
 #[tokio::test]

@@ -128,10 +128,6 @@ impl Broker for Apache {
         self.configure(&self.dead_topic(), "max.message.bytes", if reject { "1" } else { "2000000" }).await;
     }
 
-    async fn redrive(&self, limit: usize) -> usize {
-        self.member().redrive(limit).await.unwrap()
-    }
-
     async fn redrive_with(&self, redrive: Redrive) -> RedriveReport {
         self.member().redrive_with(redrive).await.unwrap()
     }

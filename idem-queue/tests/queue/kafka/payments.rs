@@ -19,7 +19,7 @@ const KILLS: u32 = 8;
 /// Appends `<payment> <is_takeover>` to a list on another server, which stands in for the payment provider.
 #[idempotent(name = "kafka.charge", key = payment, lease = "2s")]
 async fn charge(provider: u16, payment: u32) -> Result<(), AppError> {
-    let entry = format!("{payment} {}", idem::attempt().is_takeover());
+    let entry = format!("{payment} {}", idem::Attempt::current().is_takeover());
     Client::connect(provider).unwrap().call(&["RPUSH", "charges", &entry]).unwrap();
     // Widens the window in which a kill falls between the side effect and its record.
     sleep(ms(15)).await;

@@ -5,7 +5,7 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::{Mock, PARTITIONS, next, ordered, started, take};
-use crate::suite::Broker;
+use crate::suite::{Broker, everything};
 
 fn member(broker: &Mock, group: &str, topic: &str) -> Kafka {
     Kafka::new(broker.config.clone().set("group.id", group), topic).unwrap()
@@ -13,6 +13,10 @@ fn member(broker: &Mock, group: &str, topic: &str) -> Kafka {
 
 async fn send(broker: &Mock, topic: &str, payload: &'static str) {
     KafkaPublisher::new(broker.config.create().unwrap()).publish(topic, &ordered([payload])).await.unwrap();
+}
+
+async fn redrive(source: &Kafka) -> usize {
+    source.redrive_with(everything()).await.unwrap().total_selected()
 }
 
 async fn reject(source: &Kafka) {
@@ -31,7 +35,7 @@ async fn groups_that_share_a_dead_letter_topic_redrive_only_their_own() {
     reject(&mail).await;
     assert_eq!([take(&mail).await, take(&billing).await], ["b", "a"]);
     reject(&billing).await;
-    assert_eq!([mail.redrive(9).await.unwrap(), billing.redrive(9).await.unwrap()], [1, 1]);
+    assert_eq!([redrive(&mail).await, redrive(&billing).await], [1, 1]);
     assert_eq!([take(&mail).await, take(&billing).await], ["a", "b"]);
 
     let dead = next(&audit).await.message;
@@ -45,7 +49,7 @@ async fn a_dead_letter_without_a_group_reaches_only_the_group_that_redrives_it()
     send(&broker, "q.dead", "old").await;
     let mail = started(member(&broker, "mail", "q")).await;
     let billing = started(member(&broker, "billing", "q")).await;
-    assert_eq!(mail.redrive(9).await.unwrap(), 1);
+    assert_eq!(redrive(&mail).await, 1);
     send(&broker, "q", "new").await;
     assert_eq!([take(&mail).await, take(&billing).await], ["old", "new"]);
 }
@@ -69,7 +73,7 @@ async fn a_redrive_topic_leaves_the_main_topic_untouched() {
     send(&broker, "q", "new").await;
     let mail = started(member(&broker, "mail", "q").redrive_topic("q.mail")).await;
     reject(&mail).await;
-    assert_eq!(mail.redrive(9).await.unwrap(), 2);
+    assert_eq!(redrive(&mail).await, 2);
     assert_eq!([take(&mail).await, take(&mail).await], ["old", "new"]);
     assert_eq!(broker.backlog().await, 1, "another group finds only the original");
     for topic in ["q", "q.dead", "^q"] {

@@ -87,7 +87,7 @@ async fn a_property_with_a_nul_survives_a_retry_a_dead_letter_and_a_redrive() {
 }
 
 #[tokio::test]
-async fn a_message_id_with_a_nul_moves_to_a_header_only_in_a_dead_letter() {
+async fn a_message_id_with_a_nul_survives_a_retry_a_dead_letter_and_a_redrive() {
     let broker = Rabbit::start().await;
     let source = started(broker.open("").await).await;
     broker.publish_with(WITH_NUL, 1, |id| Message::new("0").with_id(id)).await;
@@ -95,7 +95,8 @@ async fn a_message_id_with_a_nul_moves_to_a_header_only_in_a_dead_letter() {
     first.history = History::parse("1:1:1").unwrap();
     source.retry(&first, ms(1)).await.unwrap();
     let retried = next(&source).await;
-    assert_eq!(retried.message, first.message, "a copy would have the headers of its delay queue");
+    assert!(retried.message.header("x-first-death-queue").is_some(), "the retry did not go through a delay queue");
+    assert_eq!(retried.message.id.as_deref().map(str::as_bytes), Some(WITH_NUL));
     source.dead_letter(&retried, &Reason::unparsable("")).await.unwrap();
     until(async || broker.redrive(1).await == 1).await;
     assert_eq!(next(&source).await.message.id, first.message.id);

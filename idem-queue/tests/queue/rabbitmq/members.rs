@@ -50,10 +50,6 @@ impl<const IS_CLASSIC: bool> Broker for Connected<IS_CLASSIC> {
         self.0.reject_dead_letters(reject).await;
     }
 
-    async fn redrive(&self, limit: usize) -> usize {
-        self.0.redrive(limit).await
-    }
-
     async fn redrive_with(&self, redrive: Redrive) -> RedriveReport {
         self.0.redrive_with(redrive).await
     }

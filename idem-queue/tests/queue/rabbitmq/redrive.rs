@@ -136,7 +136,7 @@ async fn a_death_in_a_delay_queue_bounds_the_age_but_is_not_a_crash() {
         [report.selected, report.skipped, report.too_old].map(Vec::from_iter),
         [vec![("permanent", 1)], vec![("other", 1)], vec![("max_failures", 1), ("unparsable", 1)]]
     );
-    assert_eq!(broker.redrive(usize::MAX).await, 3, "the deprecated method moves everything");
+    assert_eq!(broker.redrive(usize::MAX).await, 3, "the dead letters that stayed can still be selected");
 }
 
 #[tokio::test]

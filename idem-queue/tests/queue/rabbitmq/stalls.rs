@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use idem_queue::{Publisher, QueueError, RabbitMq, RabbitMqPublisher, Source, json};
+use idem_queue::{Publisher, QueueError, RabbitMq, RabbitMqPublisher, Redrive, Source, json};
 use lapin::{Connection, ConnectionProperties};
 use test_support::{Direction, Proxy};
 use tokio::time::{pause, resume, timeout};
@@ -115,7 +115,7 @@ async fn requests_fail_if_the_broker_never_replies() {
         [
             RabbitMq::new(silent.connection.clone(), &broker.queue).await.map(drop),
             starting.start(1).await,
-            starting.redrive(1).await.map(drop),
+            starting.redrive_with(Redrive::new()).await.map(drop),
             running.close().await,
             publisher.publish(&broker.queue, &messages).await,
         ]

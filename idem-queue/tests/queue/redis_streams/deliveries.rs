@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use idem_queue::{Message, Publisher, Reason, RedisStreams, RedisStreamsPublisher, Source, json};
+use idem_queue::{Message, Publisher, Reason, RedisStreams, RedisStreamsPublisher, Redrive, Source, json};
 
 use super::{Streams, next};
 use crate::suite::{Broker, Ledger, consumer, numbers, peek};
@@ -48,7 +48,7 @@ async fn a_dead_letter_names_its_group_and_first_origin() {
         let dead = peek(broker.dead_letter_source().await, 1).await.remove(0);
         assert_eq!(dead.header("idem-dead-group"), Some(&b"g"[..]));
         assert_eq!(dead.header("idem-dead-origin"), Some(&b"q/7-1"[..]));
-        assert_eq!(source.redrive(1).await.unwrap(), 1);
+        assert_eq!(source.redrive_with(Redrive::new()).await.unwrap().total_selected(), 1);
     }
     assert_eq!(next(&source).await.message, Message::new("x"));
 }
@@ -132,7 +132,7 @@ async fn the_payload_field_can_be_chosen() {
     publisher("data").publish("q", std::slice::from_ref(&message)).await.unwrap();
     let source = open("data").await;
     reject_next(&source).await;
-    source.redrive(1).await.unwrap();
+    source.redrive_with(Redrive::new()).await.unwrap();
     assert_eq!(peek(source, 2).await, [message.clone(), message]);
     assert!(open("idem-id").await.start(1).await.is_err());
     assert!(publisher("idem-id").publish("q", &numbers(1)).await.is_err());
