@@ -8,7 +8,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use test_support::{Postgres, RedisServer};
 
-use crate::previous::{self, PREVIOUS};
+use crate::previous;
 use crate::protocol::{Batch, Config, Entry, Flaw, Migration, Phase, Report};
 
 pub(crate) const ORDERS: u32 = 200;
@@ -76,11 +76,7 @@ impl Fleet {
     }
 
     pub(crate) fn previous(&self, phase: Phase) -> Worker {
-        self.released(PREVIOUS, phase)
-    }
-
-    pub(crate) fn released(&self, commit: &str, phase: Phase) -> Worker {
-        self.spawn(previous::worker(commit), phase)
+        self.spawn(previous::worker(), phase)
     }
 
     pub(crate) fn current(&self, phase: Phase) -> Worker {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use compat::queue::{HISTORY, Streams, connect, message, next, write_outbox, write_streams};
 use idem::queue::outbox::{self, Relay};
-use idem::queue::{History, Message, RedisStreams, RedisStreamsPublisher};
+use idem::queue::{History, Message, RedisStreams, RedisStreamsPublisher, Redrive};
 use test_support::{Postgres, RedisServer};
 
 pub(crate) fn read(release: &str, file: &str) -> String {
@@ -41,7 +41,7 @@ async fn check_stream_entries(release: &str) {
     load.exec_async(&mut connect(&redis).await).await.unwrap();
 
     let source = RedisStreams::new(connect(&redis).await, "orders", "billing").await.unwrap();
-    assert_eq!(source.redrive(10).await.unwrap(), 1);
+    assert_eq!(source.redrive_with(Redrive::new().newer_than(Duration::MAX)).await.unwrap().total_selected(), 1);
     let mut deliveries = [next(&source).await, next(&source).await, next(&source).await];
     deliveries.sort_by_key(|delivery| delivery.message.id.clone());
     for (delivery, id) in deliveries.iter().zip(["dead", "retried", "unread"]) {

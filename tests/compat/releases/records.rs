@@ -3,6 +3,7 @@
 mod a8a4023;
 mod b619454;
 mod be8586a;
+mod provider_keys;
 mod release_2922253;
 mod release_8e63eae;
 
@@ -10,8 +11,8 @@ use std::time::{Duration, SystemTime};
 
 use compat::fixture::{Fixture, Row, Server};
 use compat::{
-    actix, compressed, detached, discarded, downstream, http, keys, layers, lists, options, payments, postgres,
-    provider_keys, states, tombstones, webhooks,
+    actix, compressed, detached, discarded, downstream, http, keys, layers, lists, options, payments, postgres, states,
+    tombstones, webhooks,
 };
 use idem::postgres::PostgresStore;
 use idem::redis::RedisStoreBuilder;
@@ -20,6 +21,8 @@ use idem::store::protocol::ResolveReply;
 use idem::store::record::{Record, State};
 use idem::{Engine, Fallback, MemoryStore, RedisStore, with_engine};
 use test_support::{Postgres, RedisServer};
+
+use self::provider_keys::{check_findings, check_provider_keys};
 
 fn read(file: &str) -> Vec<Fixture> {
     let text = std::fs::read_to_string(format!("{}/fixtures/{file}.jsonl", env!("CARGO_MANIFEST_DIR"))).expect(file);
@@ -63,25 +66,6 @@ async fn check_payments<S: Store>(server: &impl Server, store: impl Fn() -> S, f
     let engines = std::array::from_fn(|_| engine(store(), None));
     for Fixture { case, records, expected } in read(file) {
         assert_eq!(payments::probe(server, &engines, &records).await, expected, "{file}: {case}");
-    }
-}
-
-/// Also checks that the current code writes the same counters, which the release must be able to read.
-async fn check_provider_keys(server: &impl Server, engine: &Engine, file: &str) {
-    let counters = |rows: &[Row]| {
-        let describe = |row: &Row| {
-            let record = Record::from_bytes(&row.bytes().into()).expect(&row.value);
-            let State::Completed(kept) = record.state else { panic!("the counter is not completed") };
-            let counter: serde_json::Value = serde_json::from_slice(&kept.payload).expect("JSON");
-            (row.key.clone(), counter["number"].as_u64(), counter["fence"].is_u64())
-        };
-        rows.iter().filter(|row| provider_keys::is_counter(row)).map(describe).collect::<Vec<_>>()
-    };
-    let written = provider_keys::write(server, engine).await;
-    for Fixture { case, records, expected } in read(file) {
-        assert_eq!(provider_keys::probe(server, engine, &records).await, expected, "{file}: {case}");
-        let current = written.iter().find(|fixture| fixture.case == case).expect(&case);
-        assert_eq!(counters(&current.records), counters(&records), "{file}: {case}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! The dead letters and redriven entries of a Redis Streams group.
 
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use compat::queue::{Fields, connect, message, next};
 use compat::redrive::{self, Group, HISTORY};
@@ -64,7 +64,7 @@ async fn check_redrive(release: &str) {
     load(&redis, &released(release)).await;
     let source = redrive::source(&redis).await;
     let mut deliveries = vec![next(&source).await, next(&source).await, next(&source).await];
-    assert_eq!(source.redrive(10).await.unwrap(), 2);
+    assert_eq!(source.redrive_with(Redrive::new().newer_than(Duration::MAX)).await.unwrap().total_selected(), 2);
     deliveries.extend([next(&source).await, next(&source).await]);
     deliveries.sort_by_key(|delivery| delivery.message.id.clone());
     let expected = [

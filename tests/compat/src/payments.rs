@@ -85,7 +85,7 @@ async fn once_with_lookup(provider: &Provider<'_>, order: &str, cents: u32) -> R
 }
 
 #[idempotent(
-    name = "payments.charge", key = order, skip(provider), lease = "1h",
+    name = "payments.charge", key = order, skip(provider), lease = "1h", unknown = |_| false,
     keep = is_final, reject = |error| matches!(error, Failure::Invalid), recover = async { provider.look_up() },
 )]
 async fn lookup_alone(provider: &Provider<'_>, order: &str, cents: u32) -> Result<String, Failure> {

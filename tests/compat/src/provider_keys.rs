@@ -1,11 +1,11 @@
-//! Payments under `Attempt::with_provider_key`, which 99ffc32 introduced.
+//! Payments with provider keys, whose counters 99ffc32 introduced.
 
 pub mod findings;
 pub mod marks;
 
 use std::cell::RefCell;
 
-use idem::{Attempt, Engine, idempotent, with_engine};
+use idem::{Attempt, Engine, ProviderReply, idempotent, with_engine};
 
 use crate::fixture::{Fixture, Row, Server};
 use crate::states::Failure;
@@ -33,8 +33,12 @@ const HISTORIES: [&str; 12] = [
 /// The keys that the provider has received, and the results of the calls.
 type Events = RefCell<Vec<String>>;
 
-fn is_declined(error: &Failure) -> bool {
-    matches!(error, Failure::Declined(_))
+fn classify(error: &Failure) -> ProviderReply {
+    match error {
+        Failure::Declined(_) => ProviderReply::Declined,
+        Failure::Transient => ProviderReply::Failed,
+        _ => ProviderReply::Unknown,
+    }
 }
 
 /// Sends a lookup that finds no charge.
@@ -43,7 +47,7 @@ async fn look_up(events: &Events) -> Result<Option<String>, Failure> {
         events.borrow_mut().push(format!("lookup {key}"));
         Ok(None)
     };
-    Attempt::current().with_provider_key(LABEL, request, is_declined).await
+    Attempt::current().with_stable_provider_key(LABEL, request, classify).await
 }
 
 /// Sends a charge, to which the provider responds as `step` says.
@@ -61,7 +65,7 @@ async fn charge(events: &Events, order: &str, step: &str) -> Result<String, Fail
             receipt => Ok(receipt.to_owned()),
         }
     };
-    Attempt::current().with_provider_key(LABEL, request, is_declined).await
+    Attempt::current().with_stable_provider_key(LABEL, request, classify).await
 }
 
 async fn pay(engine: &Engine, events: &Events, step: &str) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use idem::queue::{History, Publisher, Reason, RedisStreams, RedisStreamsPublisher, Source};
+use idem::queue::{History, Publisher, Reason, RedisStreams, RedisStreamsPublisher, Redrive, Source};
 use redis::aio::MultiplexedConnection;
 use serde::{Deserialize, Serialize};
 use test_support::RedisServer;
@@ -43,7 +43,7 @@ pub async fn write(redis: &RedisServer) -> Group {
         dead_letter_next().await;
     }
     let _crashed = next(&source).await;
-    assert_eq!(source.redrive(3).await.expect("a redrive"), 3);
+    assert_eq!(source.redrive_with(Redrive::new().limit(3)).await.expect("a redrive").total_selected(), 3);
     dead_letter_next().await;
     let mut retried = next(&source).await;
     retried.history = History::parse(HISTORY).expect("a history");

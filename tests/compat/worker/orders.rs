@@ -64,7 +64,7 @@ pub(crate) async fn call(pool: Option<&PgPool>, is_renamed: bool, order: u32, fa
     };
     loop {
         let result = once().await;
-        match result.as_ref().err().and_then(|error| idem::Error::find(&**error)) {
+        match result.as_ref().err().and_then(|error| idem::Error::extract(&**error)) {
             Some(error) => assert!(error.is_retryable(), "order {order}: {error:?}"),
             None => return result.map(|receipt| REPORT.with_borrow_mut(|it| it.receipts.push((order, receipt)))),
         }

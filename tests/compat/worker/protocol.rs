@@ -48,7 +48,7 @@ pub(crate) struct Config {
     pub(crate) phase: Phase,
     pub(crate) redis: String,
     pub(crate) postgres: Option<String>,
-    /// Whether to use `PostgresStore::group_commit`, if the worker's release has it.
+    /// Whether to use `PostgresStore::group_commit`.
     pub(crate) group_commit: bool,
 }
 

@@ -6,36 +6,28 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use idem::postgres::PostgresStore;
-use idem::{Attempt, Engine, RedisStore};
+use idem::{Engine, RedisStore, idempotent};
 use sqlx::PgPool;
 
 use crate::orders::Failure;
 use crate::refund_protocol::{Fault, Request};
+use crate::release;
 
 /// Its ledger has a line for each request, with the refund's number, the provider key and what became of it.
-pub(crate) struct Provider {
+struct Provider {
     ledger: PathBuf,
 }
 
 impl Provider {
     /// Returns the provider key of the refund with this number.
-    pub(crate) fn find(&self, number: u32) -> Result<Option<String>, Failure> {
+    fn find(&self, number: u32) -> Result<Option<String>, Failure> {
         let ledger = fs::read_to_string(&self.ledger)?;
         let key = |line: &str| Some(line.strip_prefix(&format!("{number} "))?.strip_suffix(" paid")?.to_owned());
         Ok(ledger.lines().find_map(key))
     }
 
-    /// The refund's body.
-    pub(crate) async fn find_or_send(&self, number: u32, fault: Option<Fault>) -> Result<String, Failure> {
-        if let Some(refund) = self.find(number)? {
-            return Ok(refund);
-        }
-        let request = async |key| self.send(number, key, fault);
-        Attempt::current().with_provider_key("production/refund", request, |_| false).await
-    }
-
     /// Sends a request. A key that is in the ledger repeats its 500, or is still in use.
-    pub(crate) fn send(&self, number: u32, key: String, fault: Option<Fault>) -> Result<String, Failure> {
+    fn send(&self, number: u32, key: String, fault: Option<Fault>) -> Result<String, Failure> {
         let ledger = fs::read_to_string(&self.ledger)?;
         if let Some(status) = ledger.lines().find_map(|line| line.strip_prefix(&format!("{number} {key} "))) {
             return Err(Failure::from(status));
@@ -68,13 +60,25 @@ impl Provider {
     }
 }
 
+#[idempotent(
+    name = "payments.refund",
+    key = number,
+    skip(provider, fault),
+    retention = "30d",
+    at_most_once,
+    recover = async { provider.find(number) },
+    recover_after = "5m",
+)]
+async fn refund(provider: &Provider, number: u32, fault: Option<Fault>) -> Result<String, Failure> {
+    if let Some(refund) = provider.find(number)? {
+        return Ok(refund);
+    }
+    release::send_refund(|key| provider.send(number, key, fault)).await
+}
+
 /// Answers each line of standard input with a result, or with the kind of an error.
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn run(
-    url: &str,
-    ledger: &str,
-    refund: impl AsyncFn(&Provider, u32, Option<Fault>) -> Result<String, Failure>,
-) {
+pub(crate) async fn run(url: &str, ledger: &str) {
     let engine = if url.starts_with("redis") {
         Engine::builder(RedisStore::from_url(url).expect("a URL"))
     } else {
@@ -87,7 +91,8 @@ pub(crate) async fn run(
             Request::Refund { number, fault } => refund(&provider, number, fault).await,
             Request::Job { age } => provider.settle(age).await,
         };
-        let describe = |error: Failure| idem::Error::find(&*error).map_or("failed", |it| it.kind().as_str()).to_owned();
+        let describe =
+            |error: Failure| idem::Error::extract(&*error).map_or("failed", |it| it.kind().as_str()).to_owned();
         println!("{}", result.unwrap_or_else(describe));
     }
 }

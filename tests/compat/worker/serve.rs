@@ -12,17 +12,7 @@ use crate::orders::{self, REPORT};
 use crate::protocol::{Batch, Config, Entry, Migration, Phase};
 use crate::{http, streams};
 
-/// Stands in for the method in releases before 0.1.7. Where the inherent method exists, it takes precedence.
-#[allow(dead_code, reason = "only earlier releases use it")]
-trait WithoutGroupCommit: Sized {
-    fn group_commit(self) -> Self {
-        self
-    }
-}
-
-impl WithoutGroupCommit for PostgresStore {}
-
-fn engine(config: &Config, pool: Option<&PgPool>, overlap: fn(Fallback) -> Fallback) -> Engine {
+fn engine(config: &Config, pool: Option<&PgPool>) -> Engine {
     let redis = || RedisStore::from_url(&config.redis).expect("a URL");
     let builder = if config.entry == Entry::Tx {
         Engine::transactions_only()
@@ -39,7 +29,7 @@ fn engine(config: &Config, pool: Option<&PgPool>, overlap: fn(Fallback) -> Fallb
     };
     let builder = match config.phase {
         Phase::Before | Phase::After => builder,
-        Phase::Overlap => builder.fallback(overlap(fallback())),
+        Phase::Overlap => builder.fallback(fallback().overlap()),
         Phase::Switched => builder.fallback(fallback()),
     };
     // The lease outlasts the test, so an abandoned claim is a stall and never a takeover.
@@ -61,7 +51,7 @@ async fn handle(config: &Config, engine: &Engine, pool: Option<&PgPool>, batch: 
 }
 
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn run(overlap: fn(Fallback) -> Fallback) {
+pub(crate) async fn run() {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     let mut read = async || lines.next_line().await.expect("standard input");
     let config: Config = serde_json::from_str(&read().await.expect("a line")).expect("a configuration");
@@ -69,7 +59,7 @@ pub(crate) async fn run(overlap: fn(Fallback) -> Fallback) {
     if let Some(pool) = &pool {
         sqlx::raw_sql(idem::postgres::SCHEMA).execute(pool).await.expect("a valid schema");
     }
-    let engine = engine(&config, pool.as_ref(), overlap);
+    let engine = engine(&config, pool.as_ref());
     loop {
         println!("{}", serde_json::to_string(&REPORT.take()).expect("JSON"));
         let Some(line) = read().await else { return };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use idem::queue::{Consumer, Message, Publisher, RedisStreams, RedisStreamsPublisher, Rules};
+use idem::queue::{Consumer, Message, Publisher, RedisStreams, RedisStreamsPublisher, Redrive, Rules};
 
 use crate::orders::{self, Failure, REPORT};
 use crate::protocol::Batch;
@@ -18,7 +18,7 @@ pub(crate) async fn handle(url: &str, is_renamed: bool, batch: &Batch) -> Result
     let config = redis::AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
     let mut connection = redis::Client::open(url)?.get_multiplexed_async_connection_with_config(&config).await?;
     let source = RedisStreams::new(connection.clone(), "orders", "billing").await?;
-    source.redrive(usize::MAX).await?;
+    source.redrive_with(Redrive::new()).await?;
     let messages: Vec<_> = batch.orders.iter().map(|order| Message::new("5").with_id(order.to_string())).collect();
     RedisStreamsPublisher::new(connection.clone()).publish("orders", &messages).await?;
 

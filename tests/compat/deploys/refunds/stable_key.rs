@@ -1,7 +1,6 @@
-//! A refund with `with_stable_provider_key` beside 0.1.11, whose refund has `with_provider_key`.
+//! A refund with `with_stable_provider_key` beside 0.1.21, whose refund has `with_provider_key`.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use tempfile::NamedTempFile;
@@ -27,12 +26,11 @@ struct Case<'a> {
 
 impl Case<'_> {
     fn send(&self, release: Release, request: &Request) -> String {
-        let mut command = match release {
-            Old => Command::new(previous::worker("a8a4023")),
-            New => Command::new(env!("CARGO_BIN_EXE_compat-worker")),
+        let program = match release {
+            Old => previous::worker(),
+            New => env!("CARGO_BIN_EXE_compat-worker").as_ref(),
         };
-        command.args((release == New).then_some("--stable-key"));
-        Worker::spawn(&mut command, self.url, self.ledger.path()).send(request)
+        Worker::spawn(program, self.url, self.ledger.path()).send(request)
     }
 
     fn refund(&self, release: Release, fault: Option<Fault>) -> String {
@@ -101,13 +99,11 @@ fn upgrade_and_roll_back(url: &str, skip: Skip<'_>) {
 }
 
 #[test]
-#[ignore = "builds an older release"]
 fn a_refund_is_paid_once_through_an_upgrade_and_a_rollback_on_redis() {
     on_redis(upgrade_and_roll_back);
 }
 
 #[test]
-#[ignore = "builds an older release"]
 fn a_refund_is_paid_once_through_an_upgrade_and_a_rollback_on_postgres() {
     on_postgres(upgrade_and_roll_back);
 }

@@ -1,31 +1,23 @@
 //! The records of b619454, which added the mark of a failed provider key, and a counter with the number 0.
 
-use compat::provider_keys::{is_counter, marks};
+use compat::provider_keys::marks;
 use idem::SqliteStore;
 
+use super::provider_keys::{MARKS, assert_results, holds_the_current_number, numbers};
 use super::*;
 
 /// Also checks that the current code writes these records as the release does, which must be able to read them.
 async fn check_marks(server: &impl Server, engine: &Engine, file: &str) {
     let released = read(file);
-    for Fixture { case, records, expected } in &released {
-        assert_eq!(&marks::probe(server, engine, records).await, expected, "{file}: {case}");
+    for fixture in &released {
+        assert_results(file, fixture, MARKS, &marks::probe(server, engine, &fixture.records).await);
     }
-    let released = numbers(&released);
-    assert_eq!(numbers(&marks::write(server, engine).await), released);
+    let written = marks::write(server, engine).await;
+    let [released, written] =
+        [&released, &written].map(|fixtures| fixtures.iter().flat_map(|it| numbers(&it.records)).collect::<Vec<_>>());
+    assert_eq!(written, released);
     assert!(released.iter().any(|(key, _)| key.contains("::failed:")));
-    let is_plain_counter = |key: &str| !key.contains("::failed:") && !key.contains("::finding:");
-    assert!(released.iter().any(|(key, number)| is_plain_counter(key) && *number == 0));
-}
-
-/// Returns the key and the number of each counter, mark and finding.
-fn numbers(fixtures: &[Fixture]) -> Vec<(String, u64)> {
-    let number = |row: &Row| {
-        let (_, payload) = row.value.split_once(r#"{"number":"#).expect("a number");
-        let (number, _) = payload.split_once(r#","fence":"#).expect("a fencing token");
-        (row.key.clone(), number.parse().expect("digits"))
-    };
-    fixtures.iter().flat_map(|fixture| &fixture.records).filter(|row| is_counter(row)).map(number).collect()
+    assert!(released.iter().any(|(key, number)| holds_the_current_number(key) && *number == 0));
 }
 
 #[tokio::test]

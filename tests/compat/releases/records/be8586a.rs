@@ -1,29 +1,9 @@
 //! The records of be8586a.
 
-use compat::provider_keys::findings;
-
 use super::*;
 
-/// Also checks that the current code writes the same findings and counters, which the release must be able to read.
-pub(super) async fn check_findings(server: &impl Server, engine: &Engine, file: &str) {
-    let describe = |row: &Row| {
-        let record = Record::from_bytes(&row.bytes().into()).expect(&row.value);
-        let State::Completed(kept) = record.state else { panic!("the record is not completed") };
-        let value: serde_json::Value = serde_json::from_slice(&kept.payload).expect("JSON");
-        (row.key.clone(), value["number"].as_u64(), value["fence"].is_u64())
-    };
-    let values =
-        |rows: &[Row]| rows.iter().filter(|row| provider_keys::is_counter(row)).map(describe).collect::<Vec<_>>();
-    let written = findings::write(server, engine).await;
-    for Fixture { case, records, expected } in read(file) {
-        assert_eq!(findings::probe(server, engine, &records).await, expected, "{file}: {case}");
-        let current = written.iter().find(|fixture| fixture.case == case).expect(&case);
-        assert_eq!(values(&current.records), values(&records), "{file}: {case}");
-    }
-}
-
 #[tokio::test]
-async fn findings_of_be8586a_advance_the_provider_key_once() {
+async fn findings_of_be8586a_keep_an_unanswered_provider_key() {
     let redis = RedisServer::start().expect("redis-server");
     for engine in stores(&redis).map(|store| engine(store, None)) {
         check_findings(&redis, &engine, "be8586a/findings").await;

@@ -4,7 +4,6 @@ use compat::sqlite;
 use idem::SqliteStore;
 use rusqlite::Connection;
 
-use super::be8586a::check_findings;
 use super::*;
 
 #[tokio::test]

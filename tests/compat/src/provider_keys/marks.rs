@@ -2,9 +2,9 @@
 //! with the number 0.
 
 use idem::call::Errors;
-use idem::{Attempt, Engine, ProviderReply};
+use idem::{Attempt, Engine};
 
-use super::{Events, LABEL, ORDER, TENANT, findings, is_counter, is_declined};
+use super::{Events, LABEL, ORDER, TENANT, classify, findings, is_counter};
 use crate::fixture::{Fixture, Row, Server};
 use crate::states::Failure;
 
@@ -34,18 +34,14 @@ async fn charge(attempt: Attempt, events: &Events, step: &str) -> Result<String,
             receipt => Ok(receipt.to_owned()),
         }
     };
-    let classify = |error: &Failure| match error {
-        Failure::Declined(_) => ProviderReply::Declined,
-        Failure::Transient => ProviderReply::Failed,
-        _ => ProviderReply::Unknown,
-    };
     attempt.with_stable_provider_key(LABEL, request, classify).await
 }
 
 /// Makes the call of the parent module, with a lookup that finds nothing. Only one annotated function can have its name.
 async fn pay(engine: &Engine, events: &Events, step: &str) {
     let call = engine.operation("payments.charge").scope(TENANT).key(ORDER).at_most_once();
-    let call = call.errors(Errors::new().reject(is_declined)).recover(async || Ok(None));
+    let errors = Errors::new().reject(|error| matches!(error, Failure::Declined(_)));
+    let call = call.errors(errors).recover(async || Ok(None));
     let result = Box::pin(call.run(async |attempt| charge(attempt, events, step).await)).await;
     events.borrow_mut().push(format!("{result:?}"));
 }
@@ -73,8 +69,8 @@ pub async fn write(server: &impl Server, engine: &Engine) -> Vec<Fixture> {
     fixtures
 }
 
-/// Describes the keys that the provider receives after `records` from either method, and the key that an operator is
-/// shown.
+/// Describes the keys that the provider receives after `records`, also if the first request times out or fails,
+/// and the key that an operator is shown.
 pub async fn probe(server: &impl Server, engine: &Engine, records: &[Row]) -> Vec<String> {
     let mut results = findings::probe(server, engine, records).await;
     for first in ["timeout", "fail"] {
