@@ -1,7 +1,8 @@
 //! Stored responses with more header names than a `HeaderMap` can hold.
 
+use idem::Codec;
+use idem::call::{DecodeReason, Keepable};
 use idem::http::KeptResponse;
-use idem::{Codec, DecodeReason, Keepable};
 
 fn decode(start: &str, prefix: &str, names: usize) -> Result<KeptResponse, DecodeReason> {
     let lines: Vec<_> = (0..names).map(|name| format!("{prefix}{name}: 1\n")).collect();

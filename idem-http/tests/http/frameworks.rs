@@ -5,6 +5,7 @@ pub(crate) mod apps;
 use std::time::Duration;
 
 use http::{HeaderName, Method};
+use idem::admin::Expected;
 use idem::call::Key;
 use idem::http::{Admission, IdempotencyLayer};
 use idem::store::protocol::InspectReply;
@@ -382,7 +383,6 @@ async fn an_outer_layer_does_not_store_what_an_inner_one_discards() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "released methods keep their behavior")]
 async fn a_handler_that_loses_its_lease_is_cancelled() {
     on_each(
         |layer| vec![layer.name("pay").policy(Policy::inherit().lease(Duration::from_secs(3)))],
@@ -391,7 +391,7 @@ async fn a_handler_that_loses_its_lease_is_cancelled() {
                 service.shop.begun(1).await;
                 let identity = Identity::new("pay", Key::of("acme").ok().as_ref(), &Key::of("k").unwrap());
                 let InspectReply::Known(record) = engine.inspect(&identity).await.unwrap() else { panic!("no record") };
-                engine.forget_running(&identity, record.fence).await.unwrap();
+                engine.amend(&identity, Expected::InFlight(record.fence)).forget().await.unwrap();
             });
             first.assert_problem(409, "lease_lost");
         },

@@ -73,7 +73,7 @@ async fn errors_can_have_the_format_of_the_service() {
     engine.shutdown(LONG).await;
     let layer = IdempotencyLayer::shared(&engine);
     let app = counter().layer(layer.clone().render_errors(|problem, request| {
-        assert!(problem.cause().and_then(idem::Error::find).is_some());
+        assert!(problem.cause().and_then(idem::Error::extract).is_some());
         (problem.status(), format!("{} at {}", problem.code(), request.uri)).into_response()
     }));
     let answer = call(&app, post("/pay"), "").await;
