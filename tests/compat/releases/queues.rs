@@ -41,7 +41,8 @@ async fn check_stream_entries(release: &str) {
     load.exec_async(&mut connect(&redis).await).await.unwrap();
 
     let source = RedisStreams::new(connect(&redis).await, "orders", "billing").await.unwrap();
-    assert_eq!(source.redrive_with(Redrive::new().newer_than(Duration::MAX)).await.unwrap().total_selected(), 1);
+    let redrive = Redrive::new().reasons(["unknown_outcome"]).newer_than(Duration::MAX);
+    assert_eq!(source.redrive_with(redrive).await.unwrap().total_selected(), 1);
     let mut deliveries = [next(&source).await, next(&source).await, next(&source).await];
     deliveries.sort_by_key(|delivery| delivery.message.id.clone());
     for (delivery, id) in deliveries.iter().zip(["dead", "retried", "unread"]) {
