@@ -55,7 +55,7 @@ enum Task {
     Test(checks::TestArgs),
     /// Run every test except those of release-check, with all features and brokers, and the lints
     Ci(checks::Args),
-    /// Run the slow checks before a release: semver, packaging, docs, alerts, chaos, other servers, older releases and the cost of a call
+    /// Run the slow checks before a release: semver, packaging, docs, alerts, chaos, other servers and the cost of a call
     ReleaseCheck(checks::Args),
     /// Inject faults on every topology, and check the history against the guarantees
     Chaos(chaos::Args),

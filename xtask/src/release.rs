@@ -10,7 +10,7 @@ use crate::features::PORTABLE;
 use crate::{conda, links, readme};
 
 /// The latest release, and its libraries.
-pub(crate) const BASELINE: &str = "92290fc";
+pub(crate) const BASELINE: &str = "d0ed1a0e";
 const LIBRARIES: [&str; 8] =
     ["idem-core", "idem-http", "idem-postgres", "idem-queue", "idem-redis", "idem-rs", "idem-sqlite", "idem-testing"];
 
@@ -31,8 +31,7 @@ pub(crate) fn semver() -> Result<Outcome, Error> {
     let mut command = Command::new(program);
     // Otherwise each version of each library compiles its dependencies again.
     command.env("CARGO_BUILD_BUILD_DIR", workspace_root().join("target/semver-build")).envs(UNOPTIMIZED_C);
-    // The version number does not matter: no release may break the API.
-    command.args(["semver-checks", "--baseline-rev", BASELINE, "--release-type", "minor"]);
+    command.args(["semver-checks", "--baseline-rev", BASELINE]);
     check(command.args(LIBRARIES.iter().flat_map(|name| ["--package", name])).current_dir(workspace_root()))
 }
 

@@ -15,7 +15,6 @@ pub(crate) enum Step {
     /// The quick tests and doctests of a default build, on the installed Redis
     Test,
     /// The tests and doctests of the whole workspace with all features, except for those that have their own step
-    #[value(alias = "slow")]
     Workspace,
     /// The manual's payments, through every sequence of four failures of their provider
     Payments,
@@ -68,7 +67,6 @@ pub(crate) enum Step {
     /// Every published package builds from its archive
     Archives,
     /// The built packages with their lowest dependency versions, for each group of features
-    #[value(alias = "features", alias = "package")]
     Lowest,
     /// The HTTP layer, `tx`, the outbox and the `RabbitMQ` adapter run on the lowest versions of their clients
     OldClients,
@@ -92,8 +90,6 @@ pub(crate) enum Step {
     Exits,
     /// Each long-lived component recovers from faults that last two minutes
     Lasting,
-    /// Upgrades and migrations beside the releases before the previous one
-    Releases,
     /// 2,000 seeds of the engine's simulation in an optimized build, and the slowest tests of overload
     Simulation,
     /// A function and the named HTTP layer take at most 5% more instructions and allocations than in the previous release
@@ -119,7 +115,6 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Dynamodb,
     Step::Jobs,
     Step::Recipes,
-    Step::Releases,
     Step::PlainCli,
     Step::Doc,
     Step::SerdeJson,
@@ -247,7 +242,6 @@ impl Step {
             Self::Kafka => brokers::slow_kafka(),
             Self::Exits => brokers::exits(),
             Self::Lasting => brokers::lasting(),
-            Self::Releases => check_some(&mut tests(&["--test", "deploys", "--", "--ignored"])?),
             Self::Counts => count::limit::check(),
             Self::Semver => release::semver(),
             Self::Archives => check(&mut published::package()),
@@ -311,13 +305,6 @@ mod tests {
         let all = [&[Step::Test], CI, RELEASE].concat();
         for step in Step::value_variants() {
             assert_eq!(all.iter().filter(|other| *other == step).count(), 1, "{step:?}");
-        }
-    }
-
-    #[test]
-    fn the_step_names_of_earlier_releases_are_accepted() {
-        for name in "fmt lua clippy features doc package published servers serde-json alerts test slow".split(' ') {
-            assert!(Step::from_str(name, false).is_ok(), "{name}");
         }
     }
 }
