@@ -109,7 +109,6 @@ async fn connection_checks_free_the_key_of_a_client_killed_during_a_statement() 
 }
 
 #[tokio::test]
-#[cfg_attr(old_clients, ignore = "a cancelled read can desynchronize sqlx before 0.8.2")]
 async fn a_replay_that_is_cancelled_halfway_through_its_result_leaves_the_connection_usable() {
     let Some(db) = Db::start(&[]).await else { return };
     let proxy = Proxy::start(db.server.port()).unwrap();

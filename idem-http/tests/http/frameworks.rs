@@ -236,7 +236,6 @@ async fn a_cancelled_handler_is_a_crash() {
 }
 
 #[tokio::test]
-#[cfg_attr(old_clients, ignore = "actix-web takes a broken upload for a complete one before 4.13")]
 async fn a_broken_upload_runs_nothing() {
     on_each(plain, async |service, _| {
         let mut socket = open(&service, "echo", 10, "01234").await;

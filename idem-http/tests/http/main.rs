@@ -1,12 +1,8 @@
 //! Real servers and clients around the layer, on the store in memory and on private Redis servers.
 
 mod actix;
-// `HttpServer::shutdown_signal` needs actix-web 4.11.
-#[cfg(not(old_clients))]
 mod actix_example;
 mod actix_shutdown;
-// `HttpServer::shutdown_signal` needs actix-web 4.11.
-#[cfg(not(old_clients))]
 mod actix_tracker;
 mod admission;
 mod adopters;

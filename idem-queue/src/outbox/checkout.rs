@@ -8,7 +8,7 @@ const PRESENT: &str = "only `finish` and `drop` take the connection";
 /// A connection that is detached from its pool and closed on drop, unless [`finish`](Self::finish) is called.
 ///
 /// sqlx would return it to the pool instead. It holds the connection's place there until the cancelled statement has
-/// ended, and before 0.9.1 it does not roll back a cancelled `begin`, so the next user would inherit the transaction.
+/// ended, and sqlx 0.8.6 does not roll back a cancelled `begin`, so the next user would inherit the transaction.
 pub(super) struct Checkout(Option<PoolConnection<Postgres>>);
 
 impl Checkout {

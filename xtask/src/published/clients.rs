@@ -44,7 +44,7 @@ const SUITES: [Suite; 3] = [
         edits: &[],
         companions: &[("tonic-health", "0.14.0"), ("tonic-prost", "0.14.0"), ("tonic-web", "0.14.0")],
         clients: &["actix-web@4", "axum@0.8", "tonic@0.14"],
-        internals: &[("actix-http", "3.1.0")],
+        internals: &[("actix-http", "3.12.0")],
         runs: &["--package idem-http --all-features --test http"],
     },
     Suite {

@@ -50,7 +50,6 @@ waiting_test!(sea_orm_waits_for_a_duplicate, connect_sea, begin, |tx| &mut &tx);
 round_trips_test!(sqlx_09_takes_four_round_trips_or_one, connect_sqlx, begin, book_sqlx, |tx| &mut tx);
 
 #[tokio::test]
-#[cfg_attr(old_clients, ignore = "sqlx does that only from 0.9.1 on")]
 async fn sqlx_09_rolls_back_a_cancelled_begin() {
     let Some(server) = Postgres::start_or_skip(&[]) else { return };
     server.psql("CREATE TABLE notes ()").unwrap();
