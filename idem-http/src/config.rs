@@ -65,7 +65,6 @@ pub(crate) struct Config {
     pub(crate) warnings: Arc<Warnings>,
     /// The policy in `storage`, combined with the engine's.
     pub(crate) policy: Policy,
-    pub(crate) requested_policy: Option<RequestedPolicy>,
     // An inner layer inherits the remaining options unless it sets them. Clones of a layer share these pointers.
     pub(crate) storage: Option<Arc<Storage>>,
     pub(crate) comparison: Option<Arc<Comparison>>,
@@ -78,14 +77,6 @@ pub(crate) struct Config {
     pub(crate) keeps_engine: bool,
     /// Not in `storage`, which would move an inner layer's responses to a record that older processes don't read.
     pub(crate) stores_event_streams: bool,
-}
-
-/// The settings of every call of `IdempotencyLayer::policy` together, although only the last call applies.
-#[derive(Clone)]
-pub(crate) struct RequestedPolicy {
-    settings: Policy,
-    /// `None` after the first call, which can drop nothing. Each later call has its own warning.
-    warning: Option<Arc<Once>>,
 }
 
 /// The options that determine what is stored.
@@ -101,39 +92,6 @@ impl Config {
         let engine_policy = self.engine.policy();
         let own = self.storage.as_ref().and_then(|storage| storage.policy);
         self.policy = own.map_or(engine_policy, |own| own.inherit_from(engine_policy));
-    }
-
-    pub(crate) fn request_policy(&mut self, policy: Policy) {
-        let earlier = self.requested_policy.as_ref().map(|requested| requested.settings);
-        let settings = policy.added_to(earlier.unwrap_or(Policy::inherit()));
-        self.requested_policy = Some(RequestedPolicy { settings, warning: earlier.map(|_| Arc::new(Once::new())) });
-    }
-
-    pub(crate) fn has_replaced_policy(&self) -> bool {
-        self.requested_policy.as_ref().is_some_and(|requested| requested.warning.is_some())
-    }
-
-    /// Warns once if a later call of `policy` has dropped a protection. This has to wait for a request, because only
-    /// that shows whether an enclosing layer supplies the setting.
-    pub(crate) fn warn_about_dropped_settings(&self) {
-        let Some(RequestedPolicy { settings, warning: Some(warning) }) = &self.requested_policy else { return };
-        if warning.is_completed() {
-            return;
-        }
-        let mut dropped = settings.dropped_from(&self.policy);
-        if self.is_webhook {
-            dropped.extend(webhook::dropped(settings, &self.policy));
-        }
-        if !dropped.is_empty() {
-            warning.call_once(|| {
-                tracing::warn!(
-                    operation = self.name.as_deref(),
-                    settings = dropped.join(", "),
-                    "a later call of `IdempotencyLayer::policy` has dropped these settings of an earlier one; put all \
-                     settings in one policy"
-                );
-            });
-        }
     }
 
     /// Returns the engine for annotated functions that the handler calls, or `None` under `keep_current_engine`.

@@ -182,10 +182,8 @@ impl IdempotencyLayer {
     /// The default is the policy of the enclosing layer or the engine. Start from [`Policy::inherit`] to change only
     /// some of its settings.
     ///
-    /// **A later call replaces the whole policy**, also on a clone, so put all settings in one. If the later call drops
-    /// a protection without setting it, such as `at_most_once` or `discard_result`, the layer logs a warning at its
-    /// first request. On a [`webhook`](Self::webhook), that includes `OnConflict::Wait` and `OnOutage::RunUnprotected`.
-    /// To relax a clone on purpose, set the weaker value explicitly, as with `on_crash(OnCrash::Rerun)`.
+    /// A later call is [added](Policy::inherit_from) to the earlier ones, also on a clone. To relax a clone, set the
+    /// weaker value explicitly, as with `on_crash(OnCrash::Rerun)`.
     ///
     /// ```
     /// use std::time::Duration;
@@ -204,13 +202,12 @@ impl IdempotencyLayer {
     ///
     /// For a route that returns a token, set [`Policy::discard_result`]. No part of the response is then stored. A
     /// duplicate does not run, and gets the 409 problem [`result_not_kept`](Problem#result_not_kept), or an empty 200
-    /// from a [`webhook`](Self::webhook). An inner layer whose policy starts from [`Policy::new`] does not inherit this
-    /// setting.
+    /// from a [`webhook`](Self::webhook).
     #[must_use]
     pub fn policy(self, policy: Policy) -> Self {
-        let layer = self.with(|config| config.request_policy(policy));
-        let policy = if layer.0.is_webhook { webhook::policy(&layer.0.engine, Some(policy)) } else { policy };
-        layer.with_storage(|storage| storage.policy = Some(policy))
+        self.with_storage(|storage| {
+            storage.policy = Some(storage.policy.map_or(policy, |earlier| policy.inherit_from(earlier)));
+        })
     }
 
     /// Changes the defaults to suit a webhook receiver. Other options still apply, before or after this one.
@@ -620,7 +617,6 @@ impl IdempotencyLayer {
                 event_stream: Throttle::default(),
             }),
             policy: engine.policy(),
-            requested_policy: None,
             storage: None,
             comparison: None,
             render: None,

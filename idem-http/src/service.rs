@@ -11,8 +11,8 @@ use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use http::request::Parts;
 use http::{Request, Response};
 use http_body::Body as HttpBody;
+use idem_core::Error;
 use idem_core::macros::{Caller, carried, returns};
-use idem_core::{Attempt, Error};
 use tower_service::Service;
 
 use crate::admission::Refusal;
@@ -100,12 +100,8 @@ async fn serve_with_key<E: Send + 'static>(
     replying.await
 }
 
-/// Runs the handler in place. The engine only counts the request and provides an unprotected [`Attempt`].
+/// Runs the handler in place. The engine only counts the request and provides an unprotected `Attempt`.
 async fn serve_without_key<E>(config: Arc<Config>, handler: Handler<E>, parts: Parts, body: Body) -> Reply<E> {
-    // Without a key, the policy of an enclosing layer is unknown here, and may have the settings.
-    if config.has_replaced_policy() && Attempt::try_current().is_none() {
-        config.warn_about_dropped_settings();
-    }
     let call = prepare::operation(&config, &parts).policy(config.policy.run_without_key()).key(&None::<String>);
     let mut handling = pin!(async { handle(&config, handler, Request::from_parts(parts, body)).await });
     let mut reply = None;
@@ -166,7 +162,6 @@ fn protect<E: Send + 'static>(
     if config.name.is_none() {
         config.warnings.unnamed.call_once(|| Routing::new(&config, &prepared.request.parts).warn_unnamed());
     }
-    config.warn_about_dropped_settings();
     // Dropping `caller` before the response is ready tells the engine's admission control that the client gave up. With
     // `cancel_on_disconnect`, the cancelled call reports that itself, so use a guard that does nothing.
     let mut caller = if config.cancels_on_disconnect { Caller::default() } else { prepared.address.operation.caller() };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use http::{HeaderName, Uri};
-use idem_core::{Engine, OnConflict, OnOutage, Policy};
+use idem_core::{Engine, Policy};
 
 /// The headers that carry the message ID. Standard Webhooks defines the first, and Svix sends the second.
 pub(crate) static HEADERS: [HeaderName; 2] =
@@ -15,16 +15,6 @@ const RETENTION: Duration = Duration::from_secs(30 * 86_400);
 
 pub(crate) fn policy(engine: &Engine, own: Option<Policy>) -> Policy {
     own.unwrap_or(Policy::inherit()).or_retention(RETENTION.max(engine.policy().get_retention()))
-}
-
-/// Returns the settings of `requested` that keep an event from being lost if its sender does not retry, and that
-/// `effective` lacks.
-pub(crate) fn dropped(requested: &Policy, effective: &Policy) -> impl Iterator<Item = &'static str> {
-    let waits = |policy: &Policy| matches!(policy.get_on_conflict(), OnConflict::Wait(_));
-    let fails_open = |policy: &Policy| policy.get_on_outage() == OnOutage::RunUnprotected;
-    let on_conflict = (waits(requested) && !waits(effective)).then_some("on_conflict");
-    let on_outage = (fails_open(requested) && !fails_open(effective)).then_some("on_outage");
-    on_conflict.into_iter().chain(on_outage)
 }
 
 /// Returns the key under which the [`webhook`](crate::IdempotencyLayer::webhook) preset stores the message `id`.

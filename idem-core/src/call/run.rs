@@ -115,7 +115,7 @@ impl Run {
             }
         }
         // A claim may exceed `max_attempts` so that `recover` can run, but the limit still applies to the body.
-        if self.claim.policy.max_attempts.is_some_and(|limit| self.claim.grant.attempt > limit.get()) {
+        if self.claim.policy.get_max_attempts().is_some_and(|limit| self.claim.grant.attempt > limit.get()) {
             Box::pin(self.withdraw(None)).await;
             return Err(returns.refuse(self.span.refuse(Failure::Exhausted)));
         }
@@ -170,13 +170,13 @@ impl Run {
     fn is_abandoned(&self) -> bool {
         let is_looking_up = self.began.is_none() && !self.claim.is_ending();
         // A lookup that has ended the call has lost its lease. Without `max_run`, that takes a fault, which passes.
-        let is_cancelled = !self.span.has_ended() || self.claim.policy.max_run.is_some();
+        let is_cancelled = !self.span.has_ended() || self.claim.policy.get_max_run().is_some();
         panicking() || (is_looking_up && is_cancelled)
     }
 
     /// Waits until the lease is expired or lost, whichever the policy's `cancel_on` selects.
     async fn loss(&self) -> Loss {
-        match self.claim.policy.cancel_on {
+        match self.claim.policy.get_cancel_on() {
             Some(min_loss) => self.claim.lease.lost(min_loss).await,
             None => std::future::pending().await,
         }

@@ -9,11 +9,9 @@ use super::Call;
 use super::attempt::Attempt;
 use super::record::Recorded;
 use super::run::Run;
-use crate::durability::Durability;
 use crate::engine::Engine;
 use crate::error::Failure;
-use crate::policy::{OnConflict, Policy};
-use crate::protocol::{CompleteReply, OnCrash};
+use crate::protocol::CompleteReply;
 use crate::returns::{Reply, Returns, Verdict, returns};
 use crate::store::Transaction;
 use crate::store::memory::MemoryStore;
@@ -130,16 +128,6 @@ impl Run {
             );
         }
     }
-}
-
-/// Returns the engine's policy without the settings that do not apply to calls in a transaction.
-///
-/// An operation's own policy can still choose to wait for a concurrent call, which holds the transaction's connection
-/// and locks meanwhile. If it enables any other setting that is reset here, the call fails.
-pub(super) fn inherited(policy: Policy) -> Policy {
-    let on_crash = if policy.on_crash == OnCrash::Recover { OnCrash::Refuse } else { policy.on_crash };
-    Policy { on_conflict: OnConflict::Refuse, max_attempts: None, on_crash, is_at_most_once: false, ..policy }
-        .durability(Durability::Acknowledged)
 }
 
 fn warn_if_in_memory(engine: &Engine) {

@@ -33,7 +33,7 @@ impl Engine {
     pub(super) fn encode<T: Keepable>(&self, identity: &Identity, result: &T) -> Result<Kept, Error> {
         let settings = self.settings();
         let not_kept = || Error::about(identity, Failure::ResultNotKept);
-        let encoded = result.encode_verified(settings.codec, settings.policy.max_result);
+        let encoded = result.encode_verified(settings.codec, settings.policy.get_max_result());
         let (kept, difference) = encoded.map_err(|_| not_kept())?;
         if let Some(difference) = difference {
             let instruments = self.instrumentation().for_operation(identity.shared_name());
@@ -42,7 +42,7 @@ impl Engine {
             }
         }
         #[cfg(feature = "compression")]
-        let kept = kept.compressed_above(settings.policy.compress_above);
+        let kept = kept.compressed_above(settings.policy.get_compress_above());
         // During a migration, the record may be in any of these stores.
         let holders = self.holders(&identity.shared_name());
         holders.iter().try_fold(kept, |kept, (holder, _)| holder.store().check_size(kept)).map_err(|_| not_kept())
@@ -75,7 +75,7 @@ impl Options {
     /// Returns the durability level to wait for, or an error if it is invalid or the engine's store does not support
     /// it.
     pub(super) fn level(self, engine: &Engine) -> Result<Durability, Failure> {
-        let level = self.durability.unwrap_or(engine.settings().policy.result_durability);
+        let level = self.durability.unwrap_or(engine.settings().policy.get_result_durability());
         // Validation limits a level's timeout by the lease. An operator's write has no lease, so use the longest
         // possible lease.
         let policy = Policy::new().lease(Policy::MAX_DURATION).durability(level);

@@ -21,8 +21,6 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct EngineBuilder {
     pub(crate) settings: Settings,
-    /// The settings of every call of `policy` together, although only the last call applies.
-    requested_policy: Policy,
     store: Box<dyn AnyStore>,
     store_timeout: Duration,
     fallbacks: Vec<Fallback>,
@@ -50,7 +48,6 @@ impl EngineBuilder {
                 migrate: None,
                 has_readable_keys: false,
             },
-            requested_policy: Policy::inherit(),
             store: Box::new(store),
             store_timeout: Duration::from_secs(1),
             fallbacks: Vec::new(),
@@ -59,12 +56,9 @@ impl EngineBuilder {
 
     /// Sets the policy that operations use or [inherit](Policy::inherit) from. Default: [`Policy::new`].
     ///
-    /// A later call replaces the whole policy, even if it starts from [`Policy::inherit`]. [`build`](Self::build) logs
-    /// a warning if that drops a protection, such as `at_most_once` or a longer retention, that the later call does not
-    /// set.
+    /// A later call is [added](Policy::inherit_from) to the earlier ones.
     pub fn policy(mut self, policy: Policy) -> Self {
-        self.requested_policy = policy.added_to(self.requested_policy);
-        self.settings.policy = policy.inherit_from(Policy::new());
+        self.settings.policy = policy.inherit_from(self.settings.policy);
         self
     }
 
@@ -190,14 +184,6 @@ impl EngineBuilder {
             return Err(ConfigError::StoreTimeout);
         }
         fallback::check(&self.fallbacks, self.settings.policy)?;
-        let dropped = self.requested_policy.dropped_from(&self.settings.policy);
-        if !dropped.is_empty() {
-            tracing::warn!(
-                settings = dropped.join(", "),
-                "a later call of `EngineBuilder::policy` has dropped these settings of an earlier one; put all \
-                 settings in one policy"
-            );
-        }
         Ok(self.build_valid())
     }
 

@@ -44,7 +44,7 @@ impl Engine {
     pub async fn read(&self, identity: &Identity) -> Result<Reading, Error> {
         let mut deciding = protocol::read(None);
         let mut is_locked = false;
-        let limit = self.store().timeout_for(self.settings().policy.max_result);
+        let limit = self.store().timeout_for(self.settings().policy.get_max_result());
         for (engine, identity) in &self.records_of(identity) {
             let reading = engine.admin_request("inspect", identity, limit, |store| store.read(identity)).await?;
             is_locked |= reading.is_locked;

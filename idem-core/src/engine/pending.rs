@@ -70,7 +70,7 @@ impl Pending {
             instruments: Arc::clone(instruments),
             background: background.clone(),
             progress: Progress::Unsent,
-            write: Write::withdrawal(claim, engine.adapt(*policy).claim_durability),
+            write: Write::withdrawal(claim, engine.adapt(*policy).get_claim_durability()),
             is_due: false,
             state: None,
             renewal: None,

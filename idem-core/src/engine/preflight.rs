@@ -79,7 +79,7 @@ impl Engine {
     /// Fails if the store's setup rules out the durability level for claims. Success is cached, to keep health checks
     /// cheap.
     pub(super) async fn check_claim_level(&self) -> Result<(), Cause> {
-        let level = match self.policy().claim_durability {
+        let level = match self.policy().get_claim_durability() {
             _ if self.0.supports_claim_level.load(Ordering::Relaxed) => return Ok(()),
             Durability::Acknowledged => return Ok(()),
             // This check passes even if the replicas are down, so there is no need to wait for them.
@@ -112,12 +112,12 @@ impl Engine {
     }
 
     async fn grade_policy(&self, policy: Policy) -> Result<Preflight, Cause> {
-        let results = self.grade(policy.result_durability).await?;
-        if policy.claim_durability == policy.result_durability {
+        let results = self.grade(policy.get_result_durability()).await?;
+        if policy.get_claim_durability() == policy.get_result_durability() {
             return Ok(results);
         }
         let mut both = Preflight::new();
-        for (writes, part) in [("results", results), ("claims", self.grade(policy.claim_durability).await?)] {
+        for (writes, part) in [("results", results), ("claims", self.grade(policy.get_claim_durability()).await?)] {
             for &fault in Fault::ALL {
                 both.report(fault, part.grade(fault), format!("for {writes}, {}", part.reason(fault)));
             }

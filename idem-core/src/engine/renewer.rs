@@ -244,7 +244,7 @@ async fn renew(engine: Engine, shared: Arc<Shared>, key: usize, claim: Arc<Owned
 /// Waits for the claim to replicate, if the policy requires replicas. Returns `false` if the renewal may have gone to a
 /// primary that has been replaced. The wait also lets the store notice the failover.
 async fn is_replicated(engine: &Engine, claim: &OwnedClaim) -> bool {
-    let levels = [claim.policy.claim_durability, claim.policy.result_durability];
+    let levels = [claim.policy.get_claim_durability(), claim.policy.get_result_durability()];
     let Some(level) = levels.into_iter().find(|level| matches!(level, Durability::Replicated { .. })) else {
         return true;
     };

@@ -5,8 +5,9 @@ use crate::codec::{Codec, DecodeError, compressed, decompress};
 
 impl Kept {
     /// Compresses a payload that exceeds `threshold`, unless that would not make it smaller.
-    pub(crate) fn compressed_above(self, threshold: usize) -> Self {
-        let codec = self.codec.filter(|codec| *codec != Codec::Compressed && self.payload.len() > threshold);
+    pub(crate) fn compressed_above(self, threshold: Option<usize>) -> Self {
+        let is_large = threshold.is_some_and(|threshold| self.payload.len() > threshold);
+        let codec = self.codec.filter(|codec| *codec != Codec::Compressed && is_large);
         match codec.and_then(|codec| compressed::pack(codec.letter(), &self.payload)) {
             Some(packed) if packed.len() < self.payload.len() => {
                 Self { codec: Some(Codec::Compressed), payload: packed.into(), ..self }

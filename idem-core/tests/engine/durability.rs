@@ -266,7 +266,8 @@ async fn the_memory_store_accepts_levels_but_survives_nothing() {
 async fn preflight_grades_the_weaker_of_two_levels() {
     let engine = Confirming::default().engine(DURABLE);
     engine.preflight().await.unwrap().require(Fault::Failover).unwrap();
-    for (policy, weaker) in [(POLICY.claim_durability(LEVEL), "results"), (POLICY.result_durability(LEVEL), "claims")] {
+    let level = Durability::Acknowledged;
+    for (policy, weaker) in [(POLICY.result_durability(level), "results"), (POLICY.claim_durability(level), "claims")] {
         let error = engine.preflight_for(policy).await.unwrap().require(Fault::Failover).unwrap_err();
         assert_eq!(error.to_string(), format!("failover: records can be lost: for {weaker}, Acknowledged"));
     }

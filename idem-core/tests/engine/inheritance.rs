@@ -1,15 +1,16 @@
-//! Policies that inherit from the engine's, and policies that replace it.
+//! How a later policy is added to an earlier one.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
 
 use idem_core::preflight::{Fault, Grade};
 use idem_core::{
-    Durability, Engine, EngineBuilder, Error, ErrorKind, Loss, OnConflict, OnCrash, OnOutage, OnUnrecorded, Policy,
+    Durability, Engine, EngineBuilder, Error, ErrorKind, Loss, MemoryStore, OnConflict, OnCrash, OnOutage,
+    OnUnrecorded, Operation, Policy,
 };
+use proptest::prelude::*;
 
 use crate::support::confirming::{Confirming, LEVEL, TIMES_OUT};
-use crate::support::traced::Traced;
 
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
 const ENGINE: Policy = Policy::new().durability(LEVEL).retention(WEEK);
@@ -19,142 +20,187 @@ async fn run(engine: &Engine, policy: Policy, value: u32) -> Result<u32, ErrorKi
     call.run(async |_| Ok::<_, Error>(value)).await.map_err(|error| error.kind())
 }
 
+type Setter = fn(Policy) -> Policy;
+
+/// Each protection, with a setter that relaxes it on purpose.
+const PROTECTIONS: &[(Setter, Setter)] = &[
+    (|policy| policy.on_crash(OnCrash::Refuse), |policy| policy.on_crash(OnCrash::Rerun)),
+    (|policy| policy.lease(WEEK), |policy| policy.lease(Policy::MIN_LEASE)),
+    (|policy| policy.retention(WEEK), |policy| policy.retention(WEEK / 100)),
+    (|policy| policy.max_result(8 << 20), |policy| policy.max_result(1)),
+    (|policy| policy.max_result(0), |policy| policy.max_result(1)),
+    (|policy| policy.max_attempts(NonZeroU32::MIN), |policy| policy.max_attempts(NonZeroU32::MAX)),
+    (|policy| policy.cancel_on(Loss::Expired), Policy::never_cancel),
+    (|policy| policy.on_unrecorded(OnUnrecorded::Fail), |policy| policy.on_unrecorded(OnUnrecorded::Return)),
+    (|policy| policy.claim_durability(LEVEL), |policy| policy.claim_durability(Durability::Acknowledged)),
+    (|policy| policy.result_durability(LEVEL), |policy| policy.result_durability(Durability::Acknowledged)),
+];
+
+/// The settings that a later `Policy::new()` resets.
+const OTHERS: &[Setter] = &[
+    |policy| policy.lease(Policy::MIN_LEASE),
+    |policy| policy.retention(WEEK / 100),
+    |policy| policy.max_result(1),
+    #[cfg(feature = "compression")]
+    |policy| policy.compress_above(1),
+    |policy| policy.max_run(WEEK),
+    Policy::never_cancel,
+    |policy| policy.on_conflict(OnConflict::Wait(WEEK)),
+    |policy| policy.on_outage(OnOutage::RunUnprotected),
+    Policy::run_without_key,
+];
+
+fn setters() -> Vec<Setter> {
+    PROTECTIONS.iter().flat_map(|(protect, relax)| [protect, relax]).chain(OTHERS).copied().collect()
+}
+
+/// Describes every setting as a call sees it, whether it was set or is the default.
+fn values(policy: Policy) -> String {
+    #[cfg(feature = "compression")]
+    let compress_above = policy.get_compress_above();
+    #[cfg(not(feature = "compression"))]
+    let compress_above = ();
+    let limits = (policy.get_lease(), policy.get_retention(), policy.get_max_result(), compress_above);
+    let runs = (policy.get_max_run(), policy.get_max_attempts(), policy.get_cancel_on(), policy.get_run_without_key());
+    let faults = (policy.get_at_most_once(), policy.get_on_crash(), policy.get_on_conflict(), policy.get_on_outage());
+    let writes = (policy.get_on_unrecorded(), policy.get_claim_durability(), policy.get_result_durability());
+    format!("{limits:?} {runs:?} {faults:?} {writes:?}")
+}
+
+/// Returns an operation after these calls of `policy` on the engine's builder and on the operation.
+fn configure(of_engine: &[Policy], of_operation: &[Policy]) -> Operation {
+    let builder = of_engine.iter().copied().fold(Engine::builder(MemoryStore::new()), EngineBuilder::policy);
+    of_operation.iter().copied().fold(builder.build().expect("a valid policy").operation("charge"), Operation::policy)
+}
+
+/// Returns an operation for each place in which `later` can follow `earlier`.
+fn everywhere(earlier: Policy, later: Policy) -> [Operation; 3] {
+    [configure(&[earlier, later], &[]), configure(&[earlier], &[later]), configure(&[], &[earlier, later])]
+}
+
+/// Returns how often two calls run a body that fails after its side effect.
+async fn charges_after_an_error(operation: &Operation) -> u32 {
+    let mut charges = 0;
+    for _ in 0..2 {
+        let call = operation.clone().key("order").run(async |_| {
+            charges += 1;
+            Err::<(), Box<dyn std::error::Error + Send + Sync>>("a timeout".into())
+        });
+        call.await.expect_err("the body fails");
+    }
+    charges
+}
+
+/// Returns what the duplicate of a finished call receives.
+async fn duplicate(operation: &Operation) -> Result<u32, ErrorKind> {
+    let call = async |secret| operation.clone().key("login").run(async |_| Ok::<_, Error>(secret)).await;
+    assert_eq!(call(1).await.expect("the first call runs"), 1);
+    call(2).await.map_err(|error| error.kind())
+}
+
 #[tokio::test(start_paused = true)]
-async fn only_an_inheriting_policy_keeps_the_durability_and_retention_of_the_engine() {
-    for (start, results, grade) in [
-        (Policy::inherit(), [Err(ErrorKind::NotDurable), Ok(2), Ok(2)], Grade::Survives),
-        (Policy::new(), [Ok(1), Ok(2), Ok(3)], Grade::Loses),
-    ] {
+async fn an_operations_policy_keeps_the_durability_and_retention_of_the_engine() {
+    for start in [Policy::inherit(), Policy::new()] {
         let engine = Confirming::new(&[TIMES_OUT]).engine(ENGINE);
         let policy = start.on_crash(OnCrash::Refuse);
-        for (value, expected) in (1..).zip(results) {
+        for (value, expected) in (1..).zip([Err(ErrorKind::NotDurable), Ok(2), Ok(2)]) {
             assert_eq!(run(&engine, policy, value).await, expected);
             tokio::time::sleep(WEEK / 2).await;
         }
-        assert_eq!(engine.preflight_for(policy).await.unwrap().grade(Fault::Failover), grade);
-    }
-}
-
-#[test]
-fn each_setting_is_inherited_unless_it_is_set() {
-    let setters: &[fn(Policy) -> Policy] = &[
-        |policy| policy.lease(WEEK),
-        |policy| policy.retention(WEEK),
-        |policy| policy.max_result(1),
-        #[cfg(feature = "compression")]
-        |policy| policy.compress_above(1),
-        |policy| policy.max_run(WEEK),
-        |policy| policy.max_attempts(NonZeroU32::MIN),
-        |policy| policy.cancel_on(Loss::Expired),
-        Policy::never_cancel,
-        |policy| policy.on_crash(OnCrash::Refuse),
-        |policy| policy.on_conflict(OnConflict::Wait(WEEK)),
-        |policy| policy.on_outage(OnOutage::RunUnprotected),
-        |policy| policy.on_unrecorded(OnUnrecorded::Fail),
-        Policy::run_without_key,
-        |policy| policy.claim_durability(LEVEL),
-        |policy| policy.result_durability(LEVEL),
-        |policy| policy.durability(Durability::Acknowledged),
-    ];
-    for outer in setters {
-        for inner in setters {
-            let nested = inner(Policy::inherit()).inherit_from(outer(Policy::inherit()));
-            assert_eq!(nested.inherit_from(Policy::new()), inner(outer(Policy::new())));
-        }
-    }
-    assert_eq!(Policy::new().on_crash(OnCrash::Rerun), Policy::new());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_replacement_warns_once_about_the_settings_that_it_weakens_without_naming_them() {
-    for (policy, expected) in [
-        (Policy::new().on_crash(OnCrash::Refuse), &["retention, claim_durability, result_durability"][..]),
-        (Policy::new().durability(Durability::Acknowledged), &["retention"]),
-        (Policy::inherit().retention(WEEK / 7), &[]),
-        (ENGINE.on_crash(OnCrash::Refuse), &[]),
-    ] {
-        let engine = Confirming::default().engine(ENGINE);
-        let (traced, _guard) = Traced::begin();
-        assert_eq!([run(&engine, policy, 1).await, run(&engine, policy, 2).await], [Ok(1); 2]);
-        let seen = traced.seen();
-        let warned: Vec<_> = seen.events.iter().filter_map(|(_, fields)| fields.get("settings")).collect();
-        assert_eq!(warned, expected);
+        assert_eq!(engine.preflight_for(policy).await.unwrap().grade(Fault::Failover), Grade::Survives);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replacement_that_would_store_a_secret_is_told_to_discard_it() {
-    let engine = Confirming::default().engine(Policy::new().discard_result());
-    let (traced, _guard) = Traced::begin();
-    assert_eq!(run(&engine, Policy::new(), 1).await, Ok(1));
-    let seen = traced.seen();
-    let warned: Vec<_> = seen.events.iter().filter_map(|(_, fields)| fields.get("settings")).collect();
-    assert_eq!(warned, ["discard_result"]);
-}
-
-/// Returns the settings of each warning that building an engine with these calls of `policy` logs.
-fn dropped_by_builder(policies: &[Policy]) -> Vec<String> {
-    let (traced, _guard) = Traced::begin();
-    let builder = Engine::builder(Confirming::default());
-    let engine = policies.iter().copied().fold(builder, EngineBuilder::policy).build().expect("a valid policy");
-    assert_eq!(Some(engine.policy()), policies.last().map(|last| last.inherit_from(Policy::new())));
-    traced.seen().events.iter().filter_map(|(_, fields)| fields.get("settings").cloned()).collect()
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_builder_warns_about_each_protection_that_a_later_policy_drops_without_setting_it() {
-    type Setter = fn(Policy) -> Policy;
-    let protections: [(&str, Setter, Setter); 12] = [
-        ("at_most_once", Policy::at_most_once, |policy| policy.on_crash(OnCrash::Rerun)),
-        ("on_crash", |policy| policy.on_crash(OnCrash::Refuse), |policy| policy.on_crash(OnCrash::Rerun)),
-        ("lease", |policy| policy.lease(WEEK), |policy| policy.lease(Policy::MIN_LEASE)),
-        ("retention", |policy| policy.retention(WEEK), |policy| policy.retention(WEEK / 7)),
-        ("discard_result", Policy::discard_result, |policy| policy.max_result(1)),
-        ("max_result", |policy| policy.max_result(8 << 20), |policy| policy.max_result(1)),
-        ("max_run", |policy| policy.max_run(WEEK), |policy| policy.max_run(2 * WEEK)),
-        ("max_attempts", |policy| policy.max_attempts(NonZeroU32::MIN), |policy| policy.max_attempts(NonZeroU32::MAX)),
-        ("cancel_on", |policy| policy.cancel_on(Loss::Expired), Policy::never_cancel),
-        (
-            "on_unrecorded",
-            |policy| policy.on_unrecorded(OnUnrecorded::Fail),
-            |policy| policy.on_unrecorded(OnUnrecorded::Return),
-        ),
-        (
-            "claim_durability",
-            |policy| policy.claim_durability(LEVEL),
-            |policy| policy.claim_durability(Durability::Acknowledged),
-        ),
-        (
-            "result_durability",
-            |policy| policy.result_durability(LEVEL),
-            |policy| policy.result_durability(Durability::Acknowledged),
-        ),
-    ];
-    for start in [Policy::new(), Policy::inherit()] {
-        let waits = start.on_conflict(OnConflict::Wait(WEEK));
-        for (name, protect, relax) in protections {
-            assert_eq!(dropped_by_builder(&[protect(start), waits]), [name]);
-            assert_eq!(dropped_by_builder(&[protect(start), waits, waits]), [name]);
-            for harmless in [
-                &[protect(start)][..],
-                &[waits, protect(start)],
-                &[protect(start), protect(waits)],
-                &[protect(start), relax(waits)],
-            ] {
-                assert_eq!(dropped_by_builder(harmless), [""; 0], "{name}: {harmless:?}");
+async fn a_later_policy_keeps_at_most_once_unless_it_opts_out() {
+    for start in [Policy::inherit(), Policy::new()] {
+        for (later, charges) in [
+            (start.retention(WEEK), 1),
+            (start.on_crash(OnCrash::Refuse), 1),
+            (start.on_crash(OnCrash::Rerun).on_crash(OnCrash::Refuse), 1),
+            (start.on_crash(OnCrash::Rerun), 2),
+        ] {
+            for operation in everywhere(start.at_most_once(), later) {
+                assert_eq!(charges_after_an_error(&operation).await, charges, "{later:?}");
             }
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusing_crashes_or_running_unprotected_does_not_excuse_a_dropped_at_most_once() {
-    for later in [Policy::new().on_crash(OnCrash::Refuse), Policy::new().on_outage(OnOutage::RunUnprotected)] {
-        assert_eq!(dropped_by_builder(&[Policy::new().at_most_once(), later]), ["at_most_once"]);
+async fn a_new_policy_cannot_run_unprotected_under_at_most_once() {
+    let operation = configure(&[Policy::new().at_most_once()], &[Policy::new().on_outage(OnOutage::RunUnprotected)]);
+    let refused = operation.key("order").run(async |_| Ok::<_, Error>(())).await;
+    assert_eq!(refused.expect_err("a contradiction").kind(), ErrorKind::Config);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_undoes_discard_result() {
+    for start in [Policy::inherit(), Policy::new()] {
+        let in_one_policy = configure(&[], &[start.discard_result().max_result(4096)]);
+        for operation in everywhere(start.discard_result(), start.max_result(4096)).iter().chain([&in_one_policy]) {
+            assert_eq!(duplicate(operation).await, Err(ErrorKind::ResultNotKept));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_max_result_of_zero_discards_results_until_a_limit_is_set() {
+    for start in [Policy::inherit(), Policy::new()] {
+        for (later, expected) in [(start, Err(ErrorKind::ResultNotKept)), (start.max_result(4096), Ok(1))] {
+            for operation in everywhere(start.max_result(0), later) {
+                assert_eq!(duplicate(&operation).await, expected);
+            }
+        }
     }
 }
 
 #[test]
-fn falling_back_to_a_higher_durability_level_drops_nothing() {
-    assert_eq!(Policy::inherit().durability(Durability::Acknowledged).dropped_from(&ENGINE), [""; 0]);
+fn each_setting_is_inherited_unless_it_is_set() {
+    for outer in setters() {
+        for inner in setters() {
+            let nested = inner(Policy::inherit()).inherit_from(outer(Policy::inherit()));
+            assert_eq!(values(nested.inherit_from(Policy::new())), values(inner(outer(Policy::new()))));
+        }
+    }
+}
+
+#[test]
+fn a_new_policy_keeps_each_protection_that_it_does_not_set() {
+    for (protect, relax) in PROTECTIONS {
+        let earlier = protect(Policy::new());
+        assert_ne!(values(earlier), values(Policy::new()));
+        assert_eq!(values(Policy::new().inherit_from(earlier)), values(earlier));
+        assert_eq!(values(relax(Policy::new()).inherit_from(earlier)), values(relax(Policy::new())));
+    }
+}
+
+#[test]
+fn a_new_policy_resets_every_other_setting() {
+    for set in OTHERS {
+        assert_ne!(values(set(Policy::new())), values(Policy::new()));
+        assert_eq!(values(Policy::new().inherit_from(set(Policy::new()))), values(Policy::new()));
+    }
+}
+
+fn any_policy() -> impl Strategy<Value = Policy> {
+    let all = [setters(), vec![Policy::at_most_once, Policy::discard_result]].concat();
+    let start = prop::sample::select(vec![Policy::new(), Policy::inherit()]);
+    let calls = prop::collection::vec(prop::sample::select(all), 0..8);
+    (start, calls).prop_map(|(start, calls)| calls.iter().fold(start, |policy, set| set(policy)))
+}
+
+proptest! {
+    /// An operation and a layer combine their own policies first, and the engine's builder combines them in order.
+    #[test]
+    fn it_does_not_matter_which_policies_are_combined_first(a in any_policy(), b in any_policy(), c in any_policy()) {
+        prop_assert_eq!(c.inherit_from(b).inherit_from(a), c.inherit_from(b.inherit_from(a)));
+    }
+
+    /// A layer passes its effective policy to its calls, which add it to the engine's again.
+    #[test]
+    fn adding_a_policy_twice_changes_nothing(earlier in any_policy(), later in any_policy()) {
+        let effective = later.inherit_from(earlier);
+        prop_assert_eq!(values(effective.inherit_from(earlier)), values(effective));
+    }
 }

@@ -26,10 +26,11 @@ impl Claiming {
             }
             Decision::Replay { replay, is_confirmed } => {
                 let write = (identity, replay.fence, Written::Result);
-                let confirm = engine.confirm("replay", write, self.policy.result_durability, self.span.instruments());
+                let confirm =
+                    engine.confirm("replay", write, self.policy.get_result_durability(), self.span.instruments());
                 let confirmed = self.span.inside(pin!(confirm)).await;
                 *is_confirmed = matches!(confirmed, Ok(true));
-                if replay.ending == Ending::Completed && self.policy.on_unrecorded == OnUnrecorded::Fail {
+                if replay.ending == Ending::Completed && self.policy.get_on_unrecorded() == OnUnrecorded::Fail {
                     confirmed?;
                 }
                 Ok(())
@@ -47,7 +48,7 @@ impl Claiming {
     ) -> Result<(), Failure> {
         let instruments = self.span.instruments();
         let write = (&guarded.claim.identity, grant.fence, Written::Claim(guarded.claim.token));
-        let failure = match engine.confirm("claim", write, self.policy.claim_durability, instruments).await {
+        let failure = match engine.confirm("claim", write, self.policy.get_claim_durability(), instruments).await {
             Ok(_) if lease.has_time_to_start() => return Ok(()),
             Ok(_) => {
                 instruments.not_durable("claim");

@@ -16,7 +16,7 @@ use crate::timing;
 impl Claiming {
     /// Returns whether the caller, and not the store, has made a grant late. A reply this slow would have timed out.
     pub(super) fn is_overdue(&self, lease: &Lease) -> bool {
-        let limit = self.engine.store().timeout_for(self.policy.max_result);
+        let limit = self.engine.store().timeout_for(self.policy.get_max_result());
         !self.is_in_task && lease.began().at.elapsed() > timing::unread_grant(limit)
     }
 

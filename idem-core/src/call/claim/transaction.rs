@@ -26,7 +26,7 @@ impl Claiming {
         tx: &mut X,
     ) -> Result<Box<Run>, EarlyReturn> {
         // `max_attempts` cannot work here, because a rollback also undoes the attempt count.
-        let (index, decision) = if self.policy.max_attempts.is_some() {
+        let (index, decision) = if self.policy.get_max_attempts().is_some() {
             (0, Err(Failure::Policy(ConfigError::Transaction)))
         } else if self.policy.confirms_writes() {
             (0, Err(Failure::Policy(ConfigError::UnsupportedDurability)))
@@ -52,7 +52,7 @@ impl Claiming {
                     Some(locations) => Box::pin(self.locate_and_enter(tx, locations)).await,
                     None => (0, self.enter(tx, self.claim.clone(), false).await),
                 };
-                let Some(pause) = waiting.next_pause(&decision, self.policy.on_conflict) else {
+                let Some(pause) = waiting.next_pause(&decision, self.policy.get_on_conflict()) else {
                     break (index, decision);
                 };
                 pause
@@ -157,7 +157,7 @@ impl Claiming {
             ClaimReply::Acquired(grant) => grant,
             reply => return Decision::without_claim(reply, claim.lease),
         };
-        if self.policy.on_conflict != OnConflict::Refuse {
+        if self.policy.get_on_conflict() != OnConflict::Refuse {
             check_snapshot(tx, &claim).await?;
         }
         if follows_crash && !grant.origin.follows_takeover() {

@@ -97,7 +97,7 @@ impl Write {
                 State::new(self.kind(), *is_claim_confirmed, now, now + Duration::from_millis(*lease), ttl)
             }
             Self::Release { claim, .. } | Self::Complete { claim, .. } => {
-                let needs_confirmation = claim.policy.result_durability != Durability::Acknowledged;
+                let needs_confirmation = claim.policy.get_result_durability() != Durability::Acknowledged;
                 let ttl = Duration::from_millis(claim.request.ttl);
                 State::new(self.kind(), needs_confirmation, now, claim.lease.deadline(), ttl)
             }
@@ -108,7 +108,7 @@ impl Write {
     pub(super) fn refresh(&self, mut state: State) -> State {
         if let (Some(claim), false) = (self.owner(), state.has_reply) {
             // The deadline is capped, because a result must not be resent after its retention has elapsed.
-            state.lease_deadline = claim.lease.deadline().min(state.began + claim.policy.retention);
+            state.lease_deadline = claim.lease.deadline().min(state.began + claim.policy.get_retention());
         }
         state
     }
@@ -145,7 +145,7 @@ impl Write {
             Kind::Release | Kind::Withdrawal => Written::Released,
         };
         let write = (&claim.request.identity, claim.grant.fence, written);
-        let level = claim.policy.result_durability;
+        let level = claim.policy.get_result_durability();
         let confirmed = if reports {
             engine.confirm(self.op(), write, level, &claim.instruments).await
         } else {
